@@ -352,15 +352,18 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
     data.put("a", "1");
     scene.operator.kill();
     let world = scene.cluster.world();
-    let options = Options {
-        cut: Some(Cut::After(1)),
+    let options = |changes| Options {
+        cut: Some(Cut::After(changes)),
         ..Options::of(&scene.cluster.ns.name)
     };
     let crash_until = |is_done: &dyn Fn() -> bool| {
-        let mut operator = Operator::start(world, &options);
+        let mut operator = Operator::start(world, &options(1));
         eventually("the end of the crashes", 3 * STEP, || {
             if world.wait(operator.proxy.wait_closed(Duration::from_millis(200))) {
-                operator = Operator::start(world, &options);
+                // Every new operator writes the member's status, perhaps before anything else.
+                let mut seen = operator.proxy.seen().into_iter();
+                let was_idle = seen.any(|one| one.is_change() && one.path.ends_with("/q-0/status"));
+                operator = Operator::start(world, &options(1 + usize::from(was_idle)));
             }
             is_done()
                 .then_some(())
