@@ -111,7 +111,7 @@ pub(crate) const ALL: &[Scenario] = &[
     any("helm_test", helm_test),
     any("three_members", three_members),
     any("reach_every_family", platforms::reach_every_family),
-    any("use_the_kubectl_plugin", use_the_kubectl_plugin),
+    spread("use_the_kubectl_plugin", use_the_kubectl_plugin),
     any("scale_to_five_and_back", scale_to_five_and_back),
     any("kill_a_pod", kill_a_pod),
     node_failures("kill_a_container", kill_a_container),
