@@ -89,7 +89,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
 }
 
 fn read_head(flags: &Flags, store: &Store, progress: &Progress) -> Result<Option<Head>> {
-    let stored = store.get_json::<Head>(&flags.directory.head())?;
+    let stored = flags.directory.read_head(store)?;
     if let Some(head) = &stored {
         progress.archived(head);
         head.check_key(store)?;

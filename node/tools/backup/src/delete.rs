@@ -5,7 +5,7 @@ use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::codec::EXTENSIONS;
-use crate::layout::{Directory, Head};
+use crate::layout::Directory;
 use crate::store::{self, Store};
 
 /// An archive that was not written for this time has no archiver.
@@ -42,7 +42,7 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
 }
 
 fn unneeded_revisions(store: &Store, directory: &Directory) -> Result<Vec<String>> {
-    let Some(head) = store.get_json::<Head>(&directory.head())? else {
+    let Some(head) = directory.read_head(store)? else {
         return Ok(Vec::new());
     };
     let segments = directory.segments(store)?.into_iter();

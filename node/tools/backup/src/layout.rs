@@ -43,6 +43,18 @@ impl Directory {
         format!("{}/revisions/{first:019}-{last:019}.{extension}", self.0)
     }
 
+    /// A damaged head counts as lost, so that it blocks neither the archiver nor deletions.
+    pub(crate) fn read_head(&self, store: &Store) -> Result<Option<Head>> {
+        let is_damaged = |error: &serde_json::Error| !error.is_io();
+        match store.get_json(&self.head()) {
+            Err(error) if error.downcast_ref().is_some_and(is_damaged) => {
+                eprintln!("ignoring the damaged head of the archive: {error:#}");
+                Ok(None)
+            }
+            result => result,
+        }
+    }
+
     pub(crate) fn manifests(&self, store: &Store) -> Result<Vec<Manifest>> {
         let keys = store.list(&format!("{}/snapshots", self.0))?;
         let keys = keys.iter().filter(|key| key.ends_with(".json"));

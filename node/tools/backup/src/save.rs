@@ -21,7 +21,7 @@ use jiff::Timestamp;
 
 use crate::codec::{Hashing, hex};
 use crate::database::{self, Database};
-use crate::layout::{Directory, Head, Manifest};
+use crate::layout::{Directory, Manifest};
 use crate::member::{self, CALL_TIMEOUT, Member, STREAM_TIMEOUT, within};
 use crate::progress::Progress;
 use crate::store::{self, Store};
@@ -70,7 +70,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
         return Ok(serde_json::to_string(&manifest)?);
     }
     // A damaged archive must not prevent snapshots.
-    if let Ok(Some(head)) = store.get_json::<Head>(&flags.directory.head()) {
+    if let Ok(Some(head)) = flags.directory.read_head(&store) {
         head.check_key(&store)?;
     }
     let scratch =

@@ -247,9 +247,15 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
     head["time"] = json!("2020-01-01T00:00:00Z");
     fs::write(&file, head.to_string()).unwrap();
     tool.assert_rejected(&manifest, &["--latest"], "before the snapshot was taken");
-    fs::remove_file(file).unwrap();
+    fs::remove_file(&file).unwrap();
     tool.assert_same_data(&tool.restore(&manifest, &["--revision=2"]));
     tool.data.put("a", "2");
+    let archiver = tool.archiver();
+    tool.until_archived();
+    drop(archiver);
+    fs::write(&file, "{").unwrap();
+    outcome(tool.command("delete").arg("--name=other")).unwrap();
+    tool.data.put("a", "3");
     let _archiver = tool.archiver();
     tool.until_archived();
     tool.assert_same_data(&tool.restore(&manifest, &["--latest"]));
