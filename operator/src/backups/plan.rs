@@ -271,7 +271,7 @@ impl<'a> Observed<'a> {
         Some(State::new(
             Reason::ArchiveGap,
             format!(
-                "the revisions {} to {} are missing, because the cluster was compacted before they were archived; later ones can be restored after the next backup",
+                "the revisions {} to {} are missing, because the cluster was compacted before they were archived, or the store has lost them; later ones can be restored after the next backup",
                 gap.first_revision, gap.last_revision
             ),
         ))

@@ -3153,7 +3153,7 @@ spec:
                 description: The archive of revisions. It is updated after every third upload.
                 properties:
                   lastGap:
-                    description: The last revisions that were missed because the cluster was compacted before they were archived.
+                    description: The last revisions that were compacted before they were archived, or that the store has lost.
                     properties:
                       firstRevision:
                         description: First missing revision.

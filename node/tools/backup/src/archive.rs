@@ -29,6 +29,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::audit::Audit;
 use crate::codec::Codec;
 use crate::layout::{Directory, Gap, Head, Segment, Transaction};
 use crate::member::{self, CALL_TIMEOUT, Member, STREAM_TIMEOUT, within};
@@ -69,13 +70,14 @@ pub(crate) struct Flags {
 /// Returns only if the store cannot be used at the start, or later for [`STORE_FAILURE_MAX`].
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     progress.step("connecting to the store");
-    let store = Store::open(&flags.store)?;
+    let store = Arc::new(Store::open(&flags.store)?);
+    let mut audit = Audit::new(store.clone(), flags.directory.clone());
     let mut attempt = 0;
     let mut exit_at = Instant::now();
     loop {
         let error = match read_head(flags, &store, progress) {
             Ok(head) => {
-                let Err(error) = follow(flags, &store, head, attempt, progress);
+                let Err(error) = follow(flags, &store, head, attempt, &mut audit, progress);
                 exit_at = Instant::now() + STORE_FAILURE_MAX;
                 error
             }
@@ -103,6 +105,7 @@ fn follow(
     store: &Store,
     mut stored: Option<Head>,
     attempt: usize,
+    audit: &mut Audit,
     progress: &Progress,
 ) -> Result<Infallible> {
     let directory = &flags.directory;
@@ -130,6 +133,14 @@ fn follow(
         {
             let key = directory.segment(first.revision, last.revision, store.codec.extension());
             store.put(&key, store.codec.encode(&segment.encode_to_vec()[..])?)?;
+        }
+        if let Some(gap) = audit.poll(&archiver.head) {
+            eprintln!(
+                "the store has lost the revisions {} to {}; save a new snapshot",
+                gap.first_revision, gap.last_revision
+            );
+            archiver.head.start_revision = gap.last_revision;
+            archiver.head.last_gap = Some(gap);
         }
         store.put_json(&directory.head(), &archiver.head)?;
         progress.archived(&archiver.head);

@@ -56,23 +56,33 @@ impl Directory {
     }
 
     pub(crate) fn manifests(&self, store: &Store) -> Result<Vec<Manifest>> {
-        let keys = store.list(&format!("{}/snapshots", self.0))?;
-        let keys = keys.iter().filter(|key| key.ends_with(".json"));
-        keys.filter_map(|key| store.get_json(key).transpose())
+        let is_manifest = |key: String| key.ends_with(".json").then_some(key);
+        let keys = store.list(&format!("{}/snapshots", self.0), is_manifest)?;
+        keys.iter()
+            .filter_map(|key| store.get_json(key).transpose())
             .collect()
     }
 
     /// The revisions and keys of all segments, in order. Segments overlap if an archiver was killed
     /// before it had written the head.
     pub(crate) fn segments(&self, store: &Store) -> Result<Vec<(RangeInclusive<i64>, String)>> {
-        let mut keys = store.list(&format!("{}/revisions", self.0))?;
-        keys.sort();
+        self.segments_after(store, 0)
+    }
+
+    /// Only the segments that have a later revision.
+    pub(crate) fn segments_after(
+        &self,
+        store: &Store,
+        revision: i64,
+    ) -> Result<Vec<(RangeInclusive<i64>, String)>> {
         let with_revisions = |key: String| {
             let (first, last) = key.rsplit_once('/')?.1.split_once('.')?.0.split_once('-')?;
-            let revisions = first.parse().ok()?..=last.parse().ok()?;
-            Some((revisions, key))
+            let revisions: RangeInclusive<i64> = first.parse().ok()?..=last.parse().ok()?;
+            (*revisions.end() > revision).then_some((revisions, key))
         };
-        Ok(keys.into_iter().filter_map(with_revisions).collect())
+        let mut segments = store.list(&format!("{}/revisions", self.0), with_revisions)?;
+        segments.sort_by(|a, b| a.1.cmp(&b.1));
+        Ok(segments)
     }
 }
 
@@ -126,7 +136,8 @@ impl Head {
     }
 }
 
-/// Revisions that are not in the archive, because the cluster was compacted before they were read.
+/// Revisions that are not in the archive: the cluster was compacted before they were read, or the
+/// store has lost them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Gap {

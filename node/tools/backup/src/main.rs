@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod archive;
+mod audit;
 mod codec;
 mod database;
 mod delete;

@@ -156,11 +156,16 @@ impl Store {
         parsed.with_context(|| format!("cannot read {key}"))
     }
 
-    /// The keys of the objects in a directory.
-    pub(crate) fn list(&self, directory: &str) -> Result<Vec<String>> {
+    /// The results of `select` for the keys of the objects in a directory.
+    pub(crate) fn list<T>(
+        &self,
+        directory: &str,
+        select: impl Fn(String) -> Option<T>,
+    ) -> Result<Vec<T>> {
         let objects = self.objects.list(Some(&Path::parse(directory)?));
-        let keys = objects.map_ok(|object| object.location.to_string());
-        wait(keys.try_collect()).map_err(failed("list", directory))
+        let selected =
+            objects.try_filter_map(|object| futures::future::ok(select(object.location.into())));
+        wait(selected.try_collect()).map_err(failed("list", directory))
     }
 
     /// Deletes those of the objects that exist.

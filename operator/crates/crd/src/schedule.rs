@@ -159,7 +159,7 @@ pub struct ArchiveStatus {
     /// Latest time that can be restored.
     pub time: Time,
 
-    /// The last revisions that were missed because the cluster was compacted before they were archived.
+    /// The last revisions that were compacted before they were archived, or that the store has lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_gap: Option<Gap>,
 }

@@ -217,7 +217,7 @@ fn a_gap_in_the_archive_is_never_skipped() {
         let _archiver = tool.archiver();
         assert_eq!(tool.until_archived()["lastGap"], gap);
     }
-    let _archiver = tool.archiver();
+    let archiver = tool.archiver();
     let second = tool.save("second").unwrap();
     tool.data.put("b", "3");
     tool.until_archived();
@@ -229,6 +229,18 @@ fn a_gap_in_the_archive_is_never_skipped() {
     tool.assert_rejected(&second, &["--revision=5"], "use an older backup");
     tool.restore(&first, &["--revision=5"]);
     tool.assert_same_data(&tool.restore(&second, &["--latest"]));
+
+    // The archiver notices a lost segment without a restore.
+    drop(archiver);
+    fs::remove_file(tool.s3.files("revisions/0").pop().unwrap()).unwrap();
+    let _archiver = tool.archiver();
+    tool.until_logged("the store has lost the revisions 8 to 8");
+    let head = tool.until_archived();
+    assert_eq!(
+        head["lastGap"],
+        json!({"firstRevision": 8, "lastRevision": 8})
+    );
+    assert_eq!(head["startRevision"], 8);
 }
 
 #[test]

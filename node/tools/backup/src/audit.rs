@@ -1,0 +1,124 @@
+//! The search for segments that the store has lost, so that a new snapshot is saved before a restore
+//! needs them.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use crate::layout::{Directory, Gap, Head};
+use crate::store::Store;
+
+/// A search lists the archive, which takes 17 requests for each day of it.
+const INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Searches run on another thread, so that they delay no upload.
+pub(crate) struct Audit {
+    store: Arc<Store>,
+    directory: Directory,
+    due: Instant,
+    running: Option<JoinHandle<Option<Gap>>>,
+}
+
+impl Audit {
+    pub(crate) fn new(store: Arc<Store>, directory: Directory) -> Self {
+        Self {
+            store,
+            directory,
+            due: Instant::now(),
+            running: None,
+        }
+    }
+
+    /// Starts a search if one is due, and returns the result of one that has ended. All revisions of
+    /// `head` must be stored.
+    pub(crate) fn poll(&mut self, head: &Head) -> Option<Gap> {
+        if self.running.is_none() && Instant::now() >= self.due {
+            self.due = Instant::now() + INTERVAL;
+            let (store, directory, head) =
+                (self.store.clone(), self.directory.clone(), head.clone());
+            let runtime = tokio::runtime::Handle::current();
+            self.running = Some(std::thread::spawn(move || {
+                let _entered = runtime.enter();
+                search(&store, &directory, &head).unwrap_or_else(|error| {
+                    eprintln!("cannot check the archive for lost objects: {error:#}");
+                    None
+                })
+            }));
+        }
+        let ended = self.running.take_if(|thread| thread.is_finished())?;
+        // A compaction may have caused a later gap in the meantime.
+        ended
+            .join()
+            .ok()?
+            .filter(|gap| gap.last_revision > head.start_revision)
+    }
+}
+
+/// The last gap after the newest snapshot.
+fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Option<Gap>> {
+    let newest = || -> Result<_> {
+        Ok(directory
+            .manifests(store)?
+            .iter()
+            .map(|one| one.revision)
+            .max())
+    };
+    let Some(snapshot) = newest()? else {
+        return Ok(None);
+    };
+    let after = snapshot.max(head.start_revision);
+    let segments = directory.segments_after(store, after)?.into_iter();
+    let gap = last_gap(
+        segments.map(|(revisions, _)| revisions),
+        after,
+        head.revision,
+    );
+    // After another snapshot, the retention may have deleted these segments.
+    if gap.is_some() && newest()? != Some(snapshot) {
+        return Ok(None);
+    }
+    Ok(gap)
+}
+
+/// The last revisions between `covered` and `last` that are in none of the sorted segments.
+fn last_gap(
+    segments: impl IntoIterator<Item = RangeInclusive<i64>>,
+    mut covered: i64,
+    last: i64,
+) -> Option<Gap> {
+    let (mut gap, next) = (None, last.saturating_add(1));
+    // A listing may skip segments that are written while it runs.
+    let stored = segments.into_iter().filter(|one| *one.start() <= last);
+    for revisions in stored.chain([next..=next]) {
+        if *revisions.start() > covered.saturating_add(1) {
+            gap = Some(Gap {
+                first_revision: covered + 1,
+                last_revision: revisions.start() - 1,
+            });
+        }
+        covered = covered.max(*revisions.end());
+    }
+    gap
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_missing_revisions_between_the_snapshot_and_the_head_are_a_gap() {
+        let gap = |after, last| {
+            let gap = last_gap([3..=9, 4..=5, 10..=12, 15..=16], after, last)?;
+            Some(gap.first_revision..=gap.last_revision)
+        };
+        assert_eq!(gap(2, 12), None);
+        assert_eq!(gap(14, 16), None);
+        assert_eq!(gap(20, 18), None);
+        assert_eq!(gap(1, 12), Some(2..=2));
+        assert_eq!(gap(1, 16), Some(13..=14));
+        assert_eq!(gap(14, 18), Some(17..=18));
+    }
+}
