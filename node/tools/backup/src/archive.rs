@@ -26,7 +26,7 @@ use clap::Args;
 use jiff::Timestamp;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::audit::Audit;
@@ -46,6 +46,10 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The TTL in seconds that is recorded for a lease that ended before the archiver could query it.
 const UNKNOWN_TTL: i64 = 60;
+
+/// Queries of leases that run concurrently; then the archiver waits. One at a time, it would fall
+/// behind clients that grant a lease for each key.
+const LEASE_QUERIES_MAX: usize = 128;
 
 /// The process exits if it cannot read the head for this long, because the credentials may have been
 /// replaced, and Secrets are read only at its start.
@@ -155,6 +159,7 @@ struct Archiver<'a> {
     codec: &'a Codec,
     member: Member,
     watch: Watch,
+    lease_queries: JoinSet<Result<LeaseTimeToLiveResponse, client::Error>>,
     /// Includes the revisions that are collected and not yet stored.
     head: Head,
 }
@@ -182,6 +187,7 @@ impl<'a> Archiver<'a> {
             member,
             codec,
             watch,
+            lease_queries: JoinSet::new(),
             head,
         })
     }
@@ -233,6 +239,7 @@ impl<'a> Archiver<'a> {
                 self.add(&mut segment, events, received)?;
             }
         }
+        self.await_leases(&mut segment, 0)?;
         if let Some(last) = segment.transactions.last()
             && last.revision == self.head.revision
         {
@@ -260,7 +267,9 @@ impl<'a> Archiver<'a> {
             .filter_map(|event| Some(event.kv.as_ref()?.lease));
         for id in leases.filter(|id| *id != 0) {
             if let Entry::Vacant(entry) = segment.leases.entry(id) {
-                entry.insert(self.granted_ttl(id)?);
+                entry.insert(UNKNOWN_TTL);
+                self.await_leases(segment, LEASE_QUERIES_MAX - 1)?;
+                self.query_lease(id);
             }
         }
         segment.transactions.push(Transaction {
@@ -272,17 +281,26 @@ impl<'a> Archiver<'a> {
         Ok(())
     }
 
-    fn granted_ttl(&mut self, id: i64) -> Result<i64> {
-        let request = LeaseTimeToLiveRequest { id, keys: false };
-        let call = self
-            .member
-            .connection
-            .unary("/etcdserverpb.Lease/LeaseTimeToLive", &request);
-        let response: LeaseTimeToLiveResponse = within(CALL_TIMEOUT, call)?;
-        Ok(match response.granted_ttl {
-            ttl @ 1.. => ttl,
-            _ => UNKNOWN_TTL,
-        })
+    fn query_lease(&mut self, id: i64) {
+        let mut connection = self.member.connection.clone();
+        self.lease_queries.spawn(async move {
+            let request = LeaseTimeToLiveRequest { id, keys: false };
+            connection
+                .unary("/etcdserverpb.Lease/LeaseTimeToLive", &request)
+                .await
+        });
+    }
+
+    /// Records the results of queries until this many are left.
+    fn await_leases(&mut self, segment: &mut Segment, left: usize) -> Result<()> {
+        while self.lease_queries.len() > left {
+            let next = async { Ok(self.lease_queries.join_next().await) };
+            let lease = within(CALL_TIMEOUT, next)?.context("no lease is queried")???;
+            if lease.granted_ttl > 0 {
+                segment.leases.insert(lease.id, lease.granted_ttl);
+            }
+        }
+        Ok(())
     }
 
     /// Records a gap, unless only archived revisions were compacted. The revisions after a gap need
