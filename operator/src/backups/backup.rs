@@ -72,8 +72,12 @@ pub(super) async fn reconcile(
             .await?;
             return Ok(None);
         }
-        (_, None) if has_passed(&backup.spec.timeout, started(backup), created(backup)) => failed("this is a copy of an old backup without its status; restore its snapshot by store, key and sha256".to_owned()),
-(_, None) => start(shared, backup, &mut status),
+        (_, None) if has_passed(&backup.spec.timeout, started(backup), created(backup)) => failed(
+            "this is a copy of an old backup without its status; restore its snapshot by store, \
+             key and sha256"
+                .to_owned(),
+        ),
+        (_, None) => start(shared, backup, &mut status),
         (_, Some(source)) => follow(shared, backup, source, &mut status).await?,
     };
     let timeout = &backup.spec.timeout;
@@ -180,14 +184,21 @@ async fn delete(
     let Some(source) = backup.source() else {
         return hold(shared, backup, false).await;
     };
+    let is_old = |time| Timestamp::now().duration_since(time) > DELETION_RETRY;
     if let Some(pod) = shared.pod(backup, Task::Save).await? {
         shared.delete_pod(backup, &pod).await?;
-        return Ok(Some(POLL));
+        if !is_old(since) {
+            return Ok(Some(POLL));
+        }
+        let problem = format!(
+            "Pod {} does not terminate and may still upload; if its node is lost, delete the Node",
+            pod.name_any()
+        );
+        return report_deletion(shared, backup, &problem).await;
     }
     if is_being_restored(shared, backup) {
         return Ok(Some(RETRY));
     }
-    let is_old = |time| Timestamp::now().duration_since(time) > DELETION_RETRY;
     let problem = match shared.pod(backup, Task::Delete).await? {
         None => match shared
             .create_pod(backup, |settings| delete_pod(backup, source, settings))
@@ -225,6 +236,14 @@ async fn delete(
         );
         return hold(shared, backup, false).await;
     }
+    report_deletion(shared, backup, &problem).await
+}
+
+async fn report_deletion(
+    shared: &Backups,
+    backup: &QuorateBackup,
+    problem: &str,
+) -> kube::Result<Option<Duration>> {
     let message = format!(
         "cannot delete the snapshot (to keep it, set spec.deletionPolicy to Retain): {problem}"
     );
