@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crd::{
     BACKUP_FINALIZER, BackupPhase, BackupSource, ConditionType, DeletionPolicy, QuorateBackup,
-    QuorateBackupStatus, QuorateCluster, Reason, Snapshot,
+    QuorateBackupStatus, QuorateCluster, Reason, RestoreFrom, Snapshot,
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -266,20 +266,24 @@ fn is_namespace_deleted(error: &kube::Error) -> bool {
     causes.any(|cause| cause.reason == "NamespaceTerminating")
 }
 
-/// Whether a cluster that has no data yet names this backup.
+/// Whether a cluster that has no data yet names this backup, or the checksum of its snapshot.
 pub(super) fn is_being_restored(shared: &Backups, backup: &QuorateBackup) -> bool {
+    // `snapshot()` has none for a backup that is being deleted.
+    let snapshot = backup
+        .status
+        .as_ref()
+        .and_then(|status| status.snapshot.as_ref());
+    let names_it = |from: &RestoreFrom| {
+        from.backup_name == backup.metadata.name
+            || snapshot.is_some_and(|snapshot| from.sha256.as_ref() == Some(&snapshot.sha256))
+    };
     let restores = |cluster: &QuorateCluster| {
         cluster.metadata.namespace == backup.metadata.namespace
             && cluster
                 .status
                 .iter()
                 .all(|status| status.cluster_id.is_none())
-            && cluster
-                .spec
-                .bootstrap
-                .restore_from
-                .iter()
-                .any(|from| from.backup_name == backup.metadata.name)
+            && cluster.spec.bootstrap.restore_from.iter().any(names_it)
     };
     !matching(&shared.context.caches.clusters, restores).is_empty()
 }

@@ -263,6 +263,37 @@ fn a_slow_backup_survives_the_loss_of_its_pod_and_of_its_cluster() {
 }
 
 #[test]
+fn a_slow_restore_shows_its_progress_and_delays_the_deletion_of_its_snapshot() {
+    let Some(scene) = Scene::new("restore-slow", "http") else {
+        return;
+    };
+    let data = scene.start();
+    data.fill(3);
+    scene.apply(BACKUP, "one", json!({"deletionPolicy": "Delete"}));
+    let snapshot = &scene.until(BACKUP, "one", "BackupCompleted")["snapshot"];
+    let store = &scene.cluster.list("quoratebackups")[0]["spec"]["store"];
+    scene.s3.inject(Fault::StallDownloads);
+    let by_key = json!({"store": store, "key": snapshot["key"], "sha256": snapshot["sha256"]});
+    scene.apply(CLUSTER, "new", restore_from(by_key));
+    scene.until(CLUSTER, "new", "new-0");
+    scene
+        .cluster
+        .kubectl(&["delete", "qb", "one", "--wait=false"]);
+    assert_contains(
+        &scene
+            .until(CLUSTER, "new", "restoring the backup: ")
+            .to_string(),
+        "%",
+    );
+    assert_eq!(scene.s3.files("snapshots").len(), 2);
+
+    scene.s3.inject(Fault::None);
+    scene.until_gone("quoratebackups", "one");
+    let restored = Data::of(&format!("{}:2379", scene.cluster.address("new-0")));
+    assert!(restored.all().eq(data.all()));
+}
+
+#[test]
 fn a_schedule_reports_failures_and_gaps_and_recovers() {
     let Some(scene) = Scene::new("schedule", "http") else {
         return;

@@ -32,6 +32,7 @@ pub(super) enum Fault {
     CutDownloads(u32),
     /// Uploads stop in the middle, until the fault is removed.
     Stall,
+    StallDownloads,
     /// Every write gets the status 507.
     Full,
     /// Requests seem to come from a client whose clock is some hours off.
@@ -176,7 +177,12 @@ fn forward(
             (Fault::Full, true) if bytes.starts_with(b"PUT ") => break,
             _ => {}
         }
-        while is_request && is_middle && *fault() == Fault::Stall {
+        let stall = if is_request {
+            Fault::Stall
+        } else {
+            Fault::StallDownloads
+        };
+        while is_middle && *fault() == stall {
             std::thread::sleep(Duration::from_millis(20));
         }
         to.write_all(bytes)?;
