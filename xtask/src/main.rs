@@ -28,6 +28,7 @@ mod edges;
 mod gofail;
 mod images;
 mod more;
+mod moto;
 mod paths;
 mod prometheus;
 mod runner;

@@ -35,7 +35,6 @@ pub(crate) fn ensure() -> Result<()> {
             format!("{error}; without apt-get, install Prometheus so that it is on PATH")
         })?,
     };
-    create(&links)?;
     tools::link(&program, &links.join(NAME))
 }
 

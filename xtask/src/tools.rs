@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Result, gofail, paths, prometheus, steps};
+use crate::{Result, gofail, moto, paths, prometheus, steps};
 
 /// Programs of one Go module that are built together.
 struct Toolset {
@@ -73,7 +73,7 @@ pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 
 /// Toolsets that take only seconds to build. Every test run builds them; the others only for suites
 /// that need them.
-pub(crate) const QUICK: &[&str] = &["etcd", "benchmark", "history", prometheus::NAME];
+pub(crate) const QUICK: &[&str] = &["etcd", "benchmark", "history", prometheus::NAME, moto::NAME];
 
 struct Program {
     /// The name of the executable.
@@ -377,7 +377,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let names: Vec<&str> = TOOLSETS
         .iter()
         .map(|set| set.name)
-        .chain([prometheus::NAME])
+        .chain([prometheus::NAME, moto::NAME])
         .collect();
     if let Some(unknown) = chosen.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!(
@@ -409,19 +409,19 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
 pub(crate) fn ensure(wanted: &[&str]) -> BTreeMap<&'static str, String> {
     let go = go_version();
     let unpacked = wanted.contains(&prometheus::NAME).then(prometheus::ensure);
+    let installed = wanted.contains(&moto::NAME).then(moto::ensure);
     TOOLSETS
         .iter()
         .filter(|set| wanted.contains(&set.name))
         .filter_map(|set| Some((set.name, ensure_one(set, &go).err()?)))
         .chain(unpacked.and_then(|result| Some((prometheus::NAME, result.err()?))))
+        .chain(installed.and_then(|result| Some((moto::NAME, result.err()?))))
         .collect()
 }
 
 fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
     let cache = paths::cache()?.join("tools");
     let links = paths::tools_dir();
-    fs::create_dir_all(&links)
-        .map_err(|error| format!("cannot create {}: {error}", links.display()))?;
     let built = match go {
         Ok(version) => build(set, &cache, version)?,
         // Without Go, use tools that were built from the same sources before.
@@ -568,6 +568,10 @@ fn find_built(set: &Toolset, cache: &Path) -> Result<Option<PathBuf>> {
 /// Makes `at` a link to `file`. The new link is created under another name and renamed, so that
 /// tests that run concurrently always find a link.
 pub(crate) fn link(file: &Path, at: &Path) -> Result<()> {
+    if let Some(dir) = at.parent() {
+        fs::create_dir_all(dir)
+            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+    }
     if fs::read_link(at).is_ok_and(|target| target == file) {
         return Ok(());
     }

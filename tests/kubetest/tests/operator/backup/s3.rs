@@ -16,6 +16,8 @@ use super::tool::Process;
 use crate::cluster::STEP;
 
 pub(super) const BUCKET: &str = "backups";
+/// Requests to hosts in this domain have the bucket in the host name.
+pub(super) const DOMAIN: &str = "s3.invalid";
 pub(super) const CREDENTIALS: [(&str, &str); 2] = [
     ("AWS_ACCESS_KEY_ID", "quorate"),
     ("AWS_SECRET_ACCESS_KEY", "secret-of-the-test"),
@@ -67,7 +69,7 @@ impl S3 {
         let authority = Authority::new(dir.path(), "store");
         let mut command = Command::new(program);
         command
-            .args(["--quiet", "--port", &address])
+            .args(["--quiet", "--port", &address, "--virtual-domain", DOMAIN])
             .stdout(Stdio::null());
         command.args(["--access", CREDENTIALS[0].1, "--secret", CREDENTIALS[1].1]);
         if scheme == "https" {

@@ -3,18 +3,20 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use testkit::pki::Request;
 use testkit::{Kind, Member, eventually, report_skipped_test};
 
 use super::assert_contains;
 use super::data::put;
-use super::s3::{CREDENTIALS, Fault};
-use super::tool::{Tool, outcome, text};
+use super::s3::{BUCKET, CREDENTIALS, DOMAIN, Fault};
+use super::tool::{Process, Tool, outcome, text};
 use crate::cluster::STEP;
 use crate::control::{Control, program, run};
+use crate::world::workspace;
 
 fn header(member: &Member) -> Value {
     member.etcdctl().json(&["get", "a"])["header"].clone()
@@ -259,6 +261,74 @@ fn a_workload_identity_replaces_the_credentials() {
     )
     .unwrap();
     assert_contains(&agent.join().unwrap(), "token-of-the-pod");
+}
+
+/// IAM roles for service accounts: STS exchanges the Pod's token for credentials of a role.
+#[test]
+fn a_web_identity_with_the_documented_permissions_replaces_the_credentials() {
+    const TEST: &str = "a_web_identity";
+    let Some(python) = testkit::tool("moto/bin/python") else {
+        return report_skipped_test(TEST, "moto is missing; run `make tools`");
+    };
+    let Some(mut tool) = Tool::start(TEST, Kind::Quorate) else {
+        return;
+    };
+    let page = fs::read_to_string(workspace().join("docs/backup.md")).unwrap();
+    let row = page
+        .lines()
+        .find(|line| line.starts_with("| permissions"))
+        .unwrap();
+    let files = tool.s3.authority.issue(&Request::default());
+    let mut moto = Process::start(
+        Command::new(python)
+            .arg(workspace().join("tests/tools/moto/serve.py"))
+            .args([files.cert(), files.key(), BUCKET])
+            .args(row.split('`').filter(|word| word.starts_with("s3:")))
+            .stdout(Stdio::piped()),
+    );
+    let mut lines = BufReader::new(moto.0.stdout.take().unwrap()).lines();
+    let line = lines.next().expect("moto has started").unwrap();
+    let (port, role) = line.split_once(' ').unwrap();
+    tool.s3.url = format!("https://127.0.0.1:{port}");
+    tool.flags = vec![format!("--s3-ca-file={}", tool.s3.authority.cert())];
+    tool.data.put("a", "1");
+    assert_contains(&tool.save("one").unwrap_err(), "InvalidAccessKeyId");
+
+    let token = tool.s3.dir().join("token");
+    fs::write(&token, "token-of-the-pod").unwrap();
+    let run_as_role = |command: &mut Command| {
+        command
+            .env_clear()
+            .env("AWS_WEB_IDENTITY_TOKEN_FILE", &token);
+        outcome(
+            command
+                .env("AWS_ROLE_ARN", role)
+                .env("AWS_ENDPOINT_URL_STS", &tool.s3.url),
+        )
+        .unwrap()
+    };
+    let manifest = run_as_role(tool.command("save").arg("--name=one"));
+    let (mut member, mut restore) = tool.prepare(&serde_json::from_str(&manifest).unwrap());
+    run_as_role(&mut restore);
+    member.start();
+    tool.assert_same_data(&member);
+    run_as_role(tool.command("delete").arg("--name=one"));
+}
+
+/// The name has no address, so the server acts as the HTTP proxy too.
+#[test]
+fn the_bucket_may_be_in_the_host_name() {
+    let Some(mut tool) = Tool::start("the_bucket_may_be_in_the_host_name", Kind::Quorate) else {
+        return;
+    };
+    tool.s3.url = format!("http://{DOMAIN}");
+    let mut save = tool.command("save");
+    outcome(
+        save.env("HTTP_PROXY", &tool.s3.direct_url)
+            .arg("--name=one"),
+    )
+    .unwrap();
+    assert_eq!(tool.s3.files("d/snapshots").len(), 2);
 }
 
 #[test]

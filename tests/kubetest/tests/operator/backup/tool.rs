@@ -7,7 +7,7 @@ use serde_json::Value;
 use testkit::{Cluster, Kind, Member, Spec, ports};
 
 use super::data::Data;
-use super::s3::{BUCKET, CREDENTIALS, S3};
+use super::s3::{BUCKET, CREDENTIALS, DOMAIN, S3};
 use crate::control::kill_with_thread;
 
 /// A process that is killed when this is dropped.
@@ -90,7 +90,8 @@ impl Tool {
             &self.s3.url,
         ]);
         command
-            .args(["--s3-path-style", "--s3-retries=2"])
+            .args((!self.s3.url.ends_with(DOMAIN)).then_some("--s3-path-style"))
+            .arg("--s3-retries=2")
             .args(&self.flags);
         if name != "restore" {
             command.arg("--directory=d");
