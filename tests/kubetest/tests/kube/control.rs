@@ -78,9 +78,7 @@ impl Control {
 
     /// Runs kubectl; returns its output or its error.
     pub(crate) fn kubectl(&self, words: &[&str]) -> Result<String, String> {
-        let output = Command::new(program("kubectl"))
-            .arg("--kubeconfig")
-            .arg(&self.kubeconfig)
+        let output = kubectl(&self.kubeconfig)
             .args(words)
             .output()
             .expect("kubectl can be started");
@@ -160,6 +158,16 @@ pub(crate) fn program(name: &str) -> PathBuf {
     tool(name).unwrap_or_else(|| panic!("{name} is missing; run `make tools`"))
 }
 
+/// kubectl without garbage collection, which it does not need in its short life.
+pub(crate) fn kubectl(kubeconfig: &Path) -> Command {
+    let mut command = Command::new(program("kubectl"));
+    command
+        .env("GOGC", "off")
+        .arg("--kubeconfig")
+        .arg(kubeconfig);
+    command
+}
+
 /// Runs a program that must succeed; returns its standard output.
 pub(crate) fn run(command: &mut Command) -> String {
     let output = command
@@ -215,6 +223,8 @@ impl Process {
             .args(flags)
             // The tests parse the times in the log as UTC.
             .env("TZ", "UTC")
+            // Less garbage collection leaves the cores to the programs under test.
+            .env("GOGC", "400")
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the descriptor can be duplicated"))
             .stderr(log)

@@ -7,11 +7,13 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
-use kube::Client;
+use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
+use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Api, Client, ResourceExt as _};
 use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, tool};
 
-use crate::control::{Cache, Control, run};
+use crate::control::{Cache, Control, kubectl, run};
 use crate::fake_kubelet::Kubelet;
 
 /// Controllers that the tests need: garbage collection, protection, and service accounts.
@@ -65,9 +67,7 @@ impl World {
 /// Runs `kubectl apply --server-side -f -` with this kubeconfig. Returns its output or its error.
 pub(crate) fn apply(kubeconfig: &Path, object: &serde_json::Value) -> Result<String, String> {
     use std::io::Write as _;
-    let mut child = Command::new(crate::control::program("kubectl"))
-        .arg("--kubeconfig")
-        .arg(kubeconfig)
+    let mut child = kubectl(kubeconfig)
         .args(["apply", "--server-side", "-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -179,16 +179,12 @@ fn install_crds(kubeconfig: &Path) {
     if !crds.exists() {
         return;
     }
-    let output = run(Command::new(crate::control::program("kubectl"))
-        .arg("--kubeconfig")
-        .arg(kubeconfig)
+    let output = run(kubectl(kubeconfig)
         .args(["apply", "--server-side", "-f"])
         .arg(&crds));
     assert!(output.contains("quorateclusters"), "{output}");
     eventually("the CRDs", Duration::from_secs(20), || {
-        let output = Command::new(crate::control::program("kubectl"))
-            .arg("--kubeconfig")
-            .arg(kubeconfig)
+        let output = kubectl(kubeconfig)
             .args(["get", "quorateclusters,quoratemembers", "-A"])
             .output()
             .expect("kubectl can be started");
@@ -253,43 +249,53 @@ impl Ns {
         {
             name.push('x');
         }
+        let object = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+        let namespaces = Api::<Namespace>::all(world.client.clone());
         world
-            .apply(&serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}))
-            .unwrap_or_else(|error| panic!("{error}"));
+            .wait(namespaces.patch(&name, &PatchParams::apply("kubectl"), &Patch::Apply(object)))
+            .expect("the namespace is accepted");
+        let accounts = Api::<ServiceAccount>::namespaced(world.client.clone(), &name);
         eventually(
             "the default ServiceAccount",
             Duration::from_secs(20),
             || {
                 world
-                    .control
-                    .kubectl(&["-n", &name, "get", "serviceaccount", "default"])
+                    .wait(accounts.get("default"))
+                    .map_err(|error| error.to_string())
             },
         );
         Self { name, world }
+    }
+
+    /// Does not wait, because the control plane stops with the last test.
+    async fn delete(&self) -> kube::Result<()> {
+        let client = &self.world.client;
+        Api::<Namespace>::all(client.clone())
+            .delete(&self.name, &DeleteParams::default())
+            .await?;
+        // Objects with the finalizer of a stopped operator would never be deleted, and the namespace
+        // controller would retry without end, which adds up with a hundred namespaces.
+        let patch = Patch::Merge(serde_json::json!({"metadata": {"finalizers": null}}));
+        for kind in [
+            ApiResource::erase::<crd::QuorateCluster>(&()),
+            ApiResource::erase::<crd::QuorateMember>(&()),
+            ApiResource::erase::<crd::QuorateBackup>(&()),
+        ] {
+            let api = Api::<DynamicObject>::namespaced_with(client.clone(), &self.name, &kind);
+            for object in api.list(&ListParams::default()).await? {
+                // It may have been deleted since.
+                let _ = api
+                    .patch(&object.name_any(), &PatchParams::default(), &patch)
+                    .await;
+            }
+        }
+        Ok(())
     }
 }
 
 impl Drop for Ns {
     fn drop(&mut self) {
-        let kubectl = |words: &[&str]| self.world.control.kubectl(words);
-        // Do not wait, because the control plane stops with the last test.
-        let _ = kubectl(&["delete", "namespace", &self.name, "--wait=false"]);
-        // Objects with the finalizer of a stopped operator would never be deleted, and the API
-        // server would retry without end, which adds up with hundreds of namespaces.
-        if !whole() {
-            return;
-        }
-        let kinds = "quoratecluster,quoratemember";
-        let remaining =
-            kubectl(&["-n", &self.name, "get", kinds, "--output=name"]).unwrap_or_default();
-        let remaining: Vec<&str> = remaining
-            .lines()
-            .filter(|line| line.contains('/'))
-            .collect();
-        if !remaining.is_empty() {
-            let remove_finalizers = r#"--patch={"metadata":{"finalizers":null}}"#;
-            let patch = ["-n", &self.name, "patch", "--type=merge", remove_finalizers];
-            let _ = kubectl(&[&patch[..], &remaining].concat());
-        }
+        // The test may have deleted it.
+        let _ = self.world.wait(self.delete());
     }
 }
