@@ -18,7 +18,8 @@
 #   make run-kube   the operator from its chart and a QuorateCluster of three; prints the KUBECONFIG; ARGS="--nodes 1"
 #   make test-kube  the operator's tests in their long forms, then scenarios with a real kubelet;
 #                   with KUBECONFIG=... and REGISTRY=... only the scenarios, on that Kubernetes, without those that
-#                   break nodes; needs the images in the registry (make kube-images); ARGS="--keep" keeps the logs
+#                   break nodes; needs the images in the registry (make kube-images); ARGS="--keep" keeps the logs;
+#                   IMAGES=--quick uses images without optimisation, which build much faster
 
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
@@ -104,8 +105,8 @@ kube-tools: need-rust need-go
 
 # The version to upgrade to is a second build of the same source. 0.1.0 is built last and remains in the target folder.
 kube-images: need-rust
-	@QUORATE_VERSION=0.2.0 cargo xtask images quorate quorate-operator
-	@cargo xtask images quorate quorate-operator kube-cluster pause
+	@QUORATE_VERSION=0.2.0 cargo xtask images $(IMAGES) quorate quorate-operator
+	@cargo xtask images $(IMAGES) quorate quorate-operator kube-cluster pause
 
 need-rust:
 	$(call need,cargo,curl --proto '=https' -sSf https://sh.rustup.rs | sh)
