@@ -123,7 +123,7 @@ impl Display for WaitingOn {
             ),
             WaitingOn::NoLeader { answering, needed } => write!(
                 f,
-                "{answering} voters answer, {needed} are needed, but there is no leader"
+                "there is no leader, although enough voters answer: {answering}, for a quorum of {needed}"
             ),
             WaitingOn::RecoveryRefused(why) => write!(f, "the recovery request is rejected: {why}"),
             WaitingOn::OthersMayDecide { members, needed } => write!(
