@@ -55,7 +55,7 @@ chaos-membership: need-rust
 	cargo build --workspace --all-targets
 	QUORATE_SEED_FIRST=$(or $(SEED),1) QUORATE_WALKS=$(or $(WALKS),200) QUORATE_WALK_STEPS=$(or $(STEPS),30) \
 	QUORATE_WALK_S=$(or $(TIME_S),200) QUORATE_WALKS_AT_ONCE=$(or $(AT_ONCE),2) \
-	cargo test --workspace --test robustness walks::walks_keep -- --nocapture
+	cargo test --workspace --test robustness walks::random_walks -- --nocapture
 
 bench: need-rust tools
 	cargo build --release --package quorate
