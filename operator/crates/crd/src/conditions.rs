@@ -132,6 +132,8 @@ names! {
         MemberCannotStart,
         /// A member is healthy, but another container of its Pod is not ready.
         SidecarNotReady,
+        /// A member is healthy, but Kubernetes does not report its Pod as ready.
+        PodNotReady,
         /// A member has not been healthy for long enough yet.
         MemberSettling,
         /// A Pod is being deleted.

@@ -86,6 +86,8 @@ pub enum WaitingOn {
     MemberCannotStart { member: String, how: Broken },
     /// A member is healthy, but another container of its Pod is not ready.
     SidecarNotReady { member: String, container: String },
+    /// A member is healthy, but Kubernetes does not report its Pod as ready.
+    PodNotReady { member: String },
     /// A member's probes succeed, but not for long enough to count as healthy.
     MemberSettling {
         member: String,
@@ -379,6 +381,7 @@ impl WaitingOn {
             WaitingOn::MemberStarting { .. } => "MemberStarting",
             WaitingOn::MemberCannotStart { .. } => "MemberCannotStart",
             WaitingOn::SidecarNotReady { .. } => "SidecarNotReady",
+            WaitingOn::PodNotReady { .. } => "PodNotReady",
             WaitingOn::MemberSettling { .. } => "MemberSettling",
             WaitingOn::PodTerminating { .. } => "PodTerminating",
             WaitingOn::NodeSilent { .. } => "NodeSilent",
@@ -417,6 +420,7 @@ impl WaitingOn {
             | WaitingOn::MemberStarting { member, .. }
             | WaitingOn::MemberCannotStart { member, .. }
             | WaitingOn::SidecarNotReady { member, .. }
+            | WaitingOn::PodNotReady { member }
             | WaitingOn::MemberSettling { member, .. }
             | WaitingOn::PodTerminating { member, .. }
             | WaitingOn::NodeSilent { member }

@@ -5,8 +5,8 @@ use quorum::Step;
 
 use crate::facts::{Replacement, broken, claim_deleted, is_terminating, pod, unready_sidecar};
 use crate::{
-    Action, BlockedChange, MemberObject, OperationKind, Replace, Target, Version, VersionRefused,
-    WaitingOn,
+    Action, BlockedChange, MemberObject, OperationKind, PodPhase, Replace, Target, Version,
+    VersionRefused, WaitingOn,
 };
 
 use super::{Next, Planner};
@@ -401,6 +401,10 @@ impl Planner<'_> {
                     member: object.name.clone(),
                     container: container.clone(),
                 });
+            } else if pod(object).is_some_and(|pod| pod.phase == PodPhase::Running { ready: false })
+            {
+                let member = object.name.clone();
+                self.note(WaitingOn::PodNotReady { member });
             }
         }
         Next::Idle

@@ -311,6 +311,11 @@ impl Display for WaitingOn {
                     ),
                 }
             }
+            WaitingOn::PodNotReady { member } => write!(
+                f,
+                "{member} is healthy, but its pod is not ready, so the Service routes no clients to \
+                 it; if that lasts, check the probe and the readiness gates in `kubectl describe pod {member}`"
+            ),
             WaitingOn::SidecarNotReady { member, container } => write!(
                 f,
                 "container {container} of {member} is not ready, so the Service routes no clients \

@@ -366,6 +366,9 @@ impl Scenario {
                 };
                 world.bad_revisions.insert(first.to_owned(), why);
             }
+            "bad-gate" => {
+                world.bad_gates.insert(first.to_owned());
+            }
             "bad-sidecar" => {
                 world.bad_sidecars.insert(first.to_owned());
             }

@@ -43,6 +43,8 @@ pub(crate) struct World {
     pub bad_revisions: BTreeMap<String, Pending>,
     /// Revisions with a sidecar that does not become ready.
     pub bad_sidecars: BTreeSet<String>,
+    /// Revisions whose Pods have a readiness gate that stays false.
+    pub bad_gates: BTreeSet<String>,
     pub versions: BTreeMap<String, Version>,
     /// Members that the operator did not add.
     pub unknown_members: Vec<Role>,
@@ -299,6 +301,7 @@ impl World {
             learners_max: 2,
             bad_revisions: BTreeMap::new(),
             bad_sidecars: BTreeSet::new(),
+            bad_gates: BTreeSet::new(),
             versions: BTreeMap::from([("r1".to_owned(), version)]),
             unknown_members: Vec::new(),
             cut_off: None,
@@ -607,7 +610,8 @@ impl World {
                     }),
                     Phase::Stuck(why) => PodPhase::Pending(pending(why)),
                     Phase::Running => PodPhase::Running {
-                        ready: member.probed == ProbeResult::Good,
+                        ready: member.probed == ProbeResult::Good
+                            && !self.bad_gates.contains(&pod.revision),
                     },
                     Phase::Crashing => PodPhase::CrashLooping { restarts: 6 },
                     Phase::Leaving | Phase::Terminating => PodPhase::Terminating,
