@@ -3,6 +3,12 @@
 use super::{Facts, PREPARING_MAX_MS, pod};
 use crate::{MemberObject, Pending, Pod, PodPhase, Replace, Volume, VolumePhase};
 
+/// This many released claims are also left by an ordinary scale-down.
+const RETRIES_WITHOUT_BACKOFF: usize = 2;
+
+/// With the default of ten minutes, a learner is then replaced every 21 hours.
+const DOUBLINGS_MAX: usize = 7;
+
 const HOUR_MS: u64 = 3_600_000;
 
 /// Whether a failed member may be replaced now.
@@ -96,8 +102,25 @@ impl<'a> Facts<'a> {
             .replace_failed_after_ms
             .unwrap_or(self.policy.operation_timeout_ms);
         let at_once = why == Replace::Corrupt || why == Replace::VolumeLost;
-        let waited = self.evident_ms(object) >= Some(replace_after_ms);
+        let factor = match why {
+            Replace::CrashLoop | Replace::NotPrepared => self.backoff_factor(object),
+            _ => 1,
+        };
+        let waited = self.evident_ms(object) >= Some(replace_after_ms.saturating_mul(factor));
         (!self.serves(object) && (at_once || waited)).then_some(why)
+    }
+
+    /// Each learner that cannot start leaves a retained claim, and the next one usually fails for the
+    /// same cause. So the time doubles with each further claim in a row before this member.
+    fn backoff_factor(&self, object: &MemberObject) -> u64 {
+        let is_released = |number: &u64| {
+            let mut kept = self.observed.kept_volumes.iter().flatten();
+            kept.any(|volume| volume.number == *number && volume.released)
+        };
+        let in_a_row = (0..object.number).rev().take_while(is_released).count();
+        1 << in_a_row
+            .saturating_sub(RETRIES_WITHOUT_BACKOFF)
+            .min(DOUBLINGS_MAX)
     }
 
     /// Evidence that an unhealthy member will not recover by itself.

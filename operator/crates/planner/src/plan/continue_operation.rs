@@ -50,7 +50,7 @@ impl<'a> Planner<'a> {
             && pod(object).is_some_and(|pod| pod.start == Start::New)
             // Its data would be lost with its Pod. It will be replaced instead.
             && !claim_deleted(object)
-&& !self.facts.is_ephemeral()
+            && !self.facts.is_ephemeral()
         {
             return match self.delete_pod(object, Why::Begun) {
                 Next::Idle => self.wait_for(object),
