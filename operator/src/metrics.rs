@@ -112,10 +112,10 @@ impl Metrics {
         let acts = self.acts.lock();
         let acts: Vec<_> = acts
             .iter()
-            .map(|(kind, count)| (format!("act=\"{kind}\""), *count))
+            .map(|(kind, count)| (format!("action=\"{kind}\""), *count))
             .collect();
         text.labelled(
-            "quorate_operator_acts_total",
+            "quorate_operator_actions_total",
             "counter",
             "Completed actions.",
             &acts,
@@ -213,7 +213,7 @@ mod tests {
         let text = metrics.text();
         for line in [
             "quorate_operator_reconcile_total 1",
-            "quorate_operator_acts_total{act=\"MemberPromote\"} 1",
+            "quorate_operator_actions_total{action=\"MemberPromote\"} 1",
             "quorate_operator_cluster_healthy_voters{namespace=\"shop\",cluster=\"orders\"} 2",
             "quorate_operator_cluster_blocked{namespace=\"shop\",cluster=\"orders\",reason=\"QuorumUnsafe\"} 1",
         ] {
