@@ -73,7 +73,7 @@ pub(crate) struct Users {
 }
 
 /// A Secret of the cluster with a certificate.
-struct Wanted {
+struct DesiredSecret {
     name: String,
     subject: Subject,
     /// The Secret of a user or of cert-manager that is copied; `None`: the operator issues it.
@@ -215,7 +215,7 @@ impl Reconciler<'_> {
             authority = Some(own);
         }
         let mut server = None;
-        for Wanted { name, subject, .. } in &wanted {
+        for DesiredSecret { name, subject, .. } in &wanted {
             let leaf = match (&authority, given.get(name)) {
                 (Some(authority), _) => Leaf::Issued { authority, subject },
                 (None, Some(pair)) => Leaf::Given(pair),
@@ -322,7 +322,7 @@ impl Reconciler<'_> {
         &self,
         cluster: &QuorateCluster,
         issuer: &IssuerRef,
-        wanted: &Wanted,
+        wanted: &DesiredSecret,
     ) -> Result<(), Error> {
         let (name, Subject { common_name, names }) = (&wanted.name, &wanted.subject);
         let secret = issued_secret_name(name);
@@ -342,7 +342,7 @@ impl Reconciler<'_> {
     async fn given(
         &self,
         cluster: &QuorateCluster,
-        wanted: &Wanted,
+        wanted: &DesiredSecret,
         origin: &str,
         now_s: u64,
     ) -> Result<(KeyPair, String), Error> {
@@ -492,9 +492,9 @@ impl Reconciler<'_> {
 }
 
 /// The Secrets with certificates, first that of the members.
-fn wanted(cluster: &QuorateCluster) -> Vec<Wanted> {
+fn wanted(cluster: &QuorateCluster) -> Vec<DesiredSecret> {
     let (name, tls) = (cluster.name_any(), &cluster.spec.tls);
-    let one = |secret: &str, common_name: &str, given: Option<&String>| Wanted {
+    let one = |secret: &str, common_name: &str, given: Option<&String>| DesiredSecret {
         name: secret.to_owned(),
         subject: Subject {
             common_name: common_name.to_owned(),

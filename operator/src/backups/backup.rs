@@ -48,7 +48,9 @@ pub(super) async fn reconcile(
     match &backup.metadata.deletion_timestamp {
         Some(_) if !has_finalizer => return Ok(None),
         Some(since) if deletes_data => return delete(shared, backup, since.0).await,
-        _ if has_finalizer != deletes_data => return hold(shared, backup, deletes_data).await,
+        _ if has_finalizer != deletes_data => {
+            return update_finalizer(shared, backup, deletes_data).await;
+        }
         _ => {}
     }
     let mut status = backup.status.clone().unwrap_or_default();
@@ -182,7 +184,7 @@ async fn delete(
     since: Timestamp,
 ) -> kube::Result<Option<Duration>> {
     let Some(source) = backup.source() else {
-        return hold(shared, backup, false).await;
+        return update_finalizer(shared, backup, false).await;
     };
     let is_old = |time| Timestamp::now().duration_since(time) > DELETION_RETRY;
     if let Some(pod) = shared.pod(backup, Task::Save).await? {
@@ -206,11 +208,13 @@ async fn delete(
         {
             Ok(()) => return Ok(Some(POLL)),
             // The operator may lack the permission to watch namespaces.
-            Err(error) if is_namespace_deleted(&error) => return hold(shared, backup, false).await,
+            Err(error) if is_namespace_deleted(&error) => {
+                return update_finalizer(shared, backup, false).await;
+            }
             error => creation_message(&error),
         },
         Some(pod) => match task::result(&pod) {
-            Some(Ok(_)) => return hold(shared, backup, false).await,
+            Some(Ok(_)) => return update_finalizer(shared, backup, false).await,
             Some(Err(error)) => {
                 if is_old(created(&pod)) {
                     shared.delete_pod(backup, &pod).await?;
@@ -234,7 +238,7 @@ async fn delete(
             problem,
             "cannot delete the data that a failed backup may have left"
         );
-        return hold(shared, backup, false).await;
+        return update_finalizer(shared, backup, false).await;
     }
     report_deletion(shared, backup, &problem).await
 }
@@ -289,7 +293,7 @@ pub(super) fn is_being_restored(shared: &Backups, backup: &QuorateBackup) -> boo
 }
 
 /// Adds or removes the finalizer.
-async fn hold(
+async fn update_finalizer(
     shared: &Backups,
     backup: &QuorateBackup,
     there: bool,

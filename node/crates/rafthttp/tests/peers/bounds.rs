@@ -259,7 +259,7 @@ fn a_remote_that_moved_is_answered_at_its_new_url() {
 fn random_requests_do_not_stop_the_listener() {
     let b = Member::start(2);
     let mut seed = 1_u64;
-    let mut dice = move || {
+    let mut rng = move || {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33) as usize
     };
@@ -271,15 +271,15 @@ fn random_requests_do_not_stop_the_listener() {
         "/members/hashkv",
     ];
     for _ in 0..200 {
-        let path = paths[dice() % paths.len()];
-        let method = ["GET", "POST", "PUT"][dice() % 3];
+        let path = paths[rng() % paths.len()];
+        let method = ["GET", "POST", "PUT"][rng() % 3];
         let mut request = format!("{method} {path} HTTP/1.1\r\n{}", headers("c1")).into_bytes();
-        let size = dice() % 300;
+        let size = rng() % 300;
         request.extend(format!("Content-Length: {size}\r\n\r\n").into_bytes());
-        request.extend((0..size).map(|_| dice() as u8));
-        for _ in 0..dice() % 3 {
-            let at = dice() % request.len();
-            request[at] = dice() as u8;
+        request.extend((0..size).map(|_| rng() as u8));
+        for _ in 0..rng() % 3 {
+            let at = rng() % request.len();
+            request[at] = rng() as u8;
         }
         let mut tcp = TcpStream::connect(b.address).unwrap();
         let _ = tcp.write_all(&request);

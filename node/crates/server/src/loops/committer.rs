@@ -352,9 +352,9 @@ mod tests {
         let (backend, mut writer, committer) =
             backend::Backend::open(disk.clone(), path, options).expect("a database");
         let control: Arc<Control> = Arc::default();
-        let (told, fatal) = mpsc::channel();
+        let (sender, fatal) = mpsc::channel();
         let tell = Arc::new(move |reason: String| {
-            let _ = told.send(reason);
+            let _ = sender.send(reason);
         });
         let _thread =
             CommitterThread::start(committer, control.clone(), Duration::from_millis(1), tell)
@@ -430,12 +430,12 @@ mod tests {
     #[test]
     fn a_panic_stops_the_member_and_fails_requests() {
         let control: Arc<Control> = Arc::default();
-        let (told, fatal) = mpsc::channel();
+        let (sender, fatal) = mpsc::channel();
         let waiting = control.commit();
         let guard = Guard {
             control: control.clone(),
             fatal: Arc::new(move |reason: String| {
-                let _ = told.send(reason);
+                let _ = sender.send(reason);
             }),
             stopped_in_order: false,
         };
