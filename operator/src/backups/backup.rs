@@ -189,7 +189,12 @@ async fn delete(
     let is_old = |time| Timestamp::now().duration_since(time) > DELETION_RETRY;
     if let Some(pod) = shared.pod(backup, Task::Save).await? {
         shared.delete_pod(backup, &pod).await?;
-        if !is_old(since) {
+        if !pod
+            .metadata
+            .deletion_timestamp
+            .iter()
+            .any(|time| is_old(time.0))
+        {
             return Ok(Some(POLL));
         }
         let problem = format!(
@@ -199,6 +204,10 @@ async fn delete(
         return report_deletion(shared, backup, &problem).await;
     }
     if is_being_restored(shared, backup) {
+        if is_old(since) {
+            let problem = "a QuorateCluster in this namespace is still being restored from it";
+            return report_deletion(shared, backup, problem).await;
+        }
         return Ok(Some(RETRY));
     }
     let problem = match shared.pod(backup, Task::Delete).await? {
