@@ -14,12 +14,16 @@ use crate::store::Store;
 /// A search lists the archive, which takes 17 requests for each day of it.
 const INTERVAL: Duration = Duration::from_secs(3600);
 
+/// A search that has failed is repeated after this time.
+const RETRY: Duration = Duration::from_secs(60);
+
 /// Searches run on another thread, so that they delay no upload.
 pub(crate) struct Audit {
     store: Arc<Store>,
     directory: Directory,
     due: Instant,
-    running: Option<JoinHandle<Option<Gap>>>,
+    running: Option<JoinHandle<Result<Option<Gap>>>>,
+    found: Option<Gap>,
 }
 
 impl Audit {
@@ -29,10 +33,11 @@ impl Audit {
             directory,
             due: Instant::now(),
             running: None,
+            found: None,
         }
     }
 
-    /// Starts a search if one is due, and returns the result of one that has ended. All revisions of
+    /// Starts a search if one is due, and returns a gap that `head` does not have. All revisions of
     /// `head` must be stored.
     pub(crate) fn poll(&mut self, head: &Head) -> Option<Gap> {
         if self.running.is_none() && Instant::now() >= self.due {
@@ -42,17 +47,21 @@ impl Audit {
             let runtime = tokio::runtime::Handle::current();
             self.running = Some(std::thread::spawn(move || {
                 let _entered = runtime.enter();
-                search(&store, &directory, &head).unwrap_or_else(|error| {
-                    eprintln!("cannot check the archive for lost objects: {error:#}");
-                    None
-                })
+                search(&store, &directory, &head)
             }));
         }
-        let ended = self.running.take_if(|thread| thread.is_finished())?;
-        // A compaction may have caused a later gap in the meantime.
-        ended
-            .join()
-            .ok()?
+        let ended = self.running.take_if(|thread| thread.is_finished());
+        match ended.and_then(|thread| thread.join().ok()) {
+            Some(Ok(gap)) => self.found = gap,
+            Some(Err(error)) => {
+                eprintln!("cannot check the archive for lost objects: {error:#}");
+                self.due = Instant::now() + RETRY;
+            }
+            None => {}
+        }
+        // The gap is kept, because the write of the head may fail.
+        self.found
+            .clone()
             .filter(|gap| gap.last_revision > head.start_revision)
     }
 }
@@ -61,10 +70,10 @@ impl Audit {
 fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Option<Gap>> {
     let newest = || -> Result<_> {
         Ok(directory
-            .manifests(store)?
-            .iter()
-            .map(|one| one.revision)
-            .max())
+            .snapshot_revisions(store)?
+            .into_iter()
+            .max()
+            .flatten())
     };
     let Some(snapshot) = newest()? else {
         return Ok(None);

@@ -46,11 +46,9 @@ fn unneeded_revisions(store: &Store, directory: &Directory) -> Result<Vec<String
         return Ok(Vec::new());
     };
     let segments = directory.segments(store)?.into_iter();
-    let oldest = directory
-        .manifests(store)?
-        .iter()
-        .map(|one| one.revision)
-        .min();
+    // A snapshot of an unknown revision may need all segments.
+    let snapshots = directory.snapshot_revisions(store)?.into_iter();
+    let oldest = snapshots.map(Option::unwrap_or_default).min();
     Ok(match oldest {
         Some(oldest) => segments
             .filter(|(revisions, _)| *revisions.end() <= oldest)

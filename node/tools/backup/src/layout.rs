@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use anyhow::Result;
 use api::mvccpb::Event;
 use jiff::Timestamp;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::store::Store;
@@ -43,23 +44,16 @@ impl Directory {
         format!("{}/revisions/{first:019}-{last:019}.{extension}", self.0)
     }
 
-    /// A damaged head counts as lost, so that it blocks neither the archiver nor deletions.
     pub(crate) fn read_head(&self, store: &Store) -> Result<Option<Head>> {
-        let is_damaged = |error: &serde_json::Error| !error.is_io();
-        match store.get_json(&self.head()) {
-            Err(error) if error.downcast_ref().is_some_and(is_damaged) => {
-                eprintln!("ignoring the damaged head of the archive: {error:#}");
-                Ok(None)
-            }
-            result => result,
-        }
+        read_unless_damaged(store, &self.head())
     }
 
-    pub(crate) fn manifests(&self, store: &Store) -> Result<Vec<Manifest>> {
+    /// The revision of each snapshot; `None` if its manifest is damaged or was just deleted.
+    pub(crate) fn snapshot_revisions(&self, store: &Store) -> Result<Vec<Option<i64>>> {
         let is_manifest = |key: String| key.ends_with(".json").then_some(key);
         let keys = store.list(&format!("{}/snapshots", self.0), is_manifest)?;
         keys.iter()
-            .filter_map(|key| store.get_json(key).transpose())
+            .map(|key| Ok(read_unless_damaged(store, key)?.map(|one: Manifest| one.revision)))
             .collect()
     }
 
@@ -83,6 +77,20 @@ impl Directory {
         let mut segments = store.list(&format!("{}/revisions", self.0), with_revisions)?;
         segments.sort_by(|a, b| a.1.cmp(&b.1));
         Ok(segments)
+    }
+}
+
+/// A damaged object counts as lost, so that it blocks neither the archiver nor deletions. No restore
+/// can use it either.
+fn read_unless_damaged<T: DeserializeOwned>(store: &Store, key: &str) -> Result<Option<T>> {
+    // Valid JSON with other fields may be that of a later version.
+    let is_damaged = |error: &serde_json::Error| error.is_syntax() || error.is_eof();
+    match store.get_json(key) {
+        Err(error) if error.downcast_ref().is_some_and(is_damaged) => {
+            eprintln!("ignoring a damaged object: {error:#}");
+            Ok(None)
+        }
+        result => result,
     }
 }
 

@@ -1,8 +1,11 @@
 //! A blocking client that writes and reads the data of these tests.
 
 use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use api::etcdserverpb::{
+    LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use tokio::runtime::Runtime;
@@ -12,6 +15,7 @@ use crate::rng::Rng;
 
 pub(super) struct Data {
     client: KvClient<Channel>,
+    leases: LeaseClient<Channel>,
     runtime: Runtime,
 }
 
@@ -26,8 +30,13 @@ impl Data {
         let channel = runtime
             .block_on(channel.connect())
             .expect("the member runs");
+        let leases = LeaseClient::new(channel.clone());
         let client = KvClient::new(channel).max_decoding_message_size(usize::MAX);
-        Self { client, runtime }
+        Self {
+            client,
+            leases,
+            runtime,
+        }
     }
 
     /// Runs one transaction, and returns the revision.
@@ -50,6 +59,25 @@ impl Data {
 
     pub(super) fn put(&self, key: &str, value: &str) -> i64 {
         self.write([put(key, value.to_owned(), 0)])
+    }
+
+    pub(super) fn grant(&self, id: i64, ttl: i64) {
+        let request = LeaseGrantRequest { id, ttl };
+        let response = self
+            .runtime
+            .block_on(self.leases.clone().lease_grant(request));
+        response.expect("the lease is granted");
+    }
+
+    pub(super) fn granted_ttl(&self, id: i64) -> i64 {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let response = self
+            .runtime
+            .block_on(self.leases.clone().lease_time_to_live(request));
+        response
+            .expect("the read succeeds")
+            .into_inner()
+            .granted_ttl
     }
 
     /// Writes values of 8000 bytes. Half of each value cannot be compressed.

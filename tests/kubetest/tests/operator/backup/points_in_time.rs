@@ -233,6 +233,11 @@ fn a_gap_in_the_archive_is_never_skipped() {
     // The archiver notices a lost segment without a restore.
     drop(archiver);
     fs::remove_file(tool.s3.files("revisions/0").pop().unwrap()).unwrap();
+    fs::write(tool.s3.file("d/snapshots/first.json"), "{").unwrap();
+    assert_contains(
+        &outcome(tool.command("delete").arg("--name=other")).unwrap(),
+        " 0 objects",
+    );
     let _archiver = tool.archiver();
     tool.until_logged("the store has lost the revisions 8 to 8");
     let head = tool.until_archived();
@@ -302,6 +307,29 @@ fn another_history_is_not_appended_to_the_archive() {
     tool.data.put("a", "3");
     tool.until_logged("revision 2 differs");
     assert_eq!(tool.s3.files("revisions/0").len(), 1);
+}
+
+#[test]
+fn each_of_many_leases_is_restored_with_its_ttl() {
+    let Some(tool) = Tool::start("each_of_many_leases", Kind::Quorate) else {
+        return;
+    };
+    let _archiver = tool.archiver();
+    tool.until_archived();
+    let manifest = tool.save("one").unwrap();
+    // More than the archiver queries concurrently.
+    let ids: Vec<i64> = (1000..1300).collect();
+    ids.iter().for_each(|id| tool.data.grant(*id, *id));
+    for ids in ids.chunks(100) {
+        tool.data
+            .write(ids.iter().map(|id| put(&id.to_string(), "", *id)));
+    }
+    tool.until_archived();
+    let member = tool.restore(&manifest, &["--latest"]);
+    let restored = Data::of(&member.endpoint());
+    for id in ids {
+        assert_eq!(restored.granted_ttl(id), id);
+    }
 }
 
 #[test]
