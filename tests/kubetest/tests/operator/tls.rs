@@ -271,14 +271,65 @@ pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
 }
 
 #[test]
+fn members_and_operator_use_the_certificates_of_the_user() {
+    let Some(world) = world("members_and_operator_use_the_certificates_of_the_user") else {
+        return;
+    };
+    let cluster = Cluster::planned(world, "tls-own");
+    let (namespace, dir) = (&cluster.ns.name, tempfile::tempdir().unwrap());
+    let authority = testkit::pki::Authority::new(dir.path(), "company");
+    let addresses = &tls_of(&cluster, &json!({}))["extraNames"];
+    let names = ["q", "q-peers", "*.q-peers"].map(|name| format!("{name}.{namespace}.svc"));
+    let addresses = addresses
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|one| one.as_str());
+    let of_members: Vec<&str> = addresses.chain(names.iter().map(String::as_str)).collect();
+    for (name, hosts) in [
+        ("server", &of_members[..]),
+        ("shop", &[]),
+        ("quorate-operator", &[]),
+    ] {
+        let files = authority.issue(&testkit::pki::Request {
+            common_name: name,
+            hosts,
+            ..Default::default()
+        });
+        let [ca, cert, key] = [
+            ("ca.crt", authority.cert()),
+            ("tls.crt", files.cert()),
+            ("tls.key", files.key()),
+        ]
+        .map(|(key, file)| format!("--from-file={key}={file}"));
+        cluster.kubectl(&["create", "secret", "generic", name, &ca, &cert, &key]);
+    }
+    let mut spec = spec(3);
+    spec["auth"] = json!({"enabled": true});
+    spec["tls"] = json!({"enabled": true, "serverSecretName": "server", "clientSecretName": "shop",
+        "operatorSecretName": "quorate-operator"});
+    cluster.apply(&spec);
+    let operator = Operator::start(world, &Options::of(namespace));
+    cluster.until_ready(3, STEP * 2);
+    let shop = etcdctl(&cluster, "shop");
+    shop.ok(&["put", "key", "value"]);
+    assert!(!shop.run(&["user", "list"]).status.success());
+    operator.assert_permissions_suffice();
+}
+
+#[test]
 fn a_new_cluster_with_tls_accepts_only_clients_with_its_certificate() {
     let Some(world) = world("a_new_cluster_with_tls_accepts_only_clients_with_its_certificate")
     else {
         return;
     };
     let cluster = Cluster::planned(world, "tls");
-    let mut spec = spec(3);
-    spec["tls"] = tls_of(&cluster, &json!({}));
+    // The example of the README.
+    let readme = std::fs::read_to_string(crate::world::workspace().join("README.md")).unwrap();
+    let example = readme.split("YAML\n").nth(1).unwrap();
+    let mut spec = serde_yaml::from_str::<serde_json::Value>(example).unwrap()["spec"].take();
+    spec["tls"]["extraNames"] = tls_of(&cluster, &json!({}))["extraNames"].take();
+    spec["membership"] = json!({"minHealthySeconds": 0});
     cluster.apply(&spec);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(3, STEP * 2);
