@@ -267,6 +267,12 @@ impl Handle {
         peers.iter().map(view).collect()
     }
 
+    /// How many more connections the peer port accepts. A listener without TLS reserves one for its
+    /// next connection.
+    pub fn connections_available(&self) -> usize {
+        self.shared.connection_permits.available_permits()
+    }
+
     /// The number of requests on the peer port that this member has rejected, by HTTP status.
     pub fn rejected_requests(&self) -> Vec<(u16, u64)> {
         let rejected = self.shared.rejected.lock();

@@ -190,6 +190,7 @@ fn connections_are_bounded() {
         config.limits.connections_max = 3;
         config.timeouts.read = Duration::from_secs(60);
     });
+    assert!(b.transport.connections_available() >= 2);
     let mut held: Vec<TcpStream> = (0..3)
         .map(|_| TcpStream::connect(b.address).unwrap())
         .collect();
@@ -210,6 +211,7 @@ fn connections_are_bounded() {
         waiting.read(&mut first).is_err(),
         "a fourth connection is served, beyond the limit"
     );
+    assert_eq!(b.transport.connections_available(), 0);
     held.pop();
     waiting
         .set_read_timeout(Some(Duration::from_secs(10)))

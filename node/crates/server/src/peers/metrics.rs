@@ -113,6 +113,20 @@ impl Peers {
             &from,
             |peer| peer.stats.snapshot_received.in_flight,
         );
+        text.gauge(
+            "quorate_peer_connections_available",
+            "The number of further connections that the peer port accepts.",
+            self.handle.connections_available(),
+        );
+        text.gauge(
+            "quorate_peer_remotes",
+            "The number of peers that have connected and are not in the membership.",
+            self.handle
+                .peers()
+                .iter()
+                .filter(|peer| peer.remote)
+                .count(),
+        );
         let rejected = self.handle.rejected_requests();
         let rejected: Vec<(String, u64)> = rejected
             .into_iter()
