@@ -46,7 +46,7 @@ const SUITES: &[Suite] = &[
     // Unit, property, script, crash and simulation tests. They are CPU-bound and use both cores.
     Suite {
         name: "fast",
-        budget_s: 160,
+        budget_s: 90,
         packages: Packages::Rest,
         needs: &[],
         at_once: 2,
@@ -55,17 +55,17 @@ const SUITES: &[Suite] = &[
     // Real members with etcd's tools and kill -9.
     Suite {
         name: "store",
-        budget_s: 200,
+        budget_s: 190,
         packages: Packages::These(&["e2e"]),
         needs: &["etcd"],
         at_once: 1,
-        threads: 2,
+        threads: 4,
     },
     // Membership changes, and short random sequences of them under load. Most of the time the tests
     // wait until members count as connected.
     Suite {
         name: "membership",
-        budget_s: 170,
+        budget_s: 105,
         packages: Packages::Modules(&[
             (
                 "e2e",
@@ -75,12 +75,12 @@ const SUITES: &[Suite] = &[
         ]),
         needs: &["etcd"],
         at_once: 2,
-        threads: 3,
+        threads: 4,
     },
     // One minute of kills; the Porcupine checker verifies that the history is linearizable.
     Suite {
         name: "history",
-        budget_s: 120,
+        budget_s: 115,
         packages: Packages::These(&["robustness"]),
         needs: &["etcd", "history"],
         at_once: 1,
@@ -96,20 +96,20 @@ const SUITES: &[Suite] = &[
         at_once: 1,
         threads: 1,
     },
-    // A Kubernetes API server on three members, which use both cores: one test at a time.
+    // A Kubernetes API server on three members.
     Suite {
         name: "kube",
-        budget_s: 90,
+        budget_s: 100,
         packages: Packages::These(&["kubetest"]),
         needs: &["etcd", "kube", "kubeload"],
-        at_once: 1,
-        threads: 1,
+        at_once: 2,
+        threads: 2,
     },
     // The operator, its CRDs and its charts with a real API server, and members as processes. Most
     // of the time the tests wait until members have been healthy for five seconds.
     Suite {
         name: "operator",
-        budget_s: 330,
+        budget_s: 480,
         packages: Packages::Modules(&[("kubetest", OPERATOR_MODULES)]),
         needs: &[
             "cert-manager",
@@ -121,7 +121,7 @@ const SUITES: &[Suite] = &[
             "s3",
         ],
         at_once: 1,
-        threads: 6,
+        threads: 12,
     },
 ];
 
@@ -150,8 +150,8 @@ pub(crate) const OPERATOR_MODULES: &[&str] = &[
     "tls::",
 ];
 
-/// Timeout of a test on the reference machine. The longest test takes a minute.
-pub(crate) const TEST_MAX: Duration = Duration::from_secs(300);
+/// Timeout of a test on the reference machine. The longest one takes two minutes next to others.
+pub(crate) const TEST_MAX: Duration = Duration::from_secs(400);
 
 /// How many of its slowest tests a suite lists if it exceeds its budget, and otherwise.
 const SLOWEST_OVER_BUDGET: usize = 10;

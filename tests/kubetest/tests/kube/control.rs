@@ -130,6 +130,8 @@ fn api_server(mut flags: Vec<String>, dir: &Path, port: &str) -> Process {
         format!("--service-account-key-file={}", file("sa.pub")),
         format!("--service-account-signing-key-file={}", file("sa.key")),
         "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
+        // No client competes with the test, and fair queuing costs CPU.
+        "--enable-priority-and-fairness=false".to_owned(),
         "--authorization-mode=RBAC".to_owned(),
         // The storage layer logs which calls the store does not support, and the compactions.
         "--vmodule=store=4,watcher=4,compact=4,feature_support_checker=4".to_owned(),
