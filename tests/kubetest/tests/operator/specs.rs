@@ -303,7 +303,9 @@ fn only_the_last_of_several_specs_matters() {
     let Some(world) = world(test) else { return };
     let seed = Rng::seed();
     let (sequences, length) = if whole() { (4, 6) } else { (1, 2) };
-    for more in 0..sequences {
-        sequence(world, seed + more, length);
-    }
+    std::thread::scope(|scope| {
+        for more in 0..sequences {
+            scope.spawn(move || sequence(world, seed + more, length));
+        }
+    });
 }

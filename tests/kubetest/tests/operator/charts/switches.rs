@@ -736,19 +736,24 @@ fn every_chart_value_changes_the_rendered_objects() {
     };
     for (name, switches) in [("quorate-operator", OPERATOR), ("quorate", CLUSTER)] {
         assert_every_value_has_a_switch(name, switches);
-        let mut before: BTreeMap<&[&str], Documents> = BTreeMap::new();
+        let mut before: BTreeMap<Vec<&str>, Documents> = BTreeMap::new();
         let mut after: BTreeMap<Vec<&str>, Documents> = BTreeMap::new();
         for (set, others, kind, pointer, expected) in switches {
             let expected: Value = serde_json::from_str(expected).expect("the table has valid JSON");
+            let mut others = others.to_vec();
+            // The CRDs take most of the time of a rendering.
+            if name == "quorate-operator" && *kind != "CustomResourceDefinition" {
+                others.insert(0, "crds.install=false");
+            }
             let without = before
-                .entry(others)
-                .or_insert_with(|| rendered(world, name, others));
+                .entry(others.clone())
+                .or_insert_with(|| rendered(world, name, &others));
             let unset_value = at(without, kind, pointer);
             assert_ne!(
                 unset_value, expected,
                 "{name}: without {set}, {kind}{pointer}"
             );
-            let all = [&[*set][..], others].concat();
+            let all = [&[*set][..], &others].concat();
             let with = after
                 .entry(all.clone())
                 .or_insert_with(|| rendered(world, name, &all));
