@@ -8,7 +8,7 @@
 //!    000000000000a3f1.snap.db                    <index>: a database received from a leader
 //!    tmp<n>                                      being written; removed at the next start
 //!    db.tmp.<n>                                  left by a defragmentation; removed likewise
-//!    ….snap.broken                               a damaged file that etcd has renamed
+//!    ….snap.broken                               a damaged file, renamed
 //! ```
 //!
 //! A `.snap` file marks that the log up to its index is no longer needed. It also holds the
@@ -76,6 +76,15 @@ impl Error {
     }
 }
 
+/// The result of [`Snapshotter::load_newest_available`].
+#[derive(Debug, Default)]
+pub struct Newest {
+    /// The newest snapshot that the log has a valid record of.
+    pub snapshot: Option<Snapshot>,
+    /// The errors of damaged files, which were renamed to `.broken`.
+    pub broken: Vec<Error>,
+}
+
 /// The snapshot directory. Clones refer to the same directory and may be used from any thread.
 #[derive(Debug, Clone)]
 pub struct Snapshotter {
@@ -137,6 +146,35 @@ impl Snapshotter {
             written.and_then(|()| self.publish(&temporary, &target)),
             &temporary,
         )
+    }
+
+    /// Returns the newest snapshot that is in `valid`, the indexes and terms of the valid snapshots
+    /// in the log. Renames damaged files to `.broken` and continues with the next older one.
+    pub fn load_newest_available(
+        &self,
+        valid: impl IntoIterator<Item = (u64, u64)>,
+    ) -> Result<Newest, Error> {
+        let valid: Vec<(u64, u64)> = valid.into_iter().collect();
+        let mut newest = Newest::default();
+        for name in self.names(is_snapshot)?.into_iter().rev() {
+            let path = self.dir.join(&name);
+            match read(&*self.disk, &path) {
+                Ok(snapshot) if valid.contains(&position(&snapshot)) => {
+                    newest.snapshot = Some(snapshot);
+                    break;
+                }
+                Ok(_) => {}
+                Err(error @ Error::Corrupt { .. }) => {
+                    let broken = self.dir.join(format!("{name}.broken"));
+                    self.disk
+                        .rename(&path, &broken)
+                        .map_err(|source| Error::io("rename", &path, source))?;
+                    newest.broken.push(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(newest)
     }
 
     /// Removes the oldest `.snap` files and the oldest `.snap.db` files while there are more than

@@ -9,14 +9,6 @@ fn dir() -> &'static Path {
     Path::new("/member/snap")
 }
 
-/// Reads all snapshot files, oldest first.
-fn read_all(snapshotter: &Snapshotter) -> Result<Vec<Snapshot>, Error> {
-    let names = snapshotter.names(is_snapshot)?.into_iter();
-    names
-        .map(|name| read(&*snapshotter.disk, &snapshotter.dir.join(name)))
-        .collect()
-}
-
 fn snapshot(index: u64, term: u64, data: &[u8]) -> Snapshot {
     let conf_state = ConfState {
         voters: vec![1, 2, 3],
@@ -62,12 +54,17 @@ fn promise_11_the_store_gives_the_latest_snapshot_and_saves_an_incoming_one() {
     let path = receiver.finish().unwrap();
     assert_eq!(platform::read_all(&disk, &path, 100).unwrap(), b"database");
     snapshotter.save(&snapshot(30, 3, b"{}")).unwrap();
-    let latest = read_all(&snapshotter).unwrap().pop().unwrap();
+    let valid = [(10, 2), (20, 2), (30, 3)];
+    let latest = snapshotter
+        .load_newest_available(valid)
+        .unwrap()
+        .snapshot
+        .unwrap();
     assert_eq!(position(&latest), (30, 3));
 }
 
 #[test]
-fn files_are_named_by_term_and_index() {
+fn loads_the_newest_snapshot_that_is_valid_in_the_log() {
     let (disk, snapshotter) = fresh();
     snapshotter.save(&Snapshot::default()).unwrap();
     assert!(files(&disk).is_empty(), "an empty snapshot has no file");
@@ -75,10 +72,24 @@ fn files_are_named_by_term_and_index() {
         snapshotter.save(&snapshot(index, 2, b"{}")).unwrap();
     }
     assert_eq!(files(&disk)[2], "0000000000000002-000000000000001e.snap");
+    let newest = |valid: &[(u64, u64)]| {
+        snapshotter
+            .load_newest_available(valid.iter().copied())
+            .unwrap()
+            .snapshot
+            .map(|s| position(&s).0)
+    };
+    assert_eq!(newest(&[(10, 2), (20, 2)]), Some(20));
+    assert_eq!(
+        newest(&[(10, 2), (20, 2), (30, 1)]),
+        Some(20),
+        "a snapshot of another term is not valid"
+    );
+    assert_eq!(newest(&[(5, 1)]), None);
 }
 
 #[test]
-fn any_damaged_byte_is_detected() {
+fn any_damaged_byte_is_detected_and_the_file_renamed() {
     let len = {
         let (disk, snapshotter) = fresh();
         snapshotter
@@ -100,16 +111,26 @@ fn any_damaged_byte_is_detected() {
         let mut byte = [0];
         file.read_exact_at(&mut byte, offset).unwrap();
         file.write_all_at(&[byte[0] ^ 4], offset).unwrap();
-        assert!(
-            matches!(read_all(&snapshotter), Err(Error::Corrupt { file, .. }) if file == path),
+        let newest = snapshotter
+            .load_newest_available([(10, 2), (20, 2)])
+            .unwrap();
+        assert_eq!(
+            newest.snapshot,
+            Some(snapshot(10, 2, b"{}")),
             "damage at {offset}"
+        );
+        assert!(matches!(&newest.broken[..], [Error::Corrupt { file, .. }] if *file == path));
+        assert_eq!(
+            files(&disk)[1],
+            "0000000000000002-0000000000000014.snap.broken"
         );
     }
     let (disk, snapshotter) = fresh();
     let name = "0000000000000001-0000000000000001.snap";
     disk.open(&dir().join(name), OpenMode::Create).unwrap();
-    assert!(
-        matches!(read_all(&snapshotter), Err(Error::Corrupt { .. })),
+    assert_eq!(
+        snapshotter.load_newest_available([]).unwrap().broken.len(),
+        1,
         "an empty file"
     );
 }
@@ -175,7 +196,8 @@ fn foreign_files_are_kept_and_ignored() {
     snapshotter.save(&snapshot(10, 2, b"{}")).unwrap();
     assert_eq!(snapshotter.purge(1).unwrap(), [""; 0]);
     assert_eq!(snapshotter.release_databases(u64::MAX).unwrap(), [""; 0]);
-    assert_eq!(read_all(&snapshotter).unwrap().len(), 1);
+    let newest = snapshotter.load_newest_available([(10, 2)]).unwrap();
+    assert!(newest.snapshot.is_some() && newest.broken.is_empty());
     let mut expected = foreign.to_vec();
     expected.insert(0, "0000000000000002-000000000000000a.snap");
     assert_eq!(files(&disk), expected);
@@ -260,9 +282,14 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
                     .ok()
                     .map(|found| found == content(index))
             } else {
-                let all = read_all(&snapshotter).map_err(|error| error.to_string())?;
-                all.into_iter()
-                    .find(|found| position(found) == (index, 1))
+                let newest = snapshotter
+                    .load_newest_available([(index, 1)])
+                    .map_err(|error| error.to_string())?;
+                if let Some(broken) = newest.broken.first() {
+                    return Err(broken.to_string());
+                }
+                newest
+                    .snapshot
                     .map(|found| found == snapshot(index, 1, &content(index)))
             };
             match found {
