@@ -4,8 +4,8 @@
 
 use crate::facts::{answer, claim_deleted, pod, volume};
 use crate::{
-    Action, AlarmKind, MemberId, OperationKind, Part, Pod, PodPhase, Remedy, Retention, Role,
-    Volume, VolumePhase, WaitingOn, Why,
+    Action, AlarmKind, MemberId, MemberObject, OperationKind, Part, Pod, PodPhase, Remedy,
+    Retention, Role, Volume, VolumePhase, WaitingOn, Why,
 };
 
 use super::{AGAIN_MAX_MS, Next, Planner};
@@ -164,6 +164,7 @@ impl<'a> Planner<'a> {
                 && pod.labelled_voter != voter
                 && pod.phase != PodPhase::Terminating
                 && self.facts.member_of(object).is_some()
+                && !(voter && self.removes_next(object))
                 && let Next::Act(action) = self.attempt(Action::LabelPod {
                     name: object.name.clone(),
                     uid: pod.uid.clone(),
@@ -174,6 +175,20 @@ impl<'a> Planner<'a> {
             }
         }
         Next::Idle
+    }
+
+    /// Whether the operation's next action removes this member. That action first removes the voter
+    /// label, which an operator that continues after an interruption must not restore.
+    fn removes_next(&mut self, object: &MemberObject) -> bool {
+        let notes = std::mem::take(&mut self.waiting);
+        let removes = match self.continue_operation() {
+            Next::Act(ref action @ Action::MemberRemove { ref name, .. }) => {
+                *name == object.name && !self.is_delayed(action)
+            }
+            _ => false,
+        };
+        self.waiting = notes;
+        removes
     }
 
     /// One of two new members was promoted. The other one is promoted before anything else is done.

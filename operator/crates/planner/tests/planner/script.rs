@@ -388,6 +388,10 @@ impl Scenario {
                     .and_then(|m| m.pod.as_mut());
                 pod.unwrap().labelled = false;
             }
+            "leave-service" => {
+                let member = world.members.get_mut(&target()).unwrap();
+                member.pod.as_mut().unwrap().labelled_voter = false;
+            }
             "resizer" => {
                 world.resizer = match first {
                     "remount" => Resizer::Remount,
