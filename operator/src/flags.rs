@@ -19,7 +19,8 @@ pub struct Flags {
     #[arg(long = "namespace", value_name = "NAME", value_delimiter = ',')]
     pub namespaces: Vec<String>,
     /// Host of a member; {member}, {service}, {namespace}, and {loopback}, an address in 127.0.0.0/8
-    /// for members that are processes of this machine
+    /// for members that are processes of this machine. With TLS, hosts other than the default must be
+    /// in spec.tls.extraNames
     #[arg(
         long,
         value_name = "TEMPLATE",

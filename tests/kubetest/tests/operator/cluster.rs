@@ -45,7 +45,8 @@ impl Cluster {
         Self::create_in(world, ns, spec)
     }
 
-    fn create_in(world: &'static World, ns: Ns, spec: &Value) -> Self {
+    /// The same, in this namespace.
+    pub(crate) fn create_in(world: &'static World, ns: Ns, spec: &Value) -> Self {
         let cluster = Self::planned_in(world, ns);
         cluster.apply(spec);
         cluster

@@ -10,7 +10,8 @@ use crate::cluster::{Cluster, STEP, condition};
 use crate::crash::assert_same_state;
 use crate::operator::{Operator, Options};
 use crate::rng::Rng;
-use crate::world::{World, whole, world};
+use crate::tls::member_addresses;
+use crate::world::{Ns, World, whole, world};
 
 /// Rejected specs are skipped. This many in a row mean a bug in the generator.
 const TRIES: usize = 50;
@@ -203,6 +204,17 @@ fn schema(world: &World) -> Value {
     schema["properties"]["spec"].clone()
 }
 
+/// Adds the addresses of the members to their certificate, which they also need while TLS is being
+/// switched off.
+fn with_member_addresses(spec: &Value, ns: &Ns) -> Value {
+    let mut spec = spec.clone();
+    let mut names: Vec<String> =
+        serde_json::from_value(spec["tls"]["extraNames"].take()).unwrap_or_default();
+    names.extend(member_addresses(&ns.name, "q", 48));
+    spec["tls"]["extraNames"] = json!(names);
+    spec
+}
+
 /// Applies random specs until the API server accepts one; returns it, and the number of rejected
 /// ones.
 fn apply_one(
@@ -216,7 +228,7 @@ fn apply_one(
     for rejected in 0..TRIES {
         let mut spec = Value::Object(fields(rng, schema, ""));
         fixed.put(&mut spec, last);
-        match cluster.try_apply(&spec) {
+        match cluster.try_apply(&with_member_addresses(&spec, &cluster.ns)) {
             Ok(_) => return (spec, rejected),
             Err(error) => last_error = error,
         }
@@ -265,7 +277,9 @@ fn sequence(world: &'static World, seed: u64, length: usize) {
     let voters = last["replicas"].as_u64().unwrap_or(3);
     let voters = u32::try_from(voters).expect("the number fits");
     until_stable(&cluster, voters);
-    let fresh = Cluster::create(world, &format!("fresh-{seed}"), &last);
+    let ns = Ns::new(world, &format!("fresh-{seed}"));
+    let last = with_member_addresses(&last, &ns);
+    let fresh = Cluster::create_in(world, ns, &last);
     let _operator = Operator::start(world, &Options::of(&fresh.ns.name));
     until_stable(&fresh, voters);
     assert_same_state(&cluster, &fresh);

@@ -35,7 +35,11 @@ const START_FLAGS: [&str; 3] = [
 
 /// Objects, command line options, member list and status, with members numbered from 0.
 pub(crate) fn end_state(cluster: &Cluster) -> Value {
-    let object = cluster.object();
+    let mut object = cluster.object();
+    // The addresses of the members depend on the namespace.
+    if let Some(Value::Array(names)) = object.pointer_mut("/spec/tls/extraNames") {
+        names.retain(|name| !name.as_str().unwrap_or_default().starts_with("127."));
+    }
     let released = |claim: &Value| claim["metadata"]["labels"]["quorate.dev/released"] == "true";
     let claims: Vec<Value> = cluster
         .list("persistentvolumeclaims")

@@ -213,17 +213,21 @@ impl Client {
     }
 }
 
-/// A spec with TLS. Members are processes with addresses that are derived from their names, so these
-/// are the extra names of the certificate.
-pub(crate) fn tls_of(cluster: &Cluster, settings: &Value) -> Value {
+/// The addresses of the first members. They are processes with addresses that are derived from their
+/// names, so their certificate needs these as extra names.
+pub(crate) fn member_addresses(namespace: &str, cluster: &str, count: u64) -> Vec<String> {
     let template = HostTemplate::parse("{loopback}").expect("a template");
-    let address = |number: u64| {
-        let member = manifests::member_name(&cluster.name, number);
-        template
-            .host(&cluster.ns.name, &cluster.name, &member, None)
-            .name
+    let address = |number| {
+        let member = manifests::member_name(cluster, number);
+        template.host(namespace, cluster, &member, None).name
     };
-    let mut tls = json!({"enabled": true, "extraNames": (0..8).map(address).collect::<Vec<_>>()});
+    (0..count).map(address).collect()
+}
+
+/// A spec with TLS.
+pub(crate) fn tls_of(cluster: &Cluster, settings: &Value) -> Value {
+    let addresses = member_addresses(&cluster.ns.name, &cluster.name, 8);
+    let mut tls = json!({"enabled": true, "extraNames": addresses});
     for (key, value) in settings.as_object().expect("an object") {
         tls[key] = value.clone();
     }
