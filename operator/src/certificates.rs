@@ -34,7 +34,7 @@ use manifests::{
 
 use crate::cluster_objects::ClusterObjects;
 use crate::execute;
-use crate::member_tls::Credentials;
+use crate::member_tls::{Credentials, has_unknown_issuer};
 use crate::metrics::Validity;
 use crate::ownership::controller;
 use crate::reconcile::{Error, Reconciler, api_error, check_owner, now_ms, within};
@@ -369,7 +369,15 @@ impl Reconciler<'_> {
                 "the certificate in Secret {origin} has expired; replace it"
             ));
         }
-        if *name == server_secret_name(&self.key.name) {
+        // Open connections would hide a certificate that members reject, until they restart.
+        let is_member = *name == server_secret_name(&self.key.name);
+        ::certificates::check_usage(&pair.certificate, is_member).map_err(invalid)?;
+        if is_member {
+            if has_unknown_issuer(&pair.certificate, &trusted) {
+                return fail(format!(
+                    "the certificate in Secret {origin} was not issued by an authority in its {AUTHORITIES}; add the authority there, or the intermediate certificates to {CERTIFICATE}"
+                ));
+            }
             let (required, _) = manifests::server_names(cluster);
             let missing = ::certificates::missing_names(&pair.certificate, &required);
             let missing = missing.map_err(invalid)?.join(", ");
@@ -718,6 +726,26 @@ mod tests {
         assert_eq!(value(&secrets, "a-server", KEY), mine.key);
         assert!(!secrets.lock().contains_key("a-ca"));
         assert_eq!(value(&secrets, "a-operator", KEY), app.key);
+
+        // A renewal that the members would reject does not reach them.
+        let valid = secrets.lock()["mine"].clone();
+        store("mine", &[]);
+        let error = ensure(&context, &fixture)
+            .await
+            .expect_err("only for clients");
+        assert!(error.contains("lacks the extended key usage"), "{error}");
+        for name in ["of the user", "another one"] {
+            let other = new_authority(name, period).expect("an authority");
+            let mut object = valid.clone();
+            object["data"][AUTHORITIES] = json!(ByteString(other.certificate.into_bytes()));
+            secrets.lock().insert("mine".to_owned(), object);
+            let error = ensure(&context, &fixture)
+                .await
+                .expect_err("another authority");
+            assert!(error.contains("was not issued by an authority"), "{error}");
+        }
+        assert_eq!(value(&secrets, "a-server", KEY), mine.key);
+        secrets.lock().insert("mine".to_owned(), valid);
 
         // With auth, a certificate for another user would lock the operator out.
         let own = store(OPERATOR_USER, &[]);

@@ -6,8 +6,9 @@ use certificates::Content;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -68,4 +69,34 @@ impl Credentials {
         let stream = connector.connect(self.server_name, stream).await?;
         Ok(TokioIo::new(stream))
     }
+}
+
+/// Whether the chain of a server does not lead to one of the authorities. Both are in PEM.
+pub(crate) fn has_unknown_issuer(chain: &str, authorities: &str) -> bool {
+    let read = |pem: &str| -> Vec<_> {
+        CertificateDer::pem_slice_iter(pem.as_bytes())
+            .map_while(Result::ok)
+            .collect()
+    };
+    let (chain, mut roots) = (read(chain), RootCertStore::empty());
+    roots.add_parsable_certificates(read(authorities));
+    let Some((leaf, intermediates)) = chain.split_first() else {
+        return true;
+    };
+    let provider = rustls::crypto::ring::default_provider();
+    let verified = ParsedCertificate::try_from(leaf).and_then(|leaf| {
+        rustls::client::verify_server_cert_signed_by_trust_anchor(
+            &leaf,
+            &roots,
+            intermediates,
+            UnixTime::now(),
+            provider.signature_verification_algorithms.all,
+        )
+    });
+    matches!(
+        verified,
+        Err(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature
+        ))
+    )
 }

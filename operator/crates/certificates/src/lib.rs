@@ -20,7 +20,9 @@ mod parsed;
 mod rollover;
 
 pub use issue::{Period, Subject, issue, new_authority};
-pub use parsed::{check_pair, common_name, is_due, missing_names, valid_since_s, valid_until_s};
+pub use parsed::{
+    check_pair, check_usage, common_name, is_due, missing_names, valid_since_s, valid_until_s,
+};
 pub use rollover::{Content, Leaf, Source, next_client_content, next_content};
 
 /// A certificate and its private key, both in PEM.
@@ -51,6 +53,8 @@ pub enum Error {
     Malformed(String),
     #[error("the private key does not belong to the certificate")]
     OtherKey,
+    #[error("the certificate lacks the extended key usage {0}; issue one that has it")]
+    Usage(&'static str),
     #[error("cannot issue a certificate: {0}")]
     Issue(String),
 }

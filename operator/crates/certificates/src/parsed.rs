@@ -6,12 +6,14 @@ use std::net::IpAddr;
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::ObjectIdentifier;
-use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
 
 use crate::{Error, KeyPair};
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
+const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 
 /// The certificates in a PEM text, in DER.
 pub(crate) fn certificates(text: &str) -> Result<Vec<Vec<u8>>, Error> {
@@ -155,6 +157,23 @@ pub fn check_pair(pair: &KeyPair) -> Result<(), Error> {
     }
 }
 
+/// Checks that a certificate may authenticate a client, and with `is_member` also a server: members
+/// are clients of each other. One without extended key usages may do both (RFC 5280, 4.2.1.12).
+///
+/// # Errors
+/// The usage that it lacks.
+pub fn check_usage(certificate: &str, is_member: bool) -> Result<(), Error> {
+    let Parsed(certificate) = Parsed::first(certificate)?;
+    let usages = certificate.tbs_certificate.get::<ExtendedKeyUsage>();
+    match usages.map_err(|error| Error::Malformed(error.to_string()))? {
+        Some((_, usages)) if !usages.0.contains(&CLIENT_AUTH) => Err(Error::Usage("clientAuth")),
+        Some((_, usages)) if is_member && !usages.0.contains(&SERVER_AUTH) => {
+            Err(Error::Usage("serverAuth"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The names that a certificate lacks. A name may also be covered by a wildcard.
 ///
 /// # Errors
@@ -173,4 +192,34 @@ pub fn missing_names(certificate: &str, needed: &[String]) -> Result<Vec<String>
 pub(crate) fn same(one: &str, other: &str) -> bool {
     let (one, other) = (certificates(one), certificates(other));
     one.is_ok() && one == other
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+    use super::*;
+
+    #[test]
+    fn the_certificate_of_members_needs_both_usages() {
+        let check = |usages, is_member| {
+            let mut params = rcgen::CertificateParams::default();
+            params.extended_key_usages = usages;
+            params.is_ca = rcgen::IsCa::ExplicitNoCa;
+            let key = rcgen::KeyPair::generate().expect("a key");
+            let certificate = params.self_signed(&key).expect("a certificate");
+            check_usage(&to_pem([&certificate.der().to_vec()]), is_member)
+        };
+        assert_eq!(check(vec![], true), Ok(()));
+        assert_eq!(check(vec![ServerAuth, ClientAuth], true), Ok(()));
+        assert_eq!(check(vec![ClientAuth], false), Ok(()));
+        assert_eq!(
+            check(vec![ClientAuth], true),
+            Err(Error::Usage("serverAuth"))
+        );
+        assert_eq!(
+            check(vec![ServerAuth], true),
+            Err(Error::Usage("clientAuth"))
+        );
+    }
 }
