@@ -103,3 +103,50 @@ async fn reconcile(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Resul
         .with_cache(&reconciler.key, |cache| cache.errors_in_a_row = 0);
     Ok(action)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::caches::Caches;
+    use crate::fixtures::{Fixture, api_server, context};
+    use crate::lease::Leadership;
+
+    #[tokio::test]
+    async fn no_cluster_is_reconciled_before_the_caches_are_filled() {
+        let (client, requests) = api_server(|_| None);
+        let (caches, _watches) = Caches::watch(&client, None);
+        let context = Context {
+            caches,
+            ..context(client)
+        };
+        let next = reconcile(Fixture::settled().objects.cluster, Arc::new(context)).await;
+        assert_eq!(next.expect("no error"), Action::requeue(AFTER_ACTION));
+        assert_eq!(requests.take_lines(), [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn an_operator_whose_lease_has_expired_sends_no_request() {
+        let (client, requests) = api_server(|_| None);
+        let mut context = context(client);
+        context.leadership = Leadership::expired();
+        let next = reconcile(Fixture::settled().objects.cluster, Arc::new(context)).await;
+        assert!(matches!(next, Err(Error::NotLeading)), "{next:?}");
+        assert_eq!(requests.take_lines(), [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn errors_delay_only_their_cluster_and_for_at_most_a_minute() {
+        let context = context(api_server(|_| None).0);
+        let mut cluster = Fixture::settled().objects.cluster;
+        let fail = |cluster: &_| after_error(cluster, &Error::Going, &context);
+        let doubling = [500, 1000, 2000, 4000, 8000, 16_000, 32_000];
+        for delay_ms in doubling.into_iter().chain([60_000; 100]) {
+            assert_eq!(
+                fail(&cluster),
+                Action::requeue(Duration::from_millis(delay_ms))
+            );
+        }
+        Arc::make_mut(&mut cluster).metadata.name = Some("b".to_owned());
+        assert_eq!(fail(&cluster), Action::requeue(BACKOFF_MIN));
+    }
+}

@@ -45,6 +45,13 @@ impl Leadership {
         Self { until: None }
     }
 
+    /// With a lease that has just expired.
+    #[cfg(test)]
+    pub(crate) fn expired() -> Self {
+        let until = Some(Arc::new(Mutex::new(Instant::now())));
+        Self { until }
+    }
+
     /// Whether an action may start now.
     pub(crate) fn may_act(&self) -> bool {
         self.until
