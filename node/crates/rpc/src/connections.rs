@@ -38,6 +38,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A limit that is never reached, until [`set_open_files`] is called.
 static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static OPEN_FILES: AtomicU64 = AtomicU64::new(0);
+static LARGEST_HEADERS: AtomicUsize = AtomicUsize::new(0);
 static CLOSED: AtomicU64 = AtomicU64::new(0);
 static OPEN: Mutex<Open> = Mutex::new(Open {
     next: 0,
@@ -102,7 +103,25 @@ fn has_calls(activity: &Arc<Activity>) -> bool {
 }
 
 fn is_idle(activity: &Arc<Activity>) -> bool {
-    !has_calls(activity) && Arc::strong_count(&activity.streams) == 1
+    calls(activity) == 0
+}
+
+/// Calls that wait for their response, and open streams.
+fn calls(activity: &Arc<Activity>) -> usize {
+    let waiting = Arc::strong_count(activity).saturating_sub(OWN_REFERENCES);
+    waiting + Arc::strong_count(&activity.streams) - 1
+}
+
+/// Records the size of a request's headers. As in HTTP/2, each counts 32 bytes more than its text.
+pub(crate) fn record_headers(headers: &http::HeaderMap) {
+    let sizes = headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + 32);
+    let bytes = sizes.sum();
+    // Only a write makes the runtimes contend for the value.
+    if bytes > LARGEST_HEADERS.load(Ordering::Relaxed) {
+        LARGEST_HEADERS.fetch_max(bytes, Ordering::Relaxed);
+    }
 }
 
 /// An open connection; the value is dropped with it.
@@ -193,6 +212,21 @@ pub(crate) fn write(text: &mut Text) {
         "quorate_client_connections",
         "Open client connections.",
         OPEN.lock().connections.len(),
+    );
+    text.gauge(
+        "quorate_client_busiest_connection_calls",
+        "Concurrent calls of the client connection that has the most.",
+        OPEN.lock()
+            .connections
+            .values()
+            .map(calls)
+            .max()
+            .unwrap_or(0),
+    );
+    text.gauge(
+        "quorate_client_largest_headers_bytes",
+        "Size of the largest accepted request headers since the start, without pseudo-headers.",
+        LARGEST_HEADERS.load(Ordering::Relaxed),
     );
     text.counter(
         "quorate_client_connections_closed_idle_total",

@@ -168,7 +168,8 @@ pub async fn serve(
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),
                 common_name: opened.common_name,
             });
-            let service = hyper::service::service_fn(|request| {
+            let service = hyper::service::service_fn(|request: http::Request<_>| {
+ connections::record_headers(request.headers());
                 let (router, client) = (router.clone(), client.clone());
                 let activity = open.activity();
                 // hyper and tokio move the future several times before they poll it, and it has the

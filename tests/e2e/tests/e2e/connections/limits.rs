@@ -509,3 +509,33 @@ fn streams_that_are_not_read_do_not_use_up_the_memory() {
     assert!(held_max > LIMIT / 2.0, "only {held_max} bytes were held");
     assert!(held_max < LIMIT, "{held_max} bytes were held");
 }
+
+#[test]
+fn metrics_show_how_close_clients_are_to_the_limits_of_calls_and_headers() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("metrics of limits", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let metric = |name| metrics::total(&metrics::of(&endpoint), name);
+    let mut connection = Connection::open(&endpoint, 1 << 20);
+    for stream in [1, 3, 5] {
+        connection.send(
+            Burst::default()
+                .call(stream, WATCH)
+                .message(stream, &watch_of("k")),
+        );
+        connection.messages::<pb::WatchResponse>(stream, 1);
+    }
+    assert_eq!(metric("quorate_client_busiest_connection_calls"), 3.0);
+
+    assert!(metric("quorate_client_largest_headers_bytes") < 1000.0);
+    let value = "v".repeat(100);
+    let headers = [&call_headers(WATCH)[..], &[("x", &*value); 50]].concat();
+    connection.send(
+        Burst::default()
+            .headers(7, &headers)
+            .message(7, &watch_of("k")),
+    );
+    connection.messages::<pb::WatchResponse>(7, 1);
+    assert!(metric("quorate_client_largest_headers_bytes") > 5000.0);
+}
