@@ -203,10 +203,10 @@ async fn delete(
         );
         return report_deletion(shared, backup, &problem).await;
     }
-    if is_being_restored(shared, backup) {
+    if let Some(cluster) = restoring_cluster(shared, backup) {
         if is_old(since) {
-            let problem = "a QuorateCluster in this namespace is still being restored from it";
-            return report_deletion(shared, backup, problem).await;
+            let problem = format!("QuorateCluster {cluster} is still being restored from it");
+            return report_deletion(shared, backup, &problem).await;
         }
         return Ok(Some(RETRY));
     }
@@ -279,8 +279,8 @@ fn is_namespace_deleted(error: &kube::Error) -> bool {
     causes.any(|cause| cause.reason == "NamespaceTerminating")
 }
 
-/// Whether a cluster that has no data yet names this backup, or the checksum of its snapshot.
-pub(super) fn is_being_restored(shared: &Backups, backup: &QuorateBackup) -> bool {
+/// A cluster that has no data yet and names this backup, or the checksum of its snapshot.
+pub(super) fn restoring_cluster(shared: &Backups, backup: &QuorateBackup) -> Option<String> {
     // `snapshot()` has none for a backup that is being deleted.
     let snapshot = backup
         .status
@@ -298,7 +298,8 @@ pub(super) fn is_being_restored(shared: &Backups, backup: &QuorateBackup) -> boo
                 .all(|status| status.cluster_id.is_none())
             && cluster.spec.bootstrap.restore_from.iter().any(names_it)
     };
-    !matching(&shared.context.caches.clusters, restores).is_empty()
+    let clusters = matching(&shared.context.caches.clusters, restores);
+    clusters.iter().map(|cluster| cluster.name_any()).min()
 }
 
 /// Adds or removes the finalizer.
@@ -331,4 +332,54 @@ async fn write(
         shared.publish(backup, &previous, state).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::runtime::{reflector, watcher};
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::{Fixture, api_server, context};
+
+    #[tokio::test]
+    async fn a_deletion_that_a_restore_blocks_for_long_names_the_cluster() {
+        let mut cluster = Fixture::settled().objects.cluster.as_ref().clone();
+        let target = json!({"generation": 1, "replicas": 1, "version": "0.1.0", "revision": "r",
+            "template": manifests::template(&cluster.spec, crd::Transport::Plain)});
+        cluster.status.get_or_insert_default().target =
+            serde_json::from_value(target).expect("a target");
+        let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "b"}}});
+        let mut backup = QuorateBackup::new("one", serde_json::from_value(spec).expect("a spec"));
+        backup.metadata.namespace = cluster.namespace();
+        backup.status = Some(QuorateBackupStatus {
+            source: source(&cluster, &backup.spec.store, None),
+            ..QuorateBackupStatus::default()
+        });
+        cluster.status = None;
+        cluster.spec.bootstrap.restore_from =
+            serde_json::from_value(json!({"backupName": "one"})).expect("a source");
+        let (client, requests) = api_server(|_| None);
+        let (mut context, (clusters, mut writer)) = (context(client), reflector::store());
+        writer.apply_watcher_event(&watcher::Event::Apply(cluster));
+        context.caches.clusters = clusters;
+        let shared = Backups {
+            context: context.into(),
+            backups: reflector::store().0,
+        };
+        let changes = async |since| {
+            delete(&shared, &backup, since).await.expect("no error");
+            let mut changes = requests.take();
+            changes.retain(|one| one.method != http::Method::GET && one.line() != "POST events");
+            changes
+        };
+        assert!(changes(Timestamp::now()).await.is_empty());
+        let changes = changes(Timestamp::now() - DELETION_RETRY * 2).await;
+        assert_eq!(changes.len(), 1, "{changes:?}");
+        let status = changes[0].body["status"].to_string();
+        assert!(
+            status.contains("QuorateCluster a is still being restored"),
+            "{status}"
+        );
+    }
 }

@@ -15,7 +15,7 @@ use manifests::REVISION_LABEL;
 use manifests::backup::{Task, archive_pod, archive_revision, source};
 use serde_json::json;
 
-use super::backup::is_being_restored;
+use super::backup::restoring_cluster;
 use super::metrics::Gauges;
 use super::plan::{Observed, Plan, SCHEDULE_GENERATION, SCHEDULED_AT, plan};
 use super::task::{self, Progress, creation_message, only, posting};
@@ -99,7 +99,7 @@ pub(super) async fn reconcile(
     }
     report(shared, schedule, &planned, archiver.as_ref(), now).await?;
     for backup in &planned.expired {
-        if !is_being_restored(shared, backup) {
+        if restoring_cluster(shared, backup).is_none() {
             expire(shared, backup).await?;
         }
     }
