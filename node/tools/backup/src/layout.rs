@@ -45,15 +45,18 @@ impl Directory {
     }
 
     pub(crate) fn read_head(&self, store: &Store) -> Result<Option<Head>> {
-        read_unless_damaged(store, &self.head())
+        read_unless_damaged(store, &self.head(), "the archiver writes a new one")
     }
 
     /// The revision of each snapshot; `None` if its manifest is damaged or was just deleted.
     pub(crate) fn snapshot_revisions(&self, store: &Store) -> Result<Vec<Option<i64>>> {
         let is_manifest = |key: String| key.ends_with(".json").then_some(key);
         let keys = store.list(&format!("{}/snapshots", self.0), is_manifest)?;
+        let advice = "delete it, otherwise no revisions of the archive are deleted";
         keys.iter()
-            .map(|key| Ok(read_unless_damaged(store, key)?.map(|one: Manifest| one.revision)))
+            .map(|key| {
+                Ok(read_unless_damaged(store, key, advice)?.map(|one: Manifest| one.revision))
+            })
             .collect()
     }
 
@@ -82,12 +85,16 @@ impl Directory {
 
 /// A damaged object counts as lost, so that it blocks neither the archiver nor deletions. No restore
 /// can use it either.
-fn read_unless_damaged<T: DeserializeOwned>(store: &Store, key: &str) -> Result<Option<T>> {
+fn read_unless_damaged<T: DeserializeOwned>(
+    store: &Store,
+    key: &str,
+    advice: &str,
+) -> Result<Option<T>> {
     // Valid JSON with other fields may be that of a later version.
     let is_damaged = |error: &serde_json::Error| error.is_syntax() || error.is_eof();
     match store.get_json(key) {
         Err(error) if error.downcast_ref().is_some_and(is_damaged) => {
-            eprintln!("ignoring a damaged object: {error:#}");
+            eprintln!("ignoring a damaged object: {error:#}; {advice}");
             Ok(None)
         }
         result => result,
