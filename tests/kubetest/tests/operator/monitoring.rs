@@ -93,10 +93,25 @@ fn failing_members_fire_alerts_and_the_dashboard_has_data() {
         write(&cluster, 20, 1, Duration::from_millis(300))
     });
 
+    // Tests with certificates and backups check their panels.
+    assert_panels_have_data(&prometheus, n, |title| {
+        !title.starts_with("Certificate") && !title.starts_with("Backup")
+    });
+}
+
+/// Waits until each query of the selected panels of the dashboard has a result.
+pub(crate) fn assert_panels_have_data(
+    prometheus: &Prometheus<'_>,
+    namespace: &str,
+    by_title: fn(&str) -> bool,
+) {
     let dashboard = chart_file("dashboard.json");
-    for target in items(&dashboard["panels"]).flat_map(|panel| items(&panel["targets"])) {
-        let query = text(&target["expr"]);
-        prometheus.until_data(&query.replace("$namespace", n).replace("$cluster", "q"));
+    let panels = items(&dashboard["panels"]).filter(|panel| by_title(text(&panel["title"])));
+    let targets: Vec<_> = panels.flat_map(|panel| items(&panel["targets"])).collect();
+    assert!(!targets.is_empty());
+    for target in targets {
+        let query = text(&target["expr"]).replace("$namespace", namespace);
+        prometheus.until_data(&query.replace("$cluster", "q"));
     }
 }
 
@@ -200,6 +215,9 @@ fn a_certificate_that_is_not_renewed_fires_an_alert() {
     let alerts = ["QuorateCertificateExpiresSoon"];
     prometheus.assert_fires(&alerts, || cluster.patch(&json!({"paused": true})));
     prometheus.until_data(r#"ALERTS{secret="q-server"}"#);
+    assert_panels_have_data(&prometheus, &cluster.ns.name, |title| {
+        title.starts_with("Certificate")
+    });
     cluster.patch(&json!({"paused": false}));
     prometheus.until_inactive(&alerts);
 }

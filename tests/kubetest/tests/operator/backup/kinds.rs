@@ -13,7 +13,9 @@ use super::tool::text;
 use crate::api_proxy::Cut;
 use crate::cluster::{Cluster, STEP, names, spec};
 use crate::crds::with;
+use crate::monitoring::assert_panels_have_data;
 use crate::operator::{Operator, Options};
+use crate::prometheus::{Prometheus, world_with_prometheus};
 use crate::world::{whole, world};
 
 const BACKUP: &str = "QuorateBackup";
@@ -322,6 +324,10 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
             .contains("backup_schedule_failing{")
     );
     assert_contains(&scene.operator.metrics(), "backup_archive_lag_seconds{");
+    if world_with_prometheus("the dashboard's panels for backups").is_some() {
+        let prometheus = Prometheus::start(&scene.cluster, &scene.operator);
+        assert_panels_have_data(&prometheus, namespace, |title| title.starts_with("Backup"));
+    }
 
     scene.s3.inject(Fault::Skew);
     scene.until(SCHEDULE, "s", "synchronize the clocks");
