@@ -358,12 +358,12 @@ fn the_index_stays_within_its_memory_budget() {
                         false,
                     );
                 }
-                let beside = index.root.heap_bytes() as u64 - keys * key_len as u64;
+                let overhead = index.root.heap_bytes() as u64 - keys * key_len as u64;
                 let budget = keys * (100 + 24 * revision);
                 assert!(
-                    beside <= budget,
+                    overhead <= budget,
                     "{} bytes per key with {revision} older revisions",
-                    beside / keys
+                    overhead / keys
                 );
             }
         }

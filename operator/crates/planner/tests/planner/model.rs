@@ -33,7 +33,7 @@ use planner::{
     Retention, Role, Volume, VolumePhase, WaitingOn, check, plan,
 };
 
-use crate::world::{DiskPhase, Event, Kept, Phase, ProbeResult, World, name, number};
+use crate::world::{DiskPhase, Event, Phase, ProbeResult, RetainedClaim, World, name, number};
 
 type Planning = fn(&Observed, &Policy) -> Plan;
 
@@ -664,7 +664,7 @@ fn after_two_clusters() -> World {
     let mut world = World::new(1);
     world.desired.adopt = true;
     for number in 0..2 {
-        let kept = Kept {
+        let kept = RetainedClaim {
             released: false,
             written: true,
             cluster: if number == 0 { 1 } else { 2 },

@@ -11,8 +11,8 @@ use planner::{
 };
 
 use crate::world::{
-    Disk, DiskPhase, HOUR, Kept, MINUTE, MISSING_CLASS, NO_MEMBER, OWN, Phase, Resizer, World, id,
-    name, number,
+    Disk, DiskPhase, HOUR, MINUTE, MISSING_CLASS, NO_MEMBER, OWN, Phase, Resizer, RetainedClaim,
+    World, id, name, number,
 };
 
 /// The time that passes in one step while there is nothing to do.
@@ -100,7 +100,7 @@ fn the_check_rejects_a_bootstrap_while_members_or_volumes_exist() {
     );
     let other = world.members.remove(&1);
     first_pod(&world).unwrap();
-    let kept = Kept {
+    let kept = RetainedClaim {
         released: false,
         written: other.is_some(),
         cluster: OWN,
@@ -502,7 +502,7 @@ impl Scenario {
                 let volume = member.volume.unwrap_or(Disk::empty());
                 world.kept.insert(
                     target(),
-                    Kept {
+                    RetainedClaim {
                         released: false,
                         written: volume.written,
                         cluster: volume.cluster,
@@ -541,7 +541,7 @@ impl Scenario {
             }
             "kept" => {
                 let cluster = words.iter().find_map(|word| word.strip_prefix("cluster="));
-                let kept = Kept {
+                let kept = RetainedClaim {
                     released: words.contains(&"released"),
                     written: true,
                     cluster: cluster.map_or(1, |cluster| cluster.parse().unwrap()),

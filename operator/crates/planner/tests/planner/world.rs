@@ -27,7 +27,7 @@ pub(crate) struct World {
     pub policy: Policy,
     pub recorded: Recorded,
     pub members: BTreeMap<u64, Member>,
-    pub kept: BTreeMap<u64, Kept>,
+    pub kept: BTreeMap<u64, RetainedClaim>,
     /// The raft configuration; empty before the cluster is bootstrapped.
     pub config: BTreeMap<u64, Peer>,
     pub leader: Option<u64>,
@@ -183,7 +183,7 @@ pub(crate) enum DiskPhase {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Kept {
+pub(crate) struct RetainedClaim {
     pub released: bool,
     pub written: bool,
     /// The cluster that the data belong to.
@@ -927,7 +927,7 @@ impl World {
                     .remove(&number)
                     .and_then(|member| member.volume);
                 if let Some(disk) = volume.filter(|_| self.desired.retention == Retention::Retain) {
-                    let kept = Kept {
+                    let kept = RetainedClaim {
                         released: disk.released,
                         written: disk.written,
                         cluster: disk.cluster,
@@ -1305,7 +1305,7 @@ impl World {
 
     /// Adds a volume that a member of a deleted cluster has left. The volumes of the last cluster
     /// contain its membership.
-    pub(crate) fn keep(&mut self, number: u64, kept: Kept) {
+    pub(crate) fn keep(&mut self, number: u64, kept: RetainedClaim) {
         self.kept.insert(number, kept);
         let last = self.kept.values().map(|kept| kept.cluster).max();
         let members = self.kept.iter().filter(|(_, kept)| !kept.released);
