@@ -120,6 +120,23 @@ fn snapshots_are_exchanged_with_etcd() {
         .arg(file.with_extension("")));
 }
 
+/// The file was saved after `put a 1`, `put a 2`, `put leased 3` with a lease, `put gone 4`, `del gone`,
+/// `compact 3`, `user add root:password` and `auth enable`.
+#[test]
+fn a_snapshot_of_etcd_3_5_is_restored() {
+    let Some(tool) = Tool::start("a_snapshot_of_etcd_3_5", Kind::Quorate) else {
+        return;
+    };
+    let snapshot = include_bytes!("../../../testdata/etcd-3.5.21.db");
+    let member = tool.restore(&stored(&tool, snapshot), &[]);
+    assert!(!member.etcdctl().run(&["get", "a"]).status.success());
+    let root = member.etcdctl().flag("--user", "root:password");
+    let all = || root.ok(&["get", "", "--prefix"]);
+    assert_eq!(all().trim(), "a\n2\nleased\n3");
+    root.ok(&["lease", "revoke", "694da2acf0543407"]);
+    assert_eq!(all().trim(), "a\n2");
+}
+
 #[test]
 fn damaged_foreign_and_lost_snapshots_are_rejected() {
     let Some(mut tool) = Tool::start("damaged_snapshots", Kind::Quorate) else {
@@ -166,12 +183,6 @@ fn damaged_foreign_and_lost_snapshots_are_rejected() {
     ] {
         tool.assert_rejected(&stored(&tool, &bytes), &[], expected);
     }
-    let of_etcd_3_5 = replaced(
-        &replaced(database, "3.7.0", "3.5.0"),
-        "storageVersion",
-        "storageX",
-    );
-    tool.assert_same_data(&tool.restore(&stored(&tool, &sealed(&of_etcd_3_5)), &[]));
 
     tool.encrypt_with('a');
     tool.assert_rejected(&manifest, &[], "is not encrypted");
