@@ -46,7 +46,7 @@ const SUITES: &[Suite] = &[
     // Unit, property, script, crash and simulation tests. They are CPU-bound and use both cores.
     Suite {
         name: "fast",
-        budget_s: 90,
+        budget_s: 80,
         packages: Packages::Rest,
         needs: &[],
         at_once: 2,
@@ -55,7 +55,7 @@ const SUITES: &[Suite] = &[
     // Real members with etcd's tools and kill -9.
     Suite {
         name: "store",
-        budget_s: 190,
+        budget_s: 175,
         packages: Packages::These(&["e2e"]),
         needs: &["etcd"],
         at_once: 1,
@@ -99,7 +99,7 @@ const SUITES: &[Suite] = &[
     // A Kubernetes API server on three members.
     Suite {
         name: "kube",
-        budget_s: 100,
+        budget_s: 85,
         packages: Packages::These(&["kubetest"]),
         needs: &["etcd", "kube", "kubeload"],
         at_once: 2,
@@ -109,7 +109,7 @@ const SUITES: &[Suite] = &[
     // of the time the tests wait until members have been healthy for five seconds.
     Suite {
         name: "operator",
-        budget_s: 480,
+        budget_s: 520,
         packages: Packages::Modules(&[("kubetest", OPERATOR_MODULES)]),
         needs: &[
             "cert-manager",
