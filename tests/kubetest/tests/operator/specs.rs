@@ -64,6 +64,11 @@ fn allowed_values(path: &str) -> Option<Vec<Value>> {
         "auth" => {
             json!([{}, {"enabled": true}, {"enabled": true, "users": [{"name": "a", "roles": ["root"]}]}])
         }
+        // Only the NetworkPolicy is validated; with an invalid one the cluster is not Ready.
+        "networkPolicy.clients" => json!([
+            [],
+            [{"ipBlock": {"cidr": "192.0.2.0/24"}}, {"podSelector": {"matchLabels": {"a": "b"}}}],
+        ]),
         "tls.duration" => json!(["1h", "2160h"]),
         "tls.extraNames" => json!([[], ["store.example", "*.store.example", "192.0.2.1"]]),
         // There is neither cert-manager nor a Secret with certificates.
