@@ -32,9 +32,12 @@ impl Reconciler<'_> {
         let enabled = cluster.spec.network_policy.enabled;
         let policy = manifests::network_policy(cluster, &self.context.settings);
         let is_current = self.context.with_cache(&self.key, |cache| {
+            // A user who repairs a cluster without a quorum may have changed the policy on purpose.
+            let stays =
+                current.observed.membership.is_none() && cache.network_policy_failure.is_none();
             let known = cache.network_policy.as_ref();
             known.is_some_and(|(was_enabled, was, until)| {
-                (*was_enabled, was) == (enabled, &policy) && Instant::now() < *until
+                (*was_enabled, was) == (enabled, &policy) && (stays || Instant::now() < *until)
             })
         });
         if is_current {
@@ -159,6 +162,24 @@ mod tests {
             }
             let lines = requests.take_lines();
             assert_eq!(lines, ["GET networkpolicies/a", expected]);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_same_policy_is_applied_again_only_with_a_quorum() {
+        let (client, requests) = api_server(|_| None);
+        let context = context(client);
+        let reconciler = reconciler(&context);
+        let mut fixture = Fixture::settled();
+        let healthy = fixture.plan(fixture.responses(), 0);
+        let lost = fixture.plan(MemberResponses::default(), 0);
+        for (current, is_applied) in [(&healthy, true), (&lost, false), (&healthy, true)] {
+            reconciler.ensure_network_policy(current).await;
+            assert_eq!(!requests.take().is_empty(), is_applied);
+            context.with_cache(&reconciler.key, |cache| {
+                let (_, _, until) = cache.network_policy.as_mut().expect("it was applied");
+                *until = Instant::now();
+            });
         }
     }
 
