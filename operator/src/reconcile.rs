@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use crd::{CLUSTER_FINALIZER, QuorateCluster};
+use crd::{CLUSTER_FINALIZER, ConditionType, QuorateCluster, QuorateClusterStatus};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
@@ -426,6 +426,13 @@ impl Reconciler<'_> {
         if recorded && !context.leadership.may_act() {
             return Err(Error::NotLeading);
         }
+        // A user who has waited for this status may list the members next.
+        if ends_a_wait(&old, &new) {
+            let write = self.write_member_statuses(current, |old, new| {
+                (old.role, old.health, &old.version) != (new.role, new.health, &new.version)
+            });
+            within("writing the members' statuses", write).await?;
+        }
         let write = self.write_status(objects, &old, &new, recorded);
         let Some(version) = within("writing the status", write).await? else {
             return Ok(Action::requeue(AFTER_ACTION));
@@ -437,7 +444,7 @@ impl Reconciler<'_> {
         self.correct_order(current, &old, &version).await;
         // The deletion of a Pod also deletes what its status shows of the disk.
         if loses_evidence(current) {
-            let write = self.write_member_statuses(current);
+            let write = self.write_member_statuses(current, PartialEq::ne);
             if !within("writing the members' statuses", write).await? {
                 return Ok(Action::requeue(AFTER_ACTION));
             }
@@ -453,7 +460,7 @@ impl Reconciler<'_> {
             }
         };
         // After the action, which matters more if the operator is killed here.
-        let write = self.write_member_statuses(current);
+        let write = self.write_member_statuses(current, PartialEq::ne);
         within("writing the members' statuses", write).await?;
         next
     }
@@ -556,6 +563,16 @@ impl Reconciler<'_> {
     }
 }
 
+/// Whether a running cluster reaches a state for which users run `kubectl wait`.
+fn ends_a_wait(old: &QuorateClusterStatus, new: &QuorateClusterStatus) -> bool {
+    let is_ready =
+        |status: &QuorateClusterStatus| crd::is_true(&status.conditions, ConditionType::Ready);
+    old.cluster_id.is_some()
+        && (new.version != old.version
+            || new.ready_replicas > old.ready_replicas
+            || is_ready(new) && !is_ready(old))
+}
+
 /// Whether this plan deletes the Pod of a member whose disk fails, while the member's status still
 /// reports its data as intact. The Pod is the only evidence.
 fn loses_evidence(current: &Reconciliation) -> bool {
@@ -600,6 +617,23 @@ mod tests {
             fixture.store(&written);
         }
         panic!("each reconcile writes something");
+    }
+
+    #[tokio::test]
+    async fn a_member_reports_its_health_before_the_cluster_does() {
+        let (client, requests) = api_server(|_| None);
+        let context = context(client);
+        let mut fixture = Fixture::settled();
+        let current = fixture.plan(fixture.responses(), now_ms());
+        let next = reconciler(&context).finish(&current, Ok(())).await;
+        next.expect("no error");
+        assert_eq!(
+            requests.take_lines()[..2],
+            [
+                "PUT quoratemembers/a-0/status",
+                "PUT quorateclusters/a/status"
+            ]
+        );
     }
 
     #[tokio::test]

@@ -3,7 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use crd::{QuorateCluster, QuorateClusterStatus, QuorateMember, RECOVER_FROM_ANNOTATION};
+use crd::{
+    QuorateCluster, QuorateClusterStatus, QuorateMember, QuorateMemberStatus,
+    RECOVER_FROM_ANNOTATION,
+};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::events::Event;
 use kube::{Resource as _, ResourceExt as _};
@@ -112,11 +115,12 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Returns whether all were written. One that has changed since it was read is written in the
-    /// next reconcile.
+    /// Writes each status that `differs` from the old one, and returns whether all were written. One
+    /// that has changed since it was read is written in the next reconcile.
     pub(crate) async fn write_member_statuses(
         &self,
         current: &Reconciliation,
+        differs: fn(&QuorateMemberStatus, &QuorateMemberStatus) -> bool,
     ) -> Result<bool, Error> {
         let memory = self
             .context
@@ -126,7 +130,7 @@ impl Reconciler<'_> {
         let mut all = true;
         for member in &current.objects.members {
             let new = status::member_status(current, member, &memory, template);
-            if member.status.as_ref() == Some(&new) {
+            if member.status.iter().any(|old| !differs(old, &new)) {
                 continue;
             }
             let mut written = member.as_ref().clone();
