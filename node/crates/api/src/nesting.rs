@@ -20,6 +20,7 @@ pub const LEVELS_MAX: usize = 10_000;
 
 // Field numbers.
 const REQUEST_TXN: u32 = 6;
+const TXN_COMPARE: u32 = 1;
 const TXN_SUCCESS: u32 = 2;
 const TXN_FAILURE: u32 = 3;
 const OP_TXN: u32 = 4;
@@ -116,6 +117,50 @@ pub fn txn_depth(message: &Bytes) -> Option<usize> {
         })?;
     }
     Some(deepest)
+}
+
+/// The shortest encoded field: a key, and a number or a length.
+const FIELD_BYTES_MIN: usize = 2;
+
+/// Whether an encoded transaction and those in it have more than `max` comparisons and operations.
+/// A short one is not read; a longer one gives `None` if it is invalid.
+pub fn txn_exceeds(message: &Bytes, max: usize) -> Option<bool> {
+    if message.len() / FIELD_BYTES_MIN <= max {
+        return Some(false);
+    }
+    let mut count = 0;
+    let mut waiting = vec![message.clone()];
+    while let Some(txn) = waiting.pop() {
+        let read = for_each_field(&txn, &mut |item| {
+            let is_op = item.is_message(TXN_SUCCESS) || item.is_message(TXN_FAILURE);
+            count += usize::from(is_op || item.is_message(TXN_COMPARE));
+            if is_op {
+                for_each_field(&item.content, &mut |field| {
+                    if field.is_message(OP_TXN) {
+                        waiting.push(field.content);
+                    }
+                    Some(())
+                })?;
+            }
+            (count <= max).then_some(())
+        });
+        if count > max {
+            return Some(true);
+        }
+        read?;
+    }
+    Some(false)
+}
+
+/// Whether an encoded message has more than `max` fields, including the items of its lists.
+pub fn fields_exceed(message: &Bytes, max: usize) -> bool {
+    let mut count = 0;
+    // The decoder stops at the same invalid field.
+    let _ = for_each_field(message, &mut |_| {
+        count += 1;
+        (count <= max).then_some(())
+    });
+    count > max
 }
 
 fn merge_txn(txn: &mut TxnRequest, message: &Bytes, level: usize) -> Option<()> {
@@ -328,6 +373,19 @@ mod tests {
             let txn = Bytes::from(nested(depth).encode_to_vec());
             assert_eq!(txn_depth(&txn), Some(depth));
         }
+    }
+
+    #[test]
+    fn operations_are_counted_without_decoding_them() {
+        // One operation, and a comparison and an operation on each further level.
+        let txn = Bytes::from(nested(10).encode_to_vec());
+        assert_eq!(txn_exceeds(&txn, 19), Some(false));
+        assert_eq!(txn_exceeds(&txn, 18), Some(true));
+        // prost decodes a field that is longer than the message around it, and fails only then.
+        let overlong = [&[0x12, 2, 0x22, 100][..], &[0x12, 0].repeat(50)].concat();
+        assert_eq!(txn_exceeds(&overlong.into(), 10), None);
+        let urls = Bytes::from([0x0a, 0].repeat(5));
+        assert!(fields_exceed(&urls, 4) && !fields_exceed(&urls, 5));
     }
 
     #[test]

@@ -145,17 +145,16 @@ pub fn too_deep(depth: usize) -> Error {
 
 /// Checks what `--max-txn-ops` does not limit: all levels together.
 fn check_total(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
-    let (mut ops, mut ranges) = (0, 0);
+    let mut ranges = 0;
     let mut waiting = vec![(request, 1)];
     while let Some((txn, depth)) = waiting.pop() {
         if depth > TXN_DEPTH_MAX {
             return Err(too_deep(depth));
         }
-        ops += txn.compare.len() + txn.success.len() + txn.failure.len();
         ranges += ranges_of(txn).count();
         waiting.extend(nested(txn).map(|txn| (txn, depth + 1)));
     }
-    let total_max = TXN_OPS_TOTAL_MAX.max(LISTS_PER_LEVEL * ops_max);
+    let (ops, total_max) = (operations(request), operations_max(ops_max));
     if ops > total_max {
         return Err(Error::TooManyOps.with_reason(format!(
             "the transaction and those in it have {ops} comparisons and operations; at most {total_max} are accepted"
@@ -168,6 +167,19 @@ fn check_total(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
         )));
     }
     Ok(())
+}
+
+/// The comparisons and operations of a transaction and of all transactions in it.
+#[must_use]
+pub fn operations(txn: &TxnRequest) -> usize {
+    let inner: usize = nested(txn).map(operations).sum();
+    inner + txn.compare.len() + txn.success.len() + txn.failure.len()
+}
+
+/// The limit of [`operations`]. `ops_max` is `--max-txn-ops`.
+#[must_use]
+pub fn operations_max(ops_max: usize) -> usize {
+    TXN_OPS_TOTAL_MAX.max(LISTS_PER_LEVEL * ops_max)
 }
 
 /// Whether a transaction, or one in it, compares or reads a range. Most only access single keys.

@@ -12,6 +12,9 @@ use server::reconfig_check::digest::Digest;
 use crate::grpc::Status;
 use crate::router::Router;
 
+/// Peer URLs in one request. Real members have one or two.
+const PEER_URLS_MAX: usize = 256;
+
 /// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and
 /// request metadata that makes a membership call conditional.
 const DIGEST: HeaderName = HeaderName::from_static("quorate-expected-membership");
@@ -175,4 +178,15 @@ fn to_proto(members: &[Member]) -> Vec<pb::Member> {
             is_learner: member.is_learner,
         })
         .collect()
+}
+
+/// Rejects a request with too many peer URLs before it is decoded.
+pub(crate) fn check_encoded_urls(request: &bytes::Bytes) -> Result<(), Status> {
+    // The request has one other field.
+    if api::nesting::fields_exceed(request, PEER_URLS_MAX + 1) {
+        crate::limits::Limit::PeerUrls.count();
+        let reason = format!("the request has more than {PEER_URLS_MAX} peer URLs");
+        return Err(api::Error::MemberBadUrls.with_reason(reason).into());
+    }
+    Ok(())
 }

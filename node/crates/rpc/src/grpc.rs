@@ -32,7 +32,7 @@ use crate::memory::{self, Admission, Held};
 use crate::stats;
 use crate::unread;
 
-pub(crate) use messages::Messages;
+pub(crate) use messages::{Messages, undecodable};
 
 /// Bytes before each message.
 const PREFIX_BYTES: usize = 5;

@@ -170,6 +170,12 @@ async fn route<B>(router: &Router, request: Request<B>) -> Response<ReplyBody> {
             let mut text = metrics::Text::default();
             stats::write(&mut text);
             connections::write(&mut text);
+            crate::limits::write(&mut text);
+            text.gauge(
+                "quorate_auth_passwords_waiting",
+                "Passwords of logins and of new users that wait for their hash.",
+                router.member.passwords_waiting(),
+            );
             memory::write(&mut text);
             unread::write(&mut text);
             if router.config.extensive_metrics {

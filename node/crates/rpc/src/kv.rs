@@ -12,8 +12,9 @@ use mvcc::{MeteredView, Mvcc, RangeCursor, ReadView};
 use server::member::access::Credentials;
 use tokio::task::spawn_blocking;
 
-use crate::grpc::{Messages, ReplyBody, Sender, Status};
-use crate::memory::ReadMeter;
+use crate::grpc::{self, Messages, ReplyBody, Sender, Status};
+use crate::limits::Limit;
+use crate::memory::{self, Held, ReadMeter};
 use crate::router::{Call, Router};
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not
@@ -135,11 +136,17 @@ pub(crate) async fn put(
     credentials: Credentials,
     request: pb::PutRequest,
 ) -> Result<pb::PutResponse, Status> {
+    let valid = check::check_put_request(&request);
+    let cost = apply::quota::put_cost(&request);
+    let is_accepted = || {
+        let permits = |check: &PermissionCheck<'_>| check.put(&request);
+        valid.is_ok() && router.member.is_permitted(&credentials, permits)
+    };
     router
         .member
-        .check_quota(&router.raft_client, apply::quota::put_cost(&request))
+        .check_quota(&router.raft_client, cost, is_accepted)
         .await?;
-    check::check_put_request(&request)?;
+    valid?;
     let raft = pb::InternalRaftRequest {
         put: Some(request),
         ..Default::default()
@@ -187,13 +194,20 @@ pub(crate) async fn txn(
     credentials: Credentials,
     request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
+    let _held = hold_operations(&request)?;
+    let valid = check::check_txn_request(&request, router.config.max_txn_ops);
+    let cost = apply::quota::txn_cost(&request);
+    let is_accepted = || {
+        let permits = |check: &PermissionCheck<'_>| check.txn(&request);
+        valid.is_ok() && router.member.is_permitted(&credentials, permits)
+    };
     router
         .member
-        .check_quota(&router.raft_client, apply::quota::txn_cost(&request))
+        .check_quota(&router.raft_client, cost, is_accepted)
         .await?;
-    check::check_txn_request(&request, router.config.max_txn_ops)?;
+    valid.map_err(invalid_txn)?;
     let visited_keys = match check::has_ranges(&request) {
-        true => check::check_visited_keys(&router.member.state.get().mvcc.pin(), &request)?,
+        true => visited_keys(&router, &credentials, &request).await?,
         false => 0,
     };
     if apply::is_read_only(&request) {
@@ -223,8 +237,12 @@ pub(crate) async fn txn(
     match router
         .member
         .propose_as(&router.raft_client, &credentials, raft)
-        .await?
-    {
+        .await
+        .inspect_err(|error| {
+            if *error == api::Error::ResponseTooLarge {
+                Limit::TxnResults.count();
+            }
+        })? {
         apply::Response::Txn(mut response) => {
             router.fill(&mut response.header);
             Ok(response)
@@ -263,7 +281,57 @@ async fn read_only_txn(
 /// The error for a transaction that prost does not decode because it is nested too deep.
 pub(crate) fn explain_invalid_txn(request: &Bytes) -> Option<Status> {
     let depth = api::nesting::txn_depth(request)?;
-    (depth > check::TXN_DEPTH_MAX).then(|| check::too_deep(depth).into())
+    (depth > check::TXN_DEPTH_MAX).then(|| invalid_txn(check::too_deep(depth)))
+}
+
+/// Rejects a transaction with too many operations before it is decoded: two bytes of a request can
+/// become more than a hundred.
+pub(crate) fn check_encoded_txn(request: &Bytes, ops_max: usize) -> Result<(), Status> {
+    let max = check::operations_max(ops_max);
+    match api::nesting::txn_exceeds(request, max) {
+        Some(false) => Ok(()),
+        Some(true) => Err(invalid_txn(api::Error::TooManyOps.with_reason(format!(
+            "the transaction and those in it have more than {max} comparisons and operations"
+        )))),
+        None => Err(grpc::undecodable()),
+    }
+}
+
+/// Counts the errors of Quorate's own limits, which are those with a reason.
+fn invalid_txn(error: api::Error) -> Status {
+    if error.reason().is_some() {
+        Limit::TxnSize.count();
+    }
+    error.into()
+}
+
+/// Counts the memory of the decoded operations, which can be many times that of the request.
+fn hold_operations(request: &pb::TxnRequest) -> Result<Held, Status> {
+    let bytes = check::operations(request) * size_of::<pb::RequestOp>();
+    let mut held = Held::default();
+    if bytes > memory::SMALL_BYTES_MAX {
+        held.grow_to(bytes)?;
+    }
+    Ok(held)
+}
+
+/// Returns how many keys the ranges of a transaction may visit.
+async fn visited_keys(
+    router: &Router,
+    credentials: &Credentials,
+    request: &pb::TxnRequest,
+) -> Result<usize, api::Error> {
+    let member = &router.member;
+    let keys = check::check_visited_keys(&member.state.get().mvcc.pin(), request);
+    if keys.is_err() {
+        // The error has the number of keys, which only a user who may read them gets.
+        let permits = |check: &PermissionCheck<'_>| check.txn(request);
+        member
+            .permit_read(&router.raft_client, credentials, permits)
+            .await?;
+        Limit::TxnKeys.count();
+    }
+    keys
 }
 
 /// `KV.Compact`; with `physical` it returns after the removal of the records is on disk.

@@ -20,7 +20,10 @@ pub(crate) async fn grant(
     mut request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     let cost = apply::quota::lease_grant_cost(&request);
-    router.member.check_quota(&router.raft_client, cost).await?;
+    router
+        .member
+        .check_quota(&router.raft_client, cost, || true)
+        .await?;
     while request.id == 0 {
         request.id = (router.raft_client.next_id() & (i64::MAX as u64)) as i64;
     }

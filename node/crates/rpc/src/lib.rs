@@ -21,6 +21,7 @@ mod headers;
 mod health;
 mod kv;
 mod lease;
+mod limits;
 mod maintenance;
 mod memory;
 mod request_stats;

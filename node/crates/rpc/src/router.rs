@@ -405,7 +405,11 @@ impl Router {
         F: Future<Output = Result<R, Status>>,
         H: FnOnce(Arc<Self>, Q) -> F,
     {
-        let (request, payload): (Q, Bytes) = match arrived.messages.only().await {
+        let (request, payload): (Q, Bytes) = match arrived
+            .messages
+            .only_checked(|payload| Q::check_encoded(payload, &self.config))
+            .await
+        {
             Ok(request) => request,
             Err(status) => return grpc::error_response(&status),
         };
@@ -567,6 +571,41 @@ pub(crate) trait Rules {
     fn served_by_learner(&self) -> bool {
         false
     }
+
+    /// Limits the lists in a request, whose items need much more memory when they are decoded.
+    fn check_encoded(_: &Bytes, _: &Config) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+impl Rules for pb::TxnRequest {
+    fn needs(&self) -> Needs {
+        Needs::Keys
+    }
+
+    fn check_encoded(request: &Bytes, config: &Config) -> Result<(), Status> {
+        kv::check_encoded_txn(request, config.max_txn_ops)
+    }
+}
+
+impl Rules for pb::MemberAddRequest {
+    fn needs(&self) -> Needs {
+        Needs::Root
+    }
+
+    fn check_encoded(request: &Bytes, _: &Config) -> Result<(), Status> {
+        cluster::check_encoded_urls(request)
+    }
+}
+
+impl Rules for pb::MemberUpdateRequest {
+    fn needs(&self) -> Needs {
+        Needs::Root
+    }
+
+    fn check_encoded(request: &Bytes, _: &Config) -> Result<(), Status> {
+        cluster::check_encoded_urls(request)
+    }
 }
 
 impl Rules for pb::RangeRequest {
@@ -622,9 +661,7 @@ rules! {
         pb::MemberListRequest;
     Root:
         pb::CompactionRequest,
-        pb::MemberAddRequest,
         pb::MemberRemoveRequest,
-        pb::MemberUpdateRequest,
         pb::MemberPromoteRequest,
         pb::DefragmentRequest,
         pb::HashRequest,
@@ -634,7 +671,6 @@ rules! {
     Keys:
         pb::PutRequest,
         pb::DeleteRangeRequest,
-        pb::TxnRequest,
         pb::AuthEnableRequest,
         pb::AuthDisableRequest,
         pb::AuthUserAddRequest,

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use prost::Message;
 
 use super::{PREFIX_BYTES, Status};
+use crate::limits::Limit;
 use crate::memory::{self, Held};
 use crate::stats::Method;
 
@@ -136,13 +137,21 @@ impl Messages {
     }
 
     /// Reads the message of a unary request. Also returns its bytes.
+    pub(crate) async fn only<M: Message + Default>(self) -> Result<(M, Bytes), Status> {
+        self.only_checked(|_| Ok(())).await
+    }
+
+    /// Like [`Messages::only`]; `check` may reject the message before it is decoded.
     ///
     /// If the request is rejected before its end, the rest is read and dropped. Otherwise `h2`
     /// would answer each further frame with a reset, and close the connection after too many of
     /// them ([`crate::serve`]).
-    pub(crate) async fn only<M: Message + Default>(mut self) -> Result<(M, Bytes), Status> {
+    pub(crate) async fn only_checked<M: Message + Default>(
+        mut self,
+        check: impl FnOnce(&Bytes) -> Result<(), Status>,
+    ) -> Result<(M, Bytes), Status> {
         let arrival_max = self.arrival_max;
-        let message = {
+        let payload = {
             let mut reading = std::pin::pin!(self.read_only());
             // Most requests have arrived already and need no timer.
             let poll_once = std::future::poll_fn(|cx| Poll::Ready(reading.as_mut().poll(cx)));
@@ -156,6 +165,7 @@ impl Messages {
                         match next.await {
                             Ok(message) => break message,
                             Err(_) if began.elapsed() >= arrival_max => {
+                                Limit::ArrivalTime.count();
                                 break Err(Status::new(
                                     Code::DeadlineExceeded,
                                     format!(
@@ -173,11 +183,20 @@ impl Messages {
                 }
             }
         };
-        if message.is_err() && !self.body.is_end_stream() {
-            (self.buffer, self.held) = (BytesMut::new(), Held::default());
-            tokio::spawn(self.read_rest());
-        }
-        message
+        let payload = match payload {
+            Err(status) if !self.body.is_end_stream() => {
+                (self.buffer, self.held) = (BytesMut::new(), Held::default());
+                tokio::spawn(self.read_rest());
+                return Err(status);
+            }
+            payload => payload?,
+        };
+        check(&payload)?;
+        let message = self.decode(payload.clone()).map_err(|status| {
+            let explained = self.explain_invalid.and_then(|explain| explain(&payload));
+            explained.unwrap_or(status)
+        })?;
+        Ok((message, payload))
     }
 
     /// Reads at most the size of the largest request, for at most [`REFUSED_READ`].
@@ -194,14 +213,11 @@ impl Messages {
         let _ = tokio::time::timeout(REFUSED_READ, rest).await;
     }
 
-    async fn read_only<M: Message + Default>(&mut self) -> Result<(M, Bytes), Status> {
+    /// Reads the request to its end. It stays encoded meanwhile, because only these bytes are counted.
+    async fn read_only(&mut self) -> Result<Bytes, Status> {
         let Some(payload) = self.next_payload().await? else {
             return Err(Status::new(Code::Unknown, "EOF"));
         };
-        let message = self.decode(payload.clone()).map_err(|status| {
-            let explained = self.explain_invalid.and_then(|explain| explain(&payload));
-            explained.unwrap_or(status)
-        })?;
         // Further messages are ignored, as by grpc-go.
         while !self.body.is_end_stream() {
             match self.body.frame().await {
@@ -215,7 +231,7 @@ impl Messages {
                 None => break,
             }
         }
-        Ok((message, payload))
+        Ok(payload)
     }
 
     /// The payload of `data` if it is exactly one message.
@@ -300,11 +316,13 @@ impl Messages {
     fn decode<M: Message + Default>(&self, payload: Bytes) -> Result<M, Status> {
         M::decode(payload).map_err(|error| {
             tracing::debug!(%error, "a request could not be decoded");
-            let what = match self.stats {
-                Some(stats) if !stats.is_unary() => "failed to unmarshal the received message",
-                _ => "error unmarshalling request",
-            };
-            Status::new(Code::Internal, format!("grpc: {what}: {UNREADABLE}"))
+            match self.stats {
+                Some(stats) if !stats.is_unary() => Status::new(
+                    Code::Internal,
+                    format!("grpc: failed to unmarshal the received message: {UNREADABLE}"),
+                ),
+                _ => undecodable(),
+            }
         })
     }
 
@@ -337,6 +355,12 @@ impl Messages {
         }
         Ok(out.into())
     }
+}
+
+/// The error for a unary request that is not valid protobuf.
+pub(crate) fn undecodable() -> Status {
+    let text = format!("grpc: error unmarshalling request: {UNREADABLE}");
+    Status::new(Code::Internal, text)
 }
 
 /// Go's text for invalid protobuf, whatever the cause.

@@ -152,6 +152,12 @@ impl VerifiedTokens {
 }
 
 impl Member {
+    /// The number of password hashes that wait or are being computed.
+    #[must_use]
+    pub fn passwords_waiting(&self) -> usize {
+        self.password_hashing.waiting.load(Ordering::Relaxed)
+    }
+
     /// Returns the user of a request; an empty identity if the client has not logged in, or while
     /// authentication is disabled.
     ///
@@ -261,6 +267,18 @@ impl Member {
         let state = self.state.get();
         permits(&PermissionCheck::new(&state.auth, &state.lessor, &identity))?;
         Ok(identity)
+    }
+
+    /// Whether the user passes `permits`, with the logins and roles that this member has applied.
+    pub fn is_permitted(
+        &self,
+        credentials: &Credentials,
+        permits: impl FnOnce(&PermissionCheck<'_>) -> Result<(), api::Error>,
+    ) -> bool {
+        let state = self.state.get();
+        self.identify_now(credentials).is_ok_and(|identity| {
+            permits(&PermissionCheck::new(&state.auth, &state.lessor, &identity)).is_ok()
+        })
     }
 
     /// Checks that users and roles have not changed since the permissions of a read were checked.

@@ -174,15 +174,23 @@ impl Member {
         })
     }
 
-    /// Rejects a request that exceeds the space quota, and raises the NOSPACE alarm.
-    pub async fn check_quota(&self, raft_client: &RaftClient, cost: u64) -> Result<(), api::Error> {
+    /// Rejects a request that exceeds the space quota. Also raises the NOSPACE alarm, which stops the
+    /// writes of all clients, but only if the request `is_accepted` otherwise: valid and permitted.
+    pub async fn check_quota(
+        &self,
+        raft_client: &RaftClient,
+        cost: u64,
+        is_accepted: impl FnOnce() -> bool,
+    ) -> Result<(), api::Error> {
         if self
             .quota
             .allows(self.state.get().backend.size_bytes(), cost)
         {
             return Ok(());
         }
-        Box::pin(self.activate_no_space(raft_client)).await;
+        if is_accepted() {
+            Box::pin(self.activate_no_space(raft_client)).await;
+        }
         Err(api::Error::NoSpace)
     }
 

@@ -63,6 +63,11 @@ fn metric(endpoint: &str, name: &str) -> f64 {
     metrics::total(&metrics::of(endpoint), name)
 }
 
+fn requests_over_limit(endpoint: &str, limit: &str) -> f64 {
+    let name = format!("quorate_client_requests_over_limit_total{{limit=\"{limit}\"}}");
+    metric(endpoint, &name)
+}
+
 /// A member that may use little memory: clients may hold 32 MiB, a response may have 16 MiB.
 fn small_member() -> Option<Cluster> {
     let mut cluster = Cluster::prepare(&Spec::of(Kind::Quorate, 1))?;
@@ -250,6 +255,89 @@ fn unfinished_requests_hold_a_limited_amount_of_memory() {
             held => Err(format!("{held} bytes are held")),
         }
     });
+}
+
+#[test]
+fn long_lists_are_rejected_before_they_are_decoded() {
+    let Some(cluster) = small_member() else {
+        return report_skipped_test("lists", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    // A million empty operations, and as many empty URLs.
+    for (path, item, limit) in [
+        (TXN, [0x12, 0], "txn_size"),
+        ("/etcdserverpb.Cluster/MemberAdd", [0x0a, 0], "peer_urls"),
+    ] {
+        let response = call(
+            &endpoint,
+            path,
+            &[],
+            framed_bytes(0, &item.repeat(1_000_000)),
+        );
+        assert_eq!(status(&response), Some("3"), "{response:?}");
+        assert_eq!(requests_over_limit(&endpoint, limit), 1.0);
+    }
+}
+
+#[test]
+fn only_a_valid_and_permitted_request_raises_the_space_alarm() {
+    let spec = Spec::of(Kind::Quorate, 1).flag("--quota-backend-bytes=1000000");
+    let Some(cluster) = Cluster::start(&spec.flag("--bcrypt-cost=4")) else {
+        return report_skipped_test("alarm", MISSING);
+    };
+    let (endpoint, etcdctl) = (cluster.members[0].endpoint(), cluster.members[0].etcdctl());
+    let exceed_quota = |key: &str| {
+        let put = put(key, vec![0; 1_000_000]);
+        let txn = pb::TxnRequest {
+            success: vec![op(Request::RequestPut(put.clone()))],
+            ..Default::default()
+        };
+        for (path, message) in [(PUT, framed(&put)), (TXN, framed(&txn))] {
+            assert_eq!(status(&call(&endpoint, path, &[], message)), Some("8"));
+        }
+    };
+    exceed_quota("");
+    etcdctl.ok(&["user", "add", "root:root"]);
+    etcdctl.ok(&["auth", "enable"]);
+    exceed_quota("without a login");
+    etcdctl.ok(&["--user=root:root", "auth", "disable"]);
+    assert_eq!(etcdctl.ok(&["alarm", "list"]).trim(), "");
+    exceed_quota("accepted");
+    assert!(etcdctl.ok(&["alarm", "list"]).contains("NOSPACE"));
+}
+
+#[test]
+fn only_a_user_who_may_read_keys_gets_their_number() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1).flag("--bcrypt-cost=4")) else {
+        return report_skipped_test("count", MISSING);
+    };
+    let (endpoint, etcdctl) = (cluster.members[0].endpoint(), cluster.members[0].etcdctl());
+    for batch in 0..32 {
+        let puts = (0..128).map(|key| op(Request::RequestPut(put(&format!("k{batch}/{key}"), ""))));
+        let txn = pb::TxnRequest {
+            success: puts.collect(),
+            ..Default::default()
+        };
+        assert_eq!(status(&call(&endpoint, TXN, &[], framed(&txn))), Some("0"));
+    }
+    // 256 ranges of 4096 keys.
+    let all = pb::RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..Default::default()
+    };
+    let ranges = vec![op(Request::RequestRange(all)); 128];
+    let txn = pb::TxnRequest {
+        success: ranges.clone(),
+        failure: ranges,
+        ..Default::default()
+    };
+    let error = || call(&endpoint, TXN, &[], framed(&txn)).headers.join("\n");
+    assert!(error().contains("too many operations"));
+    assert_eq!(requests_over_limit(&endpoint, "txn_keys"), 1.0);
+    etcdctl.ok(&["user", "add", "root:root"]);
+    etcdctl.ok(&["auth", "enable"]);
+    assert!(error().contains("user name is empty"));
 }
 
 #[test]

@@ -1,0 +1,50 @@
+//! Counts the requests that fail at a limit of SECURITY.md, which their gRPC code does not identify.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use metrics::Text;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Limit {
+    /// Levels, operations or ranges of a transaction.
+    TxnSize,
+    TxnKeys,
+    TxnResults,
+    ArrivalTime,
+    PeerUrls,
+    Watchers,
+}
+
+/// The values of the label `limit`, in the order of [`Limit`].
+const LABELS: [&str; 6] = [
+    "txn_size",
+    "txn_keys",
+    "txn_results",
+    "arrival_time",
+    "peer_urls",
+    "watchers",
+];
+
+static EXCEEDED: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];
+
+impl Limit {
+    /// Counts a request that has exceeded this limit.
+    pub(crate) fn count(self) {
+        EXCEEDED[self as usize].fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Writes the metrics.
+pub(crate) fn write(text: &mut Text) {
+    let values: Vec<(String, u64)> = LABELS
+        .iter()
+        .zip(&EXCEEDED)
+        .map(|(label, count)| (format!("limit=\"{label}\""), count.load(Ordering::Relaxed)))
+        .collect();
+    text.labelled(
+        "quorate_client_requests_over_limit_total",
+        "counter",
+        "Requests of clients that failed at a limit.",
+        &values,
+    );
+}
