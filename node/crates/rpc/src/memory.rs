@@ -35,6 +35,10 @@ const PROCESS_BYTES_DEFAULT: usize = 2 << 30;
 /// result exists twice while it is encoded.
 const CLIENTS_SHARE: usize = 4;
 
+/// Watchers may have this share of the memory. They last, so they are not counted with the rest: many
+/// of them must not prevent large requests.
+const WATCHERS_SHARE: usize = 4;
+
 /// A single response may have this share of the memory.
 const RESPONSE_SHARE: usize = 8;
 
@@ -61,6 +65,11 @@ pub fn set_process_bytes(bytes: u64) {
 /// The limit for all clients together.
 fn clients_bytes_max() -> usize {
     PROCESS_BYTES.load(Ordering::Relaxed) / CLIENTS_SHARE
+}
+
+/// No watcher is created while all watchers together have more than this.
+pub(crate) fn watchers_bytes_max() -> usize {
+    PROCESS_BYTES.load(Ordering::Relaxed) / WATCHERS_SHARE
 }
 
 /// Streams have to wait when clients hold more than this.

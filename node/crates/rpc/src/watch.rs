@@ -17,6 +17,8 @@ use server::member::access::Credentials;
 use tokio::sync::Notify;
 
 use crate::grpc::{Messages, ReplyBody, Sender, Status};
+use crate::limits::Limit;
+use crate::memory;
 use crate::router::{Call, Router};
 
 /// Encoded responses between the stream's queue and the socket.
@@ -91,7 +93,7 @@ async fn read_requests(
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 match permit(router, credentials, &create).await {
-                    Ok(()) => stream.create(&create),
+                    Ok(()) => create_within_limit(stream, &create),
                     Err(error) => stream.refuse(&error.status_text()),
                 }
             }
@@ -100,6 +102,17 @@ async fn read_requests(
             None => tracing::info!("ignored a watch request of no type"),
         }
     }
+}
+
+fn create_within_limit(stream: &WatchStream, create: &pb::WatchCreateRequest) {
+    let (bytes, max) = (stream.all_watchers_bytes(), memory::watchers_bytes_max());
+    if bytes <= max {
+        return stream.create(create);
+    }
+    Limit::Watchers.count();
+    stream.refuse(&format!(
+        "quorate: the watchers of this member use {bytes} bytes, at most {max} are allowed: cancel unused watches, or give the member more memory"
+    ));
 }
 
 /// Checks the permission to read the keys of a watch. It is checked once: as in etcd, a watch

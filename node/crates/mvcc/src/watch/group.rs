@@ -20,17 +20,29 @@ pub(super) enum Watched {
 impl Watched {
     /// Converts a client's key and range end; `None` for an empty range.
     pub(super) fn from_request(key: &Bytes, range_end: &Bytes) -> Option<Self> {
+        // The keys are copied, because a slice would keep the whole request in memory.
         // The empty key stands for the smallest key.
         let key = if key.is_empty() {
             Bytes::from_static(b"\0")
         } else {
-            key.clone()
+            Bytes::copy_from_slice(key)
         };
         match &range_end[..] {
             b"" => Some(Self::Key(key)),
             b"\0" => Some(Self::Range(key, None)),
-            end => (key < end).then(|| Self::Range(key, Some(range_end.clone()))),
+            end => (key < end).then(|| Self::Range(key, Some(Bytes::copy_from_slice(range_end)))),
         }
+    }
+
+    /// The memory of a watcher of these keys.
+    pub(super) fn watcher_bytes(&self) -> usize {
+        /// An estimate for the watcher and its entries in the maps of the hub.
+        const OVERHEAD_BYTES: usize = 512;
+        OVERHEAD_BYTES
+            + match self {
+                Self::Key(key) => key.len(),
+                Self::Range(from, end) => from.len() + end.as_ref().map_or(0, Bytes::len),
+            }
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {

@@ -46,6 +46,8 @@ pub(super) struct Hub {
     pub(super) epoch: u64,
     streams: HashMap<StreamKey, Stream>,
     pub(super) watchers: HashMap<WatcherKey, Watcher>,
+    /// The memory of `watchers`.
+    pub(super) watcher_bytes: usize,
     pub(super) synced: Group,
     /// Unsynced watchers, by the next revision they need.
     pub(super) unsynced: BTreeSet<(i64, WatcherKey)>,
@@ -193,6 +195,7 @@ impl WatchHub {
             epoch: 0,
             streams: HashMap::new(),
             watchers: HashMap::new(),
+            watcher_bytes: 0,
             synced: Group::default(),
             unsynced: BTreeSet::new(),
             sync_queue: VecDeque::new(),
@@ -471,6 +474,7 @@ impl Hub {
             id => id,
         };
         stream.watchers.insert(id, key);
+        self.watcher_bytes += watched.watcher_bytes();
         let start = request.start_revision;
         let is_filtered = |filter| request.filters().any(|requested| requested == filter);
         let synced = start == 0 || start > self.current;
@@ -516,6 +520,7 @@ impl Hub {
         let Some(watcher) = self.watchers.remove(&key) else {
             return;
         };
+        self.watcher_bytes -= watcher.watched.watcher_bytes();
         match watcher.state {
             WatcherState::Synced => self.synced.remove(&watcher.watched, key),
             WatcherState::Compacted => {}

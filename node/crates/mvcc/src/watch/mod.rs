@@ -118,6 +118,11 @@ impl WatchStream {
         self.queue.controls()
     }
 
+    /// The memory of the watchers of all streams. The hub has no limit; the caller refuses watchers.
+    pub fn all_watchers_bytes(&self) -> usize {
+        self.hub().with(|hub, _| hub.watcher_bytes)
+    }
+
     /// The number of responses in the queue.
     pub fn waiting(&self) -> usize {
         self.queue.len()

@@ -341,6 +341,39 @@ fn only_a_user_who_may_read_keys_gets_their_number() {
 }
 
 #[test]
+fn watchers_hold_a_limited_amount_of_memory() {
+    let Some(cluster) = small_member() else {
+        return report_skipped_test("watchers", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let watch = |count: usize| {
+        let request = Step::Send(framed(&watch_of(&"k".repeat(1 << 20))));
+        let steps: Vec<Step> = (0..count)
+            .flat_map(|_| [request.clone(), Step::Expect(1)])
+            .collect();
+        let response = runtime().block_on(async {
+            let wire = Wire::connect(&endpoint).await;
+            wire.call(WATCH, &[], &steps, Duration::ZERO).await
+        });
+        let messages = response.messages.into_iter();
+        let responses = messages.map(|(_, bytes)| pb::WatchResponse::decode(bytes));
+        let responses = responses.map(|response| response.expect("a valid message"));
+        responses.filter(|response| !response.canceled).count()
+    };
+    assert_eq!(watch(40), 32);
+    assert_eq!(requests_over_limit(&endpoint, "watchers"), 8.0);
+    eventually(
+        "a watch after the end of the others",
+        Duration::from_secs(20),
+        || {
+            (watch(1) == 1)
+                .then_some(())
+                .ok_or("it is cancelled".to_owned())
+        },
+    );
+}
+
+#[test]
 fn responses_hold_a_limited_amount_of_memory() {
     const VALUE_BYTES: usize = 1 << 20;
     const CALLS: u32 = 60;
