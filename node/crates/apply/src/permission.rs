@@ -4,12 +4,15 @@
 //! same on all members. The member that receives a request calls the same functions before, so that
 //! a client without permission cannot fill the log.
 
+use std::collections::BTreeSet;
+
 use api::Error;
 use api::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
     request_op::Request,
 };
 use auth::{Auth, Check, Identity};
+use bytes::Bytes;
 use lease::{LeaseId, Lessor};
 
 /// Checks whether a user may make a request. Holds a lock, see [`Check`].
@@ -58,8 +61,12 @@ impl<'a> PermissionCheck<'a> {
     /// Checks the permission to write a key, to read its previous value if requested, and to write
     /// the other keys of its lease: the user could delete them by revoking the lease.
     pub fn put(&self, put: &PutRequest) -> Result<(), Error> {
+        self.put_key(put)?;
+        self.write_lease(put.lease)
+    }
+
+    fn put_key(&self, put: &PutRequest) -> Result<(), Error> {
         self.check.write(&put.key, &[])?;
-        self.write_lease(put.lease)?;
         if put.prev_kv {
             self.check.read(&put.key, &[])?;
         }
@@ -77,40 +84,84 @@ impl<'a> PermissionCheck<'a> {
 
     /// Checks all comparisons and the operations of both branches, on all levels.
     pub fn txn(&self, txn: &TxnRequest) -> Result<(), Error> {
+        if self.check.is_disabled() {
+            return Ok(());
+        }
+        // Thousands of puts may name the same lease, which may have as many keys.
+        let mut leases = BTreeSet::new();
+        self.txn_keys(txn, &mut leases)?;
+        leases.into_iter().try_for_each(|id| self.write_lease(id))
+    }
+
+    /// Checks the keys that a transaction names, and collects the leases of its puts.
+    fn txn_keys(&self, txn: &TxnRequest, leases: &mut BTreeSet<i64>) -> Result<(), Error> {
         for compare in &txn.compare {
             self.check.read(&compare.key, &compare.range_end)?;
         }
         let ops = txn.success.iter().chain(&txn.failure);
-        ops.into_iter().try_for_each(|op| self.op(op))
+        ops.into_iter().try_for_each(|op| self.op(op, leases))
     }
 
-    fn op(&self, op: &RequestOp) -> Result<(), Error> {
+    fn op(&self, op: &RequestOp, leases: &mut BTreeSet<i64>) -> Result<(), Error> {
         match &op.request {
             Some(Request::RequestRange(range)) => self.range(range),
-            Some(Request::RequestPut(put)) => self.put(put),
+            Some(Request::RequestPut(put)) => {
+                if put.lease != 0 {
+                    leases.insert(put.lease);
+                }
+                self.put_key(put)
+            }
             Some(Request::RequestDeleteRange(delete)) => self.delete_range(delete),
-            Some(Request::RequestTxn(txn)) => self.txn(txn),
+            Some(Request::RequestTxn(txn)) => self.txn_keys(txn, leases),
             None => Ok(()),
         }
     }
 
     /// Checks the permission to write all keys of a lease: to revoke it, or to attach a key.
     pub(crate) fn write_lease(&self, id: i64) -> Result<(), Error> {
-        self.lease(id, |key| self.check.write(key, &[]))
+        self.lease(id, |key, end| self.check.write(key, end))
     }
 
     /// Checks the permission to read all keys of a lease.
     pub fn read_lease(&self, id: i64) -> Result<(), Error> {
-        self.lease(id, |key| self.check.read(key, &[]))
+        self.lease(id, |key, end| self.check.read(key, end))
     }
 
-    fn lease(&self, id: i64, permit: impl Fn(&[u8]) -> Result<(), Error>) -> Result<(), Error> {
+    /// Checks the permission to read the keys of a lease that the leader has returned.
+    pub fn read_lease_keys(&self, keys: &[Bytes]) -> Result<(), Error> {
+        if self.check.root().is_ok() {
+            return Ok(());
+        }
+        keys.iter().try_for_each(|key| self.check.read(key, &[]))
+    }
+
+    fn lease(
+        &self,
+        id: i64,
+        permit: impl Fn(&[u8], &[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         if id == 0 || self.check.root().is_ok() {
             return Ok(());
         }
         // A lease that does not exist has no keys; the request then fails for this reason.
-        let keys = self.lessor.keys(LeaseId(id)).unwrap_or_default();
-        keys.iter().try_for_each(|key| permit(key))
+        self.lessor.with_keys(LeaseId(id), |keys| {
+            let Some(first) = keys.next() else {
+                return Ok(());
+            };
+            permit(first, &[])?;
+            let Some(last) = keys.next_back() else {
+                return Ok(());
+            };
+            permit(last, &[])?;
+            // Usually one permission covers all keys, whatever their number.
+            if !first.is_empty() && permit(first, last).is_ok() {
+                return Ok(());
+            }
+            for key in keys {
+                permit(key, &[])?;
+            }
+            Ok(())
+        })
     }
 
     /// Checks that a client that renews a lease has logged in and may write all its keys.

@@ -472,16 +472,18 @@ fn by(user: &str, revision: u64, request: InternalRaftRequest) -> Vec<u8> {
     InternalRaftRequest { header, ..request }.encode_to_vec()
 }
 
-#[test]
-fn a_request_without_permission_changes_nothing() {
-    let mut node = node();
-    let add = |name: &str| InternalRaftRequest {
+fn add_user(name: &str) -> InternalRaftRequest {
+    InternalRaftRequest {
         auth_user_add: Some(pb::AuthUserAddRequest {
             name: name.to_owned(),
             ..Default::default()
         }),
         ..Default::default()
-    };
+    }
+}
+
+/// Adds the users root and alice, and enables authentication.
+fn enable_auth(node: &mut Node) {
     let grant = InternalRaftRequest {
         auth_user_grant_role: Some(pb::AuthUserGrantRoleRequest {
             user: "root".to_owned(),
@@ -493,9 +495,96 @@ fn a_request_without_permission_changes_nothing() {
         auth_enable: Some(pb::AuthEnableRequest {}),
         ..Default::default()
     };
-    for request in [add("root"), add("alice"), grant, enable] {
+    for request in [add_user("root"), add_user("alice"), grant, enable] {
         assert!(matches!(node.request(request).result, Some(Ok(_))));
     }
+}
+
+#[test]
+fn every_key_of_a_lease_needs_the_permission_and_is_checked_once() {
+    const MANY: usize = 50_000;
+    let mut node = node();
+    for (id, keys) in [
+        (1, &["a1", "a2", "a3"][..]),
+        (2, &["a4", "b", "c"]),
+        (3, &["c1"]),
+    ] {
+        node.request(InternalRaftRequest {
+            lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 60 }),
+            ..Default::default()
+        });
+        for key in keys {
+            node.put(pb::PutRequest {
+                lease: id,
+                ..put(key, "v")
+            });
+        }
+    }
+    // No single permission covers the keys of this lease.
+    for number in 0..MANY {
+        let key = format!("a/{number}");
+        let attached = node.applier.lessor().attach(LeaseId(3), key.as_bytes());
+        attached.expect("the lease exists");
+    }
+    enable_auth(&mut node);
+    let permit = |key: &'static str, end: &'static str| InternalRaftRequest {
+        auth_role_grant_permission: Some(pb::AuthRoleGrantPermissionRequest {
+            name: "r".to_owned(),
+            perm: Some(api::authpb::Permission {
+                perm_type: api::authpb::permission::Type::Readwrite.into(),
+                key: key.into(),
+                range_end: end.into(),
+            }),
+        }),
+        ..Default::default()
+    };
+    let role = InternalRaftRequest {
+        auth_role_add: Some(pb::AuthRoleAddRequest {
+            name: "r".to_owned(),
+        }),
+        ..Default::default()
+    };
+    let grant = InternalRaftRequest {
+        auth_user_grant_role: Some(pb::AuthUserGrantRoleRequest {
+            user: "alice".to_owned(),
+            role: "r".to_owned(),
+        }),
+        ..Default::default()
+    };
+    for request in [role, permit("a", "b"), permit("c", "d"), grant] {
+        let data = by("root", node.applier.auth().revision(), request);
+        let outcome = node.entry(EntryType::EntryNormal, data).expect("an entry");
+        assert!(matches!(outcome.result, Some(Ok(_))));
+    }
+    let alice = auth::Identity {
+        user: "alice".to_owned(),
+        revision: node.applier.auth().revision(),
+    };
+    let check = crate::PermissionCheck::new(node.applier.auth(), node.applier.lessor(), &alice);
+    let denied = Err(api::Error::PermissionDenied);
+    // With one check of the lease for each put, this takes hours.
+    for (lease, expected) in [(1, Ok(())), (2, denied.clone()), (3, Ok(()))] {
+        let op = pb::RequestOp {
+            request: Some(Request::RequestPut(pb::PutRequest {
+                lease,
+                ..put("a", "v")
+            })),
+        };
+        let txn = pb::TxnRequest {
+            failure: vec![op; 10 * MANY],
+            ..Default::default()
+        };
+        assert_eq!(check.txn(&txn), expected, "lease {lease}");
+    }
+    // The keys from a leader count, not those of this member.
+    assert_eq!(check.read_lease_keys(&["a9".into()]), Ok(()));
+    assert_eq!(check.read_lease_keys(&["a9".into(), "x".into()]), denied);
+}
+
+#[test]
+fn a_request_without_permission_changes_nothing() {
+    let mut node = node();
+    enable_auth(&mut node);
     let revision = node.applier.auth().revision();
     let put = || InternalRaftRequest {
         put: Some(pb::PutRequest {
@@ -529,7 +618,7 @@ fn a_request_without_permission_changes_nothing() {
         Some(AuthOldRevision)
     );
     assert_eq!(
-        result(by("alice", revision, add("bob"))),
+        result(by("alice", revision, add_user("bob"))),
         Some(PermissionDenied)
     );
     assert_eq!(node.applier.mvcc().revision(), 1, "nothing was written");

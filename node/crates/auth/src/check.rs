@@ -68,6 +68,12 @@ impl Check<'_> {
         }
     }
 
+    /// Whether authentication is disabled, so that every check succeeds.
+    #[must_use]
+    pub fn is_disabled(&self) -> bool {
+        self.state.is_none()
+    }
+
     /// Whether the user has this role.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {

@@ -42,7 +42,7 @@ impl Keys {
     }
 
     /// Iterates in ascending order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         let (one, many) = match self {
             Keys::None => (None, None),
             Keys::One(key) => (Some(&**key), None),

@@ -196,6 +196,18 @@ impl Lessor {
         Ok(lease.keys.iter().map(Bytes::copy_from_slice).collect())
     }
 
+    /// Calls `read` with the keys of a lease in ascending order, without copying them. A lease that
+    /// does not exist has none. `read` must not call the lessor.
+    pub fn with_keys<T>(
+        &self,
+        id: LeaseId,
+        read: impl FnOnce(&mut dyn DoubleEndedIterator<Item = &[u8]>) -> T,
+    ) -> T {
+        let state = self.state.read();
+        let lease = state.leases.get(&id);
+        read(&mut lease.into_iter().flat_map(|lease| lease.keys.iter()))
+    }
+
     /// Removes a lease. Its keys must be deleted in the same log entry: if only one of the two
     /// changes survived a crash, there would be keys that never expire, or a lease without its
     /// keys.

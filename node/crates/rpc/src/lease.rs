@@ -71,23 +71,16 @@ pub(crate) async fn time_to_live(
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
     let id = request.id;
     let shows_keys = request.keys;
-    let permit = || async {
-        let check = |check: &PermissionCheck<'_>| match shows_keys {
-            true => check.read_lease(id),
-            false => Ok(()),
-        };
-        let member = &router.member;
-        member
-            .permit_read(&router.raft_client, &credentials, check)
-            .await
+    let (member, raft_client) = (&router.member, &router.raft_client);
+    let permits = |check: &PermissionCheck<'_>| match shows_keys {
+        true => check.read_lease(id),
+        false => Ok(()),
     };
-    permit().await?;
-    let revision = router.member.state.get().mvcc.revision();
-    let mut response = match router
-        .member
-        .lease_time_to_live(&router.raft_client, request)
-        .await
-    {
+    member
+        .permit_read(raft_client, &credentials, permits)
+        .await?;
+    let revision = member.state.get().mvcc.revision();
+    let mut response = match member.lease_time_to_live(raft_client, request).await {
         Ok(response) => response,
         Err(api::Error::LeaseNotFound) => pb::LeaseTimeToLiveResponse {
             id,
@@ -96,8 +89,11 @@ pub(crate) async fn time_to_live(
         },
         Err(error) => return Err(error.into()),
     };
-    // Keys may have been attached meanwhile, also such that the user may not read.
-    permit().await?;
+    // The leader may have keys that this member has not applied yet.
+    let permits = |check: &PermissionCheck<'_>| check.read_lease_keys(&response.keys);
+    member
+        .permit_read(raft_client, &credentials, permits)
+        .await?;
     response.header = Some(router.header(revision));
     Ok(response)
 }
