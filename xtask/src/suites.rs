@@ -92,7 +92,7 @@ const SUITES: &[Suite] = &[
         name: "conformance",
         budget_s: 120,
         packages: Packages::These(&["conformance"]),
-        needs: &["etcd", "etcd-common"],
+        needs: &["etcd", "etcd-common", "etcd-last-release"],
         at_once: 1,
         threads: 1,
     },

@@ -80,7 +80,9 @@ impl Suite {
     /// Runs one function, with `short` only that subtest of it. Panics with the output of the suite
     /// if it fails.
     pub(crate) fn run(&self, function: &str, short: &str) {
-        let last_release = tool("etcd-last-release").unwrap_or_else(quorate);
+        let Some(last_release) = tool("etcd-last-release") else {
+            return report_skipped_test(&format!("conformance::{function}"), MISSING);
+        };
         if let Err(failure) = self.attempt(function, short, &last_release) {
             panic!("{failure}");
         }
