@@ -1,28 +1,28 @@
-# The image of the operator, for people with a builder:
+# The image of the operator, for container build tools:
 #
 #   docker build -f images/quorate-operator.Containerfile -t ghcr.io/quorate/quorate-operator:0.1.0 \
 #     --build-arg COMMIT=$(git rev-parse HEAD) .
 #   docker buildx build --platform linux/amd64,linux/arm64 -f images/quorate-operator.Containerfile .
 #
-# `make images` makes the same without one: program, libraries, certificates, a user that is not root; a test
-# compares what both say of the image. No builder was at hand to run this file, see the README.
+# `make images` builds the same content without such a tool, and a test compares the configurations of both images.
+# This file itself has never been built; see the README.
 # With --platform each architecture is compiled on its own (natively or under emulation); nothing is cross-compiled.
 #
-# Both base images are named by tag. Who wants the same bytes again names them by digest:
-#   --build-arg BUILDER=docker.io/library/rust@sha256:… --build-arg GROUND=gcr.io/distroless/cc-debian12@sha256:…
+# For a reproducible build, name both base images by digest:
+#   --build-arg BUILDER=docker.io/library/rust@sha256:… --build-arg BASE_IMAGE=gcr.io/distroless/cc-debian12@sha256:…
 
 ARG BUILDER=docker.io/library/rust:1.95.0-bookworm
 # glibc, libgcc, CA certificates, and the user 65532; no shell.
-ARG GROUND=gcr.io/distroless/cc-debian12:nonroot
+ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 
 FROM ${BUILDER} AS build
-# The image's compiler as it is: rust-toolchain.toml would have formatter and linter fetched too.
+# Use the compiler of the image; with rust-toolchain.toml, rustup would also download rustfmt and clippy.
 ENV RUSTUP_TOOLCHAIN=${RUST_VERSION}
 WORKDIR /src
 COPY . .
 # Raised for tests of upgrades.
 ARG QUORATE_VERSION=0.1.0
-# The builder does not get the repository.
+# The build context does not contain .git.
 ARG COMMIT=unknown
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
@@ -31,7 +31,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && mkdir -p /out/home \
     && strip --strip-debug --remove-section=.note.gnu.build-id --output-file /out/quorate-operator target/release/quorate-operator
 
-FROM ${GROUND}
+FROM ${BASE_IMAGE}
 ARG QUORATE_VERSION=0.1.0
 ARG COMMIT=unknown
 LABEL org.opencontainers.image.title="quorate-operator" \

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: quorate-operator
-description: Looks after QuorateCluster objects, replicated key-value stores that speak etcd v3, and never gives their quorum away.
+description: Manages QuorateCluster objects, replicated key-value stores that speak etcd v3, without risking their quorum.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

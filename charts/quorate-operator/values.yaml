@@ -1,4 +1,4 @@
-# All of it works as it is. values.schema.json says what each value may be.
+# The defaults need no change. values.schema.json lists the allowed values.
 
 # As a dependency of another chart: `enabled` is accepted for its `condition`.
 global:
@@ -10,7 +10,7 @@ global:
 # image.pullSecrets.
 imagePullSecrets: []
 
-# Image of the operator. Without a tag, the chart's appVersion.
+# Image of the operator. The tag defaults to the chart's appVersion.
 image:
   repository: ghcr.io/quorate/quorate-operator
   tag: ""
@@ -18,16 +18,16 @@ image:
   # Names of Secrets of the release's namespace.
   pullSecrets: []
 
-# Image of members of clusters that name none in spec.image.repository. Its tag is the cluster's spec.version.
+# Image of the members, unless a cluster sets spec.image.repository. Its tag is the cluster's spec.version.
 memberImage:
   repository: ghcr.io/quorate/quorate
 
 # The namespaces whose clusters the operator manages; empty means all. It then has a Role in each, which must exist.
 watchNamespaces: []
-# The same as text: one name, or several with commas.
+# The same as a string, with names separated by commas.
 watchNamespace: ""
 
-# More than one only shortens the time until another takes over: one acts, the others wait for its lease.
+# Only one replica is active; the others wait for its lease, which shortens a failover.
 replicas: 1
 
 log:
@@ -36,24 +36,24 @@ log:
   # error, warn, info, debug or trace
   level: info
 
-# Further flags of the operator; `quorate-operator --help` lists them.
+# Additional flags of the operator; `quorate-operator --help` lists them.
 extraArgs: []
 
 crds:
-  # The kinds are installed and upgraded with the chart, and stay when it is uninstalled: removing a kind removes
-  # every cluster of it.
+  # The chart installs and upgrades the CRDs. They stay when it is uninstalled, because deleting a CRD deletes all
+  # its objects.
   install: true
 
 rbac:
   # Roles and their bindings.
   create: true
-  # Reading nodes and persistent volumes, which takes a ClusterRole. Without it the operator does not know whether
-  # the node of a volume is gone, and waits for a person.
+  # A ClusterRole to read nodes and persistent volumes. Without it the operator cannot detect that the node of a
+  # volume is gone, and a user has to replace the member.
   clusterReads: true
 
 serviceAccount:
   create: true
-  # Without a name, the release's.
+  # Defaults to a name derived from the release name.
   name: ""
   annotations: {}
 
@@ -72,7 +72,7 @@ affinity: {}
 priorityClassName: ""
 
 networkPolicy:
-  # Lets others reach the operator at its metrics only, where the network enforces policies.
+  # Allows incoming connections only to the metrics port. The network plugin must support NetworkPolicies.
   enabled: true
 
 imagePolicy:
@@ -82,27 +82,27 @@ imagePolicy:
   allowedRepositories: []
 
 deletionPolicy:
-  # Has the API server refuse to delete a QuorateCluster with spec.deletionProtection, in the watched namespaces:
-  # a ValidatingAdmissionPolicy and its binding, which are in no namespace. Without it the operator alone holds the
-  # deletion, and `kubectl delete --cascade=foreground` takes members that the operator has to make again.
+  # A cluster-scoped ValidatingAdmissionPolicy that rejects the deletion of a QuorateCluster with
+  # spec.deletionProtection in the watched namespaces. Without it only the operator's finalizer blocks the deletion,
+  # and `kubectl delete --cascade=foreground` deletes members, which the operator has to create again.
   enabled: true
 
 metrics:
   service:
     enabled: true
     port: 8080
-  # For the Prometheus operator, whose kinds must be there.
+  # Requires the CRDs of the Prometheus operator.
   serviceMonitor:
     enabled: false
     interval: 30s
-    # Labels by which your Prometheus chooses its monitors.
+    # Labels by which your Prometheus selects its monitors.
     labels: {}
-    # Also the members of all clusters.
+    # Also scrape the members of all clusters.
     members: true
   # Alerts for the members and the operator (docs/monitoring.md). They need the labels that the ServiceMonitors add.
   prometheusRule:
     enabled: false
-    # Labels by which your Prometheus chooses its rules.
+    # Labels by which your Prometheus selects its rules.
     labels: {}
     # Labels of every alert, for example for its routing.
     alertLabels: {}

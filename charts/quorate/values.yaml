@@ -1,5 +1,5 @@
-# All of the cluster's spec may stand here, as `kubectl explain quoratecluster.spec` says it.
-# values.schema.json is made of the kind, so a wrong word is refused before it reaches the API server.
+# Accepts every field of the spec of a QuorateCluster; `kubectl explain quoratecluster.spec` describes them.
+# values.schema.json is generated from the CRD, so Helm rejects unknown fields.
 
 # As a dependency of another chart: `enabled` is accepted for its `condition`.
 global:
@@ -11,7 +11,7 @@ global:
 # image.pullSecrets.
 imagePullSecrets: []
 
-# Name of the cluster. Without it, the release's.
+# Name of the cluster. Defaults to the release name.
 name: ""
 
 # Labels and annotations of the QuorateCluster.
@@ -21,7 +21,7 @@ annotations: {}
 # Voting members: 1, 3, 5 or 7; 0 hibernates.
 replicas: 3
 
-# Version of Quorate. Without it, the chart's appVersion. An upgrade of the chart then upgrades the members.
+# Version of Quorate. Defaults to the chart's appVersion; an upgrade of the chart then upgrades the members.
 version: ""
 
 storage:
@@ -43,5 +43,5 @@ networkPolicy:
   # Clients that may connect to the ports for clients and metrics, as a list of NetworkPolicyPeers. By default all clients, even if other NetworkPolicies restrict them.
   # clients: []
 
-# Holds a deletion of the cluster, and so `helm uninstall`, until this is false.
+# Blocks the deletion of the cluster, and so `helm uninstall`, until this is false.
 deletionProtection: false

@@ -1,4 +1,4 @@
-{{/* The release's name, with the chart's where that does not stand in it. */}}
+{{/* The release name, followed by the chart name unless it contains that. */}}
 {{- define "quorate-operator.fullname" -}}
 {{- $name := .Values.nameOverride | default .Chart.Name -}}
 {{- if .Values.fullnameOverride -}}
@@ -35,7 +35,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ include "quorate-operator.repository" (list . .Values.image.repository) }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end -}}
 
-{{/* What the PodSecurity level `restricted` asks for. The user is that of the image, or the one that OpenShift assigns. */}}
+{{/* The settings that the PodSecurity level `restricted` requires. The user is that of the image, or the one that OpenShift assigns. */}}
 {{- define "quorate-operator.podSecurity" -}}
 runAsNonRoot: true
 seccompProfile:

@@ -1,6 +1,6 @@
 {{- /*
-The operator's finalizer holds a protected cluster, but not what it owns: the garbage collector deletes the Pods and
-members of an owner that is deleted in the foreground before the owner is gone. So the deletion itself is refused.
+The operator's finalizer keeps a protected cluster, but not its dependents: the garbage collector deletes the Pods and
+members of an owner that is deleted in the foreground before the owner is gone. So the deletion itself is rejected.
 */}}
 {{- if .Values.deletionPolicy.enabled }}
 {{- $name := printf "%s-%s-deletion" .Release.Namespace (include "quorate-operator.fullname" .) }}

@@ -10,7 +10,7 @@ spec:
   podSelector:
     matchLabels:
       {{- include "quorate-operator.selector" . | nindent 6 }}
-  # What it calls (the API server, members, the name service) is not limited: where these are differs too much.
+  # Egress is not restricted, because the addresses of the API server and of DNS differ between platforms.
   policyTypes: [Ingress]
   ingress:
     - ports:

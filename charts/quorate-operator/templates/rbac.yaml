@@ -33,7 +33,7 @@ subjects:
     namespace: {{ .root.Release.Namespace }}
 {{- end }}
 
-{{- /* The rules are made of one table in code; see files/rbac.yaml. */}}
+{{- /* The rules are generated from a table in the code; see files/rbac.yaml. */}}
 {{- if .Values.rbac.create }}
 {{- $rules := .Files.Get "files/rbac.yaml" | fromYaml }}
 {{- $name := include "quorate-operator.fullname" . }}

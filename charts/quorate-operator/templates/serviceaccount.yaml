@@ -10,6 +10,6 @@ metadata:
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-# The Pod mounts its token by itself; nobody else needs it.
+# Only the operator's Pod needs the token, and it requests it explicitly.
 automountServiceAccountToken: false
 {{- end }}

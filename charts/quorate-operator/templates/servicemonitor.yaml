@@ -17,7 +17,7 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ .interval }}
-      # Its figures say of which namespace and cluster they are.
+      # Its metrics have their own labels for the namespace and the cluster.
       honorLabels: true
       # The alerts of a release select its operator by this label.
       relabelings:
@@ -49,7 +49,7 @@ spec:
     matchExpressions:
       - key: quorate.dev/cluster
         operator: Exists
-  # The name of the cluster becomes a label of its figures.
+  # The name of the cluster becomes a label of its metrics.
   targetLabels: [quorate.dev/cluster]
   endpoints:
     - port: metrics

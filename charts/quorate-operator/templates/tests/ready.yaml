@@ -1,6 +1,6 @@
 {{- if .Values.metrics.service.enabled }}
-# `helm test`: asks the operator, over its Service, whether it is ready. With the operator's own image, so that
-# nothing else must be pulled.
+# `helm test`: checks the readiness of the operator through its Service. It uses the operator's image, so that
+# no other image is pulled.
 apiVersion: v1
 kind: Pod
 metadata:
