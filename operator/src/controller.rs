@@ -73,7 +73,7 @@ fn after_error(cluster: &Arc<QuorateCluster>, error: &Error, context: &Context) 
 
 async fn reconcile(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Result<Action, Error> {
     let key = ObjectRef::from_obj(cluster.as_ref());
-    context.http_state.metrics.pass();
+    context.http_state.metrics.count_reconcile();
     if !context.leadership.may_act() {
         return Err(Error::NotLeading);
     }
@@ -138,7 +138,7 @@ mod tests {
     async fn errors_delay_only_their_cluster_and_for_at_most_a_minute() {
         let context = context(api_server(|_| None).0);
         let mut cluster = Fixture::settled().objects.cluster;
-        let fail = |cluster: &_| after_error(cluster, &Error::Going, &context);
+        let fail = |cluster: &_| after_error(cluster, &Error::DeletedCluster, &context);
         let doubling = [500, 1000, 2000, 4000, 8000, 16_000, 32_000];
         for delay_ms in doubling.into_iter().chain([60_000; 100]) {
             assert_eq!(

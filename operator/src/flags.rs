@@ -198,12 +198,14 @@ mod tests {
 
     #[test]
     fn what_cannot_be_taken_is_named() {
-        let said = |words: &[&str]| read(words).expect_err("wrong").to_string();
-        assert!(said(&["--colour=red"]).contains("'--colour'"));
-        assert!(said(&["--concurrency=0"]).contains("'0' for '--concurrency <NUMBER>'"));
-        assert!(said(&["--leader-elect-renew-deadline=29"]).contains("at least 10s"));
-        assert!(said(&["--namespace=a,b", "--leader-elect-namespace=c"]).contains("its own lease"));
-        assert!(said(&["--namespace"]).contains("a value is required for '--namespace <NAME>'"));
+        let error = |words: &[&str]| read(words).expect_err("wrong").to_string();
+        assert!(error(&["--colour=red"]).contains("'--colour'"));
+        assert!(error(&["--concurrency=0"]).contains("'0' for '--concurrency <NUMBER>'"));
+        assert!(error(&["--leader-elect-renew-deadline=29"]).contains("at least 10s"));
+        assert!(
+            error(&["--namespace=a,b", "--leader-elect-namespace=c"]).contains("its own lease")
+        );
+        assert!(error(&["--namespace"]).contains("a value is required for '--namespace <NAME>'"));
     }
 
     #[test]

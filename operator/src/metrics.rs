@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    passes: AtomicU64,
+    reconciles: AtomicU64,
     failures: AtomicU64,
     /// leases that this operator holds
     leases: AtomicU64,
@@ -58,8 +58,8 @@ impl Drop for Leading<'_> {
 }
 
 impl Metrics {
-    pub(crate) fn pass(&self) {
-        self.passes.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count_reconcile(&self) {
+        self.reconciles.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn failure(&self) {
@@ -97,7 +97,7 @@ impl Metrics {
         text.counter(
             "quorate_operator_reconcile_total",
             "Reconciles of clusters.",
-            self.passes.load(Ordering::Relaxed),
+            self.reconciles.load(Ordering::Relaxed),
         );
         text.counter(
             "quorate_operator_reconcile_errors_total",
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn what_is_counted_can_be_read() {
         let metrics = Metrics::default();
-        metrics.pass();
+        metrics.count_reconcile();
         metrics.act("MemberPromote");
         metrics.cluster(
             "shop",

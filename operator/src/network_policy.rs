@@ -55,7 +55,7 @@ impl Reconciler<'_> {
         let failure = match within("applying the NetworkPolicy", work).await {
             Ok(()) => None,
             // The next reconcile tries again.
-            Err(Error::Going) => return None,
+            Err(Error::DeletedCluster) => return None,
             Err(Error::Api { source, .. }) if names_invalid_rule(&source) => {
                 Some(Failure::Invalid(execute::answer(&source)))
             }

@@ -32,7 +32,7 @@ pub(crate) enum Ownership {
     /// the cluster
     Ours,
     /// a deleted cluster of the same name; the garbage collector will delete the object
-    Going,
+    DeletedCluster,
     /// another owner, or none
     Others(NameConflict),
 }
@@ -55,7 +55,7 @@ pub(crate) fn ownership<K: Resource<DynamicType = ()>>(there: &K, ours: &K) -> O
     if is_ours {
         Ownership::Ours
     } else if former || there.meta().deletion_timestamp.is_some() {
-        Ownership::Going
+        Ownership::DeletedCluster
     } else {
         Ownership::Others(NameConflict {
             kind: K::kind(&()).into_owned(),
@@ -74,7 +74,7 @@ where
     let there = api.get(&ours.name_any()).await.ok()?;
     match ownership(&there, ours) {
         Ownership::Others(name_conflict) => Some(name_conflict),
-        Ownership::Ours | Ownership::Going => None,
+        Ownership::Ours | Ownership::DeletedCluster => None,
     }
 }
 

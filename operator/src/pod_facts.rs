@@ -47,7 +47,7 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
         node_silent: gone_by.is_some_and(|at| at + GONE_AFTER_MS < now_ms)
             || is_given_up_by_its_node(pod),
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
-        trouble: pods::trouble(pod, warning),
+        problem: pods::problem(pod, warning),
         unready_sidecar: unready_sidecar(pod, now_ms),
     }
 }

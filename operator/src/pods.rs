@@ -92,7 +92,7 @@ fn time_of(event: &Event) -> Option<Timestamp> {
 }
 
 /// Why a Pod does not run: from its status, or else the given event.
-pub(crate) fn trouble(pod: &Pod, warning: Option<&String>) -> Option<String> {
+pub(crate) fn problem(pod: &Pod, warning: Option<&String>) -> Option<String> {
     status_message(pod).or_else(|| warning.cloned())
 }
 
@@ -138,7 +138,7 @@ mod tests {
     fn message(status: Value) -> Option<String> {
         let pod = json!({"metadata": {"name": "a-0"}, "status": status});
         let warning = "the kubelet's".to_owned();
-        trouble(&serde_json::from_value(pod).expect("a Pod"), Some(&warning))
+        problem(&serde_json::from_value(pod).expect("a Pod"), Some(&warning))
     }
 
     fn container(state: Value, last: Value) -> Value {

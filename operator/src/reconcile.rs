@@ -87,7 +87,7 @@ pub(crate) enum Error {
     #[error(
         "an object of a deleted cluster of the same name still exists; the garbage collector deletes it"
     )]
-    Going,
+    DeletedCluster,
     #[error(transparent)]
     Act(#[from] execute::Error),
     #[error("{0} took longer than {ACT:?}; its result is unknown, and the next reconcile reads it")]
@@ -136,7 +136,7 @@ where
 {
     match ownership(there, ours) {
         Ownership::Ours => Ok(()),
-        Ownership::Going => Err(Error::Going),
+        Ownership::DeletedCluster => Err(Error::DeletedCluster),
         Ownership::Others(name_conflict) => Err(Error::NameConflict(name_conflict)),
     }
 }
@@ -394,7 +394,7 @@ impl Reconciler<'_> {
         let context = self.context;
         let (objects, plan) = (&current.objects, &current.plan);
         let refused = match &services {
-            Ok(()) | Err(Error::Going) => None,
+            Ok(()) | Err(Error::DeletedCluster) => None,
             Err(error) => Some(Refused {
                 needs_user: matches!(error, Error::NameConflict(_) | Error::Certificates(_)),
                 stalls: matches!(
@@ -450,7 +450,7 @@ impl Reconciler<'_> {
             }
         }
         let next = match stopped {
-            Some(Error::Going) => Ok(Action::requeue(WAITING)),
+            Some(Error::DeletedCluster) => Ok(Action::requeue(WAITING)),
             // A user or cert-manager is about to create it.
             Some(Error::Certificates(_)) => Ok(Action::requeue(CERTIFICATES_AGAIN)),
             Some(error) => Err(error),

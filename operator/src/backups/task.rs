@@ -84,8 +84,8 @@ impl Backups {
             return progress(pod).await.unwrap_or(unreachable.into());
         }
         let warning = pods::warning(&self.context.client, pod).await;
-        match pods::trouble(pod, warning.as_ref()) {
-            Some(trouble) => format!("Pod {name} does not run: {trouble}").into(),
+        match pods::problem(pod, warning.as_ref()) {
+            Some(problem) => format!("Pod {name} does not run: {problem}").into(),
             None => STARTING.to_owned().into(),
         }
     }

@@ -1,4 +1,4 @@
-// Command gitopshealth prints how Flux and Argo CD judge the object on its standard input.
+// Command gitopshealth prints how Flux and Argo CD assess the object on its standard input.
 //
 //	gitopshealth SCRIPT < object.json
 //

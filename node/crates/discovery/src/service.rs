@@ -330,8 +330,8 @@ impl Registrant<'_> {
                 }
             }
         };
-        let patience = self.config.keepalive_time.max(KEEPALIVE_TIME_MIN);
-        timeout(patience, change).await.unwrap_or(Ok(false))
+        let time_limit = self.config.keepalive_time.max(KEEPALIVE_TIME_MIN);
+        timeout(time_limit, change).await.unwrap_or(Ok(false))
     }
 
     /// The range of all keys of the token.

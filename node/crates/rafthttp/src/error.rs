@@ -58,17 +58,17 @@ pub enum Error {
     IncompatibleVersion { url: String, ours: String },
     /// According to the peer, this member was removed from the cluster.
     #[error(
-        "{url} reports that this member was removed from the cluster ({said}); stop it, remove its \
+        "{url} reports that this member was removed from the cluster ({reason}); stop it, remove its \
          data directory, and add it as a new member if it is still needed"
     )]
     Removed {
         url: String,
         /// The text of the response; a Quorate member adds the time of the removal.
-        said: String,
+        reason: String,
     },
     /// According to the peer, another process runs as this member.
-    #[error("{url} reports that another process runs as this member: {said}")]
-    Duplicate { url: String, said: String },
+    #[error("{url} reports that another process runs as this member: {reason}")]
+    Duplicate { url: String, reason: String },
     /// The peer's membership does not contain this member yet.
     #[error("{url} does not have this member in its membership yet; it will when it has caught up")]
     Unknown { url: String },

@@ -86,11 +86,11 @@ async fn connection(
     // Closes the connection to a peer that acknowledges nothing.
     set_options(&socket, Some(timeouts.write));
     let deadline = |socket| DeadlineStream::new(socket, timeouts.write);
-    let patience = match port.is_plain() {
+    let time_limit = match port.is_plain() {
         true => timeouts.read,
         false => TLS_OPEN_TIME_MAX,
     };
-    let opened = tokio::time::timeout(patience, port.open(socket, from, deadline)).await;
+    let opened = tokio::time::timeout(time_limit, port.open(socket, from, deadline)).await;
     let Ok(Some(opened)) = opened else {
         return;
     };

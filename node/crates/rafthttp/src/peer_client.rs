@@ -223,12 +223,12 @@ impl PeerClient {
         headers.insert(header::CLUSTER_ID, id);
         let answer = self.exchange(&peer, PATH, request).await?;
         expect_ok(&peer, PATH, &answer)?;
-        let said: HashKvAnswer = read_json(url, PATH, &answer.body)?;
+        let response: HashKvAnswer = read_json(url, PATH, &answer.body)?;
         Ok(HashKv {
-            revision: said.header.unwrap_or_default().revision,
-            hash: said.hash,
-            compact_revision: said.compact_revision,
-            hash_revision: said.hash_revision,
+            revision: response.header.unwrap_or_default().revision,
+            hash: response.hash,
+            compact_revision: response.compact_revision,
+            hash_revision: response.hash_revision,
         })
     }
 
@@ -244,10 +244,10 @@ impl PeerClient {
                     b"true" => return Ok(true),
                     b"false" => return Ok(false),
                     other => {
-                        let said = String::from_utf8_lossy(&other[..other.len().min(100)]);
+                        let response = String::from_utf8_lossy(&other[..other.len().min(100)]);
                         last = Error::Unreadable {
                             url: requested_url,
-                            reason: format!("{said:?}, expected true or false"),
+                            reason: format!("{response:?}, expected true or false"),
                         };
                     }
                 },

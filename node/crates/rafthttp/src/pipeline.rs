@@ -118,8 +118,8 @@ async fn work(shared: Arc<Shared>, peer: Arc<Peer>) {
                 peer.stats.add_sent_failure();
                 peer.failed(began, "pipeline", "write", &error.to_string());
                 peer.report_unreachable();
-                if let Error::Removed { said, .. } = &error {
-                    shared.raft.report_removed(peer.id, said);
+                if let Error::Removed { reason, .. } = &error {
+                    shared.raft.report_removed(peer.id, reason);
                 }
             }
         }
@@ -195,7 +195,7 @@ pub(crate) fn check_post(
         // member, and to stop because of a mistyped URL would lose a voter.
         StatusCode::FORBIDDEN if !text.contains(MISMATCH) => Err(Error::Removed {
             url,
-            said: text.to_owned(),
+            reason: text.to_owned(),
         }),
         StatusCode::PRECONDITION_FAILED => Err(precondition(shared, url, theirs, text)),
         other => Err(Error::Status {

@@ -295,11 +295,11 @@ async fn read_body(
     mut take: impl FnMut(usize) -> bool,
 ) -> Result<Bytes, Unread> {
     let mut whole = BytesMut::new();
-    let patience = shared.config.timeouts.read;
+    let time_limit = shared.config.timeouts.read;
     loop {
-        let frame = tokio::time::timeout(patience, body.frame())
+        let frame = tokio::time::timeout(time_limit, body.frame())
             .await
-            .map_err(|_| Unread::Broken(format!("nothing for {} ms", patience.as_millis())))?;
+            .map_err(|_| Unread::Broken(format!("nothing for {} ms", time_limit.as_millis())))?;
         let Some(frame) = frame else {
             return Ok(whole.freeze());
         };

@@ -82,8 +82,8 @@ pub(crate) async fn send(
             peer.stats.add_sent_failure();
             peer.failed(started.into_std(), "snapshot", "post", &error.to_string());
             peer.report_unreachable();
-            if let Error::Removed { said, .. } = &error {
-                shared.raft.report_removed(peer.id, said);
+            if let Error::Removed { reason, .. } = &error {
+                shared.raft.report_removed(peer.id, reason);
             }
             report.failed(error.to_string());
         }

@@ -48,11 +48,13 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                 peer.url_failed(&url);
                 peer.failed(started.into_std(), kind.name(), "dial", &error.to_string());
                 match &error {
-                    Error::Removed { said, .. } => {
+                    Error::Removed { reason, .. } => {
                         tracing::error!(%error, "a peer rejects this member's stream permanently");
-                        shared.raft.report_removed(peer.id, said);
+                        shared.raft.report_removed(peer.id, reason);
                     }
-                    Error::Duplicate { said, .. } => shared.raft.report_duplicate(peer.id, said),
+                    Error::Duplicate { reason, .. } => {
+                        shared.raft.report_duplicate(peer.id, reason)
+                    }
                     _ => {}
                 }
                 pause = (pause * 2).min(timeouts.redial_max.max(timeouts.redial));
@@ -124,8 +126,8 @@ async fn dial(
         .get(header::CLUSTER_ID)
         .and_then(|value| value.to_str().ok());
     Err(match status {
-        StatusCode::GONE => Error::Removed { url, said: text },
-        StatusCode::CONFLICT => Error::Duplicate { url, said: text },
+        StatusCode::GONE => Error::Removed { url, reason: text },
+        StatusCode::CONFLICT => Error::Duplicate { url, reason: text },
         StatusCode::NOT_FOUND => Error::Unknown { url },
         StatusCode::PRECONDITION_FAILED => precondition(shared, url, theirs, &text),
         other => Error::Status {

@@ -248,8 +248,8 @@ async fn health_failure(router: &Router, serializable: bool, excluded: &[&str]) 
             return Some("RAFT NO LEADER".to_owned());
         }
         // A read through a member that cannot apply entries would time out.
-        if let Some(trouble) = router.member.apply_trouble() {
-            return Some(format!("APPLY ERROR:{trouble}"));
+        if let Some(failure) = router.member.apply_failure() {
+            return Some(format!("APPLY ERROR:{failure}"));
         }
         if let Err(error) = linearizable_read(router).await {
             return Some(format!("RANGE ERROR:{error}"));

@@ -48,7 +48,7 @@ pub(crate) async fn status(
         errors.push(api::Error::NoLeader.to_string());
     }
     errors.extend(state.alarms.get(0).iter().map(alarm_text));
-    errors.extend(member.apply_trouble());
+    errors.extend(member.apply_failure());
     Ok(pb::StatusResponse {
         header: Some(router.header(state.mvcc.revision())),
         version: ANNOUNCED_VERSION.to_owned(),

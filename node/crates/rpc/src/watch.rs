@@ -182,7 +182,7 @@ async fn send_responses(
 
 /// Returns when there has been no leader for three election timeouts (etcd's stream interceptor).
 pub(crate) async fn leader_lost(router: &Router) -> Status {
-    let patience = 3 * router.member.config.election_timeout();
+    let time_limit = 3 * router.member.config.election_timeout();
     let mut leadership = router.member.progress.leadership();
     loop {
         // There may be many streams: none is woken while there is a leader.
@@ -194,7 +194,7 @@ pub(crate) async fn leader_lost(router: &Router) -> Status {
             return api::Error::Stopped.into();
         }
         let found = leadership.wait_for(|soft| soft.leader.is_some());
-        if tokio::time::timeout(patience, found).await.is_err() {
+        if tokio::time::timeout(time_limit, found).await.is_err() {
             return api::Error::NoLeader.into();
         }
     }

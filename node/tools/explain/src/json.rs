@@ -1,7 +1,7 @@
 //! Formats the report as JSON. `docs/explain.md` describes the format, which is stable: keys may be
 //! added.
 
-use quorum::{Answer as Says, Arithmetic, Health, Step, Verdict};
+use quorum::{Answer, Arithmetic, Health, Step, Verdict};
 use serde_json::{Value, json};
 
 use crate::findings::Finding;
@@ -119,9 +119,9 @@ fn of_verdict(verdict: &Verdict) -> Value {
         Step::MoveLeader(id) => ("move_leader", Some(id)),
     };
     let (answer, reason) = match &verdict.answer {
-        Says::Allow => ("allow", None),
-        Says::Warn(warning) => ("warn", Some(warning.to_string())),
-        Says::Refuse(reason) => ("refuse", Some(reason.to_string())),
+        Answer::Allow => ("allow", None),
+        Answer::Warn(warning) => ("warn", Some(warning.to_string())),
+        Answer::Refuse(reason) => ("refuse", Some(reason.to_string())),
     };
     json!({
         "step": step,

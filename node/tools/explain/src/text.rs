@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorum::{Answer as Says, Health, Step, Verdict};
+use quorum::{Answer, Health, Step, Verdict};
 
 use crate::observed::{Disk, Found, Listed, Program};
 use crate::report::{Cluster, Member, Report};
@@ -203,9 +203,9 @@ fn step(cluster: &Cluster, verdict: &Verdict) -> String {
         .map_or_else(String::new, |name| format!(" {name}"));
     let mut line = format!("{}{name}: ", verdict.step);
     let _ = match &verdict.answer {
-        Says::Allow => write!(line, "allowed"),
-        Says::Warn(warning) => write!(line, "allowed, but {warning}"),
-        Says::Refuse(reason) => write!(line, "refused, {reason}"),
+        Answer::Allow => write!(line, "allowed"),
+        Answer::Warn(warning) => write!(line, "allowed, but {warning}"),
+        Answer::Refuse(reason) => write!(line, "refused, {reason}"),
     };
     if verdict.allowed() && verdict.after != verdict.before {
         let _ = write!(line, "; then {}", verdict.after);

@@ -103,10 +103,10 @@ fn cannot_start(object: &MemberObject, how: Broken, observed: &Observed) -> Stri
     };
     match pod(object) {
         Some(PodFacts {
-            trouble: Some(trouble),
+            problem: Some(problem),
             ..
         }) => {
-            let _ = write!(text, ": {trouble}");
+            let _ = write!(text, ": {problem}");
         }
         Some(PodFacts {
             phase: PodPhase::CrashLooping { .. },
@@ -134,8 +134,8 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
     let silent = matches!(object.probe, Probe::Silent { .. });
     match pod.phase {
         PodPhase::Pending(pending @ (Pending::Starting | Pending::Preparing { .. })) => {
-            let why = match (&pod.trouble, pending) {
-                (Some(trouble), _) => format!(": {trouble}"),
+            let why = match (&pod.problem, pending) {
+                (Some(problem), _) => format!(": {problem}"),
                 (None, _) if for_ms < LONG_MS => return None,
                 (None, Pending::Starting) => format!("; see `kubectl describe pod {name}`"),
                 (None, _) => format!(": {pending}; see `kubectl describe pod {name}`"),

@@ -247,7 +247,7 @@ pub struct PodFacts {
     /// The node that it is scheduled on.
     pub node: Option<String>,
     /// The cause that Kubernetes reports if it does not run. It is only shown to users.
-    pub trouble: Option<String>,
+    pub problem: Option<String>,
     /// Another container than the member's that is not ready. The member may be healthy, but no
     /// Service routes clients to it.
     pub unready_sidecar: Option<String>,

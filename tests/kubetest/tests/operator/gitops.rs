@@ -1,4 +1,4 @@
-//! The charts in an umbrella chart, and a cluster as Flux and Argo CD judge and prune it.
+//! The charts in an umbrella chart, and a cluster as Flux and Argo CD assess and prune it.
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -98,8 +98,8 @@ fn assert_installs_without_crds(page: &Page) {
 }
 
 #[test]
-fn flux_and_argo_cd_judge_each_state_of_a_cluster() {
-    let test = "flux_and_argo_cd_judge_each_state_of_a_cluster";
+fn flux_and_argo_cd_assess_each_state_of_a_cluster() {
+    let test = "flux_and_argo_cd_assess_each_state_of_a_cluster";
     let Some(world) = world(test) else {
         return;
     };
@@ -108,7 +108,7 @@ fn flux_and_argo_cd_judge_each_state_of_a_cluster() {
     };
     let mut paused = spec(1);
     paused["paused"] = json!(true);
-    let cluster = Cluster::create(world, "judged", &paused);
+    let cluster = Cluster::create(world, "assessed", &paused);
     let n = cluster.ns.name.as_str();
     let patch = fs::read_to_string(chart("quorate-operator").join("files/argocd-health.yaml"));
     let patch: Value = serde_yaml::from_str(&patch.expect("the file exists")).expect("valid YAML");

@@ -158,10 +158,10 @@ impl Messages {
             match poll_once.await {
                 Poll::Ready(message) => message,
                 Poll::Pending => {
-                    let patience = arrival_max.min(ARRIVAL_MIN);
+                    let time_limit = arrival_max.min(ARRIVAL_MIN);
                     let began = Instant::now();
                     loop {
-                        let next = tokio::time::timeout(patience, reading.as_mut());
+                        let next = tokio::time::timeout(time_limit, reading.as_mut());
                         match next.await {
                             Ok(message) => break message,
                             Err(_) if began.elapsed() >= arrival_max => {

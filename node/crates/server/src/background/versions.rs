@@ -21,7 +21,7 @@ const VERSION_FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the leader of a new cluster waits for members that do not respond, before it decides on
 /// [`VERSION_FIRST`].
-const VERSION_PATIENCE: Duration = Duration::from_secs(2);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster version while the versions of some members are unknown (etcd `MinClusterVersion`).
 const VERSION_FIRST: &str = "3.0.0";
@@ -63,9 +63,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
                 // Some members do not respond. The lowest version is safe until they do.
                 (None, None) => {
                     let since = *undecided_since.get_or_insert_with(Instant::now);
-                    first
-                        .clone()
-                        .filter(|_| since.elapsed() >= VERSION_PATIENCE)
+                    first.clone().filter(|_| since.elapsed() >= VERSION_TIMEOUT)
                 }
                 (Some(decided), lowest) => lowest.filter(|lowest| decided < lowest),
             }

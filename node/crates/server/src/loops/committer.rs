@@ -2,7 +2,7 @@
 //!
 //! It commits a batch when the applier has filled one, and at least every
 //! `--backend-batch-interval`. If the disk is full it retries. Meanwhile the batch can be read from
-//! memory, [`Control::trouble`] returns the cause, and a leader transfers its leadership.
+//! memory, [`Control::failure`] returns the cause, and a leader transfers its leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,7 +72,7 @@ struct Progress {
 
 impl Control {
     /// The reason why the database cannot be written now, if there is one.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<String> {
         let progress = self.progress.lock();
         if let Some((failure, since)) = &progress.failure {
             let seconds = since.elapsed().as_secs();
@@ -417,7 +417,7 @@ mod tests {
         let _thread =
             CommitterThread::start(committer, control.clone(), Duration::from_millis(1), fatal)
                 .expect("a thread");
-        while control.trouble().is_none() {
+        while control.failure().is_none() {
             std::thread::yield_now();
         }
         assert_eq!(backend.committed_index(), 3);
@@ -445,6 +445,6 @@ mod tests {
         });
         assert!(thread.join().is_err());
         assert!(waiting.blocking_recv().is_err());
-        assert!(fatal.recv().expect("said").contains("panicked"));
+        assert!(fatal.recv().expect("a fatal error").contains("panicked"));
     }
 }

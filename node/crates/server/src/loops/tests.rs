@@ -557,7 +557,7 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
             move || applier.run(&inbox)
         });
         until("a full database", || !shared.state.get().backend.has_room());
-        until("the cause", || control.trouble().is_some());
+        until("the cause", || control.failure().is_some());
         assert!(!control.is_writable());
         until("publishing of the applied index", || {
             shared.progress.applied() > 50
@@ -566,7 +566,7 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
         if room_comes_back {
             disk.set_capacity(None);
             until("the rest", || shared.progress.applied() == 200);
-            until("a successful commit", || control.trouble().is_none());
+            until("a successful commit", || control.failure().is_none());
         }
         inbox.stop();
         until("the end", || thread.is_finished());

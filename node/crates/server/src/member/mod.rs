@@ -161,9 +161,9 @@ impl Member {
 
     /// The reason why this member cannot write its database or apply entries, if there is one.
     /// Other members can serve clients meanwhile.
-    pub fn apply_trouble(&self) -> Option<String> {
-        if let Some(trouble) = self.committer.trouble() {
-            return Some(trouble);
+    pub fn apply_failure(&self) -> Option<String> {
+        if let Some(failure) = self.committer.failure() {
+            return Some(failure);
         }
         let status = self.progress.status();
         status.apply_stalled.then(|| {

@@ -8,7 +8,7 @@ use planner::{
 use crate::world::{MINUTE, World, name};
 
 /// A cluster of three. x-2 has not answered for ten minutes, and its Pod is in this phase.
-fn silent(phase: PodPhase, trouble: Option<&str>) -> Observed {
+fn silent(phase: PodPhase, problem: Option<&str>) -> Observed {
     let mut observed = World::healthy(3).observe();
     let since_ms = observed.now_ms - 10 * MINUTE;
     let member = &mut observed.members[2];
@@ -20,7 +20,7 @@ fn silent(phase: PodPhase, trouble: Option<&str>) -> Observed {
         panic!("a healthy cluster has Pods");
     };
     pod.phase = phase;
-    pod.trouble = trouble.map(str::to_owned);
+    pod.problem = problem.map(str::to_owned);
     observed
 }
 
@@ -33,7 +33,7 @@ fn starting() -> WaitingOn {
 
 #[test]
 fn a_member_that_does_not_start_shows_the_reason() {
-    let message_of = |phase, trouble| starting().message(&silent(phase, trouble));
+    let message_of = |phase, problem| starting().message(&silent(phase, problem));
     let pending = PodPhase::Pending(Pending::Starting);
     assert_eq!(
         message_of(
@@ -79,9 +79,9 @@ fn a_ready_member_that_does_not_answer_points_to_network_policies() {
 
 #[test]
 fn a_member_that_cannot_start_shows_the_reason_of_kubernetes() {
-    let message_of = |how, phase, trouble| {
+    let message_of = |how, phase, problem| {
         let member = name(2);
-        WaitingOn::MemberCannotStart { member, how }.message(&silent(phase, trouble))
+        WaitingOn::MemberCannotStart { member, how }.message(&silent(phase, problem))
     };
     assert_eq!(
         message_of(

@@ -622,7 +622,7 @@ impl World {
                     _ => Some(member.node.clone().unwrap_or_else(|| format!("n{number}"))),
                 },
                 node_silent: member.kubelet_dead || member.silent && !member.unobserved,
-                trouble: None,
+                problem: None,
                 unready_sidecar: self
                     .bad_sidecars
                     .contains(&pod.revision)

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::members::{
     Error, bootstrapped, check_learners, check_name, endpoints, list, own, same_urls,
 };
-use super::requests::{ClusterReport, PATIENCE};
+use super::requests::{ClusterReport, TIME_LIMIT};
 use crate::config::{ANNOUNCED_CLUSTER_VERSION, Config, MIN_CLUSTER_VERSION};
 
 /// The pause between two requests to a cluster that has not decided its version yet.
@@ -121,9 +121,9 @@ fn adopt(
 pub(super) async fn check_versions(
     peer_client: &PeerClient,
     others: &[(String, String)],
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<(), Error> {
-    let deadline = tokio::time::Instant::now() + patience;
+    let deadline = tokio::time::Instant::now() + time_limit;
     loop {
         let mut requests = JoinSet::new();
         for (_, url) in others.iter().cloned() {
@@ -187,7 +187,7 @@ fn check_version(url: &str, version: &Version, downgrade: bool) -> Result<(), Er
 /// Logs clocks that differ. As in etcd, the member starts nevertheless, but leases and certificates
 /// may expire at the wrong time.
 pub(super) async fn warn_of_clocks(peer_client: &PeerClient, reports: &[ClusterReport]) {
-    let peer_client = peer_client.within(PATIENCE);
+    let peer_client = peer_client.within(TIME_LIMIT);
     for report in reports.iter().filter(|report| report.result.is_ok()) {
         if let Ok(drift_ms) = peer_client.clock_drift_ms(&report.url).await
             && drift_ms.unsigned_abs() > CLOCK_DRIFT_WARN_MS

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use membership::{Membership, format_initial_cluster};
 
 use self::members::same_urls;
-use self::requests::{ClusterReport, PATIENCE, peer_client, request_members, urls_of};
+use self::requests::{ClusterReport, TIME_LIMIT, peer_client, request_members, urls_of};
 use crate::bootstrap::Start;
 use crate::config::Config;
 
@@ -38,10 +38,10 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
     let others = urls_of(&by_name, |name| name != config.name);
     let own = urls_of(&by_name, |name| name == config.name);
     if config.new_cluster {
-        let peer_client = peer_client.within(PATIENCE);
+        let peer_client = peer_client.within(TIME_LIMIT);
         let (reports, own) = tokio::join!(
-            request_members(&peer_client, &others, PATIENCE),
-            request_members(&peer_client, &own, PATIENCE)
+            request_members(&peer_client, &others, TIME_LIMIT),
+            request_members(&peer_client, &own, TIME_LIMIT)
         );
         check_own_url(&own)?;
         new_cluster::decide_new(config, membership, &reports)
@@ -52,15 +52,15 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
                 "cannot join: --initial-cluster={initial} has no other member: add the running members (`etcdctl member list`), or start a new cluster with --initial-cluster-state=new"
             )));
         }
-        let patience = config.request_timeout();
+        let time_limit = config.request_timeout();
         let (reports, own) = tokio::join!(
-            request_members(&peer_client, &others, patience),
-            request_members(&peer_client, &own, PATIENCE)
+            request_members(&peer_client, &others, time_limit),
+            request_members(&peer_client, &own, TIME_LIMIT)
         );
         check_own_url(&own)?;
         let membership = join::decide_join(config, membership, &reports)?;
         join::warn_of_clocks(&peer_client, &reports).await;
-        join::check_versions(&peer_client, &others, patience).await?;
+        join::check_versions(&peer_client, &others, time_limit).await?;
         Ok(Start::Join(membership))
     }
 }

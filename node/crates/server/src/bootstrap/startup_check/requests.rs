@@ -11,7 +11,7 @@ use crate::config::Config;
 
 /// How long a start waits for members that need not run yet: the peers of a new cluster, and all
 /// members at a restart.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long a joining member waits for further responses after the first one.
 pub(super) const OTHERS_WITHIN: Duration = Duration::from_secs(1);
@@ -42,15 +42,15 @@ pub(super) fn urls_of(
 
 /// Requests `/members` from all URLs at the same time. Returns the reports in the order of the
 /// URLs. After the first successful response the others have [`OTHERS_WITHIN`]; no request takes
-/// longer than `patience`.
+/// longer than `time_limit`.
 pub(super) async fn request_members(
     peer_client: &PeerClient,
     urls: &[(String, String)],
-    patience: Duration,
+    time_limit: Duration,
 ) -> Vec<ClusterReport> {
     let mut requests = JoinSet::new();
     for (at, (_, url)) in urls.iter().enumerate() {
-        let (peer_client, url) = (peer_client.within(patience), url.clone());
+        let (peer_client, url) = (peer_client.within(time_limit), url.clone());
         requests.spawn(async move {
             let result = match peer_client.members(&url).await {
                 Err(error) => Err(error.to_string()),
@@ -68,7 +68,7 @@ pub(super) async fn request_members(
         });
     }
     let mut results = BTreeMap::new();
-    let mut deadline = tokio::time::Instant::now() + patience + OTHERS_WITHIN;
+    let mut deadline = tokio::time::Instant::now() + time_limit + OTHERS_WITHIN;
     while let Ok(Some(response)) = tokio::time::timeout_at(deadline, requests.join_next()).await {
         let Ok((at, result)) = response else { continue };
         if result.is_ok() {

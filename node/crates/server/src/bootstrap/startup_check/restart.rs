@@ -7,7 +7,7 @@ use raftpb::MemberId;
 use tokio::task::JoinSet;
 
 use super::members::{Error, check_learners, check_name};
-use super::requests::{ClusterReport, PATIENCE, peer_client, request_members, urls_of};
+use super::requests::{ClusterReport, TIME_LIMIT, peer_client, request_members, urls_of};
 use crate::bootstrap::Bootstrapped;
 use crate::config::Config;
 
@@ -27,7 +27,7 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     if let Err(error) = check_learners(config, members.members()) {
         tracing::warn!(%error, "starts although the cluster has too many learners");
     }
-    let peer_client = peer_client(config).within(PATIENCE);
+    let peer_client = peer_client(config).within(TIME_LIMIT);
     let listed = members.members().filter(|member| member.id != id);
     let listed = listed.flat_map(|member| &member.peer_urls);
     let listed: Vec<(String, String)> = listed
@@ -36,8 +36,8 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     let given = urls_of(&config.peer_urls_by_name(), |name| name != config.name);
     let (other_process, listed, given) = tokio::join!(
         check_other_process(config, bootstrapped),
-        request_members(&peer_client, &listed, PATIENCE),
-        request_members(&peer_client, &given, PATIENCE)
+        request_members(&peer_client, &listed, TIME_LIMIT),
+        request_members(&peer_client, &given, TIME_LIMIT)
     );
     other_process?;
     let of_cluster = listed.iter().chain(&given).filter_map(|report| {
@@ -84,7 +84,7 @@ pub async fn check_other_process(
     bootstrapped: &Bootstrapped,
 ) -> Result<(), Error> {
     let (id, cluster) = (bootstrapped.id, ClusterId(bootstrapped.cluster_id));
-    let peer_client = peer_client(config).within(PATIENCE);
+    let peer_client = peer_client(config).within(TIME_LIMIT);
     let members = bootstrapped.applier.cluster().get();
     let listed = members.member(id).map(|member| member.peer_urls.clone());
     let mut own = listed.unwrap_or_default();
