@@ -459,7 +459,7 @@ impl Display for OperationKind {
             OperationKind::AddMembers { members } => write!(f, "add {}", members.join(" and ")),
             OperationKind::RemoveMember { member } => write!(f, "remove {member}"),
             OperationKind::ReplaceMember { old, new, why } => {
-                write!(f, "replace {old} by {new}, {why}")
+                write!(f, "replace {old}, {why}, with {new}")
             }
             OperationKind::RollMember { member } => {
                 write!(f, "restart {member} with the new revision")
