@@ -1,4 +1,4 @@
-//! What the system allows this process: open files and memory. The client port accepts only as much as
+//! The resource limits of this process: open files and memory. The client port accepts only as much as
 //! leaves enough for the member itself.
 
 use std::path::Path;

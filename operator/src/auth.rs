@@ -31,7 +31,7 @@ use crate::members;
 use crate::reconcile::{Error, Reconciler, api_error, within};
 use crate::reconciliation::Reconciliation;
 
-/// Time for users and roles in one reconcile. What is left continues in a later one.
+/// Time for users and roles in one reconcile. The remaining changes continue in a later one.
 const WORK_MAX: Duration = Duration::from_secs(5);
 
 /// Pause after a failure, in which membership changes are not delayed.
@@ -44,7 +44,7 @@ pub(crate) struct AuthCache {
     /// Passwords that the store is known to have, by user; `None` for a random one. Each verification
     /// takes 50 ms of a member's CPU time.
     verified: BTreeMap<String, Option<String>>,
-    /// What was wrong in the last attempt, and when the next one is due.
+    /// The error of the last attempt, and when the next one is due.
     problem: Option<(String, Instant)>,
 }
 

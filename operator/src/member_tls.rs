@@ -25,7 +25,7 @@ impl Credentials {
     /// `server_name` is the DNS name of the client Service.
     ///
     /// # Errors
-    /// What is wrong with the certificate.
+    /// The reason why the certificate is invalid.
     pub(crate) fn new(content: &Content, server_name: &str) -> Result<Self, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let mut authorities = RootCertStore::empty();

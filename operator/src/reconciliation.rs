@@ -1,4 +1,4 @@
-//! What one reconcile has read of a cluster, and the plan that follows from it.
+//! The state of one reconcile: the observations of a cluster, and the plan that follows from them.
 
 use planner::{Observed, Plan};
 

@@ -362,7 +362,7 @@ const TOOLSETS: &[Toolset] = &[
     },
 ];
 
-/// What to build from a package.
+/// The kind of program to build from a package.
 enum Kind {
     /// The program.
     Main,

@@ -59,7 +59,7 @@ pub enum Error {
         file: PathBuf,
         page: u64,
         page_size: u64,
-        /// What was found, and what was expected.
+        /// The value that was found, and the expected one.
         what: String,
     },
     /// The disk is full. All committed data is intact, the batch stays pending and visible, and the

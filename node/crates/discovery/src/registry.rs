@@ -76,7 +76,7 @@ struct Registration {
     create_revision: i64,
 }
 
-/// What the service stores for one token.
+/// The keys that the service stores for one token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Registry {
     size: usize,

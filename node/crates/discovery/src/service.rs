@@ -104,7 +104,7 @@ pub async fn join(config: &Config, own: Own<'_>) -> Result<Vec<Peer>, Error> {
     }
 }
 
-/// What outlives a connection.
+/// The state that outlives a connection.
 #[derive(Debug, Default)]
 struct Progress {
     /// Failed attempts in a row.

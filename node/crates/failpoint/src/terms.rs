@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// What a failpoint does, one term after the other.
+/// The actions of a failpoint, one term after the other.
 #[derive(Debug)]
 pub(crate) struct Terms {
     text: String,

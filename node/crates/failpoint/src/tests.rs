@@ -39,7 +39,7 @@ fn responses_and_actions_are_those_of_gofail() {
     }
 }
 
-/// What a failpoint returns, in Go's notation.
+/// The return value of a failpoint, in Go's notation.
 fn returned(name: &str) -> String {
     match points::evaluate(index_of(name)) {
         None => "-> nothing".to_owned(),

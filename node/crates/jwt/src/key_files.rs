@@ -106,7 +106,7 @@ pub(crate) fn load(
     Ok((Some(signer), verifier))
 }
 
-/// What a key file must contain.
+/// The required content of a key file.
 struct KeyType {
     /// The name in golang-jwt's errors.
     family: &'static str,

@@ -16,7 +16,7 @@ use ring::signature::{
     RSA_PSS_SHA512, RsaEncoding, RsaKeyPair, UnparsedPublicKey, VerificationAlgorithm,
 };
 
-/// What `ring` supports for public keys. It signs with keys of up to 4096 bits.
+/// The sizes of public keys that `ring` supports. It signs with keys of up to 4096 bits.
 const RSA_MODULUS_BYTES: RangeInclusive<usize> = 2048 / 8..=8192 / 8;
 
 /// The first byte of a point that consists of both coordinates. `ring` and Go read no other form.

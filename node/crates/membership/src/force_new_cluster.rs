@@ -21,7 +21,7 @@ pub struct Log<'a> {
     pub applied: u64,
 }
 
-/// What to do with entries that are not known to be committed.
+/// The treatment of entries that are not known to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Uncommitted {
     /// Drop them, like `--force-new-cluster`.

@@ -78,7 +78,7 @@ pub enum Reason {
     Warned(Warning),
 }
 
-/// What to do instead of the step, or before it.
+/// The action to take instead of the step, or before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Advice {
     /// First bring these unhealthy voters back, or remove them.

@@ -65,7 +65,7 @@ pub fn set_open_files(limit: u64) {
     CONNECTIONS_MAX.store(limit - reserved, Ordering::Relaxed);
 }
 
-/// What a connection is used for. Each call has a reference to this value until its response begins.
+/// The activity of a connection. Each call has a reference to this value until its response begins.
 #[derive(Debug, Default)]
 pub struct Activity {
     /// Each response that is a stream has a reference to this value.

@@ -159,7 +159,7 @@ pub enum ReplyBody {
     },
 }
 
-/// What a [`Sender`] sends.
+/// An item that a [`Sender`] sends.
 pub enum Outgoing {
     /// Prefix and message, see [`encode`].
     Message(Bytes),

@@ -547,7 +547,7 @@ fn read_metadata(headers: &HeaderMap, connection: &Connection) -> Result<Call, S
     })
 }
 
-/// What a client needs for a request while authentication is enabled.
+/// The permission that a request needs while authentication is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
     /// Not even a user.
@@ -563,7 +563,7 @@ pub enum Needs {
 
 /// The rules for a request, by its type. There is no default, so that no method is open by mistake.
 pub(crate) trait Rules {
-    /// What a client needs.
+    /// The permission that this request needs.
     fn needs(&self) -> Needs;
 
     /// Whether a learner answers this request (etcd `isRPCSupportedForLearner`): true for `Status`

@@ -1,4 +1,4 @@
-//! What this program reads from a certificate itself: names, addresses, serial number and validity.
+//! The parsed fields of a certificate: names, addresses, serial number and validity.
 //! Chains and signatures are verified by webpki.
 
 use std::collections::BTreeSet;

@@ -21,7 +21,7 @@ fn pair(files: &Files) -> Option<KeyPairFiles> {
     })
 }
 
-/// What the server saw of a connection.
+/// The server's view of a connection.
 #[derive(Debug, PartialEq)]
 enum Seen {
     Opened(Option<String>),

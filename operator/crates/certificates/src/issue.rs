@@ -20,7 +20,7 @@ pub struct Period {
     pub lifetime_s: u64,
 }
 
-/// What a certificate is issued for.
+/// The subject and purpose of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     pub common_name: String,

@@ -44,7 +44,7 @@ pub enum Leaf<'a> {
     },
 }
 
-/// What the content of a Secret should become.
+/// The desired content of a Secret.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
     /// The authorities of members and clients.

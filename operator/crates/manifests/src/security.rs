@@ -91,7 +91,7 @@ pub(crate) fn owner_security() -> SecurityContext {
     context
 }
 
-/// What the standard requires of every container.
+/// The settings that the standard requires of every container.
 pub(crate) fn restricted() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),

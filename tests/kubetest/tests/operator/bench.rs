@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The kubelet's default probe interval.
 const PROBE_INTERVAL_MANY: Duration = Duration::from_secs(10);
 
-/// What to measure, from `QUORATE_BENCH` as JSON.
+/// The measurements to run, from `QUORATE_BENCH` as JSON.
 struct Settings {
     only: Option<String>,
     rounds: usize,

@@ -1,4 +1,4 @@
-//! What a single transaction may cost the applier, and transactions that only an etcd member
+//! Tests of the limits of a transaction, and of transactions that only an etcd member
 //! accepts.
 
 use std::cell::Cell;

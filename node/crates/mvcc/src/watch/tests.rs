@@ -500,7 +500,7 @@ fn watchers_survive_a_received_snapshot() {
     assert_eq!(store.mvcc.watch_hub().counts().slow, 0);
 }
 
-/// What one watcher should see, and what it has seen.
+/// The expected and the received events of one watcher.
 struct Expected {
     watched: Watched,
     start: i64,

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: a cluster of one member, and its snapshots.
+//! Fixtures for the tests of this crate: a cluster of one member, and its snapshots.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -368,7 +368,7 @@ fn received_snapshots(messages: &[Message]) -> Vec<u64> {
         .collect()
 }
 
-/// What a user has to do after the raft core has stopped.
+/// The next step for the user after the raft core has stopped.
 fn stop_reason(stop: &Stop) -> String {
     match stop {
         Stop::Removed { .. } => format!(

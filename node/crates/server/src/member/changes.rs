@@ -1,7 +1,7 @@
 //! Membership changes: a request goes to the leader, which checks the change and appends it in one
 //! turn of raft.
 //!
-//! What this member does depends on the leader:
+//! The procedure depends on the leader:
 //!
 //! - This member: it proposes the change, and raft calls [`crate::reconfig_check::Leader`] in the
 //!   turn that appends it.

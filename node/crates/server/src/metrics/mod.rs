@@ -1,4 +1,4 @@
-//! What only `/metrics` shows: counters of the member, and figures of its process.
+//! The metrics of the member and of its process.
 
 pub(crate) mod process;
 pub(crate) mod stats;

@@ -81,7 +81,7 @@ impl PeerDiagnostics {
         self.obstacles.lock().remove(&member);
     }
 
-    /// What prevents a member from catching up, according to its last snapshot.
+    /// The reason why a member cannot catch up, according to its last snapshot.
     pub(crate) fn obstacle(&self, member: MemberId) -> Option<String> {
         self.obstacles.lock().get(&member).cloned()
     }

@@ -1,4 +1,4 @@
-//! What a hostile client cannot do: make members diverge, use up memory or file descriptors, call
+//! Tests that a hostile client cannot make members diverge, use up memory or file descriptors, call
 //! gRPC from a web page, or delay health checks.
 
 use bytes::Bytes;
