@@ -326,6 +326,12 @@ pub(crate) fn unready_sidecar(object: &MemberObject) -> Option<&String> {
     pod(object)?.unready_sidecar.as_ref()
 }
 
+/// Its Pod runs, but a probe, a sidecar or a readiness gate keeps it out of the Service.
+pub(crate) fn is_unready(object: &MemberObject) -> bool {
+    unready_sidecar(object).is_some()
+        || pod(object).is_some_and(|pod| pod.phase == PodPhase::Running { ready: false })
+}
+
 /// Its Pod is being deleted: by an eviction, a user or the operator.
 pub(crate) fn is_terminating(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| pod.phase == PodPhase::Terminating)

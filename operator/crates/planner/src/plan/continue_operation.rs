@@ -526,7 +526,7 @@ impl<'a> Planner<'a> {
         }
         let verdict = self.facts.check_step(Step::Restart(member.id));
         if verdict.allowed() {
-            return Next::Idle;
+            return self.keep_service(object);
         }
         if verdict.answer == quorum::Answer::Refuse(quorum::Reason::Outage) {
             return self.wait(WaitingOn::OutageNotAccepted {

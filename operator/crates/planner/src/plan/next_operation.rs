@@ -3,10 +3,12 @@
 
 use quorum::Step;
 
-use crate::facts::{Replacement, broken, claim_deleted, is_terminating, pod, unready_sidecar};
+use crate::facts::{
+    Replacement, broken, claim_deleted, is_terminating, is_unready, pod, unready_sidecar,
+};
 use crate::{
-    Action, BlockedChange, MemberObject, OperationKind, PodPhase, Replace, Target, Version,
-    VersionRefused, WaitingOn,
+    Action, BlockedChange, MemberObject, OperationKind, Replace, Target, Version, VersionRefused,
+    WaitingOn,
 };
 
 use super::{Next, Planner};
@@ -323,8 +325,8 @@ impl Planner<'_> {
 
     // ---- the revision
 
-    /// Restarts one voter with the target's revision: voters that do not run first, the leader
-    /// last.
+    /// Restarts one voter with the target's revision: voters that do not run first, then those
+    /// whose Pods are not ready, the leader last.
     pub(super) fn roll(&mut self) -> Next {
         let Some(target) = self.facts.target() else {
             return Next::Wait;
@@ -348,7 +350,7 @@ impl Planner<'_> {
         outdated.sort_by_key(|voter| {
             (
                 self.facts.healthy(voter),
-                unready_sidecar(voter).is_none(),
+                !is_unready(voter),
                 self.facts.leads(voter),
                 voter.number,
             )
@@ -396,18 +398,39 @@ impl Planner<'_> {
             if !self.facts.healthy(object) {
                 self.note_replacement(object);
                 self.wait_for(object);
-            } else if let Some(container) = unready_sidecar(object) {
-                self.note(WaitingOn::SidecarNotReady {
-                    member: object.name.clone(),
-                    container: container.clone(),
-                });
-            } else if pod(object).is_some_and(|pod| pod.phase == PodPhase::Running { ready: false })
-            {
-                let member = object.name.clone();
-                self.note(WaitingOn::PodNotReady { member });
+            } else {
+                self.note_unready(object);
             }
         }
         Next::Idle
+    }
+
+    /// Notes the reason if the Service routes no clients to a healthy member.
+    pub(super) fn note_unready(&mut self, object: &MemberObject) {
+        let member = object.name.clone();
+        if let Some(container) = unready_sidecar(object).cloned() {
+            self.note(WaitingOn::SidecarNotReady { member, container });
+        } else if is_unready(object) {
+            self.note(WaitingOn::PodNotReady { member });
+        }
+    }
+
+    /// A ready Pod stays while a Pod of the target's revision is not ready. Its successor may be no
+    /// better, and the Service would lose one member after the other. `Idle` if it need not stay.
+    pub(super) fn keep_service(&mut self, object: &MemberObject) -> Next {
+        let unready = self.facts.voter_objects().find(|voter| {
+            // No Pod is ready on a node that does not report, whatever its revision.
+            let is_reported = pod(voter).is_some_and(|pod| !pod.node_silent);
+            let is_updated = self.facts.healthy(voter) && !self.facts.outdated(voter);
+            is_updated && is_reported && is_unready(voter)
+        });
+        match unready {
+            Some(voter) if !is_unready(object) => {
+                self.note_unready(voter);
+                Next::Wait
+            }
+            _ => Next::Idle,
+        }
     }
 }
 

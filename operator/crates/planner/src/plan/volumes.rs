@@ -7,7 +7,7 @@
 //! ephemeral, and a new Pod   ─▶ replace the member
 //! ```
 
-use crate::facts::{answer, pod, unready_sidecar, volume};
+use crate::facts::{answer, is_unready, pod, volume};
 use crate::{
     Action, MemberObject, OperationKind, Outcome, PodPhase, Replace, Start, WaitingOn, Why,
 };
@@ -64,7 +64,7 @@ impl Planner<'_> {
     /// volumes match the spec, because the revision may have a quota that only these can hold.
     pub(super) fn volumes(&mut self) -> Next {
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
-        voters.sort_by_key(|voter| (unready_sidecar(voter).is_none(), self.facts.leads(voter)));
+        voters.sort_by_key(|voter| (!is_unready(voter), self.facts.leads(voter)));
         if let Some(voter) = voters.iter().find(|voter| self.facts.must_unmount(voter))
             && self.may_stop(voter)
         {
@@ -80,12 +80,18 @@ impl Planner<'_> {
             return self.wait(reason);
         }
         if let Some(voter) = voters.iter().find(|one| self.facts.needs_other_volume(one)) {
-            return self.begin_replacement(voter, Replace::OtherVolume);
+            return match self.keep_service(voter) {
+                Next::Idle => self.begin_replacement(voter, Replace::OtherVolume),
+                next => next,
+            };
         }
         if let Some(voter) = voters
             .iter()
             .find(|voter| self.needs_new_ephemeral_pod(voter))
         {
+            if let Next::Wait = self.keep_service(voter) {
+                return Next::Wait;
+            }
             // The dry run. If the API server rejected the revision, the new member would get the old
             // one, and be replaced again.
             return match self.set_target_revision(voter) {

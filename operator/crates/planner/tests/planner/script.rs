@@ -369,6 +369,9 @@ impl Scenario {
             "bad-gate" => {
                 world.bad_gates.insert(first.to_owned());
             }
+            "good-gate" => {
+                world.bad_gates.remove(first);
+            }
             "bad-sidecar" => {
                 world.bad_sidecars.insert(first.to_owned());
             }
