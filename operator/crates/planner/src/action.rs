@@ -270,6 +270,8 @@ pub enum Why {
     VolumeGrows,
     /// It cannot start, and its revision has changed.
     CannotStart,
+    /// It runs with an older revision, which may be why the operator reaches no quorum.
+    OutdatedWithoutQuorum,
     /// It has terminated, and the kubelet will not restart it.
     Ended,
     /// It has never started, and the membership has changed since it was created.
@@ -522,6 +524,7 @@ impl Display for Why {
             Why::Outdated => "outdated",
             Why::VolumeGrows => "its volume grows",
             Why::CannotStart => "cannot start",
+            Why::OutdatedWithoutQuorum => "outdated, and no quorum is reachable",
             Why::Ended => "terminated",
             Why::JoinsAnOldMembership => "outdated initial cluster",
             Why::Removed => "member removed",

@@ -196,7 +196,10 @@ impl SafetyCheck<'_> {
                 | Action::RecordTarget(_)
                 | Action::RecordClusterId(_)
                 | Action::DeletePod {
-                    why: Why::CannotStart | Why::Ended | Why::JoinsAnOldMembership,
+                    why: Why::CannotStart
+                        | Why::OutdatedWithoutQuorum
+                        | Why::Ended
+                        | Why::JoinsAnOldMembership,
                     ..
                 }
         );
@@ -478,7 +481,10 @@ impl SafetyCheck<'_> {
                  needed",
             )?;
         }
-        let restarts = matches!(why, Why::Outdated | Why::Begun | Why::Recovers);
+        let restarts = matches!(
+            why,
+            Why::Outdated | Why::OutdatedWithoutQuorum | Why::Begun | Why::Recovers
+        );
         require(
             !(restarts && self.observed.desired.storage.ephemeral),
             "a member with an ephemeral volume is not restarted",
@@ -539,6 +545,19 @@ impl SafetyCheck<'_> {
                 require(
                     !leads,
                     "a leader transfers its leadership before its restart",
+                )
+            }
+            Why::OutdatedWithoutQuorum => {
+                let is_ready = |m: &MemberObject| matches!(&m.pod, Pod::Present(pod) if pod.phase == PodPhase::Running { ready: true });
+                let costs_no_quorum = match self.kind() {
+                    Some(OperationKind::Adopt { .. }) => {
+                        !self.observed.members.iter().any(is_ready)
+                    }
+                    _ => false,
+                };
+                require(
+                    self.membership.is_none() && costs_no_quorum,
+                    "without a quorum, a running member is restarted only if that can cost none",
                 )
             }
             Why::Begun => {

@@ -427,6 +427,41 @@ fn a_client_writes_while_tls_is_switched_on_renewed_and_switched_off() {
     operator.assert_permissions_suffice();
 }
 
+#[test]
+fn an_adoption_with_the_wrong_tls_setting_can_be_corrected() {
+    if !whole() {
+        return;
+    }
+    let Some(world) = world("an_adoption_with_the_wrong_tls_setting_can_be_corrected") else {
+        return;
+    };
+    for (word, had_tls) in [("adopt-plain", false), ("adopt-tls", true)] {
+        let cluster = Cluster::planned(world, word);
+        let mut spec = spec(3);
+        spec["tls"] = tls_of(&cluster, &json!({"enabled": had_tls}));
+        cluster.apply(&spec);
+        let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
+        let id = cluster.until_ready(3, STEP * 2)["status"]["clusterID"].take();
+        cluster.kubectl(&["delete", "qc", "q", "--timeout=1m"]);
+
+        spec["bootstrap"] = json!({"adopt": true});
+        spec["tls"]["enabled"] = json!(!had_tls);
+        cluster.apply(&spec);
+        cluster.until("three running Pods without a quorum", STEP, |object| {
+            let pods = cluster.list("pods").into_iter();
+            pods.filter(|pod| pod["status"]["phase"] == "Running")
+                .count()
+                == 3
+                && object["status"]["waiting"]
+                    .to_string()
+                    .contains("spec.tls.enabled")
+        });
+        cluster.patch(&json!({"tls": {"enabled": had_tls}}));
+        until_transport(&cluster, if had_tls { "TLS" } else { "Plain" });
+        assert_eq!(cluster.status()["clusterID"], id);
+    }
+}
+
 /// Waits until all members accept these connections, and the cluster is ready.
 pub(crate) fn until_transport(cluster: &Cluster, transport: &str) {
     let expected = if transport == "Plain" {

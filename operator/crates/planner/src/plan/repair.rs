@@ -1,6 +1,6 @@
 //! Actions that are safe with and without a quorum: create a missing Pod on its member's volume,
-//! and give a Pod that cannot start the revision that repairs it. Without a quorum these are the
-//! only actions.
+//! and give a Pod that cannot start or serve the revision that repairs it. Without a quorum these are
+//! the only actions.
 
 use crate::facts::{Facts, answer, broken, has_usable_volume, pod};
 use crate::{
@@ -84,7 +84,7 @@ impl<'a> Planner<'a> {
             .copied()
             .filter(|object| self.may_start(object) && !self.facts.healthy(object))
             .filter(|object| match &object.pod {
-                Pod::Present(pod) => broken(pod).is_some(),
+                Pod::Present(pod) => broken(pod).is_some() || self.runs_in_vain(object),
                 Pod::Absent => self.facts.rejected(&object.name, &object.revision),
                 Pod::Unknown => false,
             })
@@ -117,8 +117,12 @@ impl<'a> Planner<'a> {
             if !self.facts.outdated(object) || !fits {
                 continue;
             }
+            let why = match self.runs_in_vain(object) {
+                true => Why::OutdatedWithoutQuorum,
+                false => Why::CannotStart,
+            };
             let next = match self.set_target_revision(object) {
-                Next::Idle => self.delete_pod(object, Why::CannotStart),
+                Next::Idle => self.delete_pod(object, why),
                 next => next,
             };
             if let Next::Act(action) = next {
@@ -126,6 +130,26 @@ impl<'a> Planner<'a> {
             }
         }
         Next::Idle
+    }
+
+    /// Whether a member runs with a revision that may keep the operator from ever reaching a quorum,
+    /// and a restart costs none.
+    fn runs_in_vain(&self, object: &MemberObject) -> bool {
+        let runs = pod(object)
+            .is_some_and(|pod| matches!(pod.phase, PodPhase::Running { .. }) && !pod.node_silent);
+        let fails = runs && self.facts.membership.is_none() && self.facts.dead(object);
+        if !fails || self.facts.is_ephemeral() {
+            return false;
+        }
+        match self.facts.operation().map(|operation| &operation.kind) {
+            // Its TLS settings may not fit the peer URLs on the volumes. A ready Pod shows a quorum
+            // that only the operator does not reach.
+            Some(OperationKind::Adopt { .. }) => {
+                let mut pods = self.facts.objects.iter().filter_map(|object| pod(object));
+                pods.all(|pod| pod.phase != PodPhase::Running { ready: true })
+            }
+            _ => false,
+        }
     }
 
     /// Ends the plan if there is no quorum, and notes the reasons.
@@ -140,7 +164,7 @@ impl<'a> Planner<'a> {
         }
         match self.facts.operation().map(|operation| &operation.kind) {
             Some(OperationKind::Adopt { .. }) => self.note(WaitingOn::AdoptionIncomplete {
-                answering: self.facts.last_count().1,
+                answering: self.facts.objects.iter().filter_map(|o| answer(o)).count(),
                 volumes: self.facts.objects.len(),
             }),
             _ if self.facts.is_stopped_on_purpose() && !self.waiting.is_empty() => {}

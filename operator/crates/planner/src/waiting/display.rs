@@ -385,7 +385,8 @@ impl Display for WaitingOn {
             WaitingOn::AdoptionIncomplete { answering, volumes } => write!(
                 f,
                 "{volumes} volumes were adopted, {answering} of their members answer, and there is \
-                 no quorum yet"
+                 no quorum yet; if that lasts, check that spec.tls.enabled is as in the cluster \
+                 that wrote the volumes"
             ),
         }
     }

@@ -372,6 +372,9 @@ impl Scenario {
             "good-gate" => {
                 world.bad_gates.remove(first);
             }
+            "isolated" => {
+                world.isolated.insert(first.to_owned());
+            }
             "bad-sidecar" => {
                 world.bad_sidecars.insert(first.to_owned());
             }

@@ -45,6 +45,8 @@ pub(crate) struct World {
     pub bad_sidecars: BTreeSet<String>,
     /// Revisions whose Pods have a readiness gate that stays false.
     pub bad_gates: BTreeSet<String>,
+    /// Revisions whose members run, but have no connection to their peers.
+    pub isolated: BTreeSet<String>,
     pub versions: BTreeMap<String, Version>,
     /// Members that the operator did not add.
     pub unknown_members: Vec<Role>,
@@ -302,6 +304,7 @@ impl World {
             bad_revisions: BTreeMap::new(),
             bad_sidecars: BTreeSet::new(),
             bad_gates: BTreeSet::new(),
+            isolated: BTreeSet::new(),
             versions: BTreeMap::from([("r1".to_owned(), version)]),
             unknown_members: Vec::new(),
             cut_off: None,
@@ -387,10 +390,20 @@ impl World {
                 .is_some_and(|pod| matches!(pod.phase, Phase::Running | Phase::Leaving))
     }
 
+    fn has_revision_in(&self, number: u64, revisions: &BTreeSet<String>) -> bool {
+        let pod = self.members.get(&number).and_then(|m| m.pod.as_ref());
+        pod.is_some_and(|pod| revisions.contains(&pod.revision))
+    }
+
+    /// It runs, and can connect to its peers.
+    fn connected(&self, number: u64) -> bool {
+        self.up(number) && !self.has_revision_in(number, &self.isolated)
+    }
+
     /// It runs, and its Pod is not being deleted.
     fn stays_up(&self, number: u64) -> bool {
         let pod = self.members.get(&number).and_then(|m| m.pod.as_ref());
-        self.up(number) && pod.is_some_and(|pod| pod.phase == Phase::Running)
+        self.connected(number) && pod.is_some_and(|pod| pod.phase == Phase::Running)
     }
 
     fn voters(&self) -> impl Iterator<Item = u64> + '_ {
@@ -402,7 +415,9 @@ impl World {
     }
 
     pub(crate) fn voters_up(&self) -> usize {
-        self.voters().filter(|number| self.up(*number)).count()
+        self.voters()
+            .filter(|number| self.connected(*number))
+            .count()
     }
 
     pub(crate) fn voter_count(&self) -> usize {
@@ -485,7 +500,7 @@ impl World {
             }
         }
         let can_lead = |world: &World, number: u64| {
-            world.up(number)
+            world.connected(number)
                 && world
                     .config
                     .get(&number)
@@ -505,7 +520,7 @@ impl World {
         for number in self.members.keys().copied().collect::<Vec<_>>() {
             let up = self.up(number);
             let peer = self.config.get(&number).copied();
-            let probed = match (up, leads && peer.is_some()) {
+            let probed = match (up, leads && peer.is_some() && self.connected(number)) {
                 (true, true) => ProbeResult::Good,
                 (true, false) => ProbeResult::Bad,
                 (false, _) => ProbeResult::Silent,
