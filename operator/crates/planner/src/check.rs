@@ -549,15 +549,22 @@ impl SafetyCheck<'_> {
             }
             Why::OutdatedWithoutQuorum => {
                 let is_ready = |m: &MemberObject| matches!(&m.pod, Pod::Present(pod) if pod.phase == PodPhase::Running { ready: true });
-                let costs_no_quorum = match self.kind() {
+                let is_allowed = match self.kind() {
                     Some(OperationKind::Adopt { .. }) => {
                         !self.observed.members.iter().any(is_ready)
+                    }
+                    Some(OperationKind::RollMember { member }) => {
+                        let mut members = self.observed.members.iter();
+                        *member == object.name
+                            && self.policy.accept_outage
+                            && members.all(|m| m.name == *member || !self.may_vote(m))
                     }
                     _ => false,
                 };
                 require(
-                    self.membership.is_none() && costs_no_quorum,
-                    "without a quorum, a running member is restarted only if that can cost none",
+                    self.membership.is_none() && is_allowed,
+                    "without a quorum, a running member is restarted only in an adoption without a \
+                     ready Pod, or as the only voter with acceptOutage",
                 )
             }
             Why::Begun => {

@@ -133,7 +133,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether a member runs with a revision that may keep the operator from ever reaching a quorum,
-    /// and a restart costs none.
+    /// and may be restarted without one.
     fn runs_in_vain(&self, object: &MemberObject) -> bool {
         let runs = pod(object)
             .is_some_and(|pod| matches!(pod.phase, PodPhase::Running { .. }) && !pod.node_silent);
@@ -147,6 +147,15 @@ impl<'a> Planner<'a> {
             Some(OperationKind::Adopt { .. }) => {
                 let mut pods = self.facts.objects.iter().filter_map(|object| pod(object));
                 pods.all(|pod| pod.phase != PodPhase::Running { ready: true })
+            }
+            // The new revision of the only voter may lock the operator out, as a flag for cipher
+            // suites or a proxy can. Every restart of this voter is an outage.
+            Some(OperationKind::RollMember { member }) => {
+                let voters = self.facts.last_voters().map(|voter| &voter.name);
+                *member == object.name
+                    && voters.eq([member])
+                    && self.facts.policy.accept_outage
+                    && self.facts.is_overdue()
             }
             _ => false,
         }

@@ -375,6 +375,9 @@ impl Scenario {
             "isolated" => {
                 world.isolated.insert(first.to_owned());
             }
+            "locks-out" => {
+                world.locks_out.insert(first.to_owned());
+            }
             "bad-sidecar" => {
                 world.bad_sidecars.insert(first.to_owned());
             }

@@ -47,6 +47,8 @@ pub(crate) struct World {
     pub bad_gates: BTreeSet<String>,
     /// Revisions whose members run, but have no connection to their peers.
     pub isolated: BTreeSet<String>,
+    /// Revisions whose members serve, but not the operator.
+    pub locks_out: BTreeSet<String>,
     pub versions: BTreeMap<String, Version>,
     /// Members that the operator did not add.
     pub unknown_members: Vec<Role>,
@@ -305,6 +307,7 @@ impl World {
             bad_sidecars: BTreeSet::new(),
             bad_gates: BTreeSet::new(),
             isolated: BTreeSet::new(),
+            locks_out: BTreeSet::new(),
             versions: BTreeMap::from([("r1".to_owned(), version)]),
             unknown_members: Vec::new(),
             cut_off: None,
@@ -689,6 +692,7 @@ impl World {
             probe: match (self.cut_off, member.probed) {
                 (Some(since), _) => silent_since(since),
                 (None, ProbeResult::Silent) => silent_since(member.since),
+                _ if self.has_revision_in(number, &self.locks_out) => silent_since(member.since),
                 (None, good_or_bad) => Probe::Answered(Answer {
                     id: id(number),
                     cluster_id: self.cluster_id,
@@ -707,7 +711,9 @@ impl World {
     }
 
     fn membership(&self) -> Option<Membership> {
-        let leader = self.leader.filter(|_| self.cut_off.is_none())?;
+        let answers = |number| self.up(number) && !self.has_revision_in(number, &self.locks_out);
+        let is_reached = self.cut_off.is_none() && self.voters().any(answers);
+        let leader = self.leader.filter(|_| is_reached)?;
         let mut members: Vec<_> = self
             .config
             .iter()
