@@ -109,10 +109,17 @@ impl<'a> Planner<'a> {
     }
 
     fn paused(&mut self) -> Next {
-        if self.facts.observed.desired.paused {
-            return self.wait(WaitingOn::Paused);
+        if !self.facts.observed.desired.paused {
+            return Next::Idle;
         }
-        Next::Idle
+        self.note(WaitingOn::Paused);
+        // A cluster that clients cannot reach is not ready, paused or not.
+        for object in self.facts.objects.clone() {
+            if self.is_voter(object) && self.facts.healthy(object) {
+                self.note_unready(object);
+            }
+        }
+        Next::Wait
     }
 
     // ---- failed actions
