@@ -192,13 +192,20 @@ impl Reconciler<'_> {
             }
         }
         let (mut authorities, mut given) = (String::new(), BTreeMap::new());
+        let mut candidates = Vec::new();
         for one in &wanted {
             let Some(origin) = &one.origin else { continue };
-            match self.given(cluster, one, origin, now_s).await {
-                Ok((pair, trusted)) => {
-                    authorities.extend([trusted.trim_end(), "\n"]);
-                    given.insert(&one.name, pair);
-                }
+            let read = self.given(cluster, one, origin, now_s).await;
+            if let Ok((_, trusted)) = &read {
+                authorities.extend([trusted.trim_end(), "\n"]);
+            }
+            candidates.push((one, origin, read));
+        }
+        // Members accept a client of any of these authorities, whichever Secret has it.
+        let combined = authorities.clone();
+        for (one, origin, read) in candidates {
+            match read.and_then(|(pair, _)| check_chain(&pair, origin, &combined).map(|()| pair)) {
+                Ok(pair) => drop(given.insert(&one.name, pair)),
                 Err(error) => {
                     result = result.and(Err(error));
                     // Its holder continues with its last certificate, which must stay trusted.
@@ -373,11 +380,7 @@ impl Reconciler<'_> {
         let is_member = *name == server_secret_name(&self.key.name);
         ::certificates::check_usage(&pair.certificate, is_member).map_err(invalid)?;
         if is_member {
-            if has_unknown_issuer(&pair.certificate, &trusted) {
-                return fail(format!(
-                    "the certificate in Secret {origin} was not issued by an authority in its {AUTHORITIES}; add the authority there, or the intermediate certificates to {CERTIFICATE}"
-                ));
-            }
+            check_chain(&pair, origin, &trusted)?;
             let (required, _) = manifests::server_names(cluster);
             let missing = ::certificates::missing_names(&pair.certificate, &required);
             let missing = missing.map_err(invalid)?.join(", ");
@@ -529,6 +532,16 @@ fn wanted(cluster: &QuorateCluster) -> Vec<DesiredSecret> {
         all.extend(users.map(|user| one(&user_secret_name(&name, user), user, None)));
     }
     all
+}
+
+/// Checks that the certificate from the Secret `origin` leads to one of the authorities.
+fn check_chain(pair: &KeyPair, origin: &str, authorities: &str) -> Result<(), Error> {
+    if has_unknown_issuer(&pair.certificate, authorities) {
+        return Err(Error::Certificates(format!(
+            "the certificate in Secret {origin} was not issued by an authority in its {AUTHORITIES}; add the authority there, or the intermediate certificates to {CERTIFICATE}"
+        )));
+    }
+    Ok(())
 }
 
 /// The Secret in which cert-manager stores a certificate.
@@ -746,6 +759,29 @@ mod tests {
         }
         assert_eq!(value(&secrets, "a-server", KEY), mine.key);
         secrets.lock().insert("mine".to_owned(), valid);
+
+        // Nor does a client get one. Its authority may be in the Secret of the members.
+        let other = new_authority("another one", period).expect("an authority");
+        let subject = Subject {
+            common_name: "app".to_owned(),
+            names: Vec::new(),
+        };
+        let foreign = issue(&other, &subject, period).expect("a certificate");
+        let set = |name: &str, key: &str, text: &str| {
+            let mut secrets = secrets.lock();
+            let object = secrets.get_mut(name).expect("the Secret exists");
+            object["data"][key] = json!(ByteString(text.as_bytes().to_vec()));
+        };
+        set("app", CERTIFICATE, &foreign.certificate);
+        set("app", KEY, &foreign.key);
+        let error = ensure(&context, &fixture).await.expect_err("no chain");
+        assert!(error.contains("in Secret app was not issued by"), "{error}");
+        for name in ["a-client", "a-operator"] {
+            assert_eq!(value(&secrets, name, KEY), app.key);
+        }
+        store("app", &[]);
+        set("app", AUTHORITIES, "");
+        ensure(&context, &fixture).await.expect("a known authority");
 
         // With auth, a certificate for another user would lock the operator out.
         let own = store(OPERATOR_USER, &[]);

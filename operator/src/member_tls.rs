@@ -7,7 +7,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::server::WebPkiClientVerifier;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -71,7 +71,8 @@ impl Credentials {
     }
 }
 
-/// Whether the chain of a server does not lead to one of the authorities. Both are in PEM.
+/// Whether the chain of a client does not lead to one of the authorities. Both are in PEM. Members
+/// are clients of each other.
 pub(crate) fn has_unknown_issuer(chain: &str, authorities: &str) -> bool {
     let read = |pem: &str| -> Vec<_> {
         CertificateDer::pem_slice_iter(pem.as_bytes())
@@ -83,16 +84,13 @@ pub(crate) fn has_unknown_issuer(chain: &str, authorities: &str) -> bool {
     let Some((leaf, intermediates)) = chain.split_first() else {
         return true;
     };
-    let provider = rustls::crypto::ring::default_provider();
-    let verified = ParsedCertificate::try_from(leaf).and_then(|leaf| {
-        rustls::client::verify_server_cert_signed_by_trust_anchor(
-            &leaf,
-            &roots,
-            intermediates,
-            UnixTime::now(),
-            provider.signature_verification_algorithms.all,
-        )
-    });
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    // There is no authority.
+    let Ok(verifier) = verifier else {
+        return true;
+    };
+    let verified = verifier.verify_client_cert(leaf, intermediates, UnixTime::now());
     matches!(
         verified,
         Err(rustls::Error::InvalidCertificate(
