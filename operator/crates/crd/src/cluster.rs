@@ -649,7 +649,7 @@ pub struct Tls {
     #[serde(default)]
     pub allow_plaintext: bool,
 
-    /// Lifetime of certificates, such as 2160h. They are renewed after two thirds of it, without a restart.
+    /// Lifetime of certificates, such as 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests.
     #[serde(default = "ninety_days")]
     pub duration: DurationText,
 
