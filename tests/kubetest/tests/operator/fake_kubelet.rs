@@ -299,6 +299,17 @@ impl Kubelet {
         })
     }
 
+    /// The directories in which the running Pods of a namespace have the files of their Secret.
+    pub(crate) fn secret_dirs(&self, namespace: &str) -> Vec<PathBuf> {
+        self.with(|state| {
+            let running = state.running.iter();
+            running
+                .filter(|(_, one)| one.name.0 == namespace && one.child.is_some())
+                .map(|(uid, _)| secret_dir(&state.dir, uid))
+                .collect()
+        })
+    }
+
     /// Running processes of a namespace: Pod and process ID.
     pub(crate) fn processes(&self, namespace: &str) -> Vec<(String, u32)> {
         self.with(|state| {

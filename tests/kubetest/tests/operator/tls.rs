@@ -31,8 +31,17 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// for busy cores.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
+/// The client opens a new connection after this many writes, because only that verifies the current
+/// certificates.
+const WRITES_PER_CONNECTION: u64 = 50;
+
+/// gRPC's UNAVAILABLE, with which a member responds during an election.
+const UNAVAILABLE: u32 = 14;
+
 /// An application: it mounts the client Secret, and connects with or without TLS.
 struct Application {
+    /// The files of the client Secret.
+    dir: PathBuf,
     stop: Arc<AtomicBool>,
     uses_tls: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -44,9 +53,30 @@ struct Application {
 struct Results {
     /// Writes that no member acknowledged in time.
     failed: Vec<String>,
-    /// Writes that were sent again, because the connection was closed.
-    repeated: u64,
+    /// Why writes were sent again.
+    repeated: Vec<Failure>,
     longest_gap: Duration,
+}
+
+/// Why one attempt to write failed.
+#[derive(Debug, PartialEq, Eq)]
+enum Failure {
+    /// A leader change or busy cores explain it.
+    Unavailable(String),
+    /// A handshake failed, a connection was closed, or a member rejected the request.
+    Rejected(String),
+}
+
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Self {
+        match error {
+            client::Error::Status {
+                code: UNAVAILABLE,
+                text,
+            } => Self::Unavailable(text),
+            other => Self::Rejected(other.to_string()),
+        }
+    }
 }
 
 impl Application {
@@ -60,6 +90,7 @@ impl Application {
         let name = manifests::client_secret_name(&cluster.name);
         let mount = mount(secrets, name, dir.clone(), Arc::clone(&stop));
         let application = Self {
+            dir: dir.clone(),
             stop: Arc::clone(&stop),
             uses_tls: Arc::clone(&uses_tls),
             written: Arc::clone(&written),
@@ -82,7 +113,7 @@ impl Application {
                     let mut results = results.lock().expect("the mutex is not poisoned");
                     match done {
                         Ok(repeated) => {
-                            results.repeated += repeated;
+                            results.repeated.extend(repeated);
                             written.fetch_add(1, Ordering::Relaxed);
                         }
                         Err(error) => results.failed.push(error),
@@ -107,7 +138,7 @@ impl Application {
     }
 
     fn until_more_writes(&self) {
-        let goal = self.written.load(Ordering::Relaxed) + 20;
+        let goal = self.written.load(Ordering::Relaxed) + 2 * WRITES_PER_CONNECTION + 1;
         eventually("more acknowledged writes", STEP, || {
             let written = self.written.load(Ordering::Relaxed);
             if written >= goal {
@@ -118,19 +149,44 @@ impl Application {
         });
     }
 
-    /// Reports and checks the writes since the last call.
-    fn check(&self, step: &str) {
+    /// Reports and checks the writes since the last call. Returns why some were sent again.
+    fn check(&self, step: &str) -> Vec<Failure> {
         self.until_more_writes();
         let results = std::mem::take(&mut *self.results.lock().expect("the mutex is not poisoned"));
         let written = self.written.load(Ordering::Relaxed);
         eprintln!(
             "{step}: {written} writes acknowledged so far, {} failed, {} sent again, the longest gap {:?}",
             results.failed.len(),
-            results.repeated,
+            results.repeated.len(),
             results.longest_gap
         );
         assert!(results.failed.is_empty(), "{step}: {:?}", results.failed);
         assert!(results.longest_gap < GAP_MAX, "{step}: {results:?}");
+        results.repeated
+    }
+
+    /// Like `check`, after the members and the application have used the current content of their
+    /// Secrets for new connections. No connection may have failed since the last check.
+    fn check_certificates(&self, cluster: &Cluster, step: &str) {
+        let server = manifests::server_secret_name(&cluster.name);
+        let client = manifests::client_secret_name(&cluster.name);
+        let of_members = cluster.world().kubelet.secret_dirs(&cluster.ns.name);
+        assert!(!of_members.is_empty(), "no member runs");
+        let mounts = of_members.iter().map(|dir| (dir, &server));
+        for (dir, name) in mounts.chain([(&self.dir, &client)]) {
+            for key in ["ca.crt", "tls.crt"] {
+                eventually(&format!("the current {key} of {name}"), STEP, || {
+                    let mounted = std::fs::read_to_string(dir.join(key)).unwrap_or_default();
+                    let is_current = mounted == secret(cluster, name, key);
+                    is_current
+                        .then_some(())
+                        .ok_or(format!("{} has another", dir.display()))
+                });
+            }
+        }
+        let mut repeated = self.check(step);
+        repeated.retain(|failure| matches!(failure, Failure::Rejected(_)));
+        assert_eq!(repeated, [], "{step}");
     }
 
     fn end(self, world: &'static World) {
@@ -161,55 +217,60 @@ struct Client {
 }
 
 impl Client {
-    /// Returns how often the request was sent again.
-    async fn put(&mut self, number: u64) -> Result<u64, String> {
+    /// Returns why the request was sent again.
+    async fn put(&mut self, number: u64) -> Result<Vec<Failure>, String> {
         let begin = Instant::now();
         let request = pb::PutRequest {
             key: bytes::Bytes::from(format!("key-{}", number % 100)),
             value: bytes::Bytes::from(number.to_string()),
             ..pb::PutRequest::default()
         };
-        // Only a new connection verifies the current certificates.
-        self.connection.take_if(|_| number.is_multiple_of(50));
-        let mut repeated = 0;
-        let mut last = "no member is ready".to_owned();
+        self.connection
+            .take_if(|_| number.is_multiple_of(WRITES_PER_CONNECTION));
+        let mut failures = Vec::new();
         while begin.elapsed() < TIMEOUT {
-            let wanted = self.uses_tls.load(Ordering::Relaxed);
-            self.connection.take_if(|(uses_tls, _)| *uses_tls != wanted);
-            if self.connection.is_none() {
-                match self.connect(wanted, repeated).await {
-                    Ok(connection) => self.connection = Some((wanted, connection)),
-                    Err(error) => last = error,
-                }
+            match self.send(&request, failures.len()).await {
+                Ok(()) => return Ok(failures),
+                Err(failure) => failures.push(failure),
             }
-            if let Some((_, connection)) = &mut self.connection {
-                let put = connection.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", &request);
-                match tokio::time::timeout(TIMEOUT, put).await {
-                    Ok(Ok(_)) => return Ok(repeated),
-                    Ok(Err(error)) => last = error.to_string(),
-                    Err(_) => last = "no answer in time".to_owned(),
-                }
-                self.connection = None;
-            }
-            repeated += 1;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(format!("write {number}: {last}"))
+        Err(format!("write {number}: {:?}", failures.last()))
     }
 
-    async fn connect(&self, uses_tls: bool, attempt: u64) -> Result<Connection, String> {
+    /// Keeps the connection only after a success.
+    async fn send(&mut self, request: &pb::PutRequest, attempt: usize) -> Result<(), Failure> {
+        let wanted = self.uses_tls.load(Ordering::Relaxed);
+        let mut connection = match self.connection.take() {
+            Some((uses_tls, connection)) if uses_tls == wanted => connection,
+            _ => self.connect(wanted, attempt).await?,
+        };
+        let put = connection.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", request);
+        let response = tokio::time::timeout(TIMEOUT, put).await;
+        response.map_err(|_| Failure::Unavailable("no answer in time".to_owned()))??;
+        self.connection = Some((wanted, connection));
+        Ok(())
+    }
+
+    async fn connect(&self, uses_tls: bool, attempt: usize) -> Result<Connection, Failure> {
         let addresses = self.kubelet.ready_addresses(&self.namespace);
-        let members = u64::try_from(addresses.len()).unwrap_or_default().max(1);
-        let index = usize::try_from(attempt % members).unwrap_or_default();
-        let address = addresses.get(index).ok_or("no member is ready")?;
-        let file = |name: &str| Some(self.dir.join(name)).filter(|_| uses_tls);
+        let address = addresses.get(attempt % addresses.len().max(1));
+        let address =
+            address.ok_or_else(|| Failure::Unavailable("no member is ready".to_owned()))?;
+        // The certificate and the key have to be of the same version of the Secret.
+        let dir = self.dir.join("..data").canonicalize().unwrap_or_default();
+        let file = |name: &str| Some(dir.join(name)).filter(|_| uses_tls);
         let (ca, cert, key) = (file("ca.crt"), file("tls.crt"), file("tls.key"));
-        let security = Security::new(ca, cert, key, false).map_err(|error| error.to_string())?;
+        let security = Security::new(ca, cert, key, false);
+        let security = security.map_err(|error| Failure::Rejected(error.to_string()))?;
         let endpoint = security.endpoint(&format!("{address}:2379"));
         let connected = Connection::open_with(&endpoint, &security);
-        let connected = tokio::time::timeout(Duration::from_secs(1), connected).await;
-        let connected = connected.map_err(|_| format!("{endpoint}: no connection in time"))?;
-        connected.map_err(|error| error.to_string())
+        match tokio::time::timeout(Duration::from_secs(1), connected).await {
+            Ok(connected) => Ok(connected?),
+            Err(_) => Err(Failure::Unavailable(format!(
+                "{endpoint}: no connection in time"
+            ))),
+        }
     }
 }
 
@@ -253,6 +314,15 @@ fn until_secret(cluster: &Cluster, name: &str, key: &str, holds: impl Fn(&str) -
             cluster.status()["blocked"]
         ))
     });
+}
+
+/// Waits until the members and the application have other certificates in their Secrets.
+fn until_renewed(cluster: &Cluster) {
+    let names = [manifests::server_secret_name, manifests::client_secret_name];
+    let names = names.map(|name| name(&cluster.name));
+    for (old, name) in names.map(|name| (secret(cluster, &name, "tls.crt"), name)) {
+        until_secret(cluster, &name, "tls.crt", |new| new != old);
+    }
 }
 
 /// Writes a Secret to files, and returns etcdctl with them.
@@ -396,19 +466,23 @@ fn a_client_writes_while_tls_is_switched_on_renewed_and_switched_off() {
         cluster.until_ready(3, STEP);
         application.check("auth");
     }
-    let changed = |key: &str, old: &str| until_secret(&cluster, "q-server", key, |new| new != old);
     if whole() {
-        changed("tls.crt", &secret(&cluster, "q-server", "tls.crt"));
-        application.check("renewed certificates");
+        until_renewed(&cluster);
+        application.check_certificates(&cluster, "renewed certificates");
     }
-    let (authority, certificate) = (
-        secret(&cluster, "q-server", "ca.crt"),
-        secret(&cluster, "q-server", "tls.crt"),
-    );
+    let authority = secret(&cluster, "q-server", "ca.crt");
     cluster.kubectl(&["delete", "secret", "q-ca"]);
-    changed("ca.crt", &authority);
-    changed("tls.crt", &certificate);
-    application.check("another authority");
+    until_secret(&cluster, "q-server", "ca.crt", |new| new != authority);
+    until_renewed(&cluster);
+    application.check_certificates(&cluster, "another authority");
+    if whole() {
+        for name in ["q-server", "q-client"] {
+            until_secret(&cluster, name, "ca.crt", |new| {
+                new.matches("BEGIN CERTIFICATE").count() == 1
+            });
+        }
+        application.check_certificates(&cluster, "without the old authority");
+    }
     assert_eq!(pod_uids(&cluster), pods, "no Pod was restarted");
     cluster.patch(&json!({"auth": {"enabled": false}}));
     cluster.until_ready(3, STEP);

@@ -5,7 +5,9 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 use testkit::{eventually, report_skipped_test, tool};
 
-use super::{Application, etcdctl, pod_uids, secret, tls_of, until_secret, until_transport};
+use super::{
+    Application, etcdctl, pod_uids, secret, tls_of, until_renewed, until_secret, until_transport,
+};
 use crate::cluster::{Cluster, STEP};
 use crate::control::{program, run};
 use crate::operator::{Operator, Options};
@@ -94,11 +96,10 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
         });
     }
     etcdctl(&cluster, "orders-user-shop").ok(&["put", "/orders/2", "coffee"]);
-    application.check("change to cert-manager");
+    application.check_certificates(&cluster, "change to cert-manager");
     if whole() {
-        let old = secret(&cluster, "orders-server", "tls.crt");
-        until_secret(&cluster, "orders-server", "tls.crt", |new| new != old);
-        application.check("renewal by cert-manager");
+        until_renewed(&cluster);
+        application.check_certificates(&cluster, "renewal by cert-manager");
     }
     application.end(world);
     assert_eq!(pod_uids(&cluster), pods, "no Pod was restarted");
