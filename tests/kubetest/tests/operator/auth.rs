@@ -9,8 +9,8 @@ use testkit::{Etcdctl, eventually};
 use crate::api_proxy::Cut;
 use crate::cluster::{Cluster, STEP, condition, names, spec};
 use crate::operator::{Operator, Options};
-use crate::plugin::stderr;
-use crate::tls::{etcdctl, pod_uids, secret, tls_of, until_transport};
+use crate::plugin::{User, stderr};
+use crate::tls::{etcdctl, pod_uids, secret, secret_files, tls_of, until_transport};
 use crate::world::{World, whole, world};
 
 /// A cluster of one member.
@@ -139,6 +139,26 @@ fn users_roles_and_passwords_follow_the_spec() {
     operator.assert_permissions_suffice();
 }
 
+/// The operator's certificate permits a promotion, and that of applications does not.
+fn promote_with_the_plugin(cluster: &Cluster, learner: &str) {
+    let user = User::of(cluster.world(), &cluster.ns.name);
+    let endpoints = format!("--endpoints={}:2379", cluster.address("q-0"));
+    let promote = |name: &str| {
+        let [ca, cert, key] = secret_files(cluster, name);
+        let tls = ["--cacert", &ca, "--cert", &cert, "--key", &key];
+        let words = ["quorate", "promote", "q", learner, &endpoints];
+        user.run_with_input(&[&words[..], &tls].concat(), "")
+    };
+    let denied = stderr(&promote("q-client"));
+    assert!(denied.contains("permission denied"), "{denied}");
+    eventually("a promotion", STEP, || {
+        let output = promote("q-operator");
+        let is_promoted =
+            String::from_utf8_lossy(&output.stdout).contains("is promoted: q has 2 voters");
+        is_promoted.then_some(()).ok_or(stderr(&output))
+    });
+}
+
 #[test]
 fn members_are_added_and_a_quorum_is_recovered_with_auth() {
     let Some(world) = world("members_are_added_and_a_quorum_is_recovered_with_auth") else {
@@ -163,6 +183,14 @@ fn members_are_added_and_a_quorum_is_recovered_with_auth() {
     assert_eq!(object["status"]["auth"]["rootSecretName"], "q-root");
     etcdctl(&cluster, "q-client").ok(&["put", "kept", "value"]);
     cluster.scale(3);
+    if whole() {
+        cluster.until("a learner with a Pod", STEP, |_| {
+            cluster.list("pods").len() > 1
+        });
+        operator.kill();
+        promote_with_the_plugin(&cluster, "q-1");
+        operator = Operator::start(world, &options);
+    }
     cluster.until_ready(3, STEP * 2);
 
     // An operator that starts without a quorum could not log in with a password.

@@ -325,23 +325,28 @@ fn until_renewed(cluster: &Cluster) {
     }
 }
 
-/// Writes a Secret to files, and returns etcdctl with them.
-pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
+/// Writes a Secret to files. Returns the paths of the authorities, the certificate and the key.
+pub(crate) fn secret_files(cluster: &Cluster, name: &str) -> [String; 3] {
     let dir = format!("secret-{}-{name}", cluster.ns.name);
     let dir = cluster.world().dir().join(dir);
     std::fs::create_dir_all(&dir).expect("the test directory is writable");
-    let file = |key: &str| {
+    ["ca.crt", "tls.crt", "tls.key"].map(|key| {
         let path = dir.join(key);
         std::fs::write(&path, secret(cluster, name, key)).expect("it is writable");
         path.display().to_string()
-    };
+    })
+}
+
+/// etcdctl with the files of a Secret.
+pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
+    let [ca, cert, key] = secret_files(cluster, name);
     let endpoints = cluster.until_endpoints().into_iter();
     let endpoints: Vec<String> = endpoints.map(|one| format!("https://{one}")).collect();
     let etcdctl = testkit::Etcdctl::new(&endpoints).expect("etcdctl was found before");
     etcdctl
-        .flag("--cacert", &file("ca.crt"))
-        .flag("--cert", &file("tls.crt"))
-        .flag("--key", &file("tls.key"))
+        .flag("--cacert", &ca)
+        .flag("--cert", &cert)
+        .flag("--key", &key)
 }
 
 #[test]
