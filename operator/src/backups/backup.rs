@@ -33,10 +33,7 @@ pub(super) async fn reconcile(
     shared: &Backups,
     backup: &QuorateBackup,
 ) -> kube::Result<Option<Duration>> {
-    let has_finalizer = backup
-        .finalizers()
-        .iter()
-        .any(|one| one == BACKUP_FINALIZER);
+    let has_finalizer = has_finalizer(backup);
     let (context, namespace) = (&shared.context, backup.namespace().unwrap_or_default());
     // The deletion of a namespace must neither hang nor destroy the backups.
     let deletes_data = backup.spec.deletion_policy == DeletionPolicy::Delete
@@ -99,6 +96,13 @@ pub(super) async fn reconcile(
     };
     write(shared, backup, status, &state).await?;
     Ok(Some(POLL))
+}
+
+pub(super) fn has_finalizer(backup: &QuorateBackup) -> bool {
+    backup
+        .finalizers()
+        .iter()
+        .any(|one| one == BACKUP_FINALIZER)
 }
 
 /// Records the source when the cluster has a quorum.
@@ -203,14 +207,18 @@ async fn delete(
         );
         return report_deletion(shared, backup, &problem).await;
     }
-    if let Some(cluster) = restoring_cluster(shared, backup) {
+    let pod = shared.pod(backup, Task::Delete).await?;
+    // A restore that is requested after the start of this Pod may never finish.
+    if pod.is_none()
+        && let Some(cluster) = restoring_cluster(shared, backup)
+    {
         if is_old(since) {
             let problem = format!("QuorateCluster {cluster} is still being restored from it");
             return report_deletion(shared, backup, &problem).await;
         }
         return Ok(Some(RETRY));
     }
-    let problem = match shared.pod(backup, Task::Delete).await? {
+    let problem = match pod {
         None => match shared
             .create_pod(backup, |settings| delete_pod(backup, source, settings))
             .await
@@ -279,16 +287,11 @@ fn is_namespace_deleted(error: &kube::Error) -> bool {
     causes.any(|cause| cause.reason == "NamespaceTerminating")
 }
 
-/// A cluster that has no data yet and names this backup, or the checksum of its snapshot.
+/// A cluster that has no data yet and names this completed backup, or the checksum of its snapshot.
 pub(super) fn restoring_cluster(shared: &Backups, backup: &QuorateBackup) -> Option<String> {
-    // `snapshot()` has none for a backup that is being deleted.
-    let snapshot = backup
-        .status
-        .as_ref()
-        .and_then(|status| status.snapshot.as_ref());
+    let snapshot = backup.recorded_snapshot()?;
     let names_it = |from: &RestoreFrom| {
-        from.backup_name == backup.metadata.name
-            || snapshot.is_some_and(|snapshot| from.sha256.as_ref() == Some(&snapshot.sha256))
+        from.backup_name == backup.metadata.name || from.sha256.as_ref() == Some(&snapshot.sha256)
     };
     let restores = |cluster: &QuorateCluster| {
         cluster.metadata.namespace == backup.metadata.namespace
@@ -352,8 +355,11 @@ mod tests {
         let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "b"}}});
         let mut backup = QuorateBackup::new("one", serde_json::from_value(spec).expect("a spec"));
         backup.metadata.namespace = cluster.namespace();
+        let snapshot = json!({"key": "", "sizeBytes": 1, "sha256": "", "databaseBytes": 1,
+            "revision": 5, "hash": 1, "storageVersion": "", "time": Timestamp::now()});
         backup.status = Some(QuorateBackupStatus {
             source: source(&cluster, &backup.spec.store, None),
+            snapshot: serde_json::from_value(snapshot).expect("a snapshot"),
             ..QuorateBackupStatus::default()
         });
         cluster.status = None;
@@ -381,5 +387,9 @@ mod tests {
             status.contains("QuorateCluster a is still being restored"),
             "{status}"
         );
+
+        // Without a snapshot, the restore cannot finish.
+        backup.status.get_or_insert_default().snapshot = None;
+        assert_eq!(restoring_cluster(&shared, &backup), None);
     }
 }

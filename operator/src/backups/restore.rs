@@ -31,11 +31,14 @@ pub(crate) async fn find(
         .get_opt(name)
         .await
         .map_err(|error| crate::execute::answer(&error))?;
-    let backup = backup.filter(|backup| backup.metadata.deletion_timestamp.is_none());
+    // The finalizer keeps the snapshot of a deleted backup until this restore has finished.
+    let backup = backup.filter(|backup| {
+        backup.metadata.deletion_timestamp.is_none() || super::backup::has_finalizer(backup)
+    });
     let backup = backup.ok_or_else(|| {
         format!("there is no QuorateBackup {name} in this namespace; without that object, restore by store, key and sha256")
     })?;
-    let snapshot = backup.snapshot().ok_or_else(|| {
+    let snapshot = backup.recorded_snapshot().ok_or_else(|| {
         format!(
             "QuorateBackup {name} is {:?}, expected Completed: {}",
             backup.phase(),

@@ -190,8 +190,13 @@ impl QuorateBackup {
 
     /// The snapshot of a completed backup that is not being deleted.
     pub fn snapshot(&self) -> Option<&Snapshot> {
-        let snapshot = self.status.as_ref()?.snapshot.as_ref();
-        snapshot.filter(|_| self.metadata.deletion_timestamp.is_none())
+        self.recorded_snapshot()
+            .filter(|_| self.metadata.deletion_timestamp.is_none())
+    }
+
+    /// The snapshot in the status, also while the backup is being deleted.
+    pub fn recorded_snapshot(&self) -> Option<&Snapshot> {
+        self.status.as_ref()?.snapshot.as_ref()
     }
 
     /// The source of a backup that has started.

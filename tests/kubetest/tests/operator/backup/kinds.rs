@@ -11,7 +11,7 @@ use super::data::Data;
 use super::s3::{BUCKET, CREDENTIALS, Fault, S3};
 use super::tool::text;
 use crate::api_proxy::Cut;
-use crate::cluster::{Cluster, STEP, names, spec};
+use crate::cluster::{Cluster, STEP, condition, names, spec};
 use crate::crds::with;
 use crate::monitoring::assert_panels_have_data;
 use crate::operator::{Operator, Options};
@@ -60,6 +60,17 @@ impl Scene {
         self.cluster.apply(&spec(1));
         self.cluster.until_ready(1, STEP);
         Data::of(&format!("{}:2379", self.cluster.address("q-0")))
+    }
+
+    /// Waits until a restored cluster of one member is ready.
+    fn restored(&self, name: &str) -> Data {
+        until_contains("True", || {
+            condition(&json!({"status": self.status(CLUSTER, name)}), "Ready").to_owned()
+        });
+        Data::of(&format!(
+            "{}:2379",
+            self.cluster.address(&format!("{name}-0"))
+        ))
     }
 
     fn try_apply(&self, kind: &str, name: &str, change: &Value) -> Result<String, String> {
@@ -288,11 +299,15 @@ fn a_slow_restore_shows_its_progress_and_delays_the_deletion_of_its_snapshot() {
         "%",
     );
     assert_eq!(scene.s3.files("snapshots").len(), 2);
+    scene.apply(CLUSTER, "named", restore_from(json!({"backupName": "one"})));
+    until_contains("named-0", || json!(names(&scene.cluster.list("pods"))));
 
     scene.s3.inject(Fault::None);
     scene.until_gone("quoratebackups", "one");
-    let restored = Data::of(&format!("{}:2379", scene.cluster.address("new-0")));
-    assert!(restored.all().eq(data.all()));
+    for name in ["new", "named"] {
+        let restored = scene.restored(name);
+        assert!(restored.all().eq(data.all()));
+    }
 }
 
 #[test]
