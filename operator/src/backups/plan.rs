@@ -173,10 +173,11 @@ impl<'a> Observed<'a> {
     /// Oldest first.
     fn expired(&self) -> Vec<&'a QuorateBackup> {
         let retention = &self.schedule.spec.retention;
-        let (mut expired, mut clusters, mut successor) = (Vec::new(), HashSet::new(), self.now);
+        let (mut expired, mut histories, mut successor) = (Vec::new(), HashSet::new(), self.now);
         for (newer, backup) in (0..).zip(self.in_phase(&[BackupPhase::Completed])) {
             // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
-            let is_newest = clusters.insert(backup.source().map(|source| &source.cluster_id.0));
+            // Neither must a recovered one: the writes that it has lost may be in the old archive.
+            let is_newest = histories.insert(backup.history());
             // With an archive, a backup is needed for all times until the next one.
             let covers_until = if self.archiver.is_some() {
                 successor
@@ -311,10 +312,12 @@ mod tests {
         let backup = |text: &&str| {
             let (time, phase) = text.split_once(' ').unwrap();
             let (phase, cluster) = phase.split_once(' ').unwrap_or((phase, ""));
+            let recoveries = i32::from(cluster == "recovered");
+            let cluster = cluster.trim_end_matches("recovered");
             let snapshot = json!({"key": "", "sizeBytes": 1, "sha256": "", "databaseBytes": 1,
                 "revision": 5, "hash": 1, "storageVersion": "", "time": at(time)});
             let status = json!({"phase": phase, "snapshot": (phase == "Completed").then_some(snapshot),
-                "source": {"clusterID": cluster, "version": "", "directory": "d"}});
+                "source": {"clusterID": cluster, "recoveries": recoveries, "version": "", "directory": "d"}});
             let mut backup = hourly(json!({})).backup(at(time));
             backup.metadata.name = Some(time.to_owned());
             backup.metadata.creation_timestamp = Some(crd::Time(at(time)));
@@ -448,6 +451,16 @@ mod tests {
         assert_eq!(
             planned(&schedule, &backups, json!({"message": ""}), "03:01"),
             "ArchiveBehind -00:00"
+        );
+        let schedule = hourly(json!({"retention": {"count": 1}}));
+        let backups = [
+            "01:00 Completed",
+            "02:00 Completed",
+            "03:00 Completed recovered",
+        ];
+        assert_eq!(
+            planned(&schedule, &backups, Value::Null, "03:01"),
+            "BackupCompleted -01:00"
         );
     }
 

@@ -129,6 +129,10 @@ pub struct BackupSource {
     #[serde(rename = "clusterID")]
     pub cluster_id: MemberIdText,
 
+    /// Number of recoveries of a lost quorum before the backup.
+    #[serde(default)]
+    pub recoveries: i32,
+
     /// Version of Quorate.
     #[schemars(length(max = 20))]
     pub version: String,
@@ -202,6 +206,13 @@ impl QuorateBackup {
     /// The source of a backup that has started.
     pub fn source(&self) -> Option<&BackupSource> {
         self.status.as_ref()?.source.as_ref()
+    }
+
+    /// The cluster ID and the number of recoveries. A recovery may reuse revisions, so only those of
+    /// one history are comparable.
+    pub fn history(&self) -> Option<(&str, i32)> {
+        let source = self.source()?;
+        Some((&source.cluster_id.0, source.recoveries))
     }
 
     /// The progress, the result or the error.

@@ -114,6 +114,7 @@ pub fn source(
             "{namespace}/{name}/{cluster_id}-{recoveries}/{schedule}"
         )),
         cluster_id,
+        recoveries,
         version: template.version.clone(),
         image: template.image.clone(),
     })

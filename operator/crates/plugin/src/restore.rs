@@ -128,23 +128,24 @@ fn select<'a>(
     suitable.sort_by_key(|(backup, snapshot)| {
         (archived_until(backup), snapshot.time.0, snapshot.revision)
     });
-    // The newest cluster of this name may have been created empty after an accident.
-    let mut clusters = BTreeMap::new();
+    // The newest cluster of this name may have been created empty after an accident, and a recovered
+    // one may have other data at the same revision.
+    let mut histories = BTreeMap::new();
     for (backup, snapshot) in &suitable {
         let (name, revision, time) = (
             name_of(&backup.metadata),
             snapshot.revision,
             snapshot.time.0,
         );
-        clusters.insert(
-            backup.source().map(|source| &source.cluster_id.0),
+        histories.insert(
+            backup.history(),
             format!("\n  {name}: revision {revision} at {time}"),
         );
     }
     ensure!(
-        clusters.len() <= 1 || flags.time.is_some(),
-        "several clusters had this name; select one of their backups with --backup:{}",
-        clusters.into_values().collect::<String>()
+        histories.len() <= 1 || flags.time.is_some(),
+        "found backups of several histories, because the cluster was created again or its quorum was recovered; select one with --backup:{}",
+        histories.into_values().collect::<String>()
     );
     let newest = suitable.pop();
     newest.map(|(backup, _)| backup).context(match needs_archive {
@@ -185,4 +186,41 @@ fn spec_of(kubectl: &Kubectl, flags: &Flags, source: &str) -> Result<Value> {
     // The old cluster may have been stopped because of the accident.
     spec.retain(|field, value| field != "paused" && (field != "replicas" || *value != 0));
     Ok(spec.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        flags: Flags,
+    }
+
+    #[test]
+    fn a_revision_that_exists_before_and_after_a_recovery_is_rejected() {
+        let backups = [("before", 0, 800), ("after", 1, 850)].map(|(name, recoveries, revision)| {
+            let backup = json!({
+                "metadata": {"name": name, "labels": {crd::SCHEDULE_LABEL: "s"}},
+                "spec": {"clusterName": "a", "store": {}},
+                "status": {
+                    "source": {"clusterID": "7", "recoveries": recoveries, "version": "", "directory": ""},
+                    "snapshot": {"key": "", "sizeBytes": 1, "sha256": "", "databaseBytes": 1,
+                        "revision": revision, "hash": 1, "storageVersion": "", "time": "2027-01-10T00:00:00Z"},
+                },
+            });
+            serde_json::from_value::<QuorateBackup>(backup).unwrap()
+        });
+        let selected = |revision| {
+            let command =
+                Command::parse_from(["restore", "new", "--from=a", "--revision", revision]);
+            select(&command.flags, &backups, &[]).map(|backup| name_of(&backup.metadata))
+        };
+        assert_eq!(selected("820").unwrap(), "before");
+        let error = selected("900").unwrap_err().to_string();
+        assert!(error.contains("before: revision 800"), "{error}");
+    }
 }
