@@ -57,22 +57,27 @@ impl Replay {
     pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Self> {
         const NO_ARCHIVE: &str = "there is no archive of revisions for this snapshot; restore it without a revision or a time";
         let (directory, name) = Directory::of_snapshot(key).context(NO_ARCHIVE)?;
-        let (manifest, head) = (directory.manifest(name), directory.head());
-        let missing = |key: &str| format!("{NO_ARCHIVE} ({key} is missing)");
-        let manifest: Manifest = store
-            .get_json(&manifest)?
-            .with_context(|| missing(&manifest))?;
-        // A revision can be restored without the head.
-        let read_head = || -> Result<Head> {
-            let head: Head = store.get_json(&head)?.with_context(|| missing(&head))?;
-            check_cluster(&head.cluster_id, &manifest.cluster_id)?;
-            Ok(head)
-        };
+        let manifest = directory.manifest(name);
+        let manifest: Manifest = store.get_json(&manifest)?.with_context(|| {
+            format!("{manifest} is missing, so the archive cannot be applied to this snapshot; use another backup, or restore this one without a revision or a time")
+        })?;
         let ends = directory
             .segments(store)?
             .into_iter()
             .map(|(revisions, _)| *revisions.end());
         let end = ends.fold(manifest.revision, i64::max);
+        // A revision can be restored without the head.
+        let read_head = || -> Result<Head> {
+            let head = directory.read_head(store)?.with_context(|| {
+                let lost = format!("{} is missing or damaged", directory.head());
+                match end > manifest.revision {
+                    true => format!("{lost}, so the end of the archive is unknown; its segments reach revision {end}, so restore with `revision: {end}` or --revision={end}"),
+                    false => format!("{NO_ARCHIVE} ({lost})"),
+                }
+            })?;
+            check_cluster(&head.cluster_id, &manifest.cluster_id)?;
+            Ok(head)
+        };
         let (last, time) = match target {
             Target::Latest => {
                 let head = read_head()?;

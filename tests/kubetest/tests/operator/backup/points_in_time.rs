@@ -265,6 +265,9 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
     fs::write(&file, head.to_string()).unwrap();
     tool.assert_rejected(&manifest, &["--latest"], "before the snapshot was taken");
     fs::remove_file(&file).unwrap();
+    for flag in ["--latest", "--time=2100-01-01T00:00:00Z"] {
+        tool.assert_rejected(&manifest, &[flag], "restore with `revision: 2`");
+    }
     tool.assert_same_data(&tool.restore(&manifest, &["--revision=2"]));
     tool.data.put("a", "2");
     let archiver = tool.archiver();
