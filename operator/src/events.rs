@@ -84,6 +84,18 @@ pub(crate) fn new_events(
             action: "End".to_owned(),
         });
     }
+    if let Some(restored) = new
+        .restored
+        .as_ref()
+        .filter(|_| new.restored != old.restored)
+    {
+        events.push(ClusterEvent {
+            kind: EventType::Normal,
+            reason: "Restored".to_owned(),
+            note: restored.to_string(),
+            action: "Reconcile".to_owned(),
+        });
+    }
     let ready =
         |status: &QuorateClusterStatus| crd::is_true(&status.conditions, ConditionType::Ready);
     if ready(new) && !ready(old) {

@@ -12,6 +12,7 @@ use kube::ResourceExt as _;
 use manifests::HostTemplate;
 use planner::{Observed, Plan, Truth};
 
+use crate::backups::restore;
 use crate::cluster_objects::ClusterObjects;
 use crate::member_responses::{client_url, peer_url};
 use crate::memory::Memory;
@@ -68,6 +69,8 @@ pub(crate) fn cluster_status(
     new.observed_generation = cluster.metadata.generation;
     if let Some(pods) = &objects.pods {
         new.replicas = count(pods.len());
+        let restored = pods.iter().find_map(|pod| restore::result(pod));
+        new.restored = restored.or(new.restored);
     }
     new.selector = Some(manifests::selector_text(&name));
     new.cluster_token = Some(manifests::cluster_token(cluster));

@@ -1,7 +1,8 @@
 //! Finds the snapshot that `spec.bootstrap.restoreFrom` names.
 
-use crd::{QuorateBackup, QuorateCluster, RestoreFrom};
+use crd::{QuorateBackup, QuorateCluster, RestoreFrom, Restored};
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::Restore;
 
@@ -63,6 +64,16 @@ pub(crate) async fn progress(pod: &Pod) -> String {
         .await
         .map(|progress| format!(": {}", progress.message));
     format!("restoring the backup{}", step.unwrap_or_default())
+}
+
+/// The result of that container. It must be recorded, because the Pod is replaced.
+pub(crate) fn result(pod: &Pod) -> Option<Restored> {
+    let mut restored: Restored = serde_json::from_str(&super::task::result(pod)?.ok()?).ok()?;
+    // A status has whole seconds, and would otherwise differ in every reconcile.
+    if let Some(time) = &mut restored.time {
+        time.0 = Timestamp::from_second(time.0.as_second()).ok()?;
+    }
+    Some(restored)
 }
 
 fn check_fit(cluster: &QuorateCluster, saved_by: &str, database_bytes: i64) -> Result<(), String> {

@@ -50,6 +50,8 @@ pub(crate) struct Replay {
     /// The replay ends at this revision, or earlier at `time`.
     last: i64,
     time: Option<Timestamp>,
+    /// The result is the state of this time, or of that of the last applied revision if it is later.
+    state_at: Timestamp,
 }
 
 impl Replay {
@@ -78,7 +80,7 @@ impl Replay {
             check_cluster(&head.cluster_id, &manifest.cluster_id)?;
             Ok(head)
         };
-        let (last, time) = match target {
+        let (last, time, state_at) = match target {
             Target::Latest => {
                 let head = read_head()?;
                 ensure!(
@@ -87,7 +89,7 @@ impl Replay {
                     "the archive ends at {}, before the snapshot was taken; restore the snapshot alone",
                     head.time
                 );
-                (end.max(head.revision), None)
+                (end.max(head.revision), None, head.time.max(manifest.time))
             }
             Target::Revision(revision) => {
                 ensure!(
@@ -99,7 +101,7 @@ impl Replay {
                     revision <= end,
                     "the archive ends at revision {end}, before revision {revision}"
                 );
-                (revision, None)
+                (revision, None, manifest.time)
             }
             Target::Time(time) => {
                 let head = read_head()?;
@@ -113,7 +115,7 @@ impl Replay {
                     "the archive ends at {}, before {time}",
                     head.time
                 );
-                (end.max(head.revision), Some(time))
+                (end.max(head.revision), Some(time), time)
             }
         };
         Ok(Self {
@@ -121,16 +123,19 @@ impl Replay {
             cluster_id: manifest.cluster_id,
             last,
             time,
+            state_at,
         })
     }
 
+    /// Returns the time at which the cluster had the resulting state.
     pub(crate) fn run(
         &self,
         store: &Store,
         database: &mut Database,
         progress: &Progress,
-    ) -> Result<()> {
+    ) -> Result<Timestamp> {
         progress.step("applying archived revisions");
+        let mut state_at = self.state_at;
         let first = database.mvcc.revision();
         let mut leased = Leased::new();
         let (mut uncommitted, mut uncompacted) = (0, 0);
@@ -155,9 +160,10 @@ impl Replay {
                 if let Some(time) = self.time
                     && is_after(time, &segment, transaction)?
                 {
-                    return add_leases(database, leased);
+                    return add_leases(database, leased).map(|()| state_at);
                 }
                 apply(database, &segment, transaction, &mut leased)?;
+                state_at = state_at.max(Timestamp::from_microsecond(transaction.received_us)?);
             }
             uncommitted += segment.encoded_len() as u64;
             if uncommitted >= COMMIT_BYTES {
@@ -170,7 +176,7 @@ impl Replay {
             }
         }
         check_complete(database.mvcc.revision(), self.last)?;
-        add_leases(database, leased)
+        add_leases(database, leased).map(|()| state_at)
     }
 }
 

@@ -23,10 +23,12 @@ use membership::{LEARNERS_MAX_DEFAULT, Member, Membership};
 use platform::RealDisk;
 use prost::Message as _;
 use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
+use serde_json::json;
 use snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
 use crate::database::Database;
+use crate::layout::{Directory, Manifest};
 use crate::progress::Progress;
 use crate::replay::{Replay, Target};
 use crate::store::{self, Store};
@@ -85,6 +87,7 @@ impl Flags {
     }
 }
 
+/// Returns the restored revision and its time as JSON, unless the data is restored already.
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let urls = membership::parse_urls(&flags.initial_advertise_peer_urls)?;
     let initial = [(flags.name.clone(), urls)].into();
@@ -110,9 +113,10 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let file = unfinished.join("snap/db");
     let mut database = Database::download(&store, &flags.snapshot, &flags.sha256, &file, progress)?;
     adapt_auth(&mut database.writer, flags)?;
-    if let Some(replay) = replay {
-        replay.run(&store, &mut database, progress)?;
-    }
+    let time = match replay {
+        Some(replay) => Some(replay.run(&store, &mut database, progress)?),
+        None => snapshot_time(&store, &flags.snapshot),
+    };
 
     progress.step("writing the data directory");
     let (revision, keys) = (database.mvcc.revision(), database.mvcc.keys());
@@ -129,10 +133,17 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     fs::rename(&unfinished, &finished)?;
     File::open(&flags.data_dir)?.sync_all()?;
     File::open(flags.data_dir.join(".."))?.sync_all()?;
-    Ok(format!(
-        "restored {keys} keys of revision {revision}; cluster {:016x} continues at revision {raised}",
-        membership.cluster_id()
-    ))
+    let cluster_id = format!("{:016x}", membership.cluster_id());
+    let result = json!({"revision": revision, "time": time, "keys": keys,
+        "clusterID": cluster_id, "raisedRevision": raised});
+    Ok(result.to_string())
+}
+
+/// A snapshot of etcdctl has no manifest, and a restore must not depend on one.
+fn snapshot_time(store: &Store, key: &str) -> Option<Timestamp> {
+    let (directory, name) = Directory::of_snapshot(key)?;
+    let manifest: Manifest = store.get_json(&directory.manifest(name)).ok()??;
+    Some(manifest.time)
 }
 
 /// An init container may run again, and must then keep the data.

@@ -68,7 +68,7 @@ pub use schedule::{
 pub use service::{ClientService, PeerService};
 pub use status::{
     Blocked, Health, MemberSummary, Operation, OperationKind, QuorateClusterStatus, QuorumNumbers,
-    Recovery, Replacement, Role, Target, Waiting,
+    Recovery, Replacement, Restored, Role, Target, Waiting,
 };
 pub use store::{Bucket, RestoreFrom, Store, StoreVolume};
 pub use values::{DurationText, Error, MemberIdText, QuantityText, RetentionText};

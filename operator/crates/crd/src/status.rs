@@ -112,6 +112,10 @@ pub struct QuorateClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
 
+    /// The state of the old cluster that bootstrap.restoreFrom has restored. Later writes are not in this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Restored>,
+
     /// Conditions, as kubectl wait and kstatus expect them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
@@ -386,6 +390,28 @@ pub struct Replacement {
     /// Start time of the replacement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
+}
+
+/// The result of a restore.
+#[derive(JsonSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Restored {
+    /// Last restored revision of the old cluster.
+    pub revision: i64,
+
+    /// When the old cluster had this state. Not set for a snapshot without a manifest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Time>,
+}
+
+impl std::fmt::Display for Restored {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "restored revision {}", self.revision)?;
+        match &self.time {
+            Some(time) => write!(f, ", the state at {}", time.0),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Recoveries of a lost quorum.

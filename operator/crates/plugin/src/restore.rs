@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgGroup, Args};
-use crd::{ConditionType, QuorateBackup, QuorateBackupSchedule, RestoreFrom, Snapshot};
+use crd::{ConditionType, QuorateBackup, QuorateBackupSchedule, RestoreFrom, Restored, Snapshot};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use crate::backup::{BACKUPS, SCHEDULES, follow, name_of};
 use crate::flags::KubectlFlags;
 use crate::kubectl::{CLUSTERS, Kubectl};
 use crate::print;
-use crate::words::{or_dash, quorum};
+use crate::words::{age, or_dash, quorum};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("source").required(true))]
@@ -79,7 +79,10 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         let status = kubectl.cluster(name)?.status.unwrap_or_default();
         if crd::is_true(&status.conditions, ConditionType::Ready) {
             let numbers = or_dash(status.quorum.as_ref().map(quorum));
-            return Ok(ControlFlow::Break(format!("{name} is ready: {numbers}")));
+            let restored = status.restored.as_ref().map(describe).unwrap_or_default();
+            return Ok(ControlFlow::Break(format!(
+                "{restored}{name} is ready: {numbers}"
+            )));
         }
         let messages: Vec<&str> = status
             .waiting
@@ -88,6 +91,14 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             .collect();
         Ok(ControlFlow::Continue(messages.join("; ")))
     })
+}
+
+/// With the age, because an archive may have ended long before the cluster was lost.
+fn describe(restored: &Restored) -> String {
+    match &restored.time {
+        Some(time) => format!("{restored} ({} ago)\n", age(time, Timestamp::now())),
+        None => format!("{restored}\n"),
+    }
 }
 
 /// The newest completed backup from before the target.

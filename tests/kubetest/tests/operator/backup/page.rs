@@ -56,16 +56,25 @@ fn the_commands_of_the_page_work() {
     );
     assert_contains(&run(&mut page, "Back up to a volume"), "pvc://backups/");
     page.shell("etcdctl put second 2");
-    run(&mut page, "Restore");
+    assert_contains(
+        &run(&mut page, "Restore"),
+        "restored revision 2, the state at 2",
+    );
     assert_eq!(keys("copy-0"), ["first"]);
-    run(&mut page, "Restore a point in time");
+    assert_contains(
+        &run(&mut page, "Restore a point in time"),
+        "restored revision 4, ",
+    );
     assert_eq!(keys("earlier-0"), ["/stock/apples", "first", "second"]);
     run(&mut page, "Restore without a QuorateBackup");
     page.shell(&format!("cp etcd.db '{}'", s3.file("etcd.db").display()));
     run(&mut page, "Restore without a QuorateBackup");
     assert_eq!(keys("imported-0"), ["first", "second"]);
     page.shell("kubectl wait --for=jsonpath={.status.archive.revision}=5 --timeout=2m qbs/nightly");
-    run(&mut page, "Restore after the loss of the cluster");
+    assert_contains(
+        &run(&mut page, "Restore after the loss of the cluster"),
+        "restored revision 5, ",
+    );
     assert_eq!(keys(text(&cluster.status()["leader"])), ["first", "second"]);
     assert_eq!(s3.files("before-upgrade").len(), 2);
     run(&mut page, "Delete backups");

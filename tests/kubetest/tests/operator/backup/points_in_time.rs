@@ -258,8 +258,17 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
     tool.until_archived();
     let manifest = tool.save("one").unwrap();
     tool.data.put("a", "1");
-    let mut head = tool.until_archived();
+    tool.until_archived();
+    // This head is later than the arrival of the revision.
+    tool.until_archived();
     drop(archiver);
+    let mut head = tool.head().unwrap().0;
+    let result = outcome(tool.prepare(&manifest).1.arg("--latest")).unwrap();
+    let result: Value = serde_json::from_str(&result).unwrap();
+    assert_eq!(
+        (&result["revision"], &result["time"]),
+        (&json!(2), &head["time"])
+    );
     let file = tool.s3.file("d/revisions/head.json");
     head["time"] = json!("2020-01-01T00:00:00Z");
     fs::write(&file, head.to_string()).unwrap();
