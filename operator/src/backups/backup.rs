@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use crd::{
     BACKUP_FINALIZER, BackupPhase, BackupSource, ConditionType, DeletionPolicy, QuorateBackup,
-    QuorateBackupStatus, QuorateCluster, Reason, RestoreFrom, Snapshot,
+    QuorateBackupSchedule, QuorateBackupStatus, QuorateCluster, Reason, RestoreFrom, Snapshot,
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
+use kube::api::ListParams;
 use manifests::backup::{Task, delete_pod, save_pod, source};
 
 use super::plan::started;
@@ -219,17 +220,18 @@ async fn delete(
         return Ok(Some(RETRY));
     }
     let problem = match pod {
-        None => match shared
-            .create_pod(backup, |settings| delete_pod(backup, source, settings))
-            .await
-        {
-            Ok(()) => return Ok(Some(POLL)),
-            // The operator may lack the permission to watch namespaces.
-            Err(error) if is_namespace_deleted(&error) => {
-                return update_finalizer(shared, backup, false).await;
+        None => {
+            let abandoned = !is_archived(shared, backup, &source.directory).await?;
+            let build = |settings: &_| delete_pod(backup, source, abandoned, settings);
+            match shared.create_pod(backup, build).await {
+                Ok(()) => return Ok(Some(POLL)),
+                // The operator may lack the permission to watch namespaces.
+                Err(error) if is_namespace_deleted(&error) => {
+                    return update_finalizer(shared, backup, false).await;
+                }
+                error => creation_message(&error),
             }
-            error => creation_message(&error),
-        },
+        }
         Some(pod) => match task::result(&pod) {
             Some(Ok(_)) => return update_finalizer(shared, backup, false).await,
             Some(Err(error)) => {
@@ -258,6 +260,23 @@ async fn delete(
         return update_finalizer(shared, backup, false).await;
     }
     report_deletion(shared, backup, &problem).await
+}
+
+/// Whether a schedule archives revisions to the directory of a backup.
+async fn is_archived(
+    shared: &Backups,
+    backup: &QuorateBackup,
+    directory: &str,
+) -> kube::Result<bool> {
+    let Some((cluster, _)) = shared.cluster(backup, &backup.spec.cluster_name) else {
+        return Ok(false);
+    };
+    let api = shared.api::<QuorateBackupSchedule>(backup);
+    let schedules = api.list(&ListParams::default()).await?;
+    Ok(schedules.iter().any(|schedule| {
+        let source = source(&cluster, &schedule.spec.store, Some(&schedule.name_any()));
+        schedule.archives() && source.is_some_and(|source| source.directory == directory)
+    }))
 }
 
 async fn report_deletion(

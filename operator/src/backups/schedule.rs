@@ -120,7 +120,7 @@ async fn run_archiver(
     target: Option<&(&QuorateCluster, BackupSource, bool)>,
 ) -> kube::Result<Option<Progress>> {
     let spec = &schedule.spec;
-    let is_enabled = spec.archive.enabled && !spec.suspend;
+    let is_enabled = schedule.archives();
     let pod = shared.pod(schedule, Task::Archive).await?;
     let progress = match (pod, target.filter(|_| is_enabled)) {
         (None, None) => format!(

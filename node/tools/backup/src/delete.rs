@@ -5,7 +5,7 @@ use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::codec::EXTENSIONS;
-use crate::layout::Directory;
+use crate::layout::{Directory, Head};
 use crate::store::{self, Store};
 
 /// An archive that was not written for this time has no archiver.
@@ -19,6 +19,9 @@ pub(crate) struct Flags {
     /// The name of the snapshot
     #[arg(long)]
     name: String,
+    /// No archiver writes to the directory, so delete the archive with the last snapshot
+    #[arg(long)]
+    abandoned: bool,
     #[command(flatten)]
     store: store::Flags,
 }
@@ -32,7 +35,7 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
         store.delete_unfinished(&key);
         store.delete([key])?;
     }
-    let unneeded = unneeded_revisions(&store, directory)?;
+    let unneeded = unneeded_revisions(&store, directory, flags.abandoned)?;
     let count = unneeded.len();
     store.delete(unneeded)?;
     Ok(format!(
@@ -41,10 +44,18 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
     ))
 }
 
-fn unneeded_revisions(store: &Store, directory: &Directory) -> Result<Vec<String>> {
-    let Some(head) = directory.read_head(store)? else {
+fn unneeded_revisions(
+    store: &Store,
+    directory: &Directory,
+    abandoned: bool,
+) -> Result<Vec<String>> {
+    let head = directory.read_head(store)?;
+    let is_old = |head: &Head| Timestamp::now().duration_since(head.time) > ABANDONED;
+    let abandoned = abandoned || head.as_ref().is_some_and(is_old);
+    // Without a head, an archiver continues after the last segment.
+    if head.is_none() && !abandoned {
         return Ok(Vec::new());
-    };
+    }
     let segments = directory.segments(store)?.into_iter();
     // A snapshot of an unknown revision may need all segments.
     let snapshots = directory.snapshot_revisions(store)?.into_iter();
@@ -54,7 +65,7 @@ fn unneeded_revisions(store: &Store, directory: &Directory) -> Result<Vec<String
             .filter(|(revisions, _)| *revisions.end() <= oldest)
             .map(|(_, key)| key)
             .collect(),
-        None if Timestamp::now().duration_since(head.time) > ABANDONED => segments
+        None if abandoned => segments
             .map(|(_, key)| key)
             .chain([directory.head()])
             .collect(),

@@ -194,6 +194,11 @@ impl QuorateBackupSchedule {
         backup
     }
 
+    /// Whether an archiver should run.
+    pub fn archives(&self) -> bool {
+        self.spec.archive.enabled && !self.spec.suspend
+    }
+
     /// Whether a backup counts for this schedule, and is subject to its retention.
     pub fn has(&self, backup: &QuorateBackup) -> bool {
         backup.metadata.namespace == self.metadata.namespace

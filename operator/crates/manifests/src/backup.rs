@@ -151,8 +151,15 @@ pub fn save_pod(
 }
 
 /// The Pod that deletes a snapshot. It needs neither the cluster nor the encryption key.
-pub fn delete_pod(backup: &QuorateBackup, source: &BackupSource, settings: &Settings) -> Pod {
+/// `abandoned`: no archiver writes to its directory.
+pub fn delete_pod(
+    backup: &QuorateBackup,
+    source: &BackupSource,
+    abandoned: bool,
+    settings: &Settings,
+) -> Pod {
     let (spec, mut command) = (&backup.spec, Command::default());
+    command.switch("abandoned", abandoned);
     command.flag("name", snapshot_name(backup));
     let store = Store {
         encryption_secret_name: None,

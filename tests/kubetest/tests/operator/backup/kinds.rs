@@ -427,7 +427,8 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
         scene.apply(
             SCHEDULE,
             "s",
-            json!({"store": {"prefix": prefix}, "retention": {"count": 1}}),
+            json!({"store": {"prefix": prefix}, "retention": {"count": 1},
+                "archive": {"enabled": true, "intervalSeconds": 2}}),
         );
         crash_until(&|| {
             let backups = scene.cluster.list("quoratebackups");
@@ -436,14 +437,26 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
                 .filter(|one| one["spec"]["store"]["prefix"] == prefix);
             assert!(new.count() <= 1, "{backups:?}");
             matches!(&backups[..], [one] if text(&one["status"]["snapshot"]["key"]).starts_with(prefix))
-                && scene.cluster.list("pods").len() == 1
+                && names(&scene.cluster.list("pods")) == ["q-0", "s-archive"]
         });
         assert_eq!(scene.s3.files("snapshots").len(), 2);
+        // The abandoned archive is deleted with its last snapshot.
+        assert_eq!(scene.s3.files("head.json").len(), 1);
     }
     if whole() {
         let backup = names(&scene.cluster.list("quoratebackups")).remove(0);
-        scene.apply(CLUSTER, "new", restore_from(json!({"backupName": backup})));
+        let revision = data.put("b", "2");
+        crash_until(&|| scene.status(SCHEDULE, "s")["archive"]["revision"] == revision);
+        scene.apply(
+            CLUSTER,
+            "new",
+            restore_from(json!({"backupName": backup, "latest": true})),
+        );
         crash_until(&|| scene.status(CLUSTER, "new")["clusterID"].is_string());
+        assert_eq!(
+            scene.status(CLUSTER, "new")["restored"]["revision"],
+            revision
+        );
         let restored = Data::of(&format!("{}:2379", scene.cluster.address("new-0")));
         assert!(restored.all().eq(data.all()));
     }
