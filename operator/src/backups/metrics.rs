@@ -47,7 +47,7 @@ impl Schedules {
         };
         gauge(
             "quorate_operator_backup_schedule_failing",
-            "1 while a backup has failed or is overdue, or the archive is behind or has a gap, with the reason.",
+            "1 while a backup has failed, is overdue or is lost, or the archive is behind or has a gap, with the reason.",
             |gauges| Some((format!(",reason=\"{}\"", gauges.failure?.as_str()), 1)),
         );
         gauge(

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use crd::{BackupPhase, QuorateBackup, QuorateBackupSchedule, Reason};
+use crd::{BackupPhase, ConditionType, QuorateBackup, QuorateBackupSchedule, Reason};
 use cronexpr::Crontab;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
@@ -36,6 +36,10 @@ const LAG_S_MAX: u64 = 10;
 /// The first backup waits this long for the archiver, because only a snapshot from after its start
 /// can be continued. An archiver that needs longer is reported.
 const ARCHIVER_START: SignedDuration = SignedDuration::from_mins(2);
+
+/// An audit counts for backups that were completed this long before it. Both times are rounded to
+/// seconds, and the archiver's response may be two seconds old.
+const AUDIT_MARGIN_S: i64 = 5;
 
 pub(super) struct Observed<'a> {
     pub(super) schedule: &'a QuorateBackupSchedule,
@@ -147,14 +151,35 @@ impl<'a> Observed<'a> {
             .filter(|archiver| archiver.lag_seconds <= Some(LAG_S_MAX));
         let archive = archiver.and_then(|archiver| archiver.archive.as_ref());
         let first = archive.map_or(0, |archive| archive.start_revision);
-        self.backups.iter().any(|backup| {
+        self.lost().is_none()
+            && self.current().any(|backup| {
+                backup
+                    .snapshot()
+                    .is_some_and(|snapshot| snapshot.revision >= first)
+            })
+    }
+
+    /// The completed backups of the current cluster in the current store, newest first.
+    fn current(&self) -> impl Iterator<Item = &'a QuorateBackup> {
+        self.in_phase(&[BackupPhase::Completed]).filter(|backup| {
             let directory = backup.source().map(|source| source.directory.as_str());
             backup.spec.store == self.schedule.spec.store
                 && (self.directory.is_none() || self.directory == directory)
-                && backup
-                    .snapshot()
-                    .is_some_and(|snapshot| snapshot.revision >= first)
         })
+    }
+
+    /// The newest backup, if the archiver has found neither its snapshot nor a later one.
+    fn lost(&self) -> Option<&'a QuorateBackup> {
+        let (audit, backup) = (self.archiver?.audit.as_ref()?, self.current().next()?);
+        let mut conditions = backup.status.as_ref()?.conditions.iter();
+        let ready = conditions.find(|one| one.type_ == ConditionType::Ready.as_str())?;
+        let age_s = self
+            .now
+            .duration_since(ready.last_transition_time.0)
+            .as_secs();
+        let is_checked = age_s - AUDIT_MARGIN_S >= audit.age_seconds;
+        let is_missing = audit.snapshot_time.as_ref() < Some(&backup.snapshot()?.time);
+        (is_checked && is_missing).then_some(backup)
     }
 
     /// Whether a backup is needed before the next time of the schedule.
@@ -268,6 +293,15 @@ impl<'a> Observed<'a> {
             let message = format!("the archive ends at {:.0}: {message}", archive.time.0);
             return Some(State::new(Reason::ArchiveBehind, message));
         }
+        if let Some(lost) = self.lost() {
+            return Some(State::new(
+                Reason::SnapshotLost,
+                format!(
+                    "the snapshot of {} or its manifest is missing or damaged, so a new backup follows; check what deletes objects in the store, such as a lifecycle rule",
+                    lost.name_any()
+                ),
+            ));
+        }
         let gap = archive.last_gap.as_ref().filter(|_| !self.has_base())?;
         Some(State::new(
             Reason::ArchiveGap,
@@ -317,7 +351,8 @@ mod tests {
             let snapshot = json!({"key": "", "sizeBytes": 1, "sha256": "", "databaseBytes": 1,
                 "revision": 5, "hash": 1, "storageVersion": "", "time": at(time)});
             let status = json!({"phase": phase, "snapshot": (phase == "Completed").then_some(snapshot),
-                "source": {"clusterID": cluster, "recoveries": recoveries, "version": "", "directory": "d"}});
+                "source": {"clusterID": cluster, "recoveries": recoveries, "version": "", "directory": "d"},
+                "conditions": [{"type": "Ready", "status": "", "reason": "", "message": "", "lastTransitionTime": at(time)}]});
             let mut backup = hourly(json!({})).backup(at(time));
             backup.metadata.name = Some(time.to_owned());
             backup.metadata.creation_timestamp = Some(crd::Time(at(time)));
@@ -462,6 +497,24 @@ mod tests {
             planned(&schedule, &backups, Value::Null, "03:01"),
             "BackupCompleted -01:00"
         );
+    }
+
+    #[test]
+    fn a_lost_snapshot_is_reported_and_replaced() {
+        let backups = ["00:00 Completed", "00:10 Completed"];
+        for (age_s, newest, expected) in [
+            (60, Some("00:10"), "BackupCompleted"),
+            (60, Some("00:00"), "SnapshotLost create"),
+            (60, None, "SnapshotLost create"),
+            // The audit may be older than the backup.
+            (1198, None, "BackupCompleted"),
+        ] {
+            let archiver = json!({"message": "", "lagSeconds": 0,
+                "archive": {"startRevision": 1, "revision": 9, "time": at("00:30")},
+                "audit": {"ageSeconds": age_s, "snapshotTime": newest.map(at)}});
+            let found = planned(&hourly(json!({})), &backups, archiver, "00:30");
+            assert_eq!(found, expected, "{age_s} {newest:?}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crd::ArchiveStatus;
+use crd::{ArchiveStatus, Time};
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams, Preconditions};
@@ -31,6 +31,17 @@ pub(crate) struct Progress {
     pub(crate) message: String,
     pub(super) archive: Option<ArchiveStatus>,
     pub(super) lag_seconds: Option<u64>,
+    pub(super) audit: Option<Audit>,
+}
+
+/// The archiver's last check of the snapshots in its directory.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Audit {
+    /// An age, so that it does not depend on the clock of another node.
+    pub(super) age_seconds: i64,
+    /// When the newest complete snapshot was taken; `None` if there is none.
+    pub(super) snapshot_time: Option<Time>,
 }
 
 impl From<String> for Progress {

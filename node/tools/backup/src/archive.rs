@@ -138,7 +138,7 @@ fn follow(
             let key = directory.segment(first.revision, last.revision, store.codec.extension());
             store.put(&key, store.codec.encode(&segment.encode_to_vec()[..])?)?;
         }
-        if let Some(gap) = audit.poll(&archiver.head) {
+        if let Some(gap) = audit.poll(&archiver.head, progress) {
             eprintln!(
                 "the store has lost the revisions {} to {}; save a new snapshot",
                 gap.first_revision, gap.last_revision

@@ -1,4 +1,4 @@
-//! The search for segments that the store has lost, so that a new snapshot is saved before a restore
+//! The search for snapshots and segments that the store has lost, so that a new snapshot is saved before a restore
 //! needs them.
 
 use std::ops::RangeInclusive;
@@ -7,8 +7,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use jiff::Timestamp;
 
 use crate::layout::{Directory, Gap, Head};
+use crate::progress::Progress;
 use crate::store::Store;
 
 /// A search lists the archive, which takes 17 requests for each day of it.
@@ -22,8 +24,16 @@ pub(crate) struct Audit {
     store: Arc<Store>,
     directory: Directory,
     due: Instant,
-    running: Option<JoinHandle<Result<Option<Gap>>>>,
-    found: Option<Gap>,
+    running: Option<JoinHandle<Result<Findings>>>,
+    found: Option<Findings>,
+}
+
+struct Findings {
+    started: Instant,
+    /// When the newest snapshot was taken that has both its objects.
+    snapshot_time: Option<Timestamp>,
+    /// The last gap after that snapshot.
+    gap: Option<Gap>,
 }
 
 impl Audit {
@@ -39,7 +49,7 @@ impl Audit {
 
     /// Starts a search if one is due, and returns a gap that `head` does not have. All revisions of
     /// `head` must be stored.
-    pub(crate) fn poll(&mut self, head: &Head) -> Option<Gap> {
+    pub(crate) fn poll(&mut self, head: &Head, progress: &Progress) -> Option<Gap> {
         if self.running.is_none() && Instant::now() >= self.due {
             self.due = Instant::now() + INTERVAL;
             let (store, directory, head) =
@@ -52,7 +62,10 @@ impl Audit {
         }
         let ended = self.running.take_if(|thread| thread.is_finished());
         match ended.and_then(|thread| thread.join().ok()) {
-            Some(Ok(gap)) => self.found = gap,
+            Some(Ok(found)) => {
+                progress.audited(found.started, found.snapshot_time);
+                self.found = Some(found);
+            }
             Some(Err(error)) => {
                 eprintln!("cannot check the archive for lost objects: {error:#}");
                 self.due = Instant::now() + RETRY;
@@ -61,35 +74,28 @@ impl Audit {
         }
         // The gap is kept, because the write of the head may fail.
         self.found
+            .as_ref()?
+            .gap
             .clone()
             .filter(|gap| gap.last_revision > head.start_revision)
     }
 }
 
-/// The last gap after the newest snapshot.
-fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Option<Gap>> {
-    let newest = || -> Result<_> {
-        Ok(directory
-            .snapshot_revisions(store)?
-            .into_iter()
-            .max()
-            .flatten())
-    };
-    let Some(snapshot) = newest()? else {
-        return Ok(None);
-    };
-    let after = snapshot.max(head.start_revision);
-    let segments = directory.segments_after(store, after)?.into_iter();
-    let gap = last_gap(
-        segments.map(|(revisions, _)| revisions),
-        after,
-        head.revision,
-    );
-    // After another snapshot, the retention may have deleted these segments.
-    if gap.is_some() && newest()? != Some(snapshot) {
-        return Ok(None);
-    }
-    Ok(gap)
+fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Findings> {
+    // The retention deletes a manifest before its segments, so in this order they never seem lost.
+    let segments = directory.segment_revisions(store)?;
+    let started = Instant::now();
+    let manifests = directory.manifests(store)?.into_iter().flatten();
+    let complete: Vec<_> = manifests
+        .filter_map(|(manifest, is_complete)| is_complete.then_some(manifest))
+        .collect();
+    let newest = complete.iter().map(|manifest| manifest.revision).max();
+    Ok(Findings {
+        started,
+        snapshot_time: complete.iter().map(|manifest| manifest.time).max(),
+        gap: newest
+            .and_then(|newest| last_gap(segments, newest.max(head.start_revision), head.revision)),
+    })
 }
 
 /// The last revisions between `covered` and `last` that are in none of the sorted segments.

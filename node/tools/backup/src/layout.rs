@@ -48,37 +48,47 @@ impl Directory {
         read_unless_damaged(store, &self.head(), "the archiver writes a new one")
     }
 
-    /// The revision of each snapshot; `None` if its manifest is damaged or was just deleted.
-    pub(crate) fn snapshot_revisions(&self, store: &Store) -> Result<Vec<Option<i64>>> {
-        let is_manifest = |key: String| key.ends_with(".json").then_some(key);
-        let keys = store.list(&format!("{}/snapshots", self.0), is_manifest)?;
+    /// Each manifest, and whether its snapshot is stored with the right size; `None` if the manifest
+    /// is damaged or was just deleted.
+    pub(crate) fn manifests(&self, store: &Store) -> Result<Vec<Option<(Manifest, bool)>>> {
+        let objects = store.list(&format!("{}/snapshots", self.0), |key, size| {
+            Some((key, size))
+        })?;
+        let sizes: BTreeMap<String, u64> = objects.into_iter().collect();
         let advice = "delete it, otherwise no revisions of the archive are deleted";
-        keys.iter()
-            .map(|key| {
-                Ok(read_unless_damaged(store, key, advice)?.map(|one: Manifest| one.revision))
-            })
+        let with_state = |manifest: Manifest| {
+            let is_complete = sizes.get(&manifest.key) == Some(&manifest.size_bytes);
+            (manifest, is_complete)
+        };
+        let keys = sizes.keys().filter(|key| key.ends_with(".json"));
+        keys.map(|key| Ok(read_unless_damaged(store, key, advice)?.map(with_state)))
             .collect()
     }
 
     /// The revisions and keys of all segments, in order. Segments overlap if an archiver was killed
     /// before it had written the head.
     pub(crate) fn segments(&self, store: &Store) -> Result<Vec<(RangeInclusive<i64>, String)>> {
-        self.segments_after(store, 0)
+        self.list_segments(store, |key| key)
     }
 
-    /// Only the segments that have a later revision.
-    pub(crate) fn segments_after(
+    /// Without the keys, which for a month of segments would need 100 MB.
+    pub(crate) fn segment_revisions(&self, store: &Store) -> Result<Vec<RangeInclusive<i64>>> {
+        let segments = self.list_segments(store, drop)?.into_iter();
+        Ok(segments.map(|(revisions, ())| revisions).collect())
+    }
+
+    fn list_segments<T>(
         &self,
         store: &Store,
-        revision: i64,
-    ) -> Result<Vec<(RangeInclusive<i64>, String)>> {
-        let with_revisions = |key: String| {
+        of_key: impl Fn(String) -> T,
+    ) -> Result<Vec<(RangeInclusive<i64>, T)>> {
+        let with_revisions = |key: String, _| {
             let (first, last) = key.rsplit_once('/')?.1.split_once('.')?.0.split_once('-')?;
             let revisions: RangeInclusive<i64> = first.parse().ok()?..=last.parse().ok()?;
-            (*revisions.end() > revision).then_some((revisions, key))
+            Some((revisions, of_key(key)))
         };
         let mut segments = store.list(&format!("{}/revisions", self.0), with_revisions)?;
-        segments.sort_by(|a, b| a.1.cmp(&b.1));
+        segments.sort_by_key(|(revisions, _)| (*revisions.start(), *revisions.end()));
         Ok(segments)
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use jiff::Timestamp;
@@ -29,6 +29,7 @@ struct State {
     done: u64,
     total: u64,
     head: Option<Head>,
+    audit: Option<(Instant, Option<Timestamp>)>,
 }
 
 impl Progress {
@@ -55,6 +56,11 @@ impl Progress {
 
     pub(crate) fn archived(&self, head: &Head) {
         self.0.lock().head = Some(head.clone());
+    }
+
+    /// Records when the snapshots were listed, and the time of the newest complete one.
+    pub(crate) fn audited(&self, started: Instant, snapshot_time: Option<Timestamp>) {
+        self.0.lock().audit = Some((started, snapshot_time));
     }
 
     /// Responds to every request with the progress.
@@ -89,7 +95,11 @@ impl Progress {
         // Computed here, so that it does not depend on the clock of another node.
         let lag = |head: &Head| Timestamp::now().duration_since(head.time).as_secs().max(0);
         let lag = state.head.as_ref().map(lag);
-        json!({"message": message, "archive": state.head, "lagSeconds": lag}).to_string()
+        let audit = state.audit.map(|(started, snapshot_time)| {
+            json!({"ageSeconds": started.elapsed().as_secs(), "snapshotTime": snapshot_time})
+        });
+        json!({"message": message, "archive": state.head, "lagSeconds": lag, "audit": audit})
+            .to_string()
     }
 }
 

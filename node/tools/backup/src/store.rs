@@ -156,15 +156,16 @@ impl Store {
         parsed.with_context(|| format!("cannot read {key}"))
     }
 
-    /// The results of `select` for the keys of the objects in a directory.
+    /// The results of `select` for the keys and sizes of the objects in a directory.
     pub(crate) fn list<T>(
         &self,
         directory: &str,
-        select: impl Fn(String) -> Option<T>,
+        select: impl Fn(String, u64) -> Option<T>,
     ) -> Result<Vec<T>> {
         let objects = self.objects.list(Some(&Path::parse(directory)?));
-        let selected =
-            objects.try_filter_map(|object| futures::future::ok(select(object.location.into())));
+        let selected = objects.try_filter_map(|object| {
+            futures::future::ok(select(object.location.into(), object.size))
+        });
         wait(selected.try_collect()).map_err(failed("list", directory))
     }
 

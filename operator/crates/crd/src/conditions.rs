@@ -233,6 +233,8 @@ names! {
         ArchiveBehind,
         /// Revisions are missing in the archive, and there is no later snapshot yet.
         ArchiveGap,
+        /// The store has lost the newest snapshot of a schedule, and there is no later one yet.
+        SnapshotLost,
         /// A snapshot cannot be deleted.
         DeletionFailed,
         /// The times or the time zone of a schedule cannot be used.

@@ -139,7 +139,7 @@ pub struct QuorateBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
 
-    /// Ready is false if the last backup has failed, one is overdue, or the archive is behind or has a gap.
+    /// Ready is false if the last backup has failed, one is overdue, the newest snapshot is lost, or the archive is behind or has a gap.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

@@ -367,6 +367,37 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
         kubelet.log(namespace, "s-archive")
     );
 
+    // A new archiver checks the store at once, for backups that are some seconds old.
+    let mut last = text(&status["lastSuccessfulBackup"]).to_owned();
+    for lost in if whole() {
+        &[".db.gz", ".json", ""][..]
+    } else {
+        &[".db.gz"]
+    } {
+        let old = json!([{"op": "replace", "path": "/status/conditions/0/lastTransitionTime",
+            "value": "2020-01-01T00:00:00Z"}]);
+        let patch = format!("--patch={old}");
+        scene.cluster.kubectl(&[
+            "patch",
+            "qb",
+            &last,
+            "--subresource=status",
+            "--type=json",
+            &patch,
+        ]);
+        for file in scene.s3.files(lost) {
+            match *lost {
+                ".db.gz" => std::fs::write(file, "truncated").unwrap(),
+                _ => std::fs::remove_file(file).unwrap(),
+            }
+        }
+        scene.cluster.kubectl(&["delete", "pod", "s-archive"]);
+        scene.until_warning(SCHEDULE, "SnapshotLost");
+        scene.until_gone("quoratebackups", &last);
+        last =
+            text(&scene.until(SCHEDULE, "s", "BackupCompleted")["lastSuccessfulBackup"]).to_owned();
+    }
+
     scene.apply(SCHEDULE, "s", json!({"archive": archive, "suspend": true}));
     scene.until_gone("pods", "s-archive");
     scene.cluster.kubectl(&["delete", "qbs", "s"]);
@@ -376,11 +407,10 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
     scene.operator.assert_permissions_suffice();
 
     // The deletion of the namespace neither hangs nor deletes a snapshot.
-    let last = text(&status["lastSuccessfulBackup"]);
     scene.cluster.kubectl(&[
         "patch",
         "qb",
-        last,
+        &last,
         "--type=merge",
         r#"--patch={"spec":{"deletionPolicy":"Delete"}}"#,
     ]);
@@ -390,7 +420,7 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
     scene
         .cluster
         .kubectl(&["delete", "namespace", namespace, "--wait=false"]);
-    scene.until_gone("quoratebackups", last);
+    scene.until_gone("quoratebackups", &last);
     assert_eq!(scene.s3.files("snapshots").len(), 2);
 }
 
