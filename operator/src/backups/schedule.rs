@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crd::{
-    ArchiveStatus, BACKUP_FINALIZER, BackupSource, DeletionPolicy, QuorateBackup,
+    ArchiveStatus, BACKUP_FINALIZER, BackupSource, DeletionPolicy, Gap, QuorateBackup,
     QuorateBackupSchedule, QuorateBackupScheduleStatus, QuorateCluster, Reason, SCHEDULE_LABEL,
     Time,
 };
@@ -210,6 +210,7 @@ async fn report(
     let is_news = |new: &ArchiveStatus| {
         old.archive.as_ref().is_none_or(|old| {
             old.start_revision != new.start_revision
+                || old.older_gaps != new.older_gaps
                 || new.time.0.duration_since(old.time.0).as_secs().abs() >= status_interval_s
         })
     };
@@ -234,6 +235,66 @@ async fn report(
         api.replace_status(&schedule.name_any(), &posting(), &new)
             .await?;
         shared.publish(schedule, &old.conditions, state).await;
+        if let Some(gaps) = new
+            .status
+            .as_ref()
+            .and_then(|new| new_older_gaps(&old, new))
+        {
+            shared.publish(schedule, &[], &gaps).await;
+        }
     }
     Ok(())
+}
+
+/// The Event for older gaps. They do not affect the condition, because no backup would end them.
+fn new_older_gaps(
+    old: &QuorateBackupScheduleStatus,
+    new: &QuorateBackupScheduleStatus,
+) -> Option<State> {
+    // The retention moves the start of a gap.
+    let is_known = |gap: &Gap| {
+        let mut known = old
+            .archive
+            .iter()
+            .flat_map(|old| old.older_gaps.iter().chain(&old.last_gap));
+        known.any(|known| known.last_revision == gap.last_revision)
+    };
+    let gaps = new
+        .archive
+        .as_ref()?
+        .older_gaps
+        .iter()
+        .filter(|gap| !is_known(gap));
+    let gaps: Vec<String> = gaps
+        .map(|gap| format!("{} to {}", gap.first_revision, gap.last_revision))
+        .collect();
+    let message = format!(
+        "the archive lacks the older revisions {}, so the points from there to the next snapshot cannot be restored; check what deletes objects in the store, such as a lifecycle rule",
+        gaps.join(", ")
+    );
+    (!gaps.is_empty()).then(|| State::new(Reason::ArchiveGap, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_gap_is_reported_once() {
+        let status = |gaps: &[(i64, i64)]| -> QuorateBackupScheduleStatus {
+            let gaps = gaps
+                .iter()
+                .map(|(first, last)| json!({"firstRevision": first, "lastRevision": last}));
+            let archive = json!({"startRevision": 1, "revision": 9, "time": "2027-01-10T00:00:00Z",
+                "olderGaps": gaps.collect::<Vec<_>>()});
+            serde_json::from_value(json!({"archive": archive})).unwrap()
+        };
+        let old = status(&[(2, 4)]);
+        assert_eq!(new_older_gaps(&old, &status(&[(3, 4)])), None);
+        let state = new_older_gaps(&old, &status(&[(2, 4), (6, 7)])).unwrap();
+        assert!(
+            state.is_failure() && state.message.contains("revisions 6 to 7,"),
+            "{state:?}"
+        );
+    }
 }

@@ -138,14 +138,7 @@ fn follow(
             let key = directory.segment(first.revision, last.revision, store.codec.extension());
             store.put(&key, store.codec.encode(&segment.encode_to_vec()[..])?)?;
         }
-        if let Some(gap) = audit.poll(&archiver.head, progress) {
-            eprintln!(
-                "the store has lost the revisions {} to {}; save a new snapshot",
-                gap.first_revision, gap.last_revision
-            );
-            archiver.head.start_revision = gap.last_revision;
-            archiver.head.last_gap = Some(gap);
-        }
+        audit.poll(&mut archiver.head, progress);
         store.put_json(&directory.head(), &archiver.head)?;
         progress.archived(&archiver.head);
         progress.step(format!(
@@ -333,6 +326,7 @@ fn empty_archive(member: &mut Member, codec: &Codec) -> Result<Head> {
         time,
         digest: None,
         last_gap: None,
+        older_gaps: Vec::new(),
         key_id: codec.key_id(),
     })
 }

@@ -19,6 +19,9 @@ const INTERVAL: Duration = Duration::from_secs(3600);
 /// A search that has failed is repeated after this time.
 const RETRY: Duration = Duration::from_secs(60);
 
+/// The head has this many older gaps, the last ones. The status of a schedule has the same limit.
+const OLDER_GAPS_MAX: usize = 16;
+
 /// Searches run on another thread, so that they delay no upload.
 pub(crate) struct Audit {
     store: Arc<Store>,
@@ -34,6 +37,7 @@ struct Findings {
     snapshot_time: Option<Timestamp>,
     /// The last gap after that snapshot.
     gap: Option<Gap>,
+    older_gaps: Vec<Gap>,
 }
 
 impl Audit {
@@ -47,9 +51,9 @@ impl Audit {
         }
     }
 
-    /// Starts a search if one is due, and returns a gap that `head` does not have. All revisions of
+    /// Starts a search if one is due, and adds the gaps of the last one to `head`. All revisions of
     /// `head` must be stored.
-    pub(crate) fn poll(&mut self, head: &Head, progress: &Progress) -> Option<Gap> {
+    pub(crate) fn poll(&mut self, head: &mut Head, progress: &Progress) {
         if self.running.is_none() && Instant::now() >= self.due {
             self.due = Instant::now() + INTERVAL;
             let (store, directory, head) =
@@ -72,12 +76,19 @@ impl Audit {
             }
             None => {}
         }
-        // The gap is kept, because the write of the head may fail.
-        self.found
-            .as_ref()?
-            .gap
-            .clone()
-            .filter(|gap| gap.last_revision > head.start_revision)
+        // The findings are kept, because the write of the head may fail.
+        let Some(found) = &self.found else { return };
+        head.older_gaps.clone_from(&found.older_gaps);
+        if let Some(gap) = &found.gap
+            && gap.last_revision > head.start_revision
+        {
+            eprintln!(
+                "the store has lost the revisions {} to {}; save a new snapshot",
+                gap.first_revision, gap.last_revision
+            );
+            head.start_revision = gap.last_revision;
+            head.last_gap = Some(gap.clone());
+        }
     }
 }
 
@@ -89,34 +100,48 @@ fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Findings>
     let complete: Vec<_> = manifests
         .filter_map(|(manifest, is_complete)| is_complete.then_some(manifest))
         .collect();
-    let newest = complete.iter().map(|manifest| manifest.revision).max();
+    let revisions = || complete.iter().map(|manifest| manifest.revision);
+    let (mut older_gaps, mut gap) = (Vec::new(), None);
+    if let Some((oldest, newest)) = revisions().min().zip(revisions().max()) {
+        older_gaps = gaps(segments, oldest, head.revision);
+        let needs_snapshot = |gap: &mut Gap| gap.last_revision > newest.max(head.start_revision);
+        gap = older_gaps.pop_if(needs_snapshot).map(|gap| Gap {
+            first_revision: gap
+                .first_revision
+                .max(head.start_revision.saturating_add(1)),
+            ..gap
+        });
+        // These revisions are the head's last gap, or were made before the archive began.
+        older_gaps.retain(|gap| gap.last_revision != head.start_revision);
+        older_gaps.drain(..older_gaps.len().saturating_sub(OLDER_GAPS_MAX));
+    }
     Ok(Findings {
         started,
         snapshot_time: complete.iter().map(|manifest| manifest.time).max(),
-        gap: newest
-            .and_then(|newest| last_gap(segments, newest.max(head.start_revision), head.revision)),
+        gap,
+        older_gaps,
     })
 }
 
-/// The last revisions between `covered` and `last` that are in none of the sorted segments.
-fn last_gap(
+/// The revisions between `covered` and `last` that are in none of the sorted segments.
+fn gaps(
     segments: impl IntoIterator<Item = RangeInclusive<i64>>,
     mut covered: i64,
     last: i64,
-) -> Option<Gap> {
-    let (mut gap, next) = (None, last.saturating_add(1));
+) -> Vec<Gap> {
+    let (mut gaps, next) = (Vec::new(), last.saturating_add(1));
     // A listing may skip segments that are written while it runs.
     let stored = segments.into_iter().filter(|one| *one.start() <= last);
     for revisions in stored.chain([next..=next]) {
         if *revisions.start() > covered.saturating_add(1) {
-            gap = Some(Gap {
+            gaps.push(Gap {
                 first_revision: covered + 1,
                 last_revision: revisions.start() - 1,
             });
         }
         covered = covered.max(*revisions.end());
     }
-    gap
+    gaps
 }
 
 #[cfg(test)]
@@ -125,15 +150,16 @@ mod tests {
 
     #[test]
     fn only_missing_revisions_between_the_snapshot_and_the_head_are_a_gap() {
-        let gap = |after, last| {
-            let gap = last_gap([3..=9, 4..=5, 10..=12, 15..=16], after, last)?;
-            Some(gap.first_revision..=gap.last_revision)
+        let missing = |after, last| -> Vec<_> {
+            let gaps = gaps([3..=9, 4..=5, 10..=12, 15..=16], after, last).into_iter();
+            gaps.map(|gap| (gap.first_revision, gap.last_revision))
+                .collect()
         };
-        assert_eq!(gap(2, 12), None);
-        assert_eq!(gap(14, 16), None);
-        assert_eq!(gap(20, 18), None);
-        assert_eq!(gap(1, 12), Some(2..=2));
-        assert_eq!(gap(1, 16), Some(13..=14));
-        assert_eq!(gap(14, 18), Some(17..=18));
+        assert_eq!(missing(2, 12), []);
+        assert_eq!(missing(14, 16), []);
+        assert_eq!(missing(20, 18), []);
+        assert_eq!(missing(1, 12), [(2, 2)]);
+        assert_eq!(missing(1, 16), [(2, 2), (13, 14)]);
+        assert_eq!(missing(14, 18), [(17, 18)]);
     }
 }

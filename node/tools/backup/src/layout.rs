@@ -146,6 +146,9 @@ pub(crate) struct Head {
     /// The digest of the events of `revision`.
     pub(crate) digest: Option<String>,
     pub(crate) last_gap: Option<Gap>,
+    /// Other missing revisions since the oldest snapshot. A new snapshot would not help.
+    #[serde(default)]
+    pub(crate) older_gaps: Vec<Gap>,
     #[serde(rename = "keyID")]
     pub(crate) key_id: Option<String>,
 }

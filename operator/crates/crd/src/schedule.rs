@@ -162,6 +162,11 @@ pub struct ArchiveStatus {
     /// The last revisions that were compacted before they were archived, or that the store has lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_gap: Option<Gap>,
+
+    /// Other missing revisions since the oldest snapshot; at most the last 16 gaps. The revisions from such a gap to the next snapshot cannot be restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub older_gaps: Vec<Gap>,
 }
 
 /// Revisions that are missing in an archive.

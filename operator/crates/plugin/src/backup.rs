@@ -181,7 +181,8 @@ impl Overview {
                     archive.revision, archive.time.0
                 );
             }
-            if let Some(gap) = status.archive.and_then(|archive| archive.last_gap) {
+            let archive = status.archive.iter();
+            for gap in archive.flat_map(|one| one.older_gaps.iter().chain(&one.last_gap)) {
                 text += &format!(
                     "    the revisions {} to {} are missing\n",
                     gap.first_revision, gap.last_revision

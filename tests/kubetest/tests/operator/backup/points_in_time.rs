@@ -230,7 +230,16 @@ fn a_gap_in_the_archive_is_never_skipped() {
     tool.restore(&first, &["--revision=5"]);
     tool.assert_same_data(&tool.restore(&second, &["--latest"]));
 
-    // The archiver notices a lost segment without a restore.
+    // The archiver notices lost segments without a restore. An older one needs no new snapshot.
+    drop(archiver);
+    fs::remove_file(&segments[1]).unwrap();
+    let archiver = tool.archiver();
+    let head = eventually("an older gap", STEP, || {
+        let head = tool.until_archived();
+        let is_found = head["olderGaps"] == json!([{"firstRevision": 3, "lastRevision": 3}]);
+        is_found.then(|| head.clone()).ok_or(head.to_string())
+    });
+    assert_eq!(head["startRevision"], 7);
     drop(archiver);
     fs::remove_file(tool.s3.files("revisions/0").pop().unwrap()).unwrap();
     fs::write(tool.s3.file("d/snapshots/first.json"), "{").unwrap();
