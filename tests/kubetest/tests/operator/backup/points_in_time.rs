@@ -1,6 +1,8 @@
 //! `quorate-backup archive`, and restores to a revision or a time.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::ops::RangeInclusive;
 
 use api::etcdserverpb::DeleteRangeRequest;
 use api::etcdserverpb::request_op::Request;
@@ -82,10 +84,11 @@ fn random_points_in_time_equal_the_history() {
     tool.encrypt_with('a');
     let mut archiver = tool.archiver();
     tool.until_archived();
-    // The number of earlier snapshots, the flag that selects the point, and the keys there.
-    type Point = (usize, String, Vec<KeyValue>);
-    let (mut revisions, mut times): (Vec<Point>, Vec<Point>) = Default::default();
-    let mut snapshots = Vec::new();
+    // The number of earlier snapshots, the flag that selects the point, and its possible revisions.
+    type Point = (usize, String, RangeInclusive<i64>);
+    let [mut revisions, mut idle_times, mut busy_times]: [Vec<Point>; 3] = Default::default();
+    let mut history: BTreeMap<i64, Vec<KeyValue>> = [(1, Vec::new())].into();
+    let (mut snapshots, mut archived) = (Vec::new(), 1);
     for round in 0..8 {
         let lease = tool.lease("900");
         if round % 3 == 0 {
@@ -93,10 +96,21 @@ fn random_points_in_time_equal_the_history() {
         }
         for _ in 0..30 {
             let revision = random_write(&tool, &mut rng, lease);
+            history.insert(revision, tool.data.all().collect());
             revisions.push((
                 snapshots.len(),
                 format!("--revision={revision}"),
-                tool.data.all().collect(),
+                revision..=revision,
+            ));
+            // At this time the archiver has received the revisions of its head, and none of the next write.
+            archived = tool
+                .head()
+                .and_then(|(head, _)| head["revision"].as_i64())
+                .unwrap_or(archived);
+            busy_times.push((
+                snapshots.len(),
+                format!("--time={}", Timestamp::now()),
+                archived..=revision,
             ));
         }
         match round {
@@ -118,28 +132,46 @@ fn random_points_in_time_equal_the_history() {
             }
             _ => {}
         }
-        let archived = tool.until_archived()["revision"].to_string();
-        let time = Timestamp::now();
-        times.push((
+        let mut record = || {
+            archived = tool.until_archived()["revision"].as_i64().unwrap();
+            history.insert(archived, tool.data.all().collect());
+            archived
+        };
+        let idle = record();
+        idle_times.push((
             snapshots.len(),
-            format!("--time={time}"),
-            tool.data.all().collect(),
+            format!("--time={}", Timestamp::now()),
+            idle..=idle,
         ));
-        tool.until_archived();
         if round % 2 == 0 {
-            tool.cluster.etcdctl().ok(&["compact", &archived]);
+            tool.cluster.etcdctl().ok(&["compact", &idle.to_string()]);
             tool.cluster
                 .etcdctl()
                 .ok(&["lease", "revoke", &format!("{lease:x}")]);
         }
+        record();
     }
     assert_eq!(tool.until_archived()["lastGap"], Value::Null);
     drop(archiver);
     for number in 0..if whole() { 50 } else { 8 } {
-        let (earlier, flag, expected) = rng.pick(if number % 4 == 0 { &times } else { &revisions });
-        let member = tool.restore(rng.pick(&snapshots[..*earlier]), &[flag]);
+        let points = [
+            &idle_times,
+            &busy_times,
+            &revisions,
+            &busy_times,
+            &revisions,
+        ][number % 5];
+        let (earlier, flag, possible) = rng.pick(points);
+        let (mut member, mut restore) = tool.prepare(rng.pick(&snapshots[..*earlier]));
+        let result: Value = serde_json::from_str(&outcome(restore.arg(flag)).unwrap()).unwrap();
+        let revision = result["revision"].as_i64().unwrap();
+        assert!(
+            possible.contains(&revision),
+            "{flag}: {revision}, expected {possible:?}"
+        );
+        member.start();
         let found: Vec<KeyValue> = Data::of(&member.endpoint()).all().collect();
-        assert_eq!(found, *expected, "{flag}");
+        assert_eq!(found, history[&revision], "{flag}");
         if let Some(kv) = found
             .iter()
             .max_by_key(|kv| kv.lease)
