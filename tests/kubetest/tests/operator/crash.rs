@@ -16,6 +16,7 @@ use crate::member_proxy::MemberProxy;
 use crate::operator::{Operator, Options};
 use crate::rng::Rng;
 use crate::state::end_state;
+use crate::storage::{create_classes, resize_offline, volumes};
 use crate::world::{World, whole, world};
 
 /// Interval of the checks whether a proxy has closed or a step is complete.
@@ -34,6 +35,10 @@ enum Step {
     Replace,
     /// Upgrade all members to this version.
     Version(&'static str),
+    /// Grow the volumes to [`GROWN_SIZE`], each while its member is stopped.
+    GrowOffline,
+    /// Move the grown volumes to the class `local-ssd`, which replaces all members.
+    ChangeClass,
     /// Delete the cluster's object.
     Delete,
 }
@@ -47,6 +52,9 @@ const FULL_SCENARIO: [Step; 6] = [
     Step::Size(3),
     Step::Delete,
 ];
+
+const VOLUME_SCENARIO: [Step; 3] = [Step::Size(3), Step::GrowOffline, Step::ChangeClass];
+const GROWN_SIZE: &str = "2Gi";
 
 /// A part for `make test`.
 const BOOTSTRAP_SCENARIO: [Step; 1] = [Step::Size(3)];
@@ -75,6 +83,10 @@ impl Scenario {
         let mut wanted = spec(voters);
         wanted["membership"]["acceptOutage"] = json!(true);
         wanted["paused"] = json!(true);
+        if steps.iter().any(|step| matches!(step, Step::GrowOffline)) {
+            create_classes(world);
+            wanted["storage"]["className"] = json!("standard");
+        }
         let cluster = Cluster::with_member_proxy(world, word, &wanted);
         Self {
             world,
@@ -110,6 +122,15 @@ impl Scenario {
                 self.version = version.to_owned();
                 self.cluster.patch(&json!({"version": version}));
             }
+            Step::GrowOffline => {
+                self.cluster
+                    .patch(&json!({"storage": {"size": GROWN_SIZE, "expansion": "Offline"}}));
+            }
+            Step::ChangeClass => {
+                self.numbers += self.voters;
+                self.cluster
+                    .patch(&json!({"storage": {"className": "local-ssd"}}));
+            }
             Step::Delete => {
                 self.cluster
                     .kubectl(&["delete", "quoratecluster", "q", "--wait=false"]);
@@ -134,6 +155,9 @@ impl Scenario {
                 .any(|one| !one["metadata"]["deletionTimestamp"].is_null());
             deleted || names(&objects).len() != self.voters as usize
         };
+        let has_volumes = |class: &str| {
+            volumes(&self.cluster) == format!("{class}:{GROWN_SIZE} ").repeat(self.voters as usize)
+        };
         status["observedGeneration"] == object["metadata"]["generation"]
             && condition(object, "Ready") == "True"
             && condition(object, "VersionCurrent") == "True"
@@ -143,6 +167,11 @@ impl Scenario {
             && status["operation"].is_null()
             && !is_changing("quoratemembers")
             && !is_changing("pods")
+            && match step {
+                Step::GrowOffline => has_volumes("standard"),
+                Step::ChangeClass => has_volumes("local-ssd"),
+                _ => true,
+            }
     }
 
     /// Starts operators, each of which is disconnected by its proxy, until the step is complete and
@@ -157,6 +186,9 @@ impl Scenario {
                 None => self.next_operator(cuts()),
             };
             let closed = self.world.wait(operator.proxy.wait_closed(POLL_INTERVAL));
+            if matches!(step, Step::GrowOffline) {
+                resize_offline(&self.cluster, GROWN_SIZE);
+            }
             let object = self.cluster.object();
             if closed {
                 operator.kill();
@@ -299,6 +331,18 @@ fn killing_the_operator_before_each_change_has_no_effect() {
 fn killing_the_operator_after_each_change_has_no_effect() {
     let test = "killing_the_operator_after_each_change_has_no_effect";
     disconnect_at_each_change(test, "after", &BOOTSTRAP_SCENARIO, Cut::After);
+}
+
+/// Only in whole runs: it starts six members and restarts three.
+#[test]
+fn killing_the_operator_after_each_change_of_volumes_has_no_effect() {
+    let test = "killing_the_operator_after_each_change_of_volumes_has_no_effect";
+    let Some(world) = whole().then(|| world(test)).flatten() else {
+        return;
+    };
+    let steps = &VOLUME_SCENARIO;
+    let operators = Scenario::start(world, "volumes", steps).run(steps, || Some(Cut::After(1)));
+    assert!(operators > 10, "{operators} operators");
 }
 
 /// Disconnects operators at random requests, including reads.

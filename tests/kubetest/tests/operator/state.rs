@@ -26,6 +26,12 @@ const IGNORED_FIELDS: [&str; 15] = [
     "uid",
 ];
 
+/// Selectors that place a Pod. Those of a replacement exclude the member that it has replaced.
+const PLACEMENT_SELECTORS: [&str; 2] = [
+    "/spec/affinity/podAntiAffinity/preferredDuringSchedulingIgnoredDuringExecution/0/podAffinityTerm/labelSelector",
+    "/spec/topologySpreadConstraints/0/labelSelector",
+];
+
 /// Start parameters of a member, which a member with data ignores.
 const START_FLAGS: [&str; 3] = [
     "--initial-cluster=",
@@ -116,6 +122,11 @@ fn comparable(object: Value) -> Value {
         }
         if let Some(fields) = at.as_object_mut() {
             fields.remove(&last);
+        }
+    }
+    for path in PLACEMENT_SELECTORS {
+        if let Some(Value::Object(selector)) = comparable.pointer_mut(path) {
+            selector.remove("matchExpressions");
         }
     }
     if let Some(args) = comparable.pointer_mut("/spec/containers/0/args") {

@@ -7,7 +7,7 @@ use testkit::eventually;
 use crate::cluster::{Cluster, STEP, names, spec};
 use crate::operator::{Operator, Options};
 use crate::pages::Page;
-use crate::world::{whole, world};
+use crate::world::{World, whole, world};
 use crate::writer::Writer;
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -30,30 +30,72 @@ fn resize(cluster: &Cluster, size: &str, offline: bool) {
             });
             assert_eq!(growing().as_ref(), Ok(&claim));
         };
-        let report = |status: Value| {
-            let patch = format!("--patch={}", json!({"status": status}));
-            cluster.kubectl(&[
-                "patch",
-                "pvc",
-                &claim,
-                "--subresource=status",
-                "--type=merge",
-                &patch,
-            ]);
-        };
         cluster.until_waiting("VolumeGrowing", STEP);
         until_pod(!offline);
-        let now = Timestamp::now().to_string();
-        report(json!({"conditions": [
-            {"type": "FileSystemResizePending", "status": "True", "lastTransitionTime": now},
-        ]}));
+        report_grown_device(cluster, &claim);
         until_pod(true);
-        report(json!({"conditions": null, "capacity": {"storage": size}}));
+        report_capacity(cluster, &claim, size);
+    }
+}
+
+/// One step of a driver that grows only volumes without a Pod. It does not wait.
+pub(crate) fn resize_offline(cluster: &Cluster, size: &str) {
+    let mut claims = cluster.list(CLAIMS);
+    claims.retain(|one| one["spec"]["resources"]["requests"] != one["status"]["capacity"]);
+    assert!(claims.len() <= 1, "{:?} grow together", names(&claims));
+    let pods = names(&cluster.list("pods"));
+    assert!(
+        pods.len() + 1 >= cluster.members().len(),
+        "only {pods:?} run"
+    );
+    let Some(claim) = names(&claims).pop() else {
+        return;
+    };
+    let has_pod = pods.iter().any(|pod| claim == format!("data-{pod}"));
+    match (claims[0]["status"]["conditions"].is_array(), has_pod) {
+        (false, false) => report_grown_device(cluster, &claim),
+        (true, true) => report_capacity(cluster, &claim, size),
+        _ => {}
+    }
+}
+
+fn report_grown_device(cluster: &Cluster, claim: &str) {
+    let condition = json!({"type": "FileSystemResizePending", "status": "True",
+        "lastTransitionTime": Timestamp::now().to_string()});
+    report(cluster, claim, &json!({"conditions": [condition]}));
+}
+
+fn report_capacity(cluster: &Cluster, claim: &str, size: &str) {
+    report(
+        cluster,
+        claim,
+        &json!({"conditions": null, "capacity": {"storage": size}}),
+    );
+}
+
+fn report(cluster: &Cluster, claim: &str, status: &Value) {
+    let patch = format!("--patch={}", json!({"status": status}));
+    cluster.kubectl(&[
+        "patch",
+        "pvc",
+        claim,
+        "--subresource=status",
+        "--type=merge",
+        &patch,
+    ]);
+}
+
+/// Creates `standard`, whose volumes can grow, and `local-ssd`.
+pub(crate) fn create_classes(world: &World) {
+    for (name, grows) in [("standard", true), ("local-ssd", false)] {
+        let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+            "metadata": {"name": name}, "provisioner": "test", "allowVolumeExpansion": grows});
+        world.apply(&class).expect("the class is valid");
     }
 }
 
 /// Class and size of the claims that members use.
-fn volumes(cluster: &Cluster) -> String {
+pub(crate) fn volumes(cluster: &Cluster) -> String {
     let fields = "{.spec.storageClassName}:{.status.capacity.storage}";
     let output = format!("--output=jsonpath={{range .items[*]}}{fields} {{end}}");
     cluster.kubectl(&["get", "pvc", "--selector=!quorate.dev/released", &output])
@@ -76,11 +118,7 @@ fn volumes_grow_and_are_replaced_one_at_a_time() {
     let Some(world) = world("volumes_grow_and_are_replaced_one_at_a_time") else {
         return;
     };
-    for (name, grows) in [("standard", true), ("local-ssd", false)] {
-        let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
-            "metadata": {"name": name}, "provisioner": "test", "allowVolumeExpansion": grows});
-        world.apply(&class).expect("the class is valid");
-    }
+    create_classes(world);
     let mut cluster = Cluster::planned(world, "grow");
     cluster.name = "orders".to_owned();
     let mut first = spec(3);
