@@ -493,6 +493,9 @@ const TABLES_OF_TESTS: &[&str] = &[
     "docs/known-differences.md",
 ];
 
+/// The scenarios of the planner, which these tables name by their paths below this folder.
+const SCENARIOS: &str = "operator/crates/planner/testdata";
+
 /// Each row of these tables names at least one test, and these tests exist.
 fn named_tests() -> Result<Vec<String>> {
     let tests: BTreeSet<String> = sources("*.rs")?
@@ -507,7 +510,10 @@ fn named_tests() -> Result<Vec<String>> {
             if names.is_empty() {
                 problems.push(format!("{document}:{line}: the row names no test"));
             }
-            let missing = names.into_iter().filter(|name| !tests.contains(name));
+            let is_scenario = |name: &str| paths::workspace().join(SCENARIOS).join(name).is_file();
+            let missing = names
+                .into_iter()
+                .filter(|name| !tests.contains(name) && !is_scenario(name));
             problems.extend(
                 missing.map(|name| format!("{document}:{line}: the test {name} does not exist")),
             );
@@ -556,7 +562,8 @@ fn tests_named_in(text: &str) -> Vec<(usize, Vec<String>)> {
             let quoted = last.split('`').skip(1).step_by(2);
             let is_name = |word: &&str| {
                 let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-                word.contains('_') && word.chars().all(plain)
+                let is_path = word.rsplit_once('.').is_some_and(|(_, end)| end == "txt");
+                word.contains('_') && (is_path || word.chars().all(plain))
             };
             let mut names: Vec<String> = quoted.filter(is_name).map(str::to_owned).collect();
             if last.trim().starts_with("the same") {
