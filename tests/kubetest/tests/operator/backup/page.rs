@@ -79,6 +79,7 @@ fn the_commands_of_the_page_work() {
     assert_eq!(s3.files("before-upgrade").len(), 2);
     run(&mut page, "Delete backups");
     assert!(s3.files("before-upgrade").is_empty());
+    assert_contains(&run(&mut page, "When something fails"), "create the bucket");
 
     let readme = std::fs::read_to_string(workspace().join("README.md")).unwrap();
     let mut blocks = readme
