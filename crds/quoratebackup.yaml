@@ -3269,6 +3269,11 @@ spec:
                         pattern: ^[a-zA-Z0-9_][a-zA-Z0-9._-]*$
                         type: string
                     type: object
+                  recoveries:
+                    default: 0
+                    description: Number of recoveries of a lost quorum before the backup.
+                    format: int32
+                    type: integer
                   version:
                     description: Version of Quorate.
                     maxLength: 20

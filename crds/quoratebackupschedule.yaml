@@ -3167,6 +3167,25 @@ spec:
                     - firstRevision
                     - lastRevision
                     type: object
+                  olderGaps:
+                    description: Other missing revisions since the oldest snapshot; at most the last 16 gaps. The revisions from such a gap to the next snapshot cannot be restored.
+                    items:
+                      description: Revisions that are missing in an archive.
+                      properties:
+                        firstRevision:
+                          description: First missing revision.
+                          format: int64
+                          type: integer
+                        lastRevision:
+                          description: Last missing revision.
+                          format: int64
+                          type: integer
+                      required:
+                      - firstRevision
+                      - lastRevision
+                      type: object
+                    maxItems: 16
+                    type: array
                   revision:
                     description: Last archived revision.
                     format: int64
@@ -3185,7 +3204,7 @@ spec:
                 - time
                 type: object
               conditions:
-                description: Ready is false if the last backup has failed, one is overdue, or the archive is behind or has a gap.
+                description: Ready is false if the last backup has failed, one is overdue, the newest snapshot is lost, or the archive is behind or has a gap.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -3800,7 +3800,7 @@ spec:
                     type: string
                   duration:
                     default: 2160h
-                    description: Lifetime of certificates, such as 2160h. They are renewed after two thirds of it, without a restart.
+                    description: 'Lifetime of certificates, such as 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests.'
                     maxLength: 32
                     pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
@@ -4250,6 +4250,20 @@ spec:
                 description: Number of members that have a Pod.
                 format: int32
                 type: integer
+              restored:
+                description: The state of the old cluster that bootstrap.restoreFrom has restored. Later writes are not in this cluster.
+                properties:
+                  revision:
+                    description: Last restored revision of the old cluster.
+                    format: int64
+                    type: integer
+                  time:
+                    description: When the old cluster had this state. Not set for a snapshot without a manifest.
+                    format: date-time
+                    type: string
+                required:
+                - revision
+                type: object
               selector:
                 description: Label selector of the Pods, for autoscalers.
                 maxLength: 512
