@@ -37,6 +37,8 @@ pub(crate) fn enable(module: &Path, folder: &Path) -> Result<PathBuf> {
         command.current_dir(module).args(arguments);
         command
     };
+    // A module has a directory only after it was downloaded.
+    steps::output(&mut go(&["mod", "download", MODULE]))?;
     let original = steps::output(&mut go(&["list", "-m", "-f", "{{.Dir}}", MODULE]))?;
     let source = folder.join("source");
     // Files in the module cache are read-only.
