@@ -221,7 +221,9 @@ async fn delete(
     }
     let problem = match pod {
         None => {
-            let abandoned = !is_archived(shared, backup, &source.directory).await?;
+            let directory = &source.directory;
+            let abandoned = !is_saving(shared, backup, directory)
+                && !is_archived(shared, backup, directory).await?;
             let build = |settings: &_| delete_pod(backup, source, abandoned, settings);
             match shared.create_pod(backup, build).await {
                 Ok(()) => return Ok(Some(POLL)),
@@ -260,6 +262,20 @@ async fn delete(
         return update_finalizer(shared, backup, false).await;
     }
     report_deletion(shared, backup, &problem).await
+}
+
+/// Whether another backup is being saved to the directory. Its snapshot will need the archive, but
+/// has no manifest yet.
+fn is_saving(shared: &Backups, backup: &QuorateBackup, directory: &str) -> bool {
+    let saves = |other: &QuorateBackup| {
+        other.metadata.namespace == backup.metadata.namespace
+            && other.metadata.name != backup.metadata.name
+            && other.phase() == BackupPhase::Running
+            && other
+                .source()
+                .is_some_and(|source| source.directory == directory)
+    };
+    !matching(&shared.backups, saves).is_empty()
 }
 
 /// Whether a schedule archives revisions to the directory of a backup.
@@ -364,8 +380,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{Fixture, api_server, context};
 
-    #[tokio::test]
-    async fn a_deletion_that_a_restore_blocks_for_long_names_the_cluster() {
+    fn cluster_and_backup() -> (QuorateCluster, QuorateBackup) {
         let mut cluster = Fixture::settled().objects.cluster.as_ref().clone();
         let target = json!({"generation": 1, "replicas": 1, "version": "0.1.0", "revision": "r",
             "template": manifests::template(&cluster.spec, crd::Transport::Plain)});
@@ -381,6 +396,34 @@ mod tests {
             snapshot: serde_json::from_value(snapshot).expect("a snapshot"),
             ..QuorateBackupStatus::default()
         });
+        (cluster, backup)
+    }
+
+    #[tokio::test]
+    async fn an_archive_is_not_abandoned_while_another_backup_is_saved() {
+        let (_, backup) = cluster_and_backup();
+        let directory = &backup.source().expect("a source").directory;
+        let (client, _) = api_server(|_| None);
+        let (backups, mut writer) = reflector::store();
+        let context = context(client).into();
+        let shared = Backups { context, backups };
+        for (name, phase, expected) in [
+            ("one", BackupPhase::Running, false),
+            ("two", BackupPhase::Completed, false),
+            ("two", BackupPhase::Running, true),
+        ] {
+            let mut other = backup.clone();
+            other.metadata.name = Some(name.to_owned());
+            other.status.get_or_insert_default().phase = phase;
+            writer.apply_watcher_event(&watcher::Event::Apply(other));
+            assert_eq!(is_saving(&shared, &backup, directory), expected);
+        }
+        assert!(!is_saving(&shared, &backup, "another directory"));
+    }
+
+    #[tokio::test]
+    async fn a_deletion_that_a_restore_blocks_for_long_names_the_cluster() {
+        let (mut cluster, mut backup) = cluster_and_backup();
         cluster.status = None;
         cluster.spec.bootstrap.restore_from =
             serde_json::from_value(json!({"backupName": "one"})).expect("a source");
