@@ -13,7 +13,7 @@ use crate::grpc::Status;
 use crate::router::Router;
 
 /// Peer URLs in one request. Real members have one or two.
-const PEER_URLS_MAX: usize = 256;
+const PEER_URLS_MAX: usize = 1024;
 
 /// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and
 /// request metadata that makes a membership call conditional.
