@@ -542,10 +542,12 @@ fn a_first_member_that_does_not_start_in_time_is_reported_as_stalled() {
     let cluster = Cluster::create(world, "mount", &cluster_spec);
     world.kubelet.set_mountable(&cluster.ns.name, false);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let object = cluster.until_waiting("OperationOverdue", STEP);
+    // The timeout may pass before the kubelet has reported the volume.
+    let object = cluster.until("the timeout and its cause", STEP, |object| {
+        let waiting = object["status"]["waiting"].to_string();
+        waiting.contains("OperationOverdue") && waiting.contains("volume")
+    });
     assert_eq!(condition(&object, "Stalled"), "True");
-    let waiting = object["status"]["waiting"].to_string();
-    assert!(waiting.contains("volume"), "{waiting}");
     world.kubelet.set_mountable(&cluster.ns.name, true);
     let object = cluster.until_ready(1, STEP * 2);
     assert_eq!(condition(&object, "Stalled"), "");
