@@ -442,10 +442,15 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
         let mut operator = Operator::start(world, &options(1));
         eventually("the end of the crashes", 3 * STEP, || {
             if world.wait(operator.proxy.wait_closed(Duration::from_millis(200))) {
-                // Every new operator writes the member's status, perhaps before anything else.
-                let mut seen = operator.proxy.seen().into_iter();
-                let was_idle = seen.any(|one| one.is_change() && one.path.ends_with("/q-0/status"));
-                operator = Operator::start(world, &options(1 + usize::from(was_idle)));
+                // Every new operator writes the status of the member and the lag of the archive,
+                // perhaps before anything else. These alone must not use up its changes.
+                let seen = operator.proxy.seen();
+                let was_written = |path: &&str| {
+                    seen.iter()
+                        .any(|one| one.method == http::Method::PUT && one.path.ends_with(path))
+                };
+                let routine = ["/q-0/status", "/s/status"].into_iter().filter(was_written);
+                operator = Operator::start(world, &options(1 + routine.count()));
             }
             is_done()
                 .then_some(())
