@@ -12,7 +12,7 @@ use crd::{QuorateCluster, QuorateMember};
 use futures::stream::{BoxStream, SelectAll};
 use futures::{Stream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec, Service};
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
@@ -129,11 +129,27 @@ impl Caches {
     }
 }
 
-/// Keeps the node name of a Pod's spec. The rest is in the member's object.
+/// Keeps the parts of a Pod's spec that the observation reads: the node, the sidecars, and the sizes of
+/// ephemeral volumes. The rest is in the member's object.
 fn slim_pod(pod: &mut Pod) {
+    let slim = |containers: &[Container]| -> Vec<Container> {
+        let slim = containers.iter().map(|container| Container {
+            name: container.name.clone(),
+            restart_policy: container.restart_policy.clone(),
+            ..Container::default()
+        });
+        slim.collect()
+    };
     if let Some(spec) = &mut pod.spec {
+        if let Some(volumes) = &mut spec.volumes {
+            volumes.retain(|volume| volume.empty_dir.is_some());
+            volumes.shrink_to_fit();
+        }
         *spec = PodSpec {
             node_name: spec.node_name.take(),
+            volumes: spec.volumes.take(),
+            containers: slim(&spec.containers),
+            init_containers: spec.init_containers.as_deref().map(slim),
             ..PodSpec::default()
         };
     }
@@ -212,4 +228,28 @@ pub(crate) fn infallible(
     triggers: Triggers,
 ) -> impl Stream<Item = Result<ObjectRef<QuorateCluster>, std::convert::Infallible>> {
     triggers.map(Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_cached_pod_has_its_sidecars_and_the_size_of_its_memory() {
+        let always = json!([{"name": "second", "restartPolicy": "Always"}]);
+        for sidecars in [
+            json!({"containers": [{"name": "quorate"}, {"name": "second"}]}),
+            json!({"containers": [{"name": "quorate"}], "initContainers": always}),
+        ] {
+            let mut pod = json!({"spec": sidecars});
+            pod["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {"sizeLimit": "1Ki"}}]);
+            let mut pod: Pod = serde_json::from_value(pod).expect("a Pod");
+            slim_pod(&mut pod);
+            let facts = crate::pod_facts::pod_facts(&pod, None, 0);
+            assert_eq!(facts.unready_sidecar.as_deref(), Some("second"));
+            assert_eq!(crate::volume_size::limit(&pod), Some(1024));
+        }
+    }
 }
