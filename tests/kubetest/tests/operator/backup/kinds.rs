@@ -252,6 +252,11 @@ fn a_slow_backup_survives_the_loss_of_its_pod_and_of_its_cluster() {
             .log(&scene.cluster.ns.name, "slow-save")
     };
     until_contains("2", || log().matches("uploading").count());
+    // The status of the Pod may lag behind its log, and only a running Pod outlives its cluster.
+    let running = "--for=jsonpath={.status.phase}=Running";
+    scene
+        .cluster
+        .kubectl(&["wait", running, "--timeout=60s", "pod/slow-save"]);
 
     scene.cluster.kubectl(&["delete", "qc", "q"]);
     scene.until(
