@@ -4,7 +4,6 @@ use anyhow::Result;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::codec::EXTENSIONS;
 use crate::layout::{Directory, Head};
 use crate::store::{self, Store};
 
@@ -28,13 +27,11 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<String> {
     let (store, directory) = (Store::open(&flags.store)?, &flags.directory);
-    // The manifest goes first, because it promises a complete snapshot.
-    store.delete([directory.manifest(&flags.name)])?;
-    for extension in EXTENSIONS {
-        let key = directory.snapshot(&flags.name, extension);
-        store.delete_unfinished(&key);
-        store.delete([key])?;
-    }
+    let (manifests, snapshots) = directory.attempts(&store, &flags.name)?;
+    // A manifest goes first, because it promises a complete snapshot.
+    store.delete(manifests)?;
+    store.delete(snapshots)?;
+    directory.delete_unfinished(&store, &flags.name);
     let unneeded = unneeded_revisions(&store, directory, flags.abandoned)?;
     let count = unneeded.len();
     store.delete(unneeded)?;

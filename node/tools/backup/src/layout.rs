@@ -3,13 +3,38 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use api::mvccpb::Event;
 use jiff::Timestamp;
+use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{EXTENSIONS, hex};
 use crate::store::Store;
+
+const ATTEMPT_BYTES: usize = 4;
+
+/// The name of a backup with a random suffix. An upload of a killed or unreachable Pod can arrive at
+/// any time, so no two attempts to save a backup may write to the same key.
+pub(crate) fn new_attempt(backup: &str) -> Result<String> {
+    let mut random = [0; ATTEMPT_BYTES];
+    let filled = SystemRandom::new().fill(&mut random);
+    filled.map_err(|_| anyhow!("the system provides no random numbers"))?;
+    Ok(format!("{backup}.{}", hex(random)))
+}
+
+/// Whether a key or file name is that of a snapshot or a manifest of this backup.
+fn belongs_to(backup: &str, key: &str) -> bool {
+    let file = key.rsplit('/').next().unwrap_or(key);
+    let of_snapshot = |extension: &&str| file.strip_suffix(extension)?.strip_suffix(".db.");
+    let attempt = file
+        .strip_suffix(".json")
+        .or_else(|| EXTENSIONS.iter().find_map(of_snapshot));
+    attempt
+        .and_then(|attempt| attempt.rsplit_once('.'))
+        .is_some_and(|(name, suffix)| name == backup && suffix.len() == 2 * ATTEMPT_BYTES)
+}
 
 /// The common prefix of the snapshots and revisions of one history of one cluster.
 #[derive(Debug, Clone)]
@@ -22,18 +47,39 @@ impl From<&str> for Directory {
 }
 
 impl Directory {
-    /// The directory and the name of the snapshot with this key.
+    /// The directory and the attempt of the snapshot with this key.
     pub(crate) fn of_snapshot(key: &str) -> Option<(Self, &str)> {
         let (directory, file) = key.rsplit_once("/snapshots/")?;
         Some((directory.into(), file.rsplit_once(".db.")?.0))
     }
 
-    pub(crate) fn snapshot(&self, name: &str, extension: &str) -> String {
-        format!("{}/snapshots/{name}.db.{extension}", self.0)
+    fn snapshots(&self) -> String {
+        format!("{}/snapshots", self.0)
     }
 
-    pub(crate) fn manifest(&self, name: &str) -> String {
-        format!("{}/snapshots/{name}.json", self.0)
+    pub(crate) fn snapshot(&self, attempt: &str, extension: &str) -> String {
+        format!("{}/{attempt}.db.{extension}", self.snapshots())
+    }
+
+    pub(crate) fn manifest(&self, attempt: &str) -> String {
+        format!("{}/{attempt}.json", self.snapshots())
+    }
+
+    /// The keys of the manifests and of the snapshots of all attempts to save a backup, in order.
+    pub(crate) fn attempts(
+        &self,
+        store: &Store,
+        backup: &str,
+    ) -> Result<(Vec<String>, Vec<String>)> {
+        let of_backup = |key: String, _| belongs_to(backup, &key).then_some(key);
+        let mut keys = store.list(&self.snapshots(), of_backup)?;
+        keys.sort();
+        Ok(keys.into_iter().partition(|key| key.ends_with(".json")))
+    }
+
+    /// Deletes what killed uploads of a backup have left on a volume.
+    pub(crate) fn delete_unfinished(&self, store: &Store, backup: &str) {
+        store.delete_unfinished(&self.snapshots(), |file| belongs_to(backup, file));
     }
 
     pub(crate) fn head(&self) -> String {
@@ -51,9 +97,7 @@ impl Directory {
     /// Each manifest, and whether its snapshot is stored with the right size; `None` if the manifest
     /// is damaged or was just deleted.
     pub(crate) fn manifests(&self, store: &Store) -> Result<Vec<Option<(Manifest, bool)>>> {
-        let objects = store.list(&format!("{}/snapshots", self.0), |key, size| {
-            Some((key, size))
-        })?;
+        let objects = store.list(&self.snapshots(), |key, size| Some((key, size)))?;
         let sizes: BTreeMap<String, u64> = objects.into_iter().collect();
         let advice = "delete it, otherwise no revisions of the archive are deleted";
         let with_state = |manifest: Manifest| {
@@ -198,4 +242,24 @@ pub(crate) struct Transaction {
     pub(crate) received_us: i64,
     #[prost(message, repeated, tag = "3")]
     pub(crate) events: Vec<Event>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_belongs_to_one_backup() {
+        let (directory, attempt) = (Directory::from("d"), new_attempt("a").expect("a name"));
+        let snapshots = EXTENSIONS.map(|extension| directory.snapshot(&attempt, extension));
+        for key in snapshots.iter().chain([&directory.manifest(&attempt)]) {
+            assert!(belongs_to("a", key), "{key}");
+            assert!(!belongs_to(&attempt, key) && !belongs_to("", key), "{key}");
+        }
+        for other in ["a.b", "ab", "a.0123abcd", "a.0123abcd.db.gz"] {
+            let attempt = new_attempt(other).expect("a name");
+            assert!(!belongs_to("a", &directory.manifest(&attempt)), "{other}");
+        }
+        assert!(!belongs_to("a", "d/snapshots/a.copy.db.gz"));
+    }
 }

@@ -1,7 +1,7 @@
 //! `quorate-backup`: saves snapshots and revisions of a cluster, and restores them.
 //!
 //! ```text
-//!   save      member ── Snapshot ──▶ DIRECTORY/snapshots/NAME.db.gz, then NAME.json
+//!   save      member ── Snapshot ──▶ DIRECTORY/snapshots/NAME.ATTEMPT.db.gz, then its manifest
 //!   archive   member ── Watch ─────▶ DIRECTORY/revisions/FIRST-LAST.gz, then head.json
 //!   restore   a snapshot, and the revisions after it ──▶ the data directory of a new cluster
 //!   delete    a snapshot, and the revisions that no other snapshot needs

@@ -58,8 +58,8 @@ impl Replay {
     /// Checks that the target is between the snapshot with this key and the end of its archive.
     pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Self> {
         const NO_ARCHIVE: &str = "there is no archive of revisions for this snapshot; restore it without a revision or a time";
-        let (directory, name) = Directory::of_snapshot(key).context(NO_ARCHIVE)?;
-        let manifest = directory.manifest(name);
+        let (directory, attempt) = Directory::of_snapshot(key).context(NO_ARCHIVE)?;
+        let manifest = directory.manifest(attempt);
         let manifest: Manifest = store.get_json(&manifest)?.with_context(|| {
             format!("{manifest} is missing, so the archive cannot be applied to this snapshot; use another backup, or restore this one without a revision or a time")
         })?;

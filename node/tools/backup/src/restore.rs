@@ -141,8 +141,8 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
 
 /// A snapshot of etcdctl has no manifest, and a restore must not depend on one.
 fn snapshot_time(store: &Store, key: &str) -> Option<Timestamp> {
-    let (directory, name) = Directory::of_snapshot(key)?;
-    let manifest: Manifest = store.get_json(&directory.manifest(name)).ok()??;
+    let (directory, attempt) = Directory::of_snapshot(key)?;
+    let manifest: Manifest = store.get_json(&directory.manifest(attempt)).ok()??;
     Some(manifest.time)
 }
 

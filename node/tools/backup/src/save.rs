@@ -21,7 +21,7 @@ use jiff::Timestamp;
 
 use crate::codec::{Hashing, hex};
 use crate::database::{self, Database};
-use crate::layout::{Directory, Manifest};
+use crate::layout::{Directory, Manifest, new_attempt};
 use crate::member::{self, CALL_TIMEOUT, Member, STREAM_TIMEOUT, within};
 use crate::progress::Progress;
 use crate::store::{self, Store};
@@ -65,12 +65,15 @@ struct Received {
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
-    let manifest_key = flags.directory.manifest(&flags.name);
-    if let Some(manifest) = store.get_json::<Manifest>(&manifest_key)? {
+    let directory = &flags.directory;
+    let (manifests, _) = directory.attempts(&store, &flags.name)?;
+    if let Some(key) = manifests.first()
+        && let Some(manifest) = store.get_json::<Manifest>(key)?
+    {
         return Ok(serde_json::to_string(&manifest)?);
     }
     // A damaged archive must not prevent snapshots.
-    if let Ok(Some(head)) = flags.directory.read_head(&store) {
+    if let Ok(Some(head)) = directory.read_head(&store) {
         head.check_key(&store)?;
     }
     let scratch =
@@ -79,10 +82,9 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let received = receive_with_retries(&flags.member, &file, progress)?;
 
     progress.step("uploading the snapshot");
-    let key = flags
-        .directory
-        .snapshot(&flags.name, store.codec.extension());
-    store.delete_unfinished(&key);
+    directory.delete_unfinished(&store, &flags.name);
+    let attempt = new_attempt(&flags.name)?;
+    let key = directory.snapshot(&attempt, store.codec.extension());
     let database = progress.reading(File::open(&file)?, file.metadata()?.len());
     let mut encoded = Hashing::new(store.codec.encode(database.chain(&received.checksum[..]))?);
     let size_bytes = store.put(&key, &mut encoded)?;
@@ -108,7 +110,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
         cluster_id: received.cluster_id,
         time: received.time,
     };
-    store.put_json(&manifest_key, &manifest)?;
+    store.put_json(&directory.manifest(&attempt), &manifest)?;
     Ok(serde_json::to_string(&manifest)?)
 }
 

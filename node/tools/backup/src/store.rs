@@ -184,13 +184,18 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the temporary files that killed uploads of an object have left in a directory. In S3
-    /// that is the task of a lifecycle rule.
-    pub(crate) fn delete_unfinished(&self, key: &str) {
+    /// Deletes the temporary files, `NAME#NUMBER`, that killed uploads of the selected names have
+    /// left in a directory. In S3 that is the task of a lifecycle rule.
+    pub(crate) fn delete_unfinished(&self, directory: &str, select: impl Fn(&str) -> bool) {
         let Some(root) = &self.root else { return };
-        let mut attempt = 1;
-        while std::fs::remove_file(root.join(format!("{key}#{attempt}"))).is_ok() {
-            attempt += 1;
+        let entries = std::fs::read_dir(root.join(directory));
+        for entry in entries.into_iter().flatten().flatten() {
+            if let Some((name, _)) = entry.file_name().to_string_lossy().rsplit_once('#')
+                && select(name)
+                && let Err(error) = std::fs::remove_file(entry.path())
+            {
+                eprintln!("{} remains in the store: {error}", entry.path().display());
+            }
         }
     }
 }

@@ -272,7 +272,8 @@ fn a_slow_backup_survives_the_loss_of_its_pod_and_of_its_cluster() {
         .cluster
         .kubectl(&["delete", "qb", "slow", "--wait=false"]);
     scene.until_warning(BACKUP, "DeletionFailed");
-    assert_eq!(scene.s3.files("snapshots").len(), 2);
+    // The upload of the first Pod may have arrived too, but it has no manifest.
+    assert_eq!(scene.s3.files(".json").len(), 1);
     scene.s3.inject(Fault::None);
     scene.cluster.kubectl(&["delete", "pod", "slow-delete"]);
     scene.until_gone("quoratebackups", "slow");

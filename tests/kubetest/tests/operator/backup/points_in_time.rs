@@ -274,7 +274,7 @@ fn a_gap_in_the_archive_is_never_skipped() {
     assert_eq!(head["startRevision"], 7);
     drop(archiver);
     fs::remove_file(tool.s3.files("revisions/0").pop().unwrap()).unwrap();
-    fs::write(tool.s3.file("d/snapshots/first.json"), "{").unwrap();
+    fs::write(&tool.s3.files("d/snapshots/first.")[1], "{").unwrap();
     assert_contains(
         &outcome(tool.command("delete").arg("--name=other")).unwrap(),
         " 0 objects",

@@ -207,10 +207,7 @@ fn faults_of_the_store_are_survived_or_explained() {
     // Two parts.
     tool.data.fill(18);
     for (fault, expected) in [
-        (
-            Fault::CutUploads(u32::MAX),
-            "cannot write d/snapshots/one.db.gz",
-        ),
+        (Fault::CutUploads(u32::MAX), "cannot write d/snapshots/one."),
         (Fault::Full, "free space"),
         (Fault::Skew, "synchronize the clocks"),
         (Fault::Flip, "the verification failed"),
@@ -242,6 +239,55 @@ fn faults_of_the_store_are_survived_or_explained() {
     assert_eq!(tool.s3.inject(Fault::CutDownloads(2)), Fault::CutUploads(0));
     tool.assert_same_data(&tool.restore(&manifest, &[]));
     assert_eq!(tool.s3.inject(Fault::None), Fault::CutDownloads(0));
+}
+
+/// The first command stands for a Pod on an unreachable node, or for a request that a proxy still holds.
+#[test]
+fn a_late_upload_does_not_replace_the_snapshot_of_the_next_attempt() {
+    let Some(tool) = Tool::start("a_late_upload", Kind::Quorate) else {
+        return;
+    };
+    tool.data.fill(3);
+    tool.s3.inject(Fault::Stall);
+    let mut late = Process::start(
+        tool.command("save")
+            .arg("--name=one")
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped()),
+    );
+    let mut log = BufReader::new(late.0.stderr.take().unwrap()).lines();
+    assert!(log.any(|line| line.unwrap().contains("uploading")));
+
+    tool.data.put("a", "1");
+    let direct = format!("--s3-endpoint={}", tool.s3.direct_url);
+    let manifest = outcome(tool.command("save").args(["--name=one", &direct])).unwrap();
+    tool.s3.inject(Fault::None);
+    assert!(late.0.wait().unwrap().success());
+    tool.assert_same_data(&tool.restore(&serde_json::from_str(&manifest).unwrap(), &[]));
+
+    assert_eq!(tool.s3.files("snapshots").len(), 4);
+    outcome(tool.command("delete").arg("--name=one")).unwrap();
+    assert!(tool.s3.files("snapshots").is_empty());
+}
+
+#[test]
+fn only_the_unfinished_files_of_the_same_backup_are_deleted_from_a_volume() {
+    let Some(mut tool) = Tool::start("only_the_unfinished_files", Kind::Quorate) else {
+        return;
+    };
+    let volume = tool.s3.file("");
+    tool.flags = vec![format!("--store={}", volume.display())];
+    tool.save("two").unwrap();
+    let [own, other] =
+        ["one", "one.two"].map(|name| volume.join(format!("d/snapshots/{name}.0123abcd.db.gz#1")));
+    for command in ["save", "delete"] {
+        for file in [&own, &other] {
+            fs::write(file, "a part").unwrap();
+        }
+        outcome(tool.command(command).arg("--name=one")).unwrap();
+        assert!(!own.exists() && other.exists(), "{command}");
+    }
+    assert_eq!(tool.s3.files("snapshots").len(), 3);
 }
 
 /// The protocol of EKS Pod Identity: an agent exchanges the Pod's token for credentials.
