@@ -151,9 +151,7 @@ async fn follow(
         (None, Some(pod), cluster) if cluster.is_some() || task::is_running(pod) => {
             running(shared.describe(pod).await.message)
         }
-        (.., None) => failed(format!(
-            "QuorateCluster {name} was deleted or recovered during the backup"
-        )),
+        (result, _, None) => failed(without_cluster(name, result.and_then(Result::err))),
         (Some(Err(error)), Some(pod), _) if !is_evicted(pod) => failed(error),
         (_, Some(_), _) => running("the Pod was deleted; another one follows".to_owned()),
         (_, None, Some((cluster, tls))) => {
@@ -161,6 +159,15 @@ async fn follow(
             running(creation_message(&shared.create_pod(backup, build).await))
         }
     })
+}
+
+/// The error of the Pod may have another cause than the missing cluster.
+fn without_cluster(name: &str, error: Option<String>) -> String {
+    let error = error.map(|error| format!("; the Pod reported: {error}"));
+    format!(
+        "QuorateCluster {name} was deleted or recovered during the backup{}",
+        error.unwrap_or_default()
+    )
 }
 
 fn completed(backup: &QuorateBackup, manifest: &str, status: &mut QuorateBackupStatus) -> State {
