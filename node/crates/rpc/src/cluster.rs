@@ -185,7 +185,9 @@ pub(crate) fn check_encoded_urls(request: &bytes::Bytes) -> Result<(), Status> {
     // The request has one other field.
     if api::nesting::fields_exceed(request, PEER_URLS_MAX + 1) {
         crate::limits::Limit::PeerUrls.count();
-        let reason = format!("the request has more than {PEER_URLS_MAX} peer URLs");
+        let reason = format!(
+            "the request has more than {PEER_URLS_MAX} peer URLs; list only those of one member"
+        );
         return Err(api::Error::MemberBadUrls.with_reason(reason).into());
     }
     Ok(())

@@ -291,7 +291,7 @@ pub(crate) fn check_encoded_txn(request: &Bytes, ops_max: usize) -> Result<(), S
     match api::nesting::txn_exceeds(request, max) {
         Some(false) => Ok(()),
         Some(true) => Err(invalid_txn(api::Error::TooManyOps.with_reason(format!(
-            "the transaction and those in it have more than {max} comparisons and operations"
+            "the transaction and those in it have more than {max} comparisons and operations; split it, or raise --max-txn-ops"
         )))),
         None => Err(grpc::undecodable()),
     }
