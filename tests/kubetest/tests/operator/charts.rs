@@ -530,6 +530,13 @@ fn the_cluster_chart_creates_a_cluster_from_its_values() {
         &["install", "orders", path, "-n", n, "--set=paused=true"],
     );
     assert!(notes.contains("quoratecluster/orders"), "{notes}");
+    assert!(notes.contains(&format!("http://orders.{n}.svc")), "{notes}");
+    let with_tls = ["--set=paused=true", "--set=tls.enabled=true"];
+    let notes = ok(
+        world,
+        &[&["install", "tls", path, "-n", n][..], &with_tls].concat(),
+    );
+    assert!(notes.contains(&format!("https://tls.{n}.svc")), "{notes}");
     assert_eq!(
         (spec("replicas"), spec("version"), spec("storage.size")),
         ("3".into(), "0.1.0".into(), "8Gi".into())

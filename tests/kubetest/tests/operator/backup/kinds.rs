@@ -314,6 +314,9 @@ fn a_slow_restore_shows_its_progress_and_delays_the_deletion_of_its_snapshot() {
         let restored = scene.restored(name);
         assert!(restored.all().eq(data.all()));
     }
+    until_contains(r#""reason":"Restored""#, || {
+        json!(scene.cluster.list("events"))
+    });
 }
 
 #[test]
