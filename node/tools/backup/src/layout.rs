@@ -24,9 +24,8 @@ pub(crate) fn new_attempt(backup: &str) -> Result<String> {
     Ok(format!("{backup}.{}", hex(random)))
 }
 
-/// Whether a key or file name is that of a snapshot or a manifest of this backup.
-fn belongs_to(backup: &str, key: &str) -> bool {
-    let file = key.rsplit('/').next().unwrap_or(key);
+/// Whether a path below `snapshots/` is that of a snapshot or a manifest of this backup.
+fn belongs_to(backup: &str, file: &str) -> bool {
     let of_snapshot = |extension: &&str| file.strip_suffix(extension)?.strip_suffix(".db.");
     let attempt = file
         .strip_suffix(".json")
@@ -71,7 +70,9 @@ impl Directory {
         store: &Store,
         backup: &str,
     ) -> Result<(Vec<String>, Vec<String>)> {
-        let of_backup = |key: String, _| belongs_to(backup, &key).then_some(key);
+        let prefix = format!("{}/", self.snapshots());
+        let of_backup =
+            |key: String, _| belongs_to(backup, key.strip_prefix(&prefix)?).then_some(key);
         let mut keys = store.list(&self.snapshots(), of_backup)?;
         keys.sort();
         Ok(keys.into_iter().partition(|key| key.ends_with(".json")))
@@ -250,16 +251,17 @@ mod tests {
 
     #[test]
     fn an_object_belongs_to_one_backup() {
-        let (directory, attempt) = (Directory::from("d"), new_attempt("a").expect("a name"));
-        let snapshots = EXTENSIONS.map(|extension| directory.snapshot(&attempt, extension));
-        for key in snapshots.iter().chain([&directory.manifest(&attempt)]) {
-            assert!(belongs_to("a", key), "{key}");
-            assert!(!belongs_to(&attempt, key) && !belongs_to("", key), "{key}");
+        let attempt = new_attempt("a").expect("a name");
+        for extension in ["db.gz", "db.gz.enc", "json"] {
+            let file = format!("{attempt}.{extension}");
+            assert!(belongs_to("a", &file), "{file}");
+            assert!(!belongs_to(&attempt, &file), "{file}");
+            assert!(!belongs_to("a", &format!("copies/{file}")), "{file}");
         }
         for other in ["a.b", "ab", "a.0123abcd", "a.0123abcd.db.gz"] {
             let attempt = new_attempt(other).expect("a name");
-            assert!(!belongs_to("a", &directory.manifest(&attempt)), "{other}");
+            assert!(!belongs_to("a", &format!("{attempt}.json")), "{other}");
         }
-        assert!(!belongs_to("a", "d/snapshots/a.copy.db.gz"));
+        assert!(!belongs_to("a", "a.copy.db.gz"));
     }
 }

@@ -66,10 +66,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
     let directory = &flags.directory;
-    let (manifests, _) = directory.attempts(&store, &flags.name)?;
-    if let Some(key) = manifests.first()
-        && let Some(manifest) = store.get_json::<Manifest>(key)?
-    {
+    if let Some(manifest) = saved(&store, flags)? {
         return Ok(serde_json::to_string(&manifest)?);
     }
     // A damaged archive must not prevent snapshots.
@@ -93,10 +90,15 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     std::fs::remove_file(&file)?;
     let restored = Database::download(&store, &key, &sha256, &file, progress)
         .and_then(|restored| compare(&restored, &received).map(|()| restored));
-    if restored.is_err()
+    // Another attempt may have completed meanwhile, and a backup has only one snapshot.
+    let other = saved(&store, flags).unwrap_or_default();
+    if (restored.is_err() || other.is_some())
         && let Err(error) = store.delete([key.clone()])
     {
         eprintln!("{key} remains in the store: {error:#}");
+    }
+    if let Some(manifest) = other {
+        return Ok(serde_json::to_string(&manifest)?);
     }
     let restored = restored.context("the verification failed")?;
     let manifest = Manifest {
@@ -112,6 +114,14 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     };
     store.put_json(&directory.manifest(&attempt), &manifest)?;
     Ok(serde_json::to_string(&manifest)?)
+}
+
+/// The manifest of a completed attempt.
+fn saved(store: &Store, flags: &Flags) -> Result<Option<Manifest>> {
+    let (manifests, _) = flags.directory.attempts(store, &flags.name)?;
+    manifests
+        .first()
+        .map_or(Ok(None), |key| store.get_json(key))
 }
 
 fn receive_with_retries(

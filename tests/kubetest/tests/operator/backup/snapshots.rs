@@ -264,8 +264,10 @@ fn a_late_upload_does_not_replace_the_snapshot_of_the_next_attempt() {
     tool.s3.inject(Fault::None);
     assert!(late.0.wait().unwrap().success());
     tool.assert_same_data(&tool.restore(&serde_json::from_str(&manifest).unwrap(), &[]));
+    assert_eq!(tool.s3.files("snapshots").len(), 2);
 
-    assert_eq!(tool.s3.files("snapshots").len(), 4);
+    // An attempt that is killed during its verification leaves a snapshot without a manifest.
+    fs::write(tool.s3.file("d/snapshots/one.0123abcd.db.gz"), "data").unwrap();
     outcome(tool.command("delete").arg("--name=one")).unwrap();
     assert!(tool.s3.files("snapshots").is_empty());
 }
