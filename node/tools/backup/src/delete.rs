@@ -1,5 +1,7 @@
 //! `delete`: removes a snapshot, and the revisions before the oldest remaining one.
 
+use std::time::{Duration, Instant};
+
 use anyhow::Result;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
@@ -9,6 +11,11 @@ use crate::store::{self, Store};
 
 /// An archive that was not written for this time has no archiver.
 const ABANDONED: SignedDuration = SignedDuration::from_hours(1);
+/// An archiver writes the head more often than this.
+const HEAD_AGE_MAX: SignedDuration = SignedDuration::from_secs(10);
+/// Enough for an archiver to stop and for its last head to exceed [`HEAD_AGE_MAX`].
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
@@ -18,7 +25,7 @@ pub(crate) struct Flags {
     /// The name of the snapshot
     #[arg(long)]
     name: String,
-    /// No archiver writes to the directory, so delete the archive with the last snapshot
+    /// Delete the archive with the last snapshot, unless an archiver still writes to it
     #[arg(long)]
     abandoned: bool,
     #[command(flatten)]
@@ -32,13 +39,27 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
     store.delete(manifests)?;
     store.delete(snapshots)?;
     directory.delete_unfinished(&store, &flags.name);
-    let unneeded = unneeded_revisions(&store, directory, flags.abandoned)?;
+    let abandoned = flags.abandoned && !has_archiver(&store, directory)?;
+    let unneeded = unneeded_revisions(&store, directory, abandoned)?;
     let count = unneeded.len();
     store.delete(unneeded)?;
     Ok(format!(
         "deleted the snapshot {} and {count} objects of the archive",
         flags.name
     ))
+}
+
+/// A Pod may start long after its creation, when a schedule uses the directory again.
+fn has_archiver(store: &Store, directory: &Directory) -> Result<bool> {
+    let is_recent = |head: Head| Timestamp::now().duration_since(head.time) <= HEAD_AGE_MAX;
+    let start = Instant::now();
+    while directory.read_head(store)?.is_some_and(is_recent) {
+        if start.elapsed() > STOP_TIMEOUT {
+            return Ok(true);
+        }
+        std::thread::sleep(POLL);
+    }
+    Ok(false)
 }
 
 fn unneeded_revisions(

@@ -403,3 +403,21 @@ fn a_long_history_is_compacted_during_the_restore() {
     let size = fs::metadata(member.database()).unwrap().len();
     assert!(size < 40 << 20, "{size}");
 }
+
+#[test]
+fn a_late_deletion_keeps_an_archive_that_is_in_use_again() {
+    let Some(tool) = Tool::start("a_late_deletion", Kind::Quorate) else {
+        return;
+    };
+    tool.save("last").unwrap();
+    let archiver = tool.archiver();
+    tool.until_archived();
+    tool.data.put("a", "1");
+    tool.until_archived();
+    let delete = || outcome(tool.command("delete").args(["--name=last", "--abandoned"])).unwrap();
+    assert_contains(&delete(), " 0 objects");
+    assert!(tool.s3.files("snapshots").is_empty());
+    drop(archiver);
+    delete();
+    assert!(tool.s3.files("revisions/").is_empty());
+}
