@@ -48,9 +48,7 @@ impl Key {
     }
 
     pub(crate) fn encrypt<R: Read>(&self, source: R) -> Result<Chunks<R>> {
-        let mut salt = [0; SALT_BYTES];
-        let filled = SystemRandom::new().fill(&mut salt);
-        filled.map_err(|_| anyhow!("the system provides no random numbers"))?;
+        let salt = random::<SALT_BYTES>()?;
         let mut chunks = self.chunks(source, &salt, Direction::Encrypt)?;
         chunks.output = Cursor::new([&MAGIC[..], &salt].concat());
         Ok(chunks)
@@ -141,6 +139,14 @@ impl<R: Read> Read for Chunks<R> {
         }
         self.output.read(buffer)
     }
+}
+
+/// Bytes from the system's secure generator.
+pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map_err(|_| anyhow!("the system provides no random numbers"))?;
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use api::mvccpb::Event;
 use jiff::Timestamp;
-use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{EXTENSIONS, hex};
+use crate::encryption::random;
 use crate::store::Store;
 
 const ATTEMPT_BYTES: usize = 4;
@@ -18,10 +18,7 @@ const ATTEMPT_BYTES: usize = 4;
 /// The name of a backup with a random suffix. An upload of a killed or unreachable Pod can arrive at
 /// any time, so no two attempts to save a backup may write to the same key.
 pub(crate) fn new_attempt(backup: &str) -> Result<String> {
-    let mut random = [0; ATTEMPT_BYTES];
-    let filled = SystemRandom::new().fill(&mut random);
-    filled.map_err(|_| anyhow!("the system provides no random numbers"))?;
-    Ok(format!("{backup}.{}", hex(random)))
+    Ok(format!("{backup}.{}", hex(random::<ATTEMPT_BYTES>()?)))
 }
 
 /// Whether a path below `snapshots/` is that of a snapshot or a manifest of this backup.
