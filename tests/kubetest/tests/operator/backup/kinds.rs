@@ -265,7 +265,7 @@ fn a_slow_backup_survives_the_loss_of_its_pod_and_of_its_cluster() {
         "was deleted or recovered during the backup",
     );
     scene.s3.inject(Fault::None);
-    scene.until(BACKUP, "slow", "BackupCompleted");
+    let snapshot = &scene.until(BACKUP, "slow", "BackupCompleted")["snapshot"];
 
     scene.s3.inject(Fault::Skew);
     scene
@@ -274,6 +274,7 @@ fn a_slow_backup_survives_the_loss_of_its_pod_and_of_its_cluster() {
     scene.until_warning(BACKUP, "DeletionFailed");
     // The upload of the first Pod may have arrived too, but it has no manifest.
     assert_eq!(scene.s3.files(".json").len(), 1);
+    assert!(scene.s3.file(text(&snapshot["key"])).exists());
     scene.s3.inject(Fault::None);
     scene.cluster.kubectl(&["delete", "pod", "slow-delete"]);
     scene.until_gone("quoratebackups", "slow");

@@ -207,13 +207,21 @@ fn faults_of_the_store_are_survived_or_explained() {
     // Two parts.
     tool.data.fill(18);
     for (fault, expected) in [
-        (Fault::CutUploads(u32::MAX), "cannot write d/snapshots/one."),
+        (
+            Fault::CutUploads(u32::MAX),
+            "cannot write d/snapshots/one.ATTEMPT.db.gz",
+        ),
         (Fault::Full, "free space"),
         (Fault::Skew, "synchronize the clocks"),
         (Fault::Flip, "the verification failed"),
     ] {
         tool.s3.inject(fault);
-        assert_contains(&tool.save("one").unwrap_err(), expected);
+        let mut error = tool.save("one").unwrap_err();
+        // The attempt is random.
+        if let Some((start, _)) = error.split_once(".db.gz") {
+            error.replace_range(start.len() - 8..start.len(), "ATTEMPT");
+        }
+        assert_contains(&error, expected);
         assert!(
             tool.s3.files("snapshots").is_empty() && tool.s3.files("multipart").is_empty(),
             "{fault:?}"
