@@ -165,7 +165,7 @@ async fn follow(
 fn without_cluster(name: &str, error: Option<String>) -> String {
     let error = error.map(|error| format!("; the Pod reported: {error}"));
     format!(
-        "QuorateCluster {name} was deleted or recovered during the backup{}",
+        "QuorateCluster {name} was deleted or recovered during the backup; create a new backup when it is available{}",
         error.unwrap_or_default()
     )
 }
