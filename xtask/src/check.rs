@@ -7,20 +7,15 @@ use crate::{Result, build, edges, runner, steps, suites, tidy};
 /// `cargo xtask check`
 pub(crate) fn command() -> Result<()> {
     steps::step("fmt", &mut steps::cargo(&["fmt", "--all", "--", "--check"]))?;
-    steps::step("clippy", &mut clippy())?;
+    steps::step("clippy", &mut clippy("--all-targets"))?;
+    // `--all-targets` omits the tests that need failpoints, because they have `test = false`.
+    steps::step("clippy, failpoint tests", &mut clippy("--test=robustness"))?;
     println!("== tidy");
     tidy::command()
 }
 
-fn clippy() -> Command {
-    steps::cargo(&[
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ])
+fn clippy(targets: &str) -> Command {
+    steps::cargo(&["clippy", "--workspace", targets, "--", "-D", "warnings"])
 }
 
 /// `cargo xtask crds`: generates `crds/` and the charts' CRDs, values schema and RBAC rules from

@@ -14,18 +14,18 @@ use crate::etcd_suites::{Suite, lock_ports, module, publish};
 /// to six minutes, and a function has at most ten.
 const TIMEOUT: &str = "1h";
 
-pub const ROBUSTNESS: Suite = Suite {
+pub(crate) const ROBUSTNESS: Suite = Suite {
     name: "robustness",
     program: "etcd-robustness-test",
 };
 
 /// A case of `TestHTTPHealthHandler` that is left out, because it expects that a slow write blocks
 /// reads.
-pub const BLOCKED_READS: &str =
+pub(crate) const BLOCKED_READS: &str =
     "^TestHTTPHealthHandler$/^slow_buffer_write_back_with_auth_enabled$";
 
 /// Runs functions, separated by `|`. Panics if one of their cases fails or is skipped.
-pub fn run(suite: &Suite, functions: &str) {
+pub(crate) fn run(suite: &Suite, functions: &str) {
     let program = |name: &str| {
         tool(name).unwrap_or_else(|| {
             panic!("{name} is missing; run `cargo xtask more etcd-regressions`, which builds it")
