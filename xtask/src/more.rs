@@ -233,14 +233,14 @@ const LONG_SUITES: &[LongSuite] = &[
     // One scenario for each change that the operator makes; the operator is killed right after this
     // change.
     LongSuite {
-        name: "operator-ends",
+        name: "operator-kills",
         packages: &["kubetest"],
         only: &["crash::one_kill"],
         seeds: Seeds::None,
         cases: 0,
         environment: &[
             ("QUORATE_OPERATOR", "whole"),
-            ("QUORATE_OPERATOR_ENDS", "from 1"),
+            ("QUORATE_OPERATOR_KILLS", "from 1"),
         ],
         at_once: 1,
         rounds: 1,

@@ -6,7 +6,7 @@
 //! only a test that hangs is killed and fails.
 //!
 //! A test that cannot run appends the line `name<TAB>reason` to the file that the environment
-//! variable `QUORATE_LEFT_OUT` names, and returns. It counts as skipped.
+//! variable `QUORATE_SKIPPED_FILE` names, and returns. It counts as skipped.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -558,7 +558,10 @@ impl SkippedTests {
 
     /// The environment variable that names the file.
     pub(crate) fn variable(&self) -> (String, String) {
-        ("QUORATE_LEFT_OUT".into(), self.file.display().to_string())
+        (
+            "QUORATE_SKIPPED_FILE".into(),
+            self.file.display().to_string(),
+        )
     }
 
     /// The skipped tests with the reasons.

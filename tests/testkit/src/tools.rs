@@ -42,14 +42,14 @@ pub fn quorate() -> PathBuf {
 /// Reports that a test was skipped. The test runner prints the reasons at its end.
 pub fn report_skipped_test(test: &str, reason: &str) {
     eprintln!("skipped: {test}: {reason}");
-    if let Some(path) = std::env::var_os("QUORATE_LEFT_OUT") {
+    if let Some(path) = std::env::var_os("QUORATE_SKIPPED_FILE") {
         let line = format!("{test}\t{reason}\n");
         std::fs::OpenOptions::new()
             .create(true)
             .append(true)
             .open(path)
             .and_then(|mut file| file.write_all(line.as_bytes()))
-            .expect("the file of QUORATE_LEFT_OUT is writable");
+            .expect("the file of QUORATE_SKIPPED_FILE is writable");
     }
 }
 

@@ -23,7 +23,7 @@ fn pair(files: &Files) -> Option<KeyPairFiles> {
 
 /// The server's view of a connection.
 #[derive(Debug, PartialEq)]
-enum Seen {
+enum Outcome {
     Opened(Option<String>),
     Rejected,
 }
@@ -31,7 +31,7 @@ enum Seen {
 /// A server that echoes four bytes on each connection.
 struct Server {
     address: SocketAddr,
-    seen: mpsc::Receiver<Seen>,
+    seen: mpsc::Receiver<Outcome>,
 }
 
 fn serve(port: Port) -> Server {
@@ -47,10 +47,10 @@ fn serve(port: Port) -> Server {
                 tokio::spawn(async move {
                     let opened = port.open(socket, remote, |socket: Socket| socket).await;
                     let Some(mut opened) = opened else {
-                        return report.send(Seen::Rejected);
+                        return report.send(Outcome::Rejected);
                     };
                     let name = opened.common_name.as_deref().map(str::to_owned);
-                    let sent = report.send(Seen::Opened(name));
+                    let sent = report.send(Outcome::Opened(name));
                     let mut bytes = [0; 4];
                     if opened.stream.read_exact(&mut bytes).await.is_ok() {
                         let _ = opened.stream.write_all(&bytes).await;
@@ -146,7 +146,7 @@ fn a_client_is_identified_by_its_verified_certificate() {
     let client = all.issue("alice", 2);
     assert_eq!(echo(server.address, &all.client(&client)), Ok(()));
     let seen = server.seen.recv().expect("a connection");
-    assert_eq!(seen, Seen::Opened(Some("alice".to_owned())));
+    assert_eq!(seen, Outcome::Opened(Some("alice".to_owned())));
 
     let without = Settings {
         certificate: None,
@@ -154,13 +154,13 @@ fn a_client_is_identified_by_its_verified_certificate() {
     };
     let error = echo(server.address, &without).expect_err("no certificate");
     assert_eq!(error, "remote error: tls: certificate required");
-    assert_eq!(server.seen.recv(), Ok(Seen::Rejected));
+    assert_eq!(server.seen.recv(), Ok(Outcome::Rejected));
 
     let other = tempfile::tempdir().expect("a directory");
     let other = Authority::new(other.path(), "other").issue(&Request::default());
     let error = echo(server.address, &all.client(&other)).expect_err("another authority");
     assert_eq!(error, "remote error: tls: unknown certificate authority");
-    assert_eq!(server.seen.recv(), Ok(Seen::Rejected));
+    assert_eq!(server.seen.recv(), Ok(Outcome::Rejected));
 
     let expired = all.ca.issue(&Request {
         file: "expired",
@@ -346,7 +346,7 @@ fn a_client_with_the_wrong_protocol_gets_an_answer() {
         error,
         "tls: first record does not look like a TLS handshake"
     );
-    assert_eq!(plain.seen.recv(), Ok(Seen::Rejected));
+    assert_eq!(plain.seen.recv(), Ok(Outcome::Rejected));
 }
 
 #[test]

@@ -368,7 +368,7 @@ fn killing_the_operator_at_any_request_has_no_effect() {
 }
 
 /// In each scenario only the first operator is disconnected, at a different change each time. A
-/// whole run has `QUORATE_OPERATOR_ENDS` scenarios, selected by the seed, or one for each change from
+/// whole run has `QUORATE_OPERATOR_KILLS` scenarios, selected by the seed, or one for each change from
 /// the given one on with `from N`. For `every N`, see [`kills_at_a_distance`].
 #[test]
 fn one_kill_at_any_change_has_no_effect() {
@@ -379,14 +379,14 @@ fn one_kill_at_any_change_has_no_effect() {
         Scenario::start(world, word, steps).run(steps, move || first.take());
     };
     if !whole() {
-        return one("one-end", &BOOTSTRAP_SCENARIO, Cut::After(7));
+        return one("one-kill", &BOOTSTRAP_SCENARIO, Cut::After(7));
     }
     let seed = Rng::seed();
     let mut rng = Rng::new(seed);
-    let selected = std::env::var("QUORATE_OPERATOR_ENDS").unwrap_or_else(|_| "6".to_owned());
+    let selected = std::env::var("QUORATE_OPERATOR_KILLS").unwrap_or_else(|_| "6".to_owned());
     let number = |text: &str| -> usize {
         text.parse()
-            .expect("QUORATE_OPERATOR_ENDS is a number, or `from` or `every` and a number")
+            .expect("QUORATE_OPERATOR_KILLS is a number, or `from` or `every` and a number")
     };
     if let Some(distance) = selected.strip_prefix("every ") {
         return kills_at_a_distance(world, number(distance));
@@ -405,7 +405,11 @@ fn one_kill_at_any_change_has_no_effect() {
     };
     eprintln!("{test}: QUORATE_SEED_FIRST={seed}, killed after changes {changes:?} of {most}");
     in_parallel(parallel, changes, |change| {
-        one(&format!("end-{change}"), &FULL_SCENARIO, Cut::After(change));
+        one(
+            &format!("kill-{change}"),
+            &FULL_SCENARIO,
+            Cut::After(change),
+        );
     });
 }
 
@@ -417,7 +421,7 @@ fn kills_at_a_distance(world: &'static World, distance: usize) {
         (1..=distance).collect(),
         |first| {
             let mut cuts = std::iter::once(first).chain(std::iter::repeat(distance));
-            Scenario::start(world, &format!("ends-{first}"), &FULL_SCENARIO)
+            Scenario::start(world, &format!("kills-{first}"), &FULL_SCENARIO)
                 .run(&FULL_SCENARIO, || cuts.next().map(Cut::After));
         },
     );

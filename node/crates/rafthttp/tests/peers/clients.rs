@@ -11,19 +11,19 @@ use raftpb::{MemberId, MessageType as Type};
 use crate::support::*;
 
 /// A received request: the number of its connection, and its path.
-type Seen = Arc<Mutex<Vec<(usize, String)>>>;
+type Requests = Arc<Mutex<Vec<(usize, String)>>>;
 
 /// A peer that accepts every POST, rejects all streams, and records the requests.
-fn peer() -> (SocketAddr, Seen) {
+fn peer() -> (SocketAddr, Requests) {
     peer_that_answers(usize::MAX)
 }
 
 /// The same, but it answers only `answers_max` requests on each connection: it reads the next one
 /// and closes the connection.
-fn peer_that_answers(answers_max: usize) -> (SocketAddr, Seen) {
+fn peer_that_answers(answers_max: usize) -> (SocketAddr, Requests) {
     let listener = listen();
     let address = listener.local_addr().unwrap();
-    let seen = Seen::default();
+    let seen = Requests::default();
     let shared = seen.clone();
     std::thread::spawn(move || {
         for (number, tcp) in listener.incoming().enumerate() {
@@ -34,7 +34,7 @@ fn peer_that_answers(answers_max: usize) -> (SocketAddr, Seen) {
     (address, seen)
 }
 
-fn serve(tcp: &TcpStream, number: usize, seen: &Seen, answers_max: usize) -> Option<()> {
+fn serve(tcp: &TcpStream, number: usize, seen: &Requests, answers_max: usize) -> Option<()> {
     let mut reader = BufReader::new(tcp);
     for count in 0.. {
         let mut first = String::new();

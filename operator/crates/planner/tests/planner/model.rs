@@ -229,7 +229,7 @@ impl Search {
 fn events(world: &World, all: bool, next: &mut Vec<(String, World, u8, u8)>) {
     for number in world.members.keys().copied() {
         if let Some(event) = world.next_event(number)
-            && (all || event == Event::Seen)
+            && (all || event == Event::FailureObserved)
         {
             let mut then = world.clone();
             then.apply_event(number, event);
@@ -434,8 +434,8 @@ fn converges(world: &World, converged: &mut HashSet<u128>) -> Result<(), String>
     end_interruptions(&mut world);
     // Each failure can be observed eventually. Until then an action may fail.
     for number in world.members.keys().copied().collect::<Vec<_>>() {
-        if world.next_event(number) == Some(Event::Seen) {
-            world.apply_event(number, Event::Seen);
+        if world.next_event(number) == Some(Event::FailureObserved) {
+            world.apply_event(number, Event::FailureObserved);
         }
     }
     let mut path = Vec::new();

@@ -1121,7 +1121,7 @@ impl World {
     pub(crate) fn next_event(&self, number: u64) -> Option<Event> {
         let member = self.members.get(&number)?;
         if member.unobserved {
-            return Some(Event::Seen);
+            return Some(Event::FailureObserved);
         }
         if member.silent || member.kubelet_dead {
             return None;
@@ -1190,7 +1190,7 @@ impl World {
 
     pub(crate) fn apply_event(&mut self, number: u64, event: Event) {
         match event {
-            Event::Seen => {
+            Event::FailureObserved => {
                 if let Some(member) = self.members.get_mut(&number) {
                     member.unobserved = false;
                 }
@@ -1657,7 +1657,7 @@ fn rename(kind: &mut OperationKind, to: &dyn Fn(&str) -> String) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A failure becomes visible.
-    Seen,
+    FailureObserved,
     /// A terminating Pod ends.
     Gone,
     /// A Pod starts, or fails to start.
