@@ -139,7 +139,7 @@ fn check_ops(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
 #[must_use]
 pub fn too_deep(depth: usize) -> Error {
     Error::TooManyOps.with_reason(format!(
-        "the transaction has {depth} levels of nested transactions; at most {TXN_DEPTH_MAX} are accepted"
+        "the transaction has {depth} levels of nested transactions; at most {TXN_DEPTH_MAX} are accepted; use fewer levels"
     ))
 }
 
@@ -157,13 +157,13 @@ fn check_total(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     let (ops, total_max) = (operations(request), operations_max(ops_max));
     if ops > total_max {
         return Err(Error::TooManyOps.with_reason(format!(
-            "the transaction and those in it have {ops} comparisons and operations; at most {total_max} are accepted"
+            "the transaction and those in it have {ops} comparisons and operations; at most {total_max} are accepted; split it, or raise --max-txn-ops"
         )));
     }
     let ranges_max = TXN_RANGES_MAX.max(LISTS_PER_LEVEL * ops_max);
     if ranges > ranges_max {
         return Err(Error::TooManyOps.with_reason(format!(
-            "the transaction and those in it compare or read {ranges} ranges; at most {ranges_max} are accepted"
+            "the transaction and those in it compare or read {ranges} ranges; at most {ranges_max} are accepted; split it, or raise --max-txn-ops"
         )));
     }
     Ok(())
@@ -212,7 +212,7 @@ pub fn check_visited_keys(view: &dyn ReadView, request: &TxnRequest) -> Result<u
     }
     if ranges > 1 && keys > TXN_VISITED_KEYS_MAX {
         return Err(Error::TooManyOps.with_reason(format!(
-            "the {ranges} ranges that the transaction compares or reads have {keys} keys; at most {TXN_VISITED_KEYS_MAX} are accepted"
+            "the {ranges} ranges that the transaction compares or reads have {keys} keys; at most {TXN_VISITED_KEYS_MAX} are accepted; split it, or use smaller ranges"
         )));
     }
     Ok(keys)
