@@ -12,6 +12,10 @@
 //!
 //! While a stream of the peer is open, the peer is active, regardless of other failures: the stream
 //! of a stopped peer ends with its connection or after the read timeout.
+//!
+//! A stream that breaks is always an interruption, as in etcd (`streamReader.run`). A peer that has
+//! restarted may connect before its old streams break; it then stays active, but counts as active
+//! only from the break on.
 
 use std::time::Instant;
 
@@ -51,11 +55,16 @@ impl Contact {
         self.succeeded(now)
     }
 
-    /// A stream from the peer has ended, for whatever reason. If it failed, [`Contact::failed`]
-    /// follows.
+    /// A stream from the peer has ended regularly.
     pub(crate) fn stream_closed(&mut self) {
         debug_assert!(self.open_streams > 0, "a stream is closed once");
         self.open_streams = self.open_streams.saturating_sub(1);
+    }
+
+    /// A stream from the peer has ended with an error. [`Contact::failed`] follows.
+    pub(crate) fn stream_broken(&mut self, now: Instant) {
+        self.stream_closed();
+        self.active_since = self.active_since.map(|_| now);
     }
 
     /// An attempt that began at `began` has failed; a stream's attempt begins with the last message
@@ -89,6 +98,20 @@ mod tests {
         assert!(!contact.failed(at(12)), "it was inactive already");
         assert!(contact.succeeded(at(20)));
         assert_eq!(contact.active_since(), Some(at(20)));
+    }
+
+    #[test]
+    fn a_broken_stream_is_an_interruption() {
+        let at = at();
+        let mut contact = Contact::default();
+        contact.stream_opened(at(1));
+        contact.stream_opened(at(2));
+        assert!(!contact.succeeded(at(100)), "the restarted peer connects");
+        for broken in [150, 160] {
+            contact.stream_broken(at(broken));
+            assert!(!contact.failed(at(50)));
+            assert_eq!(contact.active_since(), Some(at(broken)));
+        }
     }
 
     #[test]

@@ -171,6 +171,11 @@ impl Peer {
         self.contact.lock().stream_closed();
     }
 
+    /// See [`Contact::stream_broken`].
+    pub(crate) fn stream_broken(&self) {
+        self.contact.lock().stream_broken(Instant::now());
+    }
+
     fn log_active(&self, became_active: bool) {
         if became_active {
             tracing::info!(remote_peer_id = %self.id, "peer became active");

@@ -68,11 +68,11 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                 );
                 let mut last_message = std::time::Instant::now();
                 let ended = read(&shared, &peer, &url, kind, body, &mut last_message).await;
-                peer.stream_closed();
                 match &ended {
                     // The peer ended it regularly, for example for a newer connection.
-                    Ok(()) => {}
+                    Ok(()) => peer.stream_closed(),
                     Err(error) => {
+                        peer.stream_broken();
                         peer.failed(last_message, kind.name(), "read", &error.to_string());
                     }
                 }

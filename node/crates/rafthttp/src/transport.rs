@@ -246,7 +246,8 @@ impl Handle {
 
     /// Returns since when a peer has been active without interruption, or `None` if it is inactive.
     /// A stream or POST that succeeds makes it active. A failure makes it inactive, unless one of
-    /// its streams is open or something has succeeded since the failed attempt began.
+    /// its streams is open or something has succeeded since the failed attempt began. A stream that
+    /// breaks is an interruption even then.
     pub fn active_since(&self, id: MemberId) -> Option<Instant> {
         let peer = self.shared.find(id)?;
         (!peer.remote).then(|| peer.active_since()).flatten()

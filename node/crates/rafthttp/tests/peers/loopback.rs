@@ -231,6 +231,41 @@ fn a_failure_at_the_old_address_does_not_affect_the_streams_at_the_new_one() {
     assert_eq!(a.transport.active_since(b.id), since);
 }
 
+/// The strict reconfiguration check would otherwise count a voter that has just restarted as healthy.
+#[test]
+fn a_restart_is_an_interruption_even_if_the_peer_connects_before_its_old_streams_break() {
+    use std::io::{BufRead, BufReader, Write};
+    // No timeout ends a stream or a dial.
+    let a = Member::start_with(1, |config| config.timeouts.read = Duration::from_secs(600));
+    let b = Member::start(2);
+    // The listener stands for b before its restart.
+    let old = listen();
+    let old_url = format!("http://{}", old.local_addr().unwrap());
+    a.transport.add_peer(b.id, &[old_url]).unwrap();
+    let mut streams = Vec::new();
+    while streams.len() < 2 {
+        let (mut tcp, _) = old.accept().unwrap();
+        let lines = BufReader::new(&tcp).lines().map(Result::unwrap);
+        let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+        if head[0].starts_with("GET /raft/stream/") {
+            tcp.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+                .unwrap();
+            streams.push(tcp);
+        }
+    }
+    eventually("the peer is active", || {
+        a.transport.active_since(b.id).is_some()
+    });
+    let restart = Instant::now();
+    b.add_peer(&a);
+    eventually("the new process has connected", || a.streams_attached(b.id));
+    drop(streams);
+    eventually("the time before the restart does not count", || {
+        let since = a.transport.active_since(b.id);
+        since.is_none_or(|since| since > restart)
+    });
+}
+
 #[test]
 fn a_hanging_peer_becomes_inactive() {
     let (a, b) = pair();
