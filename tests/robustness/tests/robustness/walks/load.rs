@@ -50,6 +50,11 @@ impl Load {
         *self.shared.endpoints.lock().expect("not poisoned") = endpoints;
     }
 
+    pub(super) fn has_acknowledged_writes(&self) -> bool {
+        let acknowledged = self.shared.acknowledged.lock();
+        !acknowledged.expect("not poisoned").is_empty()
+    }
+
     /// Stops the writers and returns the acknowledged writes.
     pub(super) fn finish(self) -> Vec<(String, String)> {
         self.shared.stop.store(true, Ordering::Relaxed);

@@ -217,7 +217,17 @@ impl Walk {
         self.load = Some(Load::start(self.plan.seed));
         self.holders = Some(Holders::start(self.plan.seed));
         self.settled = false;
-        self.observe()
+        self.observe()?;
+        // The steps may leave the cluster without a quorum from the first to the last. The final
+        // checks would then have no write to verify.
+        let deadline = Instant::now() + START_TIMEOUT;
+        while !self.load.iter().any(Load::has_acknowledged_writes) {
+            if Instant::now() > deadline {
+                return Err("the first members acknowledge no write".into());
+            }
+            std::thread::sleep(POLL_PAUSE);
+        }
+        Ok(())
     }
 
     fn new_node(&mut self) -> usize {
