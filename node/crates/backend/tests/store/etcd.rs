@@ -25,7 +25,7 @@ fn tools(test: &str) -> Option<PathBuf> {
 
 /// Like the function in testkit, which this crate cannot use.
 fn report_skipped_test(test: &str, reason: &str) {
-    eprintln!("left out: {test}: {reason}");
+    eprintln!("skipped: {test}: {reason}");
     if let Some(path) = std::env::var_os("QUORATE_SKIPPED_FILE") {
         let file = File::options().create(true).append(true).open(path);
         file.and_then(|mut file| file.write_all(format!("{test}\t{reason}\n").as_bytes()))

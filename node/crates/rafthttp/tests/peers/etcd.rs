@@ -32,7 +32,7 @@ fn tools(test: &str) -> Option<PathBuf> {
 
 /// The same as in testkit, on which this crate cannot depend.
 fn report_skipped_test(test: &str, reason: &str) {
-    eprintln!("left out: {test}: {reason}");
+    eprintln!("skipped: {test}: {reason}");
     if let Some(path) = std::env::var_os("QUORATE_SKIPPED_FILE") {
         let file = File::options().create(true).append(true).open(path);
         file.and_then(|mut file| file.write_all(format!("{test}\t{reason}\n").as_bytes()))
