@@ -223,7 +223,9 @@ impl Walk {
         let deadline = Instant::now() + START_TIMEOUT;
         while !self.load.iter().any(Load::has_acknowledged_writes) {
             if Instant::now() > deadline {
-                return Err("the first members acknowledge no write".into());
+                return Err(format!(
+                    "the first members acknowledged no write within {START_TIMEOUT:?}; see their logs"
+                ));
             }
             std::thread::sleep(POLL_PAUSE);
         }
