@@ -40,9 +40,10 @@ pub(crate) const CRATES: &[Crate] = &[
     pure("quorum", &[]),
     normal("platform", &[]),
     normal("metrics", &[]),
-    normal("jwt", &[]),
+    normal("x509", &[]),
+    normal("jwt", &["x509"]),
     normal("dns", &[]),
-    normal("tls", &["dns"]),
+    normal("tls", &["dns", "x509"]),
     normal("failpoint", &[]),
     // storage
     normal("wal", &["platform", "raftpb"]),

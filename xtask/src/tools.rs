@@ -73,7 +73,14 @@ pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 
 /// Toolsets that take only seconds to build. Every test run builds them; the others only for suites
 /// that need them.
-pub(crate) const QUICK: &[&str] = &["etcd", "benchmark", "history", prometheus::NAME, moto::NAME];
+pub(crate) const QUICK: &[&str] = &[
+    "etcd",
+    "benchmark",
+    "history",
+    "certificates",
+    prometheus::NAME,
+    moto::NAME,
+];
 
 struct Program {
     /// The name of the executable.
@@ -141,6 +148,19 @@ const TOOLSETS: &[Toolset] = &[
         link_flags: "",
         programs: &[Program {
             name: "historycheck",
+            package: ".",
+            kind: Kind::Main,
+            version: None,
+        }],
+    },
+    // Generates certificates and keys, and gives Go's verdict on them.
+    Toolset {
+        name: "certificates",
+        module: "tests/tools/certificates",
+        sources: &["."],
+        link_flags: "",
+        programs: &[Program {
+            name: "certificates",
             package: ".",
             kind: Kind::Main,
             version: None,

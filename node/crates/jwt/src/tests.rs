@@ -106,6 +106,8 @@ fn keys_are_read_in_every_format() {
     for (method, private, public) in [
         ("RS256", "rsa.pem", "rsa-pub.pem"),
         ("RS256", "rsa-pkcs8.pem", "rsa-pub-pkcs1.pem"),
+        ("RS512", "rsa-2560.pem", "rsa-2560-pub.pem"),
+        ("PS384", "rsa-2560.pem", "rsa-2560-pub.pem"),
         ("PS256", "rsa.pem", "rsa-cert.pem"),
         ("ES256", "p256.pem", "p256-pub.pem"),
         ("ES256", "p256-pkcs8.pem", "p256-cert.pem"),
@@ -120,9 +122,11 @@ fn keys_are_read_in_every_format() {
             "sign-method={method},priv-key={private},pub-key={public}"
         ));
         let public = jwt(&format!("sign-method={method},pub-key={public}"));
-        let token = both.sign("root", 4, NOW).expect("there is a private key");
-        let claims = root(NOW as i64 + 300);
-        assert_eq!(public.verify(&token, NOW), Ok(claims), "{method} {private}");
+        let alone = jwt(&format!("sign-method={method},priv-key={private}"));
+        let token = alone.sign("root", 4, NOW).expect("there is a private key");
+        let claims = Ok(root(NOW as i64 + 300));
+        assert_eq!(public.verify(&token, NOW), claims, "{method} {private}");
+        assert_eq!(both.verify(&token, NOW), claims, "{method} {private}");
         assert_eq!(public.sign("root", 4, NOW), Err(Error::VerifyOnly));
     }
 }
@@ -169,10 +173,6 @@ fn invalid_options_are_reported_with_etcds_texts() {
             "key is not a valid ECDSA private key: ",
         ),
         (
-            "sign-method=ES256,priv-key=p256-without-public.pem",
-            "key is not a valid ECDSA private key: ",
-        ),
-        (
             "sign-method=ES384,priv-key=p256.pem",
             "key is not a valid ECDSA private key: ",
         ),
@@ -187,6 +187,19 @@ fn invalid_options_are_reported_with_etcds_texts() {
     ] {
         let error = configure(given).expect_err(given).to_string();
         assert!(error.starts_with(text), "{given}: {error}");
+    }
+}
+
+#[test]
+fn the_error_for_a_key_file_names_the_cause() {
+    for (option, cause) in [
+        ("priv-key=p256-byte-order-mark.pem", "byte order mark"),
+        ("priv-key=p256-encrypted.pem", "encrypted with a password"),
+        ("priv-key=p256-pub.pem", r#"is "PUBLIC KEY""#),
+        ("pub-key=p256.pem", r#"is "EC PRIVATE KEY""#),
+    ] {
+        let error = configure(&format!("sign-method=ES256,{option}")).expect_err(option);
+        assert!(error.to_string().contains(cause), "{option}: {error}");
     }
 }
 

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
+use x509::{Certificate, Revoked};
 
-use crate::certificate::{Certificate, Revoked, is_valid_for};
 use crate::error::{Error, reason};
 use crate::files::{self, Reloaded};
 use crate::handshakes::{Aborted, Handshakes};
@@ -21,6 +20,7 @@ use crate::lookups::is_named;
 use crate::provider::provider;
 use crate::settings::Settings;
 use crate::socket::Socket;
+use crate::trusted;
 use crate::verify::ClientVerifier;
 
 /// How long a handshake may take (etcd `tlsHandshakeTimeout`).
@@ -111,7 +111,7 @@ impl Acceptor {
     pub fn new(settings: &Settings, protocols: Protocols) -> Result<Acceptor, Error> {
         // Read with the certificate only to find errors at the start; it is used by `Connector`.
         if let Some(files) = &settings.client_certificate {
-            certified_key(files, &provider(&settings.cipher_suites))?;
+            certified_key(files)?;
         }
         let certificate = settings.certificate.iter();
         let mut paths: Vec<_> = certificate.flat_map(|it| [&it.cert, &it.key]).collect();
@@ -200,15 +200,14 @@ impl Acceptor {
         let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() else {
             return Ok((stream, None));
         };
+        let certificate = Certificate::parse(certificate).map_err(Error::from)?;
         if settings.check_client_address
             && let Some(remote) = remote
         {
-            check_address(certificate, remote).await?;
+            check_address(&certificate, remote).await?;
         }
-        let name = match settings.client_cert_auth {
-            true => Certificate::read(certificate)?.common_name(),
-            false => None,
-        };
+        let name = Some(certificate.common_name());
+        let name = name.filter(|name| settings.client_cert_auth && !name.is_empty());
         Ok((stream, name.map(Arc::from)))
     }
 }
@@ -218,18 +217,18 @@ fn server_config(settings: &Settings, protocols: Protocols) -> Result<Arc<Server
         Error::new("cannot listen on TLS: KeyFile and CertFile are not presented")
     })?;
     let provider = provider(&settings.cipher_suites);
-    let certified = certified_key(files, &provider)?;
-    let builder = ServerConfig::builder_with_provider(provider.clone())
+    let certified = certified_key(files)?;
+    let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&settings.versions.supported())
         .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?;
     let builder = if settings.client_cert_auth || settings.trusted_ca_file.is_some() {
-        let authorities = files::authorities(settings.trusted_ca_file.as_deref())?;
+        let authorities = trusted::read(settings.trusted_ca_file.as_deref())?;
         let revoked = settings.crl_file.as_deref().map(|path| {
-            Revoked::read(&files::read(path)?)
+            Revoked::parse(&files::read(path)?)
                 .map_err(|error| Error::new(format!("{}: {error}", path.display())))
         });
         let allowed = settings.allowed_names.clone();
-        let verifier = ClientVerifier::new(authorities, allowed, revoked.transpose()?, &provider)?;
+        let verifier = ClientVerifier::new(authorities, allowed, revoked.transpose()?);
         builder.with_client_cert_verifier(Arc::new(verifier))
     } else {
         builder.with_no_client_auth()
@@ -246,10 +245,10 @@ fn server_config(settings: &Settings, protocols: Protocols) -> Result<Arc<Server
 /// Checks that the address of a client is in its certificate: as IP address, as a DNS name that has
 /// the address, or as the name of the address. A certificate without both is valid for every
 /// address (etcd `checkCertSAN`).
-async fn check_address(der: &CertificateDer<'_>, remote: IpAddr) -> Result<(), Error> {
+async fn check_address(certificate: &Certificate, remote: IpAddr) -> Result<(), Error> {
     let remote = remote.to_canonical();
-    let (addresses, names) = Certificate::read(der)?.hosts()?;
-    if addresses.is_empty() && names.is_empty() || is_valid_for(der, &remote.to_string()) {
+    let (addresses, names) = (certificate.addresses(), certificate.dns_names());
+    if addresses.is_empty() && names.is_empty() || certificate.is_valid_for(&remote.to_string()) {
         return Ok(());
     }
     if names.is_empty() {
@@ -259,7 +258,7 @@ async fn check_address(der: &CertificateDer<'_>, remote: IpAddr) -> Result<(), E
             addresses.join(", ")
         )));
     }
-    match is_named(remote, &names).await {
+    match is_named(remote, names).await {
         true => Ok(()),
         false => Err(Error::new(format!(
             "tls: \"{remote}\" does not match any of DNSNames {names:?}"

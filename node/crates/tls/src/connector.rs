@@ -13,11 +13,12 @@ use tokio_rustls::TlsConnector;
 
 use crate::acceptor::{HANDSHAKE_TIMEOUT, Protocols};
 use crate::error::{Error, reason};
-use crate::files::{self, Reloaded};
+use crate::files::Reloaded;
 use crate::key::certified_key;
 use crate::provider::provider;
 use crate::settings::Settings;
 use crate::stream::Stream;
+use crate::trusted;
 use crate::verify::ServerVerifier;
 
 /// Opens TLS connections. Clones share the files, which are read before the first connection.
@@ -82,7 +83,7 @@ impl Connector {
             .iter()
             .chain(&settings.client_certificate);
         for files in certificates {
-            certified_key(files, &provider(&settings.cipher_suites))?;
+            certified_key(files)?;
         }
         Ok(())
     }
@@ -135,14 +136,14 @@ impl Connector {
 fn client_config(settings: &Settings, protocols: Protocols) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider(&settings.cipher_suites);
     let verifier = if settings.skip_server_verification {
-        ServerVerifier::accept_all(&provider)
+        ServerVerifier::accept_all()
     } else {
-        let authorities = files::authorities(settings.trusted_ca_file.as_deref())?;
-        ServerVerifier::new(authorities, settings.allowed_names.clone(), &provider)?
+        let authorities = trusted::read(settings.trusted_ca_file.as_deref())?;
+        ServerVerifier::new(authorities, settings.allowed_names.clone())
     };
     let separate = settings.client_certificate.as_ref();
     let certificate = separate.or(settings.certificate.as_ref());
-    let certified = certificate.map(|files| certified_key(files, &provider));
+    let certified = certificate.map(certified_key);
     let builder = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&settings.versions.supported())
         .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?

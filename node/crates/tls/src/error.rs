@@ -17,8 +17,14 @@ impl Error {
     }
 }
 
+impl From<x509::Error> for Error {
+    fn from(error: x509::Error) -> Error {
+        Error(error.to_string())
+    }
+}
+
 /// A certificate that is rejected for a reason that rustls does not know.
-pub(crate) fn refused(error: Error) -> rustls::Error {
+pub(crate) fn refused(error: impl std::error::Error + Send + Sync + 'static) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(error))).into()
 }
 
@@ -70,14 +76,6 @@ fn certificate(error: &CertificateError) -> String {
             expected,
             presented,
         } => {
-            // Names are printed as `DnsName("a")` and `IpAddress(127.0.0.1)`.
-            let name = |text: &String| {
-                let inner = text
-                    .split_once('(')
-                    .map_or(text.as_str(), |(_, inner)| inner);
-                inner.trim_end_matches(')').trim_matches('"').to_owned()
-            };
-            let presented: Vec<String> = presented.iter().map(name).collect();
             let expected = expected.to_str();
             match presented.is_empty() {
                 true => format!(
@@ -89,7 +87,7 @@ fn certificate(error: &CertificateError) -> String {
                 ),
             }
         }
-        // Only from `AllowedNames`; webpki reports the names.
+        // Only from `AllowedNames`.
         CertificateError::NotValidForName => {
             "client certificate authentication failed: it has none of the allowed names".to_owned()
         }

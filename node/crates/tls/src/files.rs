@@ -12,12 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::Error;
-use crate::settings::KeyPairFiles;
 
 /// The times in a file's attributes advance with the kernel's clock tick (up to 10 ms). A file that
 /// changed this recently could change again without a different time, so it is read once more.
@@ -115,62 +111,4 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
         };
         Error::new(format!("open {}: {reason}", path.display()))
     })
-}
-
-/// All certificates of a PEM file; at least one.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let text = read(path)?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    let certificates = certificates
-        .map_err(|error| Error::new(format!("{}: invalid PEM: {error}", path.display())))?;
-    if certificates.is_empty() {
-        return Err(Error::new(format!(
-            "tls: failed to find any PEM data in certificate input: {} has no certificate",
-            path.display()
-        )));
-    }
-    Ok(certificates)
-}
-
-/// A certificate with its chain, and its key.
-pub(crate) fn key_pair(
-    files: &KeyPairFiles,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
-    let chain = certificates(&files.cert)?;
-    let key = PrivateKeyDer::from_pem_slice(&read(&files.key)?).map_err(|error| {
-        // The text must not contain parts of the file.
-        let reason = match error {
-            rustls::pki_types::pem::Error::NoItemsFound => "it has no private key in PEM",
-            _ => "it is not valid PEM",
-        };
-        Error::new(format!(
-            "tls: failed to find any PEM data in key input: {}: {reason}",
-            files.key.display()
-        ))
-    })?;
-    Ok((chain, key))
-}
-
-/// The trusted certificate authorities of a file, or of the system.
-pub(crate) fn authorities(
-    file: Option<&Path>,
-) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), Error> {
-    let mut store = RootCertStore::empty();
-    let Some(file) = file else {
-        let system = rustls_native_certs::load_native_certs();
-        let (added, _) = store.add_parsable_certificates(system.certs.iter().cloned());
-        if added == 0 {
-            return Err(Error::new(
-                "the system has no certificate authorities; specify a file with the trusted ones",
-            ));
-        }
-        return Ok((store, system.certs));
-    };
-    let certificates = certificates(file)?;
-    for certificate in &certificates {
-        store.add(certificate.clone()).map_err(|error| {
-            Error::new(format!("{}: invalid certificate: {error}", file.display()))
-        })?;
-    }
-    Ok((store, certificates))
 }

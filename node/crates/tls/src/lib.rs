@@ -10,16 +10,14 @@
 //!
 //! The settings and their effects are those of etcd's `transport.TLSInfo`. The files are read again
 //! when they were replaced, so that new connections use them; an invalid replacement is logged, and
-//! the previous content stays in use. TLS is rustls with the cryptography of ring.
+//! the previous content stays in use. TLS is rustls with the cryptography of ring; certificates and
+//! keys are those of the crate `x509`.
 //!
 //! Not in this crate: the flags (`quorate`), and what a connection carries (`rpc`, `rafthttp`).
 #![forbid(unsafe_code)]
 
 mod acceptor;
-mod certificate;
 mod connector;
-mod direct;
-mod ecdsa;
 mod error;
 mod files;
 mod handshakes;
@@ -31,6 +29,7 @@ mod self_signed;
 mod settings;
 mod socket;
 mod stream;
+mod trusted;
 mod verify;
 
 pub use acceptor::{Acceptor, Protocols};

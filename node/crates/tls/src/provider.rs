@@ -1,110 +1,31 @@
-//! The cryptography: ring, and ECDSA with the curve P-521, which ring lacks. etcd generates such
-//! keys for `--auto-tls`, and a member takes over the data directory of an etcd with its keys.
+//! The cryptography of TLS: that of ring, with the signatures of the crate `x509`.
 
-use std::fmt;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use p521::ecdsa::signature::Signer as _;
-use p521::ecdsa::{Signature, SigningKey, VerifyingKey};
-use p521::pkcs8::DecodePrivateKey as _;
-use rustls::crypto::{CryptoProvider, KeyProvider, ring};
-use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer, alg_id};
-use rustls::sign::{Signer, public_key_to_spki};
-use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use rustls::SignatureScheme as Scheme;
+use rustls::crypto::{CryptoProvider, ring};
+use x509::Algorithm::{self, Ecdsa, Ed25519, RsaPkcs1, RsaPss};
+use x509::Hash::{Sha256, Sha384, Sha512};
 
-use crate::ecdsa;
 use crate::settings::CipherSuites;
 
-static PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(|| {
-    let mut provider = ring::default_provider();
-    provider.signature_verification_algorithms =
-        ecdsa::add(provider.signature_verification_algorithms);
-    provider.key_provider = &Keys;
-    provider
-});
+/// The signatures in handshakes, the preferred ones first.
+pub(crate) const SCHEMES: [(Scheme, Algorithm); 10] = [
+    (Scheme::ECDSA_NISTP384_SHA384, Ecdsa(Sha384)),
+    (Scheme::ECDSA_NISTP256_SHA256, Ecdsa(Sha256)),
+    (Scheme::ED25519, Ed25519),
+    (Scheme::RSA_PSS_SHA512, RsaPss(Sha512)),
+    (Scheme::RSA_PSS_SHA384, RsaPss(Sha384)),
+    (Scheme::RSA_PSS_SHA256, RsaPss(Sha256)),
+    (Scheme::RSA_PKCS1_SHA512, RsaPkcs1(Sha512)),
+    (Scheme::RSA_PKCS1_SHA384, RsaPkcs1(Sha384)),
+    (Scheme::RSA_PKCS1_SHA256, RsaPkcs1(Sha256)),
+    (Scheme::ECDSA_NISTP521_SHA512, Ecdsa(Sha512)),
+];
 
 /// The cryptography with the enabled cipher suites.
 pub(crate) fn provider(suites: &CipherSuites) -> Arc<CryptoProvider> {
-    let mut provider = PROVIDER.clone();
+    let mut provider = ring::default_provider();
     provider.cipher_suites.retain(|suite| suites.allows(suite));
     Arc::new(provider)
-}
-
-#[derive(Debug)]
-struct Keys;
-
-impl KeyProvider for Keys {
-    fn load_private_key(
-        &self,
-        key: PrivateKeyDer<'static>,
-    ) -> Result<Arc<dyn rustls::sign::SigningKey>, Error> {
-        match ring::sign::any_supported_type(&key) {
-            Ok(key) => Ok(key),
-            Err(error) => P521Key::read(&key)
-                .map(|key| Arc::new(key) as Arc<dyn rustls::sign::SigningKey>)
-                .ok_or(error),
-        }
-    }
-}
-
-#[derive(Clone)]
-struct P521Key {
-    key: SigningKey,
-    public: Vec<u8>,
-}
-
-impl fmt::Debug for P521Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("P521Key")
-    }
-}
-
-impl P521Key {
-    fn read(key: &PrivateKeyDer<'static>) -> Option<P521Key> {
-        let secret = match key {
-            PrivateKeyDer::Sec1(der) => {
-                p521::SecretKey::from_sec1_der(der.secret_sec1_der()).ok()?
-            }
-            PrivateKeyDer::Pkcs8(der) => {
-                p521::SecretKey::from_pkcs8_der(der.secret_pkcs8_der()).ok()?
-            }
-            _ => return None,
-        };
-        let key = SigningKey::from_bytes(&secret.to_bytes()).ok()?;
-        let public = VerifyingKey::from(&key).to_encoded_point(false);
-        Some(P521Key {
-            key,
-            public: public.as_bytes().to_vec(),
-        })
-    }
-}
-
-impl rustls::sign::SigningKey for P521Key {
-    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        offered
-            .contains(&SignatureScheme::ECDSA_NISTP521_SHA512)
-            .then(|| Box::new(self.clone()) as Box<dyn Signer>)
-    }
-
-    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
-        Some(public_key_to_spki(&alg_id::ECDSA_P521, &self.public))
-    }
-
-    fn algorithm(&self) -> SignatureAlgorithm {
-        SignatureAlgorithm::ECDSA
-    }
-}
-
-impl Signer for P521Key {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
-        let signature: Signature = self
-            .key
-            .try_sign(message)
-            .map_err(|error| Error::General(format!("cannot sign with P-521: {error}")))?;
-        Ok(signature.to_der().as_bytes().to_vec())
-    }
-
-    fn scheme(&self) -> SignatureScheme {
-        SignatureScheme::ECDSA_NISTP521_SHA512
-    }
 }

@@ -15,10 +15,10 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpos
 use rcgen::{KeyPair, KeyUsagePurpose};
 use rustls::pki_types::UnixTime;
 
-use crate::certificate::{Certificate, Purpose};
 use crate::error::Error;
-use crate::files::key_pair;
+use crate::key::Identity;
 use crate::settings::KeyPairFiles;
+use crate::verify::seconds;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -78,14 +78,7 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<KeyPairFi
 }
 
 fn is_usable(files: &KeyPairFiles) -> bool {
-    let Ok((chain, _)) = key_pair(files) else {
-        return false;
-    };
-    let certificate = chain.first().and_then(|der| Certificate::read(der).ok());
-    certificate.is_some_and(|certificate| {
-        let valid = certificate.check_validity(UnixTime::now(), Purpose::Server);
-        valid.is_ok()
-    })
+    Identity::read(files).is_ok_and(|identity| identity.leaf.is_valid_at(seconds(UnixTime::now())))
 }
 
 fn write(path: &Path, tag: &str, der: &[u8], mode: u32) -> Result<(), Error> {

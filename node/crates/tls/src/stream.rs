@@ -2,13 +2,13 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
+use x509::Certificate;
 
-use crate::certificate::is_valid_for;
 use crate::error::reason;
 
 /// A connection, plain or TLS. A write becomes one TLS record if it fits (16 KiB), so small
@@ -21,12 +21,12 @@ pub enum Stream<S> {
 
 /// The verified certificate of the other end of a connection.
 #[derive(Debug, Clone)]
-pub struct PeerCertificate(CertificateDer<'static>);
+pub struct PeerCertificate(Arc<Certificate>);
 
 impl PeerCertificate {
     /// Whether it has this DNS name or IP address.
     pub fn is_valid_for(&self, host: &str) -> bool {
-        is_valid_for(&self.0, host)
+        self.0.is_valid_for(host)
     }
 }
 
@@ -37,7 +37,7 @@ impl<S> Stream<S> {
             return None;
         };
         let first = stream.get_ref().1.peer_certificates()?.first()?;
-        Some(PeerCertificate(first.clone().into_owned()))
+        Some(PeerCertificate(Arc::new(Certificate::parse(first).ok()?)))
     }
 }
 

@@ -1,40 +1,35 @@
 //! The verification of certificates, in both directions.
 //!
-//! webpki verifies the chain, except for a few kinds of certificates (see `direct`). In addition, and
-//! as in Go, a verified certificate needs one of the allowed names, and must not be revoked.
+//! The crate `x509` verifies the chain. In addition, and as in etcd, a verified certificate needs one
+//! of the allowed names, and that of a client must not be revoked.
 
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-    verify_tls13_signature_with_raw_key,
-};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, PeerMisbehaved, SignatureScheme,
 };
+use x509::{Algorithm, Certificate, PublicKey, Purpose, RSA_BITS, Rejected, Revoked, Trusted};
 
-use crate::certificate::{Certificate, Purpose, Revoked, is_valid_for};
-use crate::direct;
-use crate::error::{Error, refused};
-use crate::settings::AllowedNames;
+use crate::error::refused;
+use crate::provider::SCHEMES;
+use crate::settings::{AllowedNames, Version};
 
 impl AllowedNames {
     /// Rejects a certificate without an allowed name. As in Go, the other side receives the alert
     /// `bad certificate`.
-    fn check(&self, der: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+    fn check(&self, certificate: &Certificate) -> Result<(), rustls::Error> {
         let allowed = match self {
             AllowedNames::All => true,
             AllowedNames::CommonNames(names) => {
-                let certificate = Certificate::read(der).map_err(refused)?;
-                let name = certificate.common_name().unwrap_or_default();
-                names.contains(&name)
+                names.iter().any(|name| name == certificate.common_name())
             }
-            AllowedNames::Hostnames(names) => names.iter().any(|name| is_valid_for(der, name)),
+            AllowedNames::Hostnames(names) => {
+                names.iter().any(|name| certificate.is_valid_for(name))
+            }
         };
         match allowed {
             true => Ok(()),
@@ -46,36 +41,28 @@ impl AllowedNames {
 /// Verifies the certificates of clients.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    chains: Arc<dyn ClientCertVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
+    trusted: Trusted,
+    subjects: Vec<DistinguishedName>,
     allowed: AllowedNames,
     revoked: Option<Revoked>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(
-        (store, trusted): (RootCertStore, Vec<CertificateDer<'static>>),
-        allowed: AllowedNames,
-        revoked: Option<Revoked>,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<ClientVerifier, Error> {
-        let chains = WebPkiClientVerifier::builder_with_provider(store.into(), provider.clone())
-            .build()
-            .map_err(|error| Error::new(format!("the trusted CA cannot be used: {error}")))?;
-        Ok(ClientVerifier {
-            chains,
+    pub(crate) fn new(trusted: Trusted, allowed: AllowedNames, revoked: Option<Revoked>) -> Self {
+        let certificates = trusted.certificates().iter();
+        let subjects = certificates.map(|it| DistinguishedName::from(it.subject().to_vec()));
+        ClientVerifier {
+            subjects: subjects.collect(),
             trusted,
             allowed,
             revoked,
-            algorithms: provider.signature_verification_algorithms,
-        })
+        }
     }
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
+        &self.subjects
     }
 
     fn verify_client_cert(
@@ -84,17 +71,12 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let algorithms = &self.algorithms;
-        if !direct::verify(end_entity, &self.trusted, Purpose::Client, now, algorithms)? {
-            self.chains
-                .verify_client_cert(end_entity, intermediates, now)?;
-        }
-        self.allowed.check(end_entity)?;
+        let (leaf, others) = parse_chain(end_entity, intermediates)?;
+        verify_chain(&self.trusted, &leaf, &others, Purpose::Client, now)?;
+        self.allowed.check(&leaf)?;
         if let Some(revoked) = &self.revoked {
-            for der in std::iter::once(end_entity).chain(intermediates) {
-                Certificate::read(der)
-                    .and_then(|certificate| revoked.check(&certificate))
-                    .map_err(refused)?;
+            for certificate in std::iter::once(&leaf).chain(&others) {
+                revoked.check(certificate).map_err(refused)?;
             }
         }
         Ok(ClientCertVerified::assertion())
@@ -106,7 +88,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12(message, cert, signature, &self.algorithms)
+        verify_signature(Version::Tls12, message, cert, signature)
     }
 
     fn verify_tls13_signature(
@@ -115,11 +97,11 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13(message, cert, signature, &self.algorithms)
+        verify_signature(Version::Tls13, message, cert, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        SCHEMES.map(|(scheme, _)| scheme).to_vec()
     }
 }
 
@@ -127,36 +109,23 @@ impl ClientCertVerifier for ClientVerifier {
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     /// `None`: every certificate is accepted.
-    chains: Option<Arc<WebPkiServerVerifier>>,
-    trusted: Vec<CertificateDer<'static>>,
+    trusted: Option<Trusted>,
     allowed: AllowedNames,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerVerifier {
-    pub(crate) fn new(
-        (store, trusted): (RootCertStore, Vec<CertificateDer<'static>>),
-        allowed: AllowedNames,
-        provider: &Arc<CryptoProvider>,
-    ) -> Result<ServerVerifier, Error> {
-        let chains = WebPkiServerVerifier::builder_with_provider(store.into(), provider.clone())
-            .build()
-            .map_err(|error| Error::new(format!("the trusted CA cannot be used: {error}")))?;
-        Ok(ServerVerifier {
-            chains: Some(chains),
-            trusted,
+    pub(crate) fn new(trusted: Trusted, allowed: AllowedNames) -> ServerVerifier {
+        ServerVerifier {
+            trusted: Some(trusted),
             allowed,
-            algorithms: provider.signature_verification_algorithms,
-        })
+        }
     }
 
-    /// Accepts every certificate.
-    pub(crate) fn accept_all(provider: &Arc<CryptoProvider>) -> ServerVerifier {
+    /// Accepts every certificate that can be parsed.
+    pub(crate) fn accept_all() -> ServerVerifier {
         ServerVerifier {
-            chains: None,
-            trusted: Vec::new(),
+            trusted: None,
             allowed: AllowedNames::All,
-            algorithms: provider.signature_verification_algorithms,
         }
     }
 }
@@ -167,25 +136,15 @@ impl ServerCertVerifier for ServerVerifier {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let Some(chains) = &self.chains else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        let algorithms = &self.algorithms;
-        if direct::verify(end_entity, &self.trusted, Purpose::Server, now, algorithms)? {
-            verify_name(end_entity, server_name)?;
-        } else {
-            chains.verify_server_cert(
-                end_entity,
-                intermediates,
-                server_name,
-                ocsp_response,
-                now,
-            )?;
+        let (leaf, others) = parse_chain(end_entity, intermediates)?;
+        if let Some(trusted) = &self.trusted {
+            verify_chain(trusted, &leaf, &others, Purpose::Server, now)?;
+            verify_name(&leaf, server_name)?;
+            self.allowed.check(&leaf)?;
         }
-        self.allowed.check(end_entity)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -195,7 +154,7 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12(message, cert, signature, &self.algorithms)
+        verify_signature(Version::Tls12, message, cert, signature)
     }
 
     fn verify_tls13_signature(
@@ -204,63 +163,102 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13(message, cert, signature, &self.algorithms)
+        verify_signature(Version::Tls13, message, cert, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        SCHEMES.map(|(scheme, _)| scheme).to_vec()
     }
 }
 
-/// Verifies the name of a server (Go `VerifyHostname`).
-fn verify_name(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), rustls::Error> {
-    if old(der).is_some() {
-        return Err(CertificateError::NotValidForNameContext {
-            expected: name.to_owned(),
-            presented: Vec::new(),
+/// As in Go, every certificate that was sent must be well-formed, also one that no chain needs.
+fn parse_chain(
+    leaf: &CertificateDer<'_>,
+    others: &[CertificateDer<'_>],
+) -> Result<(Certificate, Vec<Certificate>), rustls::Error> {
+    let parse = |der: &CertificateDer<'_>| -> Result<Certificate, rustls::Error> {
+        let certificate = Certificate::parse(der).map_err(refused)?;
+        let key = certificate.public_key();
+        if key.rsa_bits().is_some_and(|bits| bits > *RSA_BITS.end()) {
+            key.check_supported().map_err(refused)?;
         }
-        .into());
+        Ok(certificate)
+    };
+    let others = others.iter().map(parse).collect::<Result<_, _>>()?;
+    Ok((parse(leaf)?, others))
+}
+
+/// The kind of the error decides which alert the other side receives.
+fn verify_chain(
+    trusted: &Trusted,
+    leaf: &Certificate,
+    others: &[Certificate],
+    purpose: Purpose,
+    now: UnixTime,
+) -> Result<(), rustls::Error> {
+    let time = |seconds: i64| {
+        UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()))
+    };
+    let verified = trusted.verify(leaf, others, purpose, seconds(now));
+    verified.map_err(|rejected| match rejected {
+        Rejected::UnknownAuthority => CertificateError::UnknownIssuer.into(),
+        Rejected::Expired { not_before, .. } if seconds(now) < not_before => {
+            CertificateError::NotValidYetContext {
+                time: now,
+                not_before: time(not_before),
+            }
+            .into()
+        }
+        Rejected::Expired { not_after, .. } => CertificateError::ExpiredContext {
+            time: now,
+            not_after: time(not_after),
+        }
+        .into(),
+        other => refused(other),
+    })
+}
+
+pub(crate) fn seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
+}
+
+fn verify_name(certificate: &Certificate, name: &ServerName<'_>) -> Result<(), rustls::Error> {
+    if certificate.is_valid_for(&name.to_str()) {
+        return Ok(());
     }
-    verify_server_name(&ParsedCertificate::try_from(der)?, name)
+    let addresses = certificate.addresses().iter().map(IpAddr::to_string);
+    let names = certificate.dns_names().iter().cloned();
+    Err(CertificateError::NotValidForNameContext {
+        expected: name.to_owned(),
+        presented: addresses.chain(names).collect(),
+    }
+    .into())
 }
 
-/// Parses a certificate before version 3, which webpki cannot read.
-fn old(der: &CertificateDer<'_>) -> Option<Certificate> {
-    let certificate = Certificate::read(der).ok()?;
-    (!certificate.is_version_3()).then_some(certificate)
-}
-
-/// Verifies that the other side has the key of its certificate, in TLS 1.2.
-fn verify_tls12(
+/// Verifies that the other side has the key of its certificate.
+fn verify_signature(
+    version: Version,
     message: &[u8],
     der: &CertificateDer<'_>,
-    signature: &DigitallySignedStruct,
-    algorithms: &WebPkiSupportedAlgorithms,
+    signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, rustls::Error> {
-    let Some(certificate) = old(der) else {
-        return verify_tls12_signature(message, der, signature, algorithms);
+    let certificate = Certificate::parse(der).map_err(refused)?;
+    let key = certificate.public_key();
+    key.check_supported().map_err(refused)?;
+    // In TLS 1.2, a scheme of ECDSA names only the hash.
+    let is_allowed = |algorithm: &Algorithm| match (version, algorithm, key) {
+        (Version::Tls13, Algorithm::RsaPkcs1(_), _) => false,
+        (Version::Tls13, Algorithm::Ecdsa(hash), PublicKey::Ecdsa { curve, .. }) => {
+            curve.hash() == *hash
+        }
+        _ => true,
     };
-    let schemes = algorithms.mapping.iter();
-    let scheme = schemes
-        .filter(|(scheme, _)| *scheme == signature.scheme)
-        .flat_map(|(_, algorithms)| algorithms.iter().copied());
-    match direct::is_signed_with(&certificate, scheme, message, signature.signature()) {
+    let mut schemes = SCHEMES.into_iter();
+    let (_, algorithm) = schemes
+        .find(|(scheme, algorithm)| *scheme == signed.scheme && is_allowed(algorithm))
+        .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    match key.verify(algorithm, message, signed.signature()) {
         true => Ok(HandshakeSignatureValid::assertion()),
         false => Err(CertificateError::BadSignature.into()),
     }
-}
-
-/// Verifies that the other side has the key of its certificate, in TLS 1.3.
-fn verify_tls13(
-    message: &[u8],
-    der: &CertificateDer<'_>,
-    signature: &DigitallySignedStruct,
-    algorithms: &WebPkiSupportedAlgorithms,
-) -> Result<HandshakeSignatureValid, rustls::Error> {
-    let Some(certificate) = old(der) else {
-        return verify_tls13_signature(message, der, signature, algorithms);
-    };
-    let key = certificate.public_key();
-    let key = key.ok_or(CertificateError::BadEncoding)?;
-    verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
 }

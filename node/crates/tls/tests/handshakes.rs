@@ -1,5 +1,7 @@
 //! Handshakes between an acceptor and a connector, with generated certificates.
 
+mod go;
+
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream as StdStream};
 use std::path::Path;
@@ -452,7 +454,6 @@ fn a_certificate_may_be_signed_with_any_curve_and_hash() {
     }
 }
 
-/// webpki reads no certificates of version 1, and accepts those with CA:TRUE only as authorities.
 #[test]
 fn certificates_of_version_1_and_of_authorities_can_be_used() {
     let (old, authority) = ("version-1.pem", "ca-true.pem");
@@ -483,23 +484,87 @@ fn certificates_of_version_1_and_of_authorities_can_be_used() {
     assert_eq!(echo(server.address, &skip), Ok(()));
 }
 
+/// A forged certificate for the user root, from issuers that are in the trusted file or look like one.
 #[test]
-fn a_key_that_is_too_long_is_an_error_at_the_start() {
+fn an_authority_with_the_same_name_or_without_the_right_to_sign_is_rejected() {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+    use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
+
+    type Change = fn(&mut CertificateParams);
+    let all = fixture();
+    let pem = |label: &str, der: &[u8]| pem::encode(&pem::Pem::new(label, der));
+    let authority = |change: Change| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "issuer");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut params);
+        let key = KeyPair::generate().expect("a key");
+        CertifiedIssuer::self_signed(params, key).expect("an authority")
+    };
+    let is_accepted = |issuer: &CertifiedIssuer<'_, KeyPair>, trusted: &[u8]| {
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "root");
+        let certificate = params.signed_by(&key, issuer).expect("a certificate");
+        let [cert, trusted_file] = ["forged.pem", "trusted.pem"].map(|it| all.dir.path().join(it));
+        let both =
+            pem("CERTIFICATE", certificate.der()) + &pem("PRIVATE KEY", key.serialized_der());
+        std::fs::write(&cert, both).expect("a file");
+        std::fs::write(&trusted_file, pem("CERTIFICATE", trusted)).expect("a file");
+        let server = serve(tls_port(&Settings {
+            trusted_ca_file: Some(trusted_file),
+            ..all.server()
+        }));
+        let key = cert.clone();
+        echo(server.address, &all.client(&Files { cert, key })).is_ok()
+    };
+    let genuine = authority(|_| {});
+    assert!(is_accepted(&genuine, genuine.der()));
+    assert!(!is_accepted(&authority(|_| {}), genuine.der()));
+    let changes: [(&str, Change); 5] = [
+        ("CA:FALSE", |it| it.is_ca = IsCa::ExplicitNoCa),
+        ("no basic constraints", |it| it.is_ca = IsCa::NoCa),
+        ("expired", |it| {
+            it.not_after = rcgen::date_time_ymd(2020, 1, 1)
+        }),
+        ("no keyCertSign", |it| {
+            it.key_usages = vec![KeyUsagePurpose::CrlSign]
+        }),
+        ("only for servers", |it| {
+            it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        }),
+    ];
+    for (name, change) in changes {
+        let issuer = authority(change);
+        assert!(!is_accepted(&issuer, issuer.der()), "{name}");
+    }
+}
+
+#[test]
+fn an_rsa_key_may_have_8192_bits() {
     let settings = accepted_by_etcd("rsa-8192.pem");
-    let error = Acceptor::new(&settings, Protocols::Both).expect_err("too long");
-    let part = "tls: the RSA key has 8192 bits, and 2048 to 4096 are supported: create a certificate with such a key";
-    assert!(error.to_string().starts_with(part), "{error}");
+    let server = serve(tls_port(&settings));
+    let client = accepted_by_etcd("ca-true.pem");
+    assert_eq!(echo(server.address, &client), Ok(()));
+}
+
+#[test]
+fn a_key_that_is_too_short_is_an_error_at_the_start() {
+    let settings = accepted_by_etcd("rsa-1024.pem");
+    let error = Acceptor::new(&settings, Protocols::Both).expect_err("too short");
+    let part = "the RSA key has 1024 bits, and 2048 to 8192 are supported: create a certificate with such a key";
+    assert!(error.to_string().contains(part), "{error}");
     // Also if it is only used for dialling.
     let dialling = Settings {
         client_certificate: settings.certificate,
         trusted_ca_file: None,
         ..accepted_by_etcd("ca-true.pem")
     };
-    let error = Acceptor::new(&dialling, Protocols::Both).expect_err("too long");
-    assert!(error.to_string().starts_with(part), "{error}");
+    let error = Acceptor::new(&dialling, Protocols::Both).expect_err("too short");
+    assert!(error.to_string().contains(part), "{error}");
     let connector = Connector::new(dialling, Protocols::Http1);
-    let error = connector.check().expect_err("too long");
-    assert!(error.to_string().starts_with(part), "{error}");
+    let error = connector.check().expect_err("too short");
+    assert!(error.to_string().contains(part), "{error}");
 }
 
 #[test]
@@ -528,6 +593,93 @@ fn invalid_files_are_named_without_their_content() {
     assert!(swapped.contains("failed to find any PEM data in certificate input"));
     let swapped = text(&with(&all.server.cert, &all.server.cert));
     assert!(swapped.contains("failed to find any PEM data in key input"));
+}
+
+#[test]
+fn the_error_for_a_pem_file_names_the_cause() {
+    let all = fixture();
+    let changed = all.dir.path().join("changed");
+    let error = |original: &Path, content: &[u8]| {
+        std::fs::write(&changed, content).expect("a file");
+        let path = |path: &Path| if path == original { &changed } else { path }.to_owned();
+        let settings = Settings {
+            certificate: Some(KeyPairFiles {
+                cert: path(&all.server.cert),
+                key: path(&all.server.key),
+            }),
+            trusted_ca_file: Some(path(&all.ca.cert)),
+            ..Settings::default()
+        };
+        let error = Acceptor::new(&settings, Protocols::Both).expect_err("an unusable file");
+        error.to_string()
+    };
+    let read = |path: &Path| std::fs::read_to_string(path).expect("a file");
+    for original in [&all.server.cert, &all.server.key, &all.ca.cert] {
+        let text = read(original).replace('\r', "");
+        let secret = text.lines().nth(1).expect("a line of base64");
+        let marked = format!("\u{feff}{text}");
+        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let der = pem::parse(&text).expect("PEM").into_contents();
+        let wrapped = pem::encode(&pem::Pem::new("", text.as_bytes()));
+        let cases: [(Vec<u8>, &str); 13] = [
+            (marked.clone().into(), "byte order mark"),
+            (utf16, "UTF-16"),
+            (der, "is DER"),
+            (vec![0x30, 0x82, 4, 0, 2, 1, 3, 0x30], "PKCS #12"),
+            (wrapped.lines().nth(1).expect("a line").into(), "base64 -d"),
+            ("\n".into(), "is empty"),
+            (text[..100].into(), "cut off"),
+            (
+                text.replace('\n', "\\n").into(),
+                "\\n in place of line breaks",
+            ),
+            (text.replace('\n', " ").into(), "no line breaks"),
+            (text.replace('\n', "\r").into(), "carriage returns"),
+            (format!("  {text}").into(), "indented"),
+            (
+                text.replace(secret, &format!("{secret}!")).into(),
+                "not valid base64",
+            ),
+            (
+                format!("{}{text}", text.trim_end()).into(),
+                "no line break between",
+            ),
+        ];
+        for (content, cause) in cases {
+            let error = error(original, &content);
+            assert!(error.contains(cause), "{cause}: {error}");
+            assert!(error.contains("/changed"), "{error}");
+            assert!(!error.contains(secret), "{error}");
+        }
+    }
+    let [cert, key, ca] = [&all.server.cert, &all.server.key, &all.ca.cert].map(|it| read(it));
+    let encrypted = |label: &str, headers: &str| {
+        format!("-----BEGIN {label}-----\n{headers}AAAA\n-----END {label}-----\n")
+    };
+    let (pkcs8, traditional) = (
+        encrypted("ENCRYPTED PRIVATE KEY", ""),
+        encrypted("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\n"),
+    );
+    for (original, content, cause) in [
+        (&all.server.cert, key.clone(), "may have been switched"),
+        (&all.server.key, cert.clone(), "may have been switched"),
+        (&all.server.key, pkcs8, "encrypted with a password"),
+        (&all.server.key, traditional, "encrypted with a password"),
+        (
+            &all.server.cert,
+            format!("\u{feff}{cert}{ca}"),
+            "byte order mark",
+        ),
+        (&all.server.cert, format!("{ca}{cert}"), "must be the first"),
+        (
+            &all.ca.cert,
+            format!("{ca}{key}"),
+            "block 2 has the type \"PRIVATE KEY\"",
+        ),
+    ] {
+        let error = error(original, content.as_bytes());
+        assert!(error.contains(cause), "{cause}: {error}");
+    }
 }
 
 #[test]

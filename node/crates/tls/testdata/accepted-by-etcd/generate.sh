@@ -42,3 +42,6 @@ issue version-1 256 -sha256
 issue ca-true 256 -sha256 -extfile "$work/ca-true"
 request rsa-8192 -algorithm RSA -pkeyopt rsa_keygen_bits:8192
 issue rsa-8192 256 -sha256 -extfile "$work/leaf"
+openssl req -x509 -newkey rsa:1024 -noenc -subj /CN=rsa-1024 -days $days \
+    -keyout "$work/rsa-1024.key" -out "$work/rsa-1024.pem"
+cat "$work/rsa-1024.pem" "$work/rsa-1024.key" > rsa-1024.pem

@@ -1,0 +1,227 @@
+//! Go is the judge of certificates, keys and their files.
+//!
+//! The program in `tests/tools/certificates` generates each case, and reports what crypto/tls does with
+//! it under etcd's settings. Then it is the other side of real handshakes with an acceptor and a
+//! connector that have loaded the same files.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+use tls::{
+    Acceptor, AllowedNames, Connector, Endpoint, KeyPairFiles, Port, Protocols, Remote, Serving,
+    Settings, Socket,
+};
+use tokio::io::AsyncReadExt as _;
+
+/// The reasons for which a member refuses what Go accepts; `docs/certificates.md` lists them.
+const STRICTER: [&str; 6] = [
+    "P-224",
+    "RSA 1024",
+    "RSA key that is not two primes with CRT values",
+    "host that is no DNS name",
+    "more than 100 candidates",
+    "more than a million comparisons",
+];
+
+/// Go dials at once, unless it has crashed.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[tokio::test]
+async fn listed_certificates_and_keys_are_judged_as_by_go() {
+    let Some(mut go) = Go::start("listed_certificates_and_keys_are_judged_as_by_go") else {
+        return;
+    };
+    let mut number = 0;
+    while go.compare(&format!("listed {number}")).await {
+        number += 1;
+    }
+    go.assert_agreement();
+    assert_eq!(go.stricter, STRICTER.map(str::to_owned).into());
+}
+
+#[tokio::test]
+async fn random_certificates_and_keys_are_judged_as_by_go() {
+    let Some(mut go) = Go::start("random_certificates_and_keys_are_judged_as_by_go") else {
+        return;
+    };
+    for seed in platform::seeds(0..500) {
+        assert!(go.compare(&format!("random {seed}")).await);
+    }
+    go.assert_agreement();
+}
+
+struct Go {
+    process: Child,
+    output: BufReader<ChildStdout>,
+    dir: tempfile::TempDir,
+    listener: Serving,
+    differences: Vec<String>,
+    /// The documented differences that were seen.
+    stricter: BTreeSet<String>,
+}
+
+impl Go {
+    fn start(test: &str) -> Option<Go> {
+        let Some(program) = testkit::tool("certificates") else {
+            testkit::report_skipped_test(test, "run `cargo xtask tools certificates`");
+            return None;
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("a bound socket");
+        let listener = tls::Listener::from_std(listener).expect("a listener");
+        let mut process = Command::new(program)
+            .arg(dir.path())
+            .arg(address.to_string())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("the program starts");
+        Some(Go {
+            output: BufReader::new(process.stdout.take().expect("a pipe")),
+            process,
+            dir,
+            listener: listener.serve().expect("a listener"),
+            differences: Vec::new(),
+            stricter: BTreeSet::new(),
+        })
+    }
+
+    /// Compares the verdicts on a case. Returns false if there is no such case.
+    async fn compare(&mut self, id: &str) -> bool {
+        self.command(id);
+        let mut line = String::new();
+        self.output.read_line(&mut line).expect("a line");
+        let case: Value = serde_json::from_str(&line).expect("a case");
+        if case.is_null() {
+            return false;
+        }
+        let mut verdicts = self.verify(&case).await;
+        verdicts.extend(self.present().await);
+        for (role, own) in verdicts {
+            let go = text(&case[role]);
+            let stricter = texts(&case["stricter"]);
+            match (own, go.is_empty()) {
+                (Ok(()), true) | (Err(_), false) => {}
+                (Err(_), true) if !stricter.is_empty() => self.stricter.extend(stricter),
+                (own, _) => self.differences.push(format!(
+                    "{id}, {role}: here {own:?}, in Go {go:?}: {}",
+                    text(&case["name"])
+                )),
+            }
+        }
+        true
+    }
+
+    /// Go presents the chain, as a client and as a server, to a member with the trusted file.
+    async fn verify(&mut self, case: &Value) -> Vec<(&'static str, Result<(), String>)> {
+        let common_names = texts(&case["allowed_common_names"]);
+        let hostnames = texts(&case["allowed_hostnames"]);
+        let settings = Settings {
+            certificate: self.pair("own.pem", "own.pem"),
+            client_cert_auth: true,
+            trusted_ca_file: Some(self.dir.path().join("trusted.pem")),
+            crl_file: (case["has_crl"] == true).then(|| self.dir.path().join("crl.der")),
+            check_client_address: case["checks_address"] == true,
+            allowed_names: match (common_names.is_empty(), hostnames.is_empty()) {
+                (true, true) => AllowedNames::All,
+                (false, _) => AllowedNames::CommonNames(common_names),
+                (_, false) => AllowedNames::Hostnames(hostnames),
+            },
+            ..Settings::default()
+        };
+        let client = match Acceptor::new(&settings, Protocols::Both) {
+            Ok(acceptor) => self.accept("client", acceptor).await,
+            Err(error) => Err(error.to_string()),
+        };
+        if let (Ok(user), "") = (&client, text(&case["client"])) {
+            assert_eq!(user, text(&case["common_name"]), "{case}");
+        }
+        let server = self.connect("server", settings, text(&case["host"])).await;
+        vec![("client", client.map(drop)), ("server", server)]
+    }
+
+    /// A member loads the certificate and the key, and presents them to Go.
+    async fn present(&mut self) -> Vec<(&'static str, Result<(), String>)> {
+        let settings = Settings {
+            certificate: self.pair("cert.pem", "key.pem"),
+            skip_server_verification: true,
+            ..Settings::default()
+        };
+        match Acceptor::new(&settings, Protocols::Both) {
+            Ok(acceptor) => vec![
+                ("load", Ok(())),
+                (
+                    "to-server",
+                    self.accept("to-server", acceptor).await.map(drop),
+                ),
+                ("to-client", self.connect("to-client", settings, "go").await),
+            ],
+            Err(error) => vec![("load", Err(error.to_string()))],
+        }
+    }
+
+    /// Returns the user of the client.
+    async fn accept(&mut self, command: &str, acceptor: Acceptor) -> Result<String, String> {
+        let (socket, remote) = self.dialled(command).await;
+        let port = Port::new(Endpoint::Peer, false, Some(acceptor));
+        let opened = port.open(socket, remote, |socket| socket).await;
+        let mut opened = opened.ok_or("rejected")?;
+        let greeting = opened.stream.read_u8().await;
+        greeting.map_err(|error| error.to_string())?;
+        Ok(opened.common_name.as_deref().unwrap_or("").to_owned())
+    }
+
+    async fn connect(&mut self, command: &str, own: Settings, host: &str) -> Result<(), String> {
+        let (socket, _) = self.dialled(command).await;
+        let connector = Connector::new(own, Protocols::Http1);
+        let greeting = async { connector.connect(host, socket).await?.read_u8().await };
+        greeting.await.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn dialled(&mut self, command: &str) -> (Socket, Remote) {
+        self.command(command);
+        let accepted = tokio::time::timeout(DIAL_TIMEOUT, self.listener.accept()).await;
+        accepted.expect("Go dials").expect("a connection")
+    }
+
+    fn command(&mut self, command: &str) {
+        let input = self.process.stdin.as_mut().expect("a pipe");
+        writeln!(input, "{command}").expect("the program runs");
+    }
+
+    fn pair(&self, cert: &str, key: &str) -> Option<KeyPairFiles> {
+        Some(KeyPairFiles {
+            cert: self.dir.path().join(cert),
+            key: self.dir.path().join(key),
+        })
+    }
+
+    fn assert_agreement(&self) {
+        assert!(
+            self.differences.is_empty(),
+            "{}\n{} differences; QUORATE_SEED_FIRST=N QUORATE_SEEDS=1 repeats the case `random N`",
+            self.differences.join("\n"),
+            self.differences.len()
+        );
+    }
+}
+
+impl Drop for Go {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a string")
+}
+
+fn texts(value: &Value) -> Vec<String> {
+    let values = value.as_array().into_iter().flatten();
+    values.map(|value| text(value).to_owned()).collect()
+}

@@ -1,0 +1,3 @@
+module quorate.dev/tests/tools/certificates
+
+go 1.26
