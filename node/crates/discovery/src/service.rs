@@ -7,7 +7,8 @@
 //! ```
 //!
 //! As in etcd, an unreachable service is not an error: the member repeats its requests until the
-//! service responds. The contents of the registry can be an error.
+//! service responds. The contents of the registry can be an error. Each attempt uses the endpoint
+//! that returns the registry first.
 
 use std::fmt;
 use std::future::Future;
@@ -21,6 +22,7 @@ use api::etcdserverpb::{
 };
 use client::Connection;
 pub use client::Security;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{sleep, timeout};
 
 use crate::registry::{self, Keys, Registry};
@@ -33,6 +35,10 @@ const BACKOFF_EXPONENT_MAX: u32 = 8;
 /// The shortest time between two checks of an idle connection, as in grpc-go; shorter values are
 /// raised to it. Without it, each waiting member would send a request every two seconds.
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
+
+/// The head start of each endpoint before the next one is tried too, as in RFC 8305. An endpoint that
+/// accepts connections and does not respond delays the member only by this time.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// `--discovery-*`
 #[derive(Debug, Clone)]
@@ -111,6 +117,9 @@ struct Progress {
     failures: u32,
     /// Whether this process has registered.
     registered: bool,
+    /// The index of the endpoint after the one that was used last. It is tried first, because an
+    /// endpoint may respond to reads and fail later.
+    next: usize,
 }
 
 enum Failure {
@@ -142,7 +151,7 @@ struct Registrant<'a> {
 impl Registrant<'_> {
     /// Does everything over one connection.
     async fn attempt(&self, progress: &mut Progress) -> Result<Vec<Peer>, Failure> {
-        let mut connection = self.connect().await?;
+        let mut connection = self.connect(progress).await?;
         let mut response_timeout = self.config.request_timeout;
         let mut last = None;
         loop {
@@ -185,24 +194,44 @@ impl Registrant<'_> {
         }
     }
 
-    /// Connects to the first endpoint that responds.
-    async fn connect(&self) -> Result<Connection, Failure> {
-        let dial_timeout = self.config.dial_timeout;
+    /// Connects to the first endpoint that serves a read.
+    async fn connect(&self, progress: &mut Progress) -> Result<Connection, Failure> {
+        let endpoints = &self.config.endpoints;
+        let in_order = endpoints.iter().enumerate().cycle().skip(progress.next);
+        let attempts = in_order.take(endpoints.len()).zip(0_u32..);
+        let mut attempts: FuturesUnordered<_> = attempts
+            .map(|((index, endpoint), place)| async move {
+                sleep(HEAD_START * place).await;
+                (index, self.connect_to(endpoint).await)
+            })
+            .collect();
         let mut reasons = Vec::new();
-        for endpoint in &self.config.endpoints {
-            let connect = Connection::open_with(endpoint, &self.config.security);
-            match timeout(dial_timeout, connect).await {
-                Ok(Ok(connection)) => match self.log_in(connection).await {
-                    Err(Failure::Service(reason)) => reasons.push(reason),
-                    result => return result,
-                },
-                Ok(Err(error)) => reasons.push(error.to_string()),
-                Err(_) => reasons.push(format!(
-                    "cannot connect to {endpoint} within {dial_timeout:?}"
-                )),
+        while let Some((index, result)) = attempts.next().await {
+            match result {
+                Err(Failure::Service(reason)) => reasons.push(reason),
+                result => {
+                    progress.next = index + 1;
+                    return result;
+                }
             }
         }
         Err(Failure::Service(reasons.join("; ")))
+    }
+
+    async fn connect_to(&self, endpoint: &str) -> Result<Connection, Failure> {
+        let config = self.config;
+        let connection =
+            Connection::open_within(endpoint, &config.security, config.dial_timeout).await?;
+        // A learner, or a member without a quorum, accepts the connection too.
+        let serves = async {
+            let mut connection = self.log_in(connection).await?;
+            self.read(&mut connection, config.request_timeout).await?;
+            Ok(connection)
+        };
+        serves.await.map_err(|failure| match failure {
+            Failure::Service(reason) => Failure::Service(format!("{endpoint}: {reason}")),
+            invalid @ Failure::Invalid(_) => invalid,
+        })
     }
 
     async fn log_in(&self, mut connection: Connection) -> Result<Connection, Failure> {

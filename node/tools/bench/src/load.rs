@@ -184,6 +184,10 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
         .build()?)
 }
 
+/// An endpoint that does not respond within this time is an error. The load is not moved to the
+/// others, because that would be another measurement.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Opens `count` connections, distributed over the endpoints round-robin, and logs in.
 pub(crate) async fn connect(
     endpoints: &[String],
@@ -199,7 +203,8 @@ pub(crate) async fn connect(
     // returned it.
     let mut tokens = Vec::new();
     for (index, endpoint) in endpoints.iter().cycle().take(count).enumerate() {
-        let mut connection = Connection::open_with(endpoint, &access.security).await?;
+        let mut connection =
+            Connection::open_within(endpoint, &access.security, CONNECT_TIMEOUT).await?;
         if let Some(user) = &access.user {
             if index < endpoints.len() {
                 tokens.push(user.log_in(&mut connection).await?);
@@ -362,7 +367,7 @@ impl SharedConnection {
     async fn reopen(&self, broken: u64) -> Handle {
         let _guard = self.reopening.lock().await;
         if self.current.borrow().generation == broken {
-            match Connection::open_with(&self.endpoint, &self.security).await {
+            match Connection::open_within(&self.endpoint, &self.security, CONNECT_TIMEOUT).await {
                 Ok(connection) => {
                     let mut current = self.current.borrow_mut();
                     current.connection = connection;

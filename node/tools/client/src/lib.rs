@@ -17,10 +17,11 @@ mod security;
 
 use std::fmt;
 use std::future::poll_fn;
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use h2::client::SendRequest;
-use h2::{RecvStream, SendStream};
+use h2::{Ping, PingPong, RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TE, USER_AGENT};
 use http::{Method, Request, Uri};
 use prost::Message;
@@ -90,26 +91,52 @@ impl Connection {
     }
 
     /// Connects to an endpoint of [`Security::endpoint`] and spawns a task that drives the socket on
-    /// the current tokio runtime.
+    /// the current tokio runtime. Without TLS, this succeeds before the server has sent anything.
     pub async fn open_with(endpoint: &str, security: &Security) -> Result<Self, Error> {
+        Ok(Self::handshake(endpoint, security).await?.0)
+    }
+
+    /// As [`Connection::open_with`], and waits until the server responds to a ping: the kernel also
+    /// accepts connections for a process that is paused or hangs.
+    pub async fn open_within(
+        endpoint: &str,
+        security: &Security,
+        limit: Duration,
+    ) -> Result<Self, Error> {
+        let failed = format!("cannot connect to {endpoint}");
+        let open = async {
+            let (connection, pings) = Self::handshake(endpoint, security).await?;
+            if let Some(mut pings) = pings {
+                let pong = pings.ping(Ping::opaque()).await;
+                pong.map_err(|error| Error::broken(&failed, error))?;
+            }
+            Ok(connection)
+        };
+        let late = |_| Error::broken(&failed, format!("no response within {limit:?}"));
+        tokio::time::timeout(limit, open).await.map_err(late)?
+    }
+
+    async fn handshake(
+        endpoint: &str,
+        security: &Security,
+    ) -> Result<(Self, Option<PingPong>), Error> {
         let broken = |error: &dyn fmt::Display| {
             Error::broken(&format!("cannot connect to {endpoint}"), error)
         };
         let socket = security.connect(endpoint, Protocol::Grpc).await;
         let socket = socket.map_err(|error| broken(&error))?;
-        let (sender, driver) = h2::client::Builder::new()
+        let (sender, mut driver) = h2::client::Builder::new()
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .enable_push(false)
             .handshake(Gather::new(socket))
             .await
             .map_err(|error| broken(&error))?;
+        let pings = driver.ping_pong();
         // If the driver ends, each stream of the connection returns an error.
         tokio::spawn(driver);
-        Ok(Self {
-            sender,
-            template: template(endpoint)?,
-        })
+        let template = template(endpoint)?;
+        Ok((Self { sender, template }, pings))
     }
 
     /// Sends a token of `Authenticate` with every later call.
@@ -365,6 +392,16 @@ fn unescaped(mut text: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_accepts_and_does_not_respond_is_reported() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let endpoint = silent.local_addr().expect("an address").to_string();
+        let limit = Duration::from_millis(100);
+        let opened = Connection::open_within(&endpoint, &Security::default(), limit).await;
+        let expected = format!("cannot connect to {endpoint}: no response within 100ms");
+        assert_eq!(opened.expect_err("no response").to_string(), expected);
+    }
 
     #[test]
     fn a_status_message_is_unescaped() {

@@ -115,6 +115,31 @@ fn members_find_each_other_through_the_discovery_service() {
     }
 }
 
+#[test]
+fn discovery_passes_over_endpoints_that_do_not_serve() {
+    let Some(service) = Service::start(Kind::Quorate) else {
+        return report_skipped_test("discovery_failover", MISSING);
+    };
+    service.put("t", "_config/size", "1");
+    // Endpoints are sorted, and an address comes before `localhost`.
+    let working = service.endpoint().replace("127.0.0.1", "localhost");
+    let paused = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let paused = paused.local_addr().expect("an address");
+    let mut without_quorum = Cluster::start(&Spec::of(Kind::Quorate, 2)).expect("found before");
+    without_quorum.members[1].kill();
+    let without_quorum = without_quorum.members[0].endpoint();
+
+    let mut cluster = Cluster::prepare(&Spec::of(Kind::Quorate, 1)).expect("found before");
+    forget_members(&mut cluster);
+    cluster.members[0].flags.extend([
+        format!("--discovery-endpoints={paused},{without_quorum},{working}"),
+        "--discovery-token=t".to_owned(),
+        "--discovery-dial-timeout=0".to_owned(),
+    ]);
+    cluster.start_all();
+    check_cluster(&cluster);
+}
+
 /// A power failure can stop all members of a new cluster before their logs have entries.
 #[test]
 fn an_interrupted_first_start_uses_discovery_again() {
