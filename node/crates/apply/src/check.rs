@@ -160,7 +160,7 @@ fn check_total(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
             "the transaction and those in it have {ops} comparisons and operations; at most {total_max} are accepted; split it, or raise --max-txn-ops"
         )));
     }
-    let ranges_max = TXN_RANGES_MAX.max(LISTS_PER_LEVEL * ops_max);
+    let ranges_max = TXN_RANGES_MAX.max(LISTS_PER_LEVEL.saturating_mul(ops_max));
     if ranges > ranges_max {
         return Err(Error::TooManyOps.with_reason(format!(
             "the transaction and those in it compare or read {ranges} ranges; at most {ranges_max} are accepted; split it, or raise --max-txn-ops"
@@ -179,7 +179,7 @@ pub fn operations(txn: &TxnRequest) -> usize {
 /// The limit of [`operations`]. `ops_max` is `--max-txn-ops`.
 #[must_use]
 pub fn operations_max(ops_max: usize) -> usize {
-    TXN_OPS_TOTAL_MAX.max(LISTS_PER_LEVEL * ops_max)
+    TXN_OPS_TOTAL_MAX.max(LISTS_PER_LEVEL.saturating_mul(ops_max))
 }
 
 /// Whether a transaction, or one in it, compares or reads a range. Most only access single keys.
