@@ -2,7 +2,8 @@
 //! component. All invalid settings are found here, before a port is bound or a directory is
 //! created.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use server::config::{AuthToken, AutoCompaction, QUOTA_BYTES_DEFAULT};
 use tls::{Address, Connector, Protocols};
 
 use crate::discover::{self, Discovery};
-use crate::flags::{Given, parse_duration};
+use crate::flags::{self, Given, parse_bool, parse_duration};
+use crate::journal;
 use crate::security::{self, Security};
 
 /// The longest election timeout that etcd accepts, in milliseconds (embed `maxElectionMs`).
@@ -33,6 +35,13 @@ const V2_DEPRECATION: [&str; 4] = [
 
 /// Go's longest duration, in hours.
 const HOURS_MAX: u64 = i64::MAX as u64 / 1_000_000_000 / 3600;
+
+/// The shortest time between two pings of a client, as in grpc-go; shorter values are raised to it.
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// etcd's default of `--initial-cluster`, which packages write into their files. It stands for this
+/// member alone, whatever its name is.
+pub(crate) const INITIAL_CLUSTER_DEFAULT: &str = "default=http://localhost:2380";
 
 /// The configuration of a member process.
 #[derive(Debug)]
@@ -111,8 +120,8 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         );
     }
 
-    let advertise_peer_urls = urls(given, "initial-advertise-peer-urls")?;
-    let advertise_client_urls = urls(given, "advertise-client-urls")?;
+    let advertise_peer_urls = advertised(given, "initial-advertise-peer-urls", &peer_listeners)?;
+    let advertise_client_urls = advertised(given, "advertise-client-urls", &client_listeners)?;
     for url in &advertise_peer_urls {
         ensure!(
             !url_host(url).is_empty(),
@@ -125,7 +134,10 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
             "--advertise-client-urls \"{url}\" must be in the format \"host:port\" (unexpected empty host)"
         );
     }
-    if given.is_set("listen-client-urls") && !given.is_set("advertise-client-urls") {
+    if given.is_set("listen-client-urls")
+        && !given.is_set("advertise-client-urls")
+        && !given.is_from_file
+    {
         bail!("--advertise-client-urls is required when --listen-client-urls is set explicitly");
     }
 
@@ -164,7 +176,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         "--election-timeout must be >0 (set to {election_ms}ms)"
     );
     ensure!(
-        5 * tick_ms <= election_ms,
+        tick_ms.saturating_mul(5) <= election_ms,
         "--election-timeout[{election_ms}ms] should be at least as 5 times as --heartbeat-interval[{tick_ms}ms]"
     );
     ensure!(
@@ -174,12 +186,15 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
 
     let discovery = discover::settings(given, warn)?;
     // Until the members are found, the cluster is this member alone.
+    let own_name = if name.is_empty() { "default" } else { &name };
+    let alone = advertise_peer_urls.iter();
+    let alone = alone
+        .map(|url| (own_name.to_owned(), url.clone()))
+        .collect();
     let initial_cluster = match given.text("initial-cluster") {
-        "" => advertise_peer_urls
-            .iter()
-            .map(|url| (name.clone(), url.clone()))
-            .collect(),
-        text => initial_cluster(text)?,
+        "" => Ok(alone),
+        INITIAL_CLUSTER_DEFAULT if name != "default" => Ok(alone),
+        text => initial_cluster(text),
     };
 
     let data_dir = match given.text("data-dir") {
@@ -221,7 +236,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
 
     let metrics = given.text("metrics");
     ensure!(
-        metrics == "basic" || metrics == "extensive",
+        matches!(metrics, "" | "basic" | "extensive"),
         "invalid value {metrics:?} for flag --metrics: expected basic or extensive"
     );
     if given.is_set("grpc-keepalive-min-time") {
@@ -231,7 +246,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         ));
     }
 
-    let member = server::config::Config {
+    let mut member = server::config::Config {
         name,
         data_dir,
         wal_dir: Some(given.text("wal-dir"))
@@ -239,7 +254,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
             .map(PathBuf::from),
         advertise_peer_urls,
         advertise_client_urls,
-        initial_cluster,
+        initial_cluster: Vec::new(),
         initial_cluster_token: match &discovery {
             Some(Discovery::Service(service)) => service.token.clone(),
             _ => given.text("initial-cluster-token").to_owned(),
@@ -259,7 +274,10 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
             0 => 10_000,
             count => count,
         },
-        snapshot_catchup_entries: positive(given, "snapshot-catchup-entries")?,
+        snapshot_catchup_entries: match positive(given, "snapshot-catchup-entries")? {
+            0 => 5000,
+            entries => entries,
+        },
         max_snapshots: positive(given, "max-snapshots")? as usize,
         max_wals: positive(given, "max-wals")? as usize,
         quota_bytes: match given.int("quota-backend-bytes") {
@@ -271,25 +289,28 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
             given.duration("backend-batch-interval"),
             Duration::from_millis(100),
         ),
-        backend_batch_limit: match positive(given, "backend-batch-limit")? {
+        backend_batch_limit: match given.int("backend-batch-limit") {
             0 => 10_000,
+            ..0 => 1,
             limit => limit as usize,
         },
         max_txn_ops: positive(given, "max-txn-ops")? as usize,
         max_request_bytes: positive(given, "max-request-bytes")? as usize,
         max_learners: positive(given, "max-learners")? as usize,
-        auto_compaction: auto_compaction(given)?,
-        compaction_batch_limit: match positive(given, "compaction-batch-limit")? {
-            0 => 1000,
+        auto_compaction: auto_compaction(given, warn)?,
+        compaction_batch_limit: match given.int("compaction-batch-limit") {
+            ..=0 => 1000,
             limit => limit as usize,
         },
         compaction_sleep_interval: or_default(
             given.duration("compaction-sleep-interval"),
             Duration::from_millis(10),
         ),
-        watch_progress_notify_interval: given
-            .duration("watch-progress-notify-interval")
-            .max(Duration::from_millis(100)),
+        watch_progress_notify_interval: or_default(
+            given.duration("watch-progress-notify-interval"),
+            Duration::from_secs(600),
+        )
+        .max(Duration::from_millis(100)),
         warning_apply_duration: given.duration("warning-apply-duration"),
         corrupt_check_time: given.duration("corrupt-check-time"),
         initial_corrupt_check: gates.initial_corrupt_check,
@@ -310,13 +331,32 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         downgrade_check_time: given.duration("downgrade-check-time"),
     };
 
+    match initial_cluster {
+        Ok(members) => member.initial_cluster = members,
+        // Only the first start needs the flag, and etcd does not read it later.
+        Err(error) if member.database_path().exists() && member.wal_dir().exists() => {
+            warn.push(format!(
+                "{error:#}; it is ignored, because this member has data"
+            ));
+        }
+        Err(error) => return Err(error),
+    }
+
+    let keepalive_interval = given.duration("grpc-keepalive-interval");
+    let keepalive_timeout = given.duration("grpc-keepalive-timeout");
     let rpc = rpc::Config {
         max_request_bytes: member.max_request_bytes,
         max_txn_ops: member.max_txn_ops,
-        max_concurrent_streams: u32::try_from(given.int("max-concurrent-streams"))
-            .map_err(|_| anyhow!("--max-concurrent-streams must be between 0 and 4294967295"))?,
-        keepalive_interval: given.duration("grpc-keepalive-interval"),
-        keepalive_timeout: given.duration("grpc-keepalive-timeout"),
+        max_concurrent_streams: match u32::try_from(given.int("max-concurrent-streams")) {
+            Ok(0) => u32::MAX,
+            Ok(streams) => streams,
+            Err(_) => bail!("--max-concurrent-streams must be between 0 and 4294967295"),
+        },
+        keepalive_interval: match keepalive_interval.is_zero() || keepalive_timeout.is_zero() {
+            true => Duration::ZERO,
+            false => keepalive_interval.max(KEEPALIVE_INTERVAL_MIN),
+        },
+        keepalive_timeout,
         warning_unary_request_duration: or_default(
             given.duration("warning-unary-request-duration"),
             Duration::from_millis(300),
@@ -348,7 +388,9 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
 fn deprecated(given: &Given, warn: &mut Vec<String>) -> Result<()> {
     let stage = given.text("v2-deprecation");
     ensure!(
-        V2_DEPRECATION.contains(&stage),
+        stage
+            .split(',')
+            .all(|stage| V2_DEPRECATION.contains(&stage)),
         "invalid value {stage:?} for flag -v2-deprecation: invalid value {stage:?}; expected one of {}",
         V2_DEPRECATION.join(", ")
     );
@@ -406,37 +448,48 @@ pub(crate) fn or_default(value: Duration, default: Duration) -> Duration {
     if value.is_zero() { default } else { value }
 }
 
-fn auto_compaction(given: &Given) -> Result<Option<AutoCompaction>> {
+/// As in etcd, the retention is a whole number or a duration in both modes.
+fn auto_compaction(given: &Given, warn: &mut Vec<String>) -> Result<Option<AutoCompaction>> {
     let mode = given.text("auto-compaction-mode");
-    let retention = given.text("auto-compaction-retention");
-    let bad = || {
-        anyhow!(
-            "invalid value {retention:?} for flag --auto-compaction-retention with --auto-compaction-mode={mode}: expected a whole number{}",
-            if mode == "periodic" {
-                " of hours or a duration such as 30m"
-            } else {
-                " of revisions"
-            }
-        )
+    ensure!(
+        mode == "periodic" || mode == "revision",
+        "unknown auto-compaction-mode {mode:?}; use periodic or revision"
+    );
+    let retention = match given.text("auto-compaction-retention") {
+        "" => "0",
+        text => text,
     };
-    match mode {
-        "periodic" => {
-            let length = match retention.parse::<u64>() {
-                Ok(hours) if hours > HOURS_MAX => return Err(bad()),
-                Ok(hours) => Duration::from_secs(hours * 3600),
-                Err(_) => parse_duration(retention).ok_or_else(bad)?,
-            };
-            Ok((!length.is_zero()).then_some(AutoCompaction::Periodic(length)))
+    let number = retention.parse::<i64>().ok().filter(|number| *number >= 0);
+    let compaction = match (number, parse_duration(retention)) {
+        (Some(0), _) | (None, Some(Duration::ZERO)) => return Ok(None),
+        (Some(revisions), _) if mode == "revision" => AutoCompaction::Revision(revisions),
+        (Some(hours), _) if hours as u64 > HOURS_MAX => {
+            warn.push(format!(
+                "--auto-compaction-retention={retention} is a number of hours, so nothing is compacted; for revisions, set --auto-compaction-mode=revision"
+            ));
+            return Ok(None);
         }
-        "revision" => {
-            let revisions: i64 = retention.parse().map_err(|_| bad())?;
-            Ok((revisions > 0).then_some(AutoCompaction::Revision(revisions)))
+        (Some(hours), _) => AutoCompaction::Periodic(Duration::from_secs(hours as u64 * 3600)),
+        (None, Some(length)) if mode == "revision" => {
+            let revisions = length.as_nanos() as i64;
+            warn.push(format!(
+                "--auto-compaction-retention={retention} with --auto-compaction-mode=revision keeps {revisions} revisions, one for each nanosecond; for a time, set --auto-compaction-mode=periodic"
+            ));
+            AutoCompaction::Revision(revisions)
         }
-        _ => bail!("unknown auto-compaction-mode {mode:?}; use periodic or revision"),
-    }
+        (None, Some(length)) => AutoCompaction::Periodic(length),
+        (None, None) => bail!(
+            "invalid value {retention:?} for flag --auto-compaction-retention with --auto-compaction-mode={mode}: expected a whole number of {}",
+            match mode {
+                "periodic" => "hours or a duration such as 30m",
+                _ => "revisions",
+            }
+        ),
+    };
+    Ok(Some(compaction))
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Gates {
     initial_corrupt_check: bool,
     compact_hash_check: bool,
@@ -446,60 +499,55 @@ struct Gates {
 
 /// `--feature-gates=Name=bool,…` with etcd 3.7's names.
 fn feature_gates(text: &str, warn: &mut Vec<String>) -> Result<Gates> {
-    let mut gates = Gates::default();
-    let without_effect =
-        |name: &str, value: &str| format!("feature gate {name}={value} has no effect");
-    for pair in crate::flags::split_list(text) {
+    let mut named = BTreeMap::new();
+    for pair in flags::split_list(text) {
         let (name, value) = pair.split_once('=').ok_or_else(|| {
             anyhow!("invalid value {pair:?} for flag --feature-gates: missing bool value, expected Name=true")
         })?;
-        let on = match value.trim() {
-            "true" | "1" | "t" | "T" | "TRUE" | "True" => true,
-            "false" | "0" | "f" | "F" | "FALSE" | "False" => false,
-            _ => bail!(
+        let (name, value) = (name.trim(), value.trim());
+        let on = parse_bool(value).ok_or_else(|| {
+            anyhow!(
                 "invalid value {pair:?} for flag --feature-gates: {value:?} is not true or false"
-            ),
-        };
-        match name.trim() {
-            "InitialCorruptCheck" => gates.initial_corrupt_check = on,
-            "CompactHashCheck" => gates.compact_hash_check = on,
-            "LeaseCheckpoint" => gates.lease_checkpoint = on,
-            "LeaseCheckpointPersist" => gates.lease_checkpoint_persist = on,
-            "AllAlpha" => {
-                gates.initial_corrupt_check = on;
-                gates.compact_hash_check = on;
-                gates.lease_checkpoint = on;
-                gates.lease_checkpoint_persist = on;
-                if on {
-                    for name in [
-                        "StopGRPCServiceOnDefrag",
-                        "SetMemberLocalAddr",
-                        "PriorityRequest",
-                    ] {
-                        warn.push(without_effect(name, value.trim()));
-                    }
-                }
-            }
-            // The defaults, which this build implements; it has no alternative.
-            "AllBeta" | "TxnModeWriteWithSharedBuffer" | "FastLeaseKeepAlive" if on => {}
-            "StopGRPCServiceOnDefrag" | "SetMemberLocalAddr" | "PriorityRequest" if !on => {}
-            name @ ("AllBeta"
-            | "TxnModeWriteWithSharedBuffer"
-            | "FastLeaseKeepAlive"
-            | "StopGRPCServiceOnDefrag"
-            | "SetMemberLocalAddr"
-            | "PriorityRequest") => warn.push(without_effect(name, value.trim())),
-            other => bail!(
-                "invalid value {pair:?} for flag --feature-gates: unrecognized feature gate: {other}"
-            ),
+            )
+        })?;
+        ensure!(
+            flags::FEATURE_GATES.contains(&name) || name == "AllAlpha" || name == "AllBeta",
+            "invalid value {pair:?} for flag --feature-gates: unrecognized feature gate: {name}"
+        );
+        named.insert(name.to_owned(), on);
+    }
+    // A gate that is named has precedence over `AllAlpha`, in any order.
+    let alpha = |name: &str| named.get(name).or(named.get("AllAlpha")) == Some(&true);
+    // This build implements only the defaults of these gates.
+    for name in [
+        "StopGRPCServiceOnDefrag",
+        "SetMemberLocalAddr",
+        "PriorityRequest",
+    ] {
+        if alpha(name) {
+            warn.push(format!("feature gate {name}=true has no effect"));
         }
     }
-    Ok(gates)
+    for name in [
+        "AllBeta",
+        "TxnModeWriteWithSharedBuffer",
+        "FastLeaseKeepAlive",
+    ] {
+        if named.get(name) == Some(&false) {
+            warn.push(format!("feature gate {name}=false has no effect"));
+        }
+    }
+    Ok(Gates {
+        initial_corrupt_check: alpha("InitialCorruptCheck"),
+        compact_hash_check: alpha("CompactHashCheck"),
+        lease_checkpoint: alpha("LeaseCheckpoint"),
+        lease_checkpoint_persist: alpha("LeaseCheckpointPersist"),
+    })
 }
 
 fn initial_cluster(text: &str) -> Result<Vec<(String, String)>> {
     let mut members = Vec::new();
-    for part in crate::flags::split_list(text) {
+    for part in flags::split_list(text) {
         let (name, url) = part.split_once('=').ok_or_else(|| {
             anyhow!(
                 "invalid value {part:?} in --initial-cluster: expected name=peerURL, for example node1=http://10.0.0.1:2380"
@@ -511,6 +559,38 @@ fn initial_cluster(text: &str) -> Result<Vec<(String, String)>> {
         ));
     }
     Ok(members)
+}
+
+/// The URLs to advertise. As in etcd, a member that listens on `0.0.0.0` replaces the default by the
+/// address of the host's default route.
+fn advertised(given: &Given, flag: &'static str, listeners: &[Listen]) -> Result<Vec<String>> {
+    let urls = urls(given, flag)?;
+    let is_default = flags::find(flag).is_some_and(|flag| urls == [flag.default]);
+    if is_default
+        && let Some(first) = listeners.first()
+        && let ("0.0.0.0", Address::Tcp(address)) = (url_host(&first.url), &first.address)
+        && let Some(host) = default_host()
+    {
+        return Ok(vec![format!(
+            "http://{}",
+            SocketAddr::new(host, address.port())
+        )]);
+    }
+    Ok(urls)
+}
+
+/// The source address of the default route. Connecting a UDP socket selects it and sends nothing;
+/// the destinations are reserved for documentation, so that no other route matches them.
+fn default_host() -> Option<IpAddr> {
+    let routes = [
+        ("0.0.0.0:0", "203.0.113.1:9"),
+        ("[::]:0", "[2001:db8::1]:9"),
+    ];
+    routes.into_iter().find_map(|(any, destination)| {
+        let socket = UdpSocket::bind(any).ok()?;
+        socket.connect(destination).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    })
 }
 
 fn urls(given: &Given, flag: &'static str) -> Result<Vec<String>> {
@@ -532,6 +612,8 @@ pub(crate) fn check_url(flag: &str, url: &str) -> Result<String> {
         )
     };
     let (scheme, rest) = url.split_once(':').ok_or_else(invalid_scheme)?;
+    let scheme = scheme.to_ascii_lowercase();
+    let scheme = scheme.as_str();
     if matches!(scheme, "unix" | "unixs") {
         ensure!(
             flag.contains("client") || flag.contains("metrics"),
@@ -541,7 +623,7 @@ pub(crate) fn check_url(flag: &str, url: &str) -> Result<String> {
             !rest.trim_start_matches("//").is_empty(),
             "invalid value {url:?} for flag --{flag}: the path of the socket is missing, for example unix:///run/etcd.sock"
         );
-        return Ok(url.to_owned());
+        return Ok(format!("{scheme}:{rest}"));
     }
     let rest = rest.strip_prefix("//").ok_or_else(invalid_scheme)?;
     ensure!(matches!(scheme, "http" | "https"), invalid_scheme());
@@ -614,14 +696,18 @@ fn listen_address(flag: &str, url: &str) -> Result<Address> {
 }
 
 fn log(given: &Given) -> Result<Log> {
-    let level = given.text("log-level").to_ascii_lowercase();
+    let level = match given.text("log-level").to_ascii_lowercase().as_str() {
+        "" => "info".to_owned(),
+        "warning" => "warn".to_owned(),
+        level => level.to_owned(),
+    };
     ensure!(
         ["debug", "info", "warn", "error", "dpanic", "panic", "fatal"].contains(&level.as_str()),
         "invalid value {level:?} for flag --log-level: expected debug, info, warn, error, panic or fatal"
     );
     let format = given.text("log-format");
     ensure!(
-        format == "json" || format == "console",
+        matches!(format, "" | "json" | "console"),
         "invalid value {format:?} for flag --log-format: expected json or console"
     );
     let logger = given.text("logger");
@@ -629,11 +715,27 @@ fn log(given: &Given) -> Result<Log> {
         logger == "zap",
         "invalid value {logger:?} for flag --logger: expected zap"
     );
-    let mut outputs = given.list("log-outputs");
+    let mut outputs: Vec<String> = Vec::new();
+    for output in given.list("log-outputs") {
+        let mut forms = ["file://localhost/", "file:///", "file:/"].into_iter();
+        let path = forms.find_map(|form| Some(format!("/{}", output.strip_prefix(form)?)));
+        let output = path.unwrap_or(output);
+        if !outputs.contains(&output) {
+            outputs.push(output);
+        }
+    }
     if outputs.is_empty() {
         outputs.push("default".to_owned());
     }
     for output in &outputs {
+        if output == journal::OUTPUT {
+            ensure!(
+                outputs.len() == 1,
+                "--log-outputs={} has {output} and other outputs; use only {output}, or only the others",
+                outputs.join(",")
+            );
+            continue;
+        }
         // Checked before the first file is created.
         let folder = Path::new(output)
             .parent()
@@ -645,7 +747,7 @@ fn log(given: &Given) -> Result<Log> {
     }
     Ok(Log {
         level,
-        json: format == "json",
+        json: format != "console",
         outputs,
     })
 }
@@ -711,16 +813,50 @@ mod tests {
             Some(AutoCompaction::Revision(500))
         );
         assert_eq!(mode("--auto-compaction-retention 0"), None);
+        assert_eq!(mode("--auto-compaction-retention="), None);
         // This number of hours exceeds 32 bits, and Go's longest duration.
-        let long = "--auto-compaction-retention 4294967297";
-        let text = format!("{:#}", config(long).unwrap_err());
-        assert!(text.contains("\"4294967297\""), "{text}");
+        assert_eq!(mode("--auto-compaction-retention 4294967297"), None);
+        assert_eq!(
+            mode("--auto-compaction-mode revision --auto-compaction-retention 1s"),
+            Some(AutoCompaction::Revision(1_000_000_000))
+        );
         assert_eq!(
             mode("--auto-compaction-retention 2562047"),
             Some(AutoCompaction::Periodic(Duration::from_secs(
                 2_562_047 * 3600
             )))
         );
+    }
+
+    #[test]
+    fn zero_is_the_default_or_off_as_in_etcd() {
+        let text = |line: &str| format!("{:?}", config(line).unwrap());
+        for flag in [
+            "auth-token-ttl",
+            "max-concurrent-streams",
+            "snapshot-catchup-entries",
+            "snapshot-count",
+            "warning-unary-request-duration",
+            "watch-progress-notify-interval",
+        ] {
+            assert_eq!(text(&format!("--{flag}=0")), text(""), "{flag}");
+        }
+        for (line, seconds) in [
+            ("--grpc-keepalive-timeout=0", 0),
+            ("--grpc-keepalive-timeout=-1s", 0),
+            ("--grpc-keepalive-interval=0", 0),
+            ("--grpc-keepalive-interval=1ms", 1),
+        ] {
+            let interval = config(line).unwrap().rpc.keepalive_interval;
+            assert_eq!(interval, Duration::from_secs(seconds), "{line}");
+        }
+    }
+
+    #[test]
+    fn feature_gates_add_up_and_a_named_gate_has_precedence() {
+        let line = "--feature-gates=CompactHashCheck=false --feature-gates=AllAlpha=true";
+        let member = config(line).unwrap().member;
+        assert!(!member.compact_hash_check && member.initial_corrupt_check);
     }
 
     #[test]
@@ -832,14 +968,14 @@ mod tests {
         for flag in FLAGS {
             let listed = VALUES.iter().find(|(name, ..)| *name == flag.name);
             let value = match (listed, flag.kind) {
-                (_, Kind::Ignored | Kind::Later(_)) => continue,
-                (None, Kind::NoEffect(_)) => "yes",
+                (_, Kind::Ignored | Kind::Later(_) | Kind::Removed(_)) => continue,
+                (None, Kind::NoEffect(_)) => "1",
                 (Some((_, value, _)), _) => value,
                 (None, Kind::Bool) if flag.default == "true" => "false",
                 (None, Kind::Bool) => "true",
-                (None, Kind::Int) => "77",
+                (None, Kind::Int | Kind::Unsigned) => "77",
                 (None, Kind::Duration) => "77m",
-                (None, Kind::Text) => "other",
+                (None, Kind::Text | Kind::Urls) => "other",
             };
             let words = |value: Option<&str>| {
                 let own = value.map(|value| format!("--{}={value}", flag.name));

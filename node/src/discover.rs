@@ -45,7 +45,7 @@ pub(crate) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Option<D
     if !service_name.is_empty() {
         // etcd does not start either; it misses this member in an empty cluster.
         ensure!(
-            !ways.iter().all(|way| way.is_empty()),
+            given.is_from_file || !ways.iter().all(|way| way.is_empty()),
             "--discovery-srv-name={service_name} requires --discovery-srv: add the domain of the SRV records"
         );
         warn.push(format!(

@@ -2,17 +2,29 @@
 //! and numbers may have any form of YAML 1.1, durations are nanoseconds or Go durations, `null` is
 //! the default.
 //!
-//! A file may be older than the program, so an unknown key is ignored with a warning. An invalid
-//! value, or one that needs an unsupported feature, is an error.
+//! ```text
+//!   bytes ─▶ events ─▶ yaml ─▶ keys as `section.name` ─▶ values of flags
+//! ```
+//!
+//! A file may be older than the program, so an unknown key is ignored with a warning, except where
+//! that could leave a port open ([`ports`]). An invalid value, or one that needs an unsupported
+//! feature, is an error.
 
-use std::fmt;
+mod events;
+mod ports;
+mod yaml;
 
-use anyhow::{Context as _, Result, bail};
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_yaml::Value;
+use std::collections::BTreeSet;
+use std::io::Read as _;
 
-use crate::flags::{self, Flag, Given, Kind};
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::config::INITIAL_CLUSTER_DEFAULT;
+use crate::flags::{self, CLIENT_NAMES, Flag, Given, Kind};
+use yaml::{Mapping, Scalar, Value};
+
+/// A configuration has a few kilobytes; a file above this size is another file, and is rejected.
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Keys in sections, with the corresponding flags.
 const IN_SECTIONS: &[(&str, &str)] = &[
@@ -35,6 +47,7 @@ const IN_SECTIONS: &[(&str, &str)] = &[
         "trusted-ca-file",
     ),
     ("client-transport-security.auto-tls", "auto-tls"),
+    ("client-transport-security.allowed-cn", CLIENT_NAMES.name),
     (
         "client-transport-security.allowed-hostname",
         "client-cert-allowed-hostname",
@@ -67,6 +80,9 @@ const IN_SECTIONS: &[(&str, &str)] = &[
         "peer-transport-security.skip-client-san-verification",
         "peer-skip-client-san-verification",
     ),
+    // etcd also accepts the names of its Go fields, and has no other key for revocation lists.
+    ("clienttlsinfo.crlfile", "client-crl-file"),
+    ("peertlsinfo.crlfile", "peer-crl-file"),
     ("socket-options.reuse-port", "socket-reuse-port"),
     ("socket-options.reuse-address", "socket-reuse-address"),
     ("discovery-config.token", "discovery-token"),
@@ -105,134 +121,161 @@ const IN_SECTIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// etcd has this restriction only in the file, without a flag. It must not be ignored.
-const CLIENT_NAMES: &str = "client-transport-security.allowed-cn";
+/// Keys that etcd accepts with any value, and that have no effect there either.
+const WITHOUT_EFFECT: [&str; 4] = [
+    "client-transport-security.skip-client-san-verification",
+    "config-file",
+    "discovery-fallback",
+    "version",
+];
 
 /// Reads the settings of a file; warnings go to `warn`.
 pub(crate) fn read(path: &str, warn: &mut Vec<String>) -> Result<Given> {
-    let text = std::fs::read_to_string(path)
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| format!("--config-file={path} cannot be read"))?;
-    parse(&text, warn).with_context(|| format!("--config-file={path}"))
+    ensure!(
+        bytes.len() as u64 <= FILE_BYTES_MAX,
+        "--config-file={path} has more than {FILE_BYTES_MAX} bytes; expected a file with settings"
+    );
+    parse(&bytes, warn).with_context(|| format!("--config-file={path}"))
 }
 
-fn parse(text: &str, warn: &mut Vec<String>) -> Result<Given> {
-    let section: Option<Section> =
-        serde_yaml::from_str(text).context("the file is not a YAML or JSON mapping")?;
+fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
+    let document = yaml::read(bytes, warn).context("the file is not a YAML or JSON mapping")?;
+    let mut entries = flatten("", document, warn)?;
+    // Sections last: their values replace those of the same flags outside of them.
+    entries.sort_by_key(|(key, _)| key.contains('.'));
     let mut given = Given::default();
-    set_all(&mut given, "", section.unwrap_or_default(), warn)?;
+    given.is_from_file = true;
+    let (mut outside, mut unknown) = (BTreeSet::new(), Vec::new());
+    for (key, value) in entries {
+        if value == Value::Null || WITHOUT_EFFECT.contains(&key.as_str()) {
+            continue;
+        }
+        let Some(flag) = flag_of(&key) else {
+            unknown.push((key, value));
+            continue;
+        };
+        if let Some((place, _)) = IN_SECTIONS.iter().find(|(_, name)| *name == key) {
+            if matches!(&value, Value::Scalar(scalar) if scalar.text.is_empty()) {
+                continue;
+            }
+            outside.insert(flag.name);
+            warn.push(format!(
+                "key {key:?} in the configuration file is applied, but etcd would ignore it; its place is {place}"
+            ));
+        }
+        if outside.contains(flag.name) && ports::restricts(&key) && ports::is_off(&value) {
+            continue;
+        }
+        set(&mut given, flag, &value).with_context(|| format!("key {key:?}"))?;
+    }
+    for (key, value) in unknown {
+        ports::check_unknown(&given, &key, &value)?;
+        let nearest = flags::nearest(&key);
+        warn.push(format!(
+            "unknown key {key:?} in the configuration file is ignored{nearest}"
+        ));
+    }
     Ok(given)
 }
 
-fn set_all(given: &mut Given, above: &str, section: Section, warn: &mut Vec<String>) -> Result<()> {
-    for (key, node) in section.0 {
-        // As in Go, keys are case-insensitive.
-        let key = format!("{above}{}", key.to_ascii_lowercase());
-        let value = match node {
-            Node::Section(section) => {
-                set_all(given, &format!("{key}."), section, warn)?;
-                continue;
-            }
-            Node::Value(value) => value,
-        };
-        if key == CLIENT_NAMES && !value.is_null() {
-            bail!(
-                "key {key:?} is not supported, and would not restrict clients; use allowed-hostname"
-            );
-        }
-        let in_section = IN_SECTIONS.iter().find(|(name, _)| *name == key);
-        let Some(flag) = flags::find(in_section.map_or(&key, |(_, flag)| flag)) else {
-            if !value.is_null() {
-                let nearest = flags::nearest(&key);
+/// Returns the values of a mapping and of its sections. As in Go, keys are case-insensitive.
+fn flatten(above: &str, mapping: Mapping, warn: &mut Vec<String>) -> Result<Vec<(String, Value)>> {
+    let path = |key: &str| format!("{above}{}", key.to_lowercase());
+    let mut entries = Vec::new();
+    for (key, value) in mapping.replaced {
+        let key = path(&key);
+        warn.push(format!(
+            "key {key:?} occurs more than once in the configuration file; the last value is used"
+        ));
+        // etcd forgets the whole section, which can open the port.
+        if let Value::Mapping(section) = value {
+            let earlier = flatten(&format!("{key}."), section, warn)?.into_iter();
+            for (key, value) in earlier.filter(|(key, _)| ports::restricts(key)) {
                 warn.push(format!(
-                    "unknown key {key:?} in the configuration file is ignored{nearest}"
+                    "key {key:?} of the earlier section applies unless the last one sets it"
                 ));
+                entries.push((key, value));
             }
-            continue;
-        };
-        let Some(text) = as_flag(flag, &value).with_context(|| format!("key {key:?}"))? else {
-            continue;
-        };
-        if given.is_set(flag.name) {
-            warn.push(format!(
-                "key {key:?} occurs more than once in the configuration file; the last value is used"
-            ));
         }
-        given.set(flag, text)?;
+    }
+    for (key, value) in mapping.entries {
+        let key = path(&key);
+        match value {
+            value if keys_of(&key).next().is_none() => entries.push((key, value)),
+            Value::Mapping(section) => entries.extend(flatten(&format!("{key}."), section, warn)?),
+            value => ensure!(
+                ports::is_off(&value),
+                "key {key:?}: expected a section, with indented lines such as `key: value` and without dashes"
+            ),
+        }
+    }
+    Ok(entries)
+}
+
+/// The keys in a section; none if there is no such section.
+fn keys_of(section: &str) -> impl Iterator<Item = &'static str> {
+    let keys = IN_SECTIONS.iter();
+    keys.filter_map(move |(key, _)| key.strip_prefix(section)?.strip_prefix('.'))
+}
+
+fn flag_of(key: &str) -> Option<&'static Flag> {
+    match IN_SECTIONS.iter().find(|(name, _)| *name == key) {
+        Some((_, name)) if *name == CLIENT_NAMES.name => Some(&CLIENT_NAMES),
+        Some((_, name)) => flags::find(name),
+        None => flags::find(key),
+    }
+}
+
+fn set(given: &mut Given, flag: &'static Flag, value: &Value) -> Result<()> {
+    match value {
+        _ if flag.kind == Kind::Ignored => {}
+        Value::Scalar(scalar) => {
+            if let Some(text) = as_flag(flag, scalar) {
+                given.set(flag, text)?;
+            }
+        }
+        empty if ports::is_off(empty) => {}
+        Value::List(items) => {
+            let items = items.iter().map(|item| match item {
+                Value::Null => Some(String::new()),
+                Value::Scalar(scalar) => Some(scalar.text.clone()),
+                _ => None,
+            });
+            let items: Option<Vec<String>> = items.collect();
+            given.set_list(flag, items.context("expected a list of strings")?)?;
+        }
+        _ => bail!("expected a string, a number, a boolean or a list, but found a mapping"),
     }
     Ok(())
 }
 
-/// Formats the value like that of a flag; `None` for the default.
-fn as_flag(flag: &Flag, value: &Value) -> Result<Option<String>> {
-    Ok(Some(match value {
-        Value::Null => return Ok(None),
-        Value::Sequence(items) if items.is_empty() => return Ok(None),
-        Value::Sequence(items) => {
-            let items: Option<Vec<String>> = items.iter().map(scalar).collect();
-            let items = items.context("expected a list of strings")?;
-            items.join(",")
+/// Formats a scalar like the value of a flag; `None` for the default.
+fn as_flag(flag: &Flag, scalar: &Scalar) -> Option<String> {
+    let number = scalar.number();
+    match (flag.name, scalar.text.as_str()) {
+        // In a file, etcd takes these values for "not set".
+        ("initial-cluster-state" | "raft-read-timeout" | "raft-write-timeout", "")
+        | ("initial-cluster", INITIAL_CLUSTER_DEFAULT) => return None,
+        ("self-signed-cert-validity", _) if number.as_deref() == Some("0") => return None,
+        // And it does not check this one.
+        ("v2-deprecation", _) => return Some(flag.default.to_owned()),
+        _ => {}
+    }
+    let converted = match flag.value_kind() {
+        Kind::Bool => scalar.bool().map(|switch| switch.to_string()),
+        Kind::Int | Kind::Unsigned => number,
+        Kind::Duration => number.map(|nanoseconds| format!("{nanoseconds}ns")),
+        // A text that is often written as a number, and then not in octal.
+        _ if flag.name == "auto-compaction-retention" => {
+            number.filter(|_| scalar.text.parse::<u64>().is_err())
         }
-        Value::Number(_) if flag.kind == Kind::Duration => {
-            format!("{}ns", scalar(value).unwrap_or_default())
-        }
-        Value::String(word) if flag.is_switch() => match word.to_ascii_lowercase().as_str() {
-            "y" | "yes" | "on" => "true".to_owned(),
-            "n" | "no" | "off" => "false".to_owned(),
-            _ => word.clone(),
-        },
-        value => match scalar(value) {
-            Some(text) => text,
-            None => bail!("expected a string, a number, a boolean or a list"),
-        },
-    }))
-}
-
-/// Formats a scalar. Other programs write whole numbers as `8.589934592e+09`.
-fn scalar(value: &Value) -> Option<String> {
-    /// Above it, a float cannot represent every whole number.
-    const WHOLE_MAX: f64 = (1_u64 << 53) as f64;
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(switch) => Some(switch.to_string()),
-        Value::Number(number) => match number.as_f64() {
-            Some(float) if number.is_f64() && float.fract() == 0.0 && float.abs() <= WHOLE_MAX => {
-                Some((float as i64).to_string())
-            }
-            _ => Some(number.to_string()),
-        },
         _ => None,
-    }
-}
-
-/// A mapping in the order of the file. As in etcd, a key may occur twice.
-#[derive(Default)]
-struct Section(Vec<(String, Node)>);
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Node {
-    Section(Section),
-    Value(Value),
-}
-
-impl<'de> Deserialize<'de> for Section {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Entries;
-        impl<'de> Visitor<'de> for Entries {
-            type Value = Section;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a mapping of settings")
-            }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Section, A::Error> {
-                let mut entries = Vec::new();
-                while let Some((key, node)) = map.next_entry::<Value, Node>()? {
-                    entries.push((scalar(&key).unwrap_or_default(), node));
-                }
-                Ok(Section(entries))
-            }
-        }
-        deserializer.deserialize_map(Entries)
-    }
+    };
+    Some(converted.unwrap_or_else(|| scalar.text.clone()))
 }
 
 #[cfg(test)]
@@ -244,7 +287,8 @@ mod tests {
 
     fn read(text: &str) -> (Given, Vec<String>) {
         let mut warnings = Vec::new();
-        let given = parse(text, &mut warnings).unwrap_or_else(|error| panic!("{text}: {error:#}"));
+        let given = parse(text.as_bytes(), &mut warnings)
+            .unwrap_or_else(|error| panic!("{text}: {error:#}"));
         (given, warnings)
     }
 
@@ -261,6 +305,15 @@ mod tests {
             ("Snapshot-Count: 0x10", "snapshot-count", 16),
             ("{\"max-wals\": 7}", "max-wals", 7),
             ("max-wals: 7\nmax-wals: 8", "max-wals", 8),
+            ("max-wals: 7\nmax-wals:", "max-wals", 5),
+            ("max-wals: 7\nMAX-WALS: 8", "max-wals", 7),
+            ("max-wals: 010", "max-wals", 8),
+            ("max-wals: 08", "max-wals", 8),
+            (
+                "\u{feff}max-wals: 7\nname: a\n---\nmax-wals: 8",
+                "max-wals",
+                7,
+            ),
             ("max-wals:", "max-wals", 5),
             ("", "max-wals", 5),
             ("# nothing", "max-wals", 5),
@@ -289,9 +342,9 @@ mod tests {
         );
         assert!(!given.is_set("snapshot-count") && !given.is_set("corrupt-check-time"));
         let ends = [
-            "\"proxy\" in the configuration file is ignored",
             "\"enable-v2\" in the configuration file is ignored",
             "the most similar setting is --corrupt-check-time",
+            "\"proxy\" in the configuration file is ignored",
             "the most similar setting is --snapshot-count",
             "\"client-transport-security.key-size\" in the configuration file is ignored",
         ];
@@ -326,21 +379,61 @@ mod tests {
                 "--discovery-dial-timeout",
             ),
             (
-                "client-transport-security: {allowed-cn: [a]}",
-                "would not restrict clients",
+                "client-transport-security: [{client-cert-auth: true}]",
+                "expected a section",
             ),
             ("max-wals: many", "expected a whole number"),
             ("max-wals: 1.5", "1.5"),
-            ("max-wals: {a: 1}", "max-wals.a"),
+            ("max-wals: {a: 1}", "found a mapping"),
         ] {
             let mut warnings = Vec::new();
-            let refused = parse(text, &mut warnings);
+            let refused = parse(text.as_bytes(), &mut warnings);
             let words = format!(
                 "{:?} {warnings:?}",
                 refused.map_err(|error| format!("{error:#}"))
             );
             assert!(words.contains(part), "{words}");
         }
+    }
+
+    #[test]
+    fn an_unknown_key_that_may_restrict_a_tls_port_is_rejected() {
+        const VERIFIES: &str = "trusted-ca-file: ca, ";
+        for (others, unknown, is_accepted) in [
+            ("", "client-cert-auht: true", false),
+            ("", "'<<': {client-cert-auth: true}", false),
+            ("client-cert-auth: true, ", "ca-file: ca", false),
+            (VERIFIES, "allowed-cns: [a]", false),
+            (VERIFIES, "crl-file: crl", false),
+            (VERIFIES, "ca-file: ca", true),
+            (VERIFIES, "peer-client-cert-auth: true", true),
+            ("", "ca-file: '', other: false, third: []", true),
+        ] {
+            for port in ["client", "peer"] {
+                let text = format!(
+                    "listen-{port}-urls: https://127.0.0.1:1\n{port}-transport-security: {{cert-file: c, {others}{unknown}}}"
+                );
+                let result = parse(text.as_bytes(), &mut Vec::new());
+                assert_eq!(result.is_ok(), is_accepted, "{text}: {result:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_restriction_is_kept_wherever_it_is_written() {
+        for text in [
+            "client-cert-auth: true",
+            "client-transport-security: {client-cert-auth: true}\nclient-cert-auth: false",
+            "client-transport-security: {client-cert-auth: false}\nclient-cert-auth: true",
+            "client-transport-security: {client-cert-auth: true}\nclient-transport-security: {}",
+            "a: &a {client-cert-auth: true}\nclient-transport-security: {<<: *a}",
+        ] {
+            let (given, warnings) = read(text);
+            assert!(given.bool("client-cert-auth"), "{text}");
+            assert!(!warnings.is_empty(), "{text}");
+        }
+        let (given, _) = read("client-transport-security: {allowed-cn: ['Doe, J.', '']}");
+        assert_eq!(given.list(CLIENT_NAMES.name), ["Doe, J.", ""]);
     }
 
     #[test]

@@ -11,7 +11,12 @@ use std::collections::BTreeMap;
 pub(crate) enum Kind {
     Bool,
     Text,
+    /// Comma-separated URLs; an empty value changes nothing.
+    Urls,
+    /// Go's `int64`.
     Int,
+    /// Go's `uint64`.
+    Unsigned,
     /// A Go duration such as `1m30s`.
     Duration,
     /// Has no effect, as in etcd.
@@ -20,6 +25,9 @@ pub(crate) enum Kind {
     Later(&'static str),
     /// Has an effect only with such a feature: accepted with a warning.
     NoEffect(&'static str),
+    /// Belonged to a feature that etcd has removed: only an empty value on the command line is
+    /// accepted.
+    Removed(&'static str),
 }
 
 pub(crate) struct Flag {
@@ -31,12 +39,12 @@ pub(crate) struct Flag {
 }
 
 impl Flag {
-    /// Whether the flag is boolean, which is `true` without a value.
-    pub(crate) fn is_switch(&self) -> bool {
-        match self.kind {
-            Kind::Bool => true,
-            Kind::Later(_) | Kind::NoEffect(_) => matches!(self.default, "true" | "false"),
-            _ => false,
+    /// The kind of the value; for an unsupported flag it is that of its default.
+    pub(crate) fn value_kind(&self) -> Kind {
+        match (self.kind, self.default) {
+            (Later(_) | NoEffect(_), "true" | "false") => Bool,
+            (Later(_) | NoEffect(_), "0") => Int,
+            (kind, _) => kind,
         }
     }
 }
@@ -50,31 +58,31 @@ macro_rules! flags {
     };
 }
 
-use Kind::{Bool, Duration, Ignored, Int, Later, NoEffect, Text};
+use Kind::{Bool, Duration, Ignored, Int, Later, NoEffect, Removed, Text, Unsigned, Urls};
 
 /// Every flag of etcd 3.7.3, in etcd's order of help.
 pub(crate) const FLAGS: &[Flag] = flags! {
     "name" Text, "default", "Human-readable name for this member.";
     "data-dir" Text, "", "Path to the data directory (default ${name}.etcd).";
     "wal-dir" Text, "", "Path to the dedicated wal directory.";
-    "snapshot-count" Int, "10000", "Number of committed transactions to trigger a snapshot to disk.";
-    "snapshot-catchup-entries" Int, "5000", "Number of entries for a slow follower to catch up after compacting the raft log.";
-    "heartbeat-interval" Int, "100", "Time (in milliseconds) of a heartbeat interval.";
-    "election-timeout" Int, "1000", "Time (in milliseconds) for an election to timeout.";
+    "snapshot-count" Unsigned, "10000", "Number of committed transactions to trigger a snapshot to disk.";
+    "snapshot-catchup-entries" Unsigned, "5000", "Number of entries for a slow follower to catch up after compacting the raft log (0 is the default).";
+    "heartbeat-interval" Unsigned, "100", "Time (in milliseconds) of a heartbeat interval.";
+    "election-timeout" Unsigned, "1000", "Time (in milliseconds) for an election to timeout.";
     "initial-election-tick-advance" Bool, "true", "Whether to fast-forward initial election ticks on boot for faster election.";
-    "listen-peer-urls" Text, "http://localhost:2380", "List of URLs to listen on for peer traffic.";
-    "listen-client-urls" Text, "http://localhost:2379", "List of URLs to listen on for client traffic.";
-    "listen-client-http-urls" Text, "", "List of URLs to listen on for http-only client traffic; the URLs of --listen-client-urls then serve only gRPC.";
-    "listen-metrics-urls" Text, "", "List of URLs to listen on for the /metrics and /health endpoints.";
-    "max-snapshots" Int, "5", "Maximum number of snapshot files to retain (0 is unlimited).";
-    "max-wals" Int, "5", "Maximum number of wal files to retain (0 is unlimited).";
+    "listen-peer-urls" Urls, "http://localhost:2380", "List of URLs to listen on for peer traffic.";
+    "listen-client-urls" Urls, "http://localhost:2379", "List of URLs to listen on for client traffic.";
+    "listen-client-http-urls" Urls, "", "List of URLs to listen on for http-only client traffic; the URLs of --listen-client-urls then serve only gRPC.";
+    "listen-metrics-urls" Urls, "", "List of URLs to listen on for the /metrics and /health endpoints.";
+    "max-snapshots" Unsigned, "5", "Maximum number of snapshot files to retain (0 is unlimited).";
+    "max-wals" Unsigned, "5", "Maximum number of wal files to retain (0 is unlimited).";
     "quota-backend-bytes" Int, "0", "Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, <0 turns it off).";
     "backend-bbolt-freelist-type" Ignored, "map", "Freelist type of bbolt; no effect in Quorate.";
     "backend-batch-interval" Duration, "0", "Maximum time before the backend transaction is committed (0 defaults to 100ms).";
     "backend-batch-limit" Int, "0", "Maximum operations before the backend transaction is committed (0 defaults to 10000).";
-    "max-txn-ops" Int, "128", "Maximum number of operations permitted in a transaction.";
-    "max-request-bytes" Int, "1572864", "Maximum client request size in bytes the server will accept.";
-    "max-concurrent-streams" Int, "4294967295", "Maximum concurrent streams that each client can open at a time.";
+    "max-txn-ops" Unsigned, "128", "Maximum number of operations permitted in a transaction.";
+    "max-request-bytes" Unsigned, "1572864", "Maximum client request size in bytes the server will accept.";
+    "max-concurrent-streams" Unsigned, "4294967295", "Maximum concurrent streams that each client can open at a time (0 is the default).";
     "enable-grpc-gateway" Bool, "true", "No effect: the JSON gateway is not supported yet. The flag is accepted for compatibility with etcd.";
     "grpc-keepalive-min-time" Duration, "5s", "No effect: every ping of a client is answered. A warning is logged at the start.";
     "grpc-keepalive-interval" Duration, "2h", "Frequency of server-to-client ping to check if a connection is alive (0 to disable).";
@@ -84,16 +92,17 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "raft-read-timeout" Duration, "5s", "Read timeout set on each rafthttp connection.";
     "raft-write-timeout" Duration, "5s", "Write timeout set on each rafthttp connection.";
     "memory-mlock" Later("locking memory"), "false", "Enable to enforce etcd pages to stay in RAM.";
-    "initial-advertise-peer-urls" Text, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster.";
+    "initial-advertise-peer-urls" Urls, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster.";
     "initial-cluster" Text, "", "Initial cluster configuration for bootstrapping (default name=peer URLs).";
     "initial-cluster-state" Text, "new", "Initial cluster state ('new' when bootstrapping a new cluster or 'existing' when adding new members to an existing cluster).";
     "initial-cluster-token" Text, "etcd-cluster", "Initial cluster token for the etcd cluster during bootstrap.";
-    "advertise-client-urls" Text, "http://localhost:2379", "List of this member's client URLs to advertise to the public.";
+    "advertise-client-urls" Urls, "http://localhost:2379", "List of this member's client URLs to advertise to the public.";
     "strict-reconfig-check" Bool, "true", "Reject reconfiguration requests that would cause quorum loss.";
     "pre-vote" Bool, "true", "Enable the raft Pre-Vote algorithm.";
     "auto-compaction-retention" Text, "0", "Auto compaction retention length. 0 means disable auto compaction.";
     "auto-compaction-mode" Text, "periodic", "Interpret 'auto-compaction-retention' one of: periodic|revision.";
     "v2-deprecation" Text, "write-only", "No effect, as in etcd 3.7.";
+    "discovery" Removed("v2 discovery"), "", "";
     "discovery-srv" Text, "", "DNS domain whose SRV records list the members of the new cluster, in place of --initial-cluster.";
     "discovery-srv-name" Text, "", "Suffix of the service name of the SRV records.";
     "discovery-fallback" Text, "exit", "Expected behavior when discovery services fails.";
@@ -130,19 +139,19 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "peer-cert-allowed-cn" Text, "", "Comma-separated list of allowed CNs for inter-peer TLS authentication.";
     "peer-cert-allowed-hostname" Text, "", "Allowed TLS hostname for inter peer authentication.";
     "peer-skip-client-san-verification" Bool, "false", "Skip verification of SAN field in client certificate for peer connections.";
-    "self-signed-cert-validity" Int, "1", "The validity period of the client and peer certificates in years.";
+    "self-signed-cert-validity" Unsigned, "1", "The validity period of the client and peer certificates in years.";
     "cipher-suites" Text, "", "Comma-separated list of supported TLS cipher suites between client/server and peers.";
     "tls-min-version" Text, "TLS1.2", "Minimum TLS version supported: TLS1.2 or TLS1.3.";
     "tls-max-version" Text, "", "Maximum TLS version supported: TLS1.2 or TLS1.3.";
     "cors" Text, "*", "Whitelist of origins for CORS, or cross-origin resource sharing.";
     "host-whitelist" Text, "*", "Acceptable hostnames from HTTP client requests, if server is not secure.";
     "auth-token" Text, "simple", "Specify a v3 authentication token type and its options.";
-    "bcrypt-cost" Int, "10", "The cost / strength of the bcrypt algorithm for hashing auth passwords.";
-    "auth-token-ttl" Int, "300", "Time (in seconds) of the auth-token-ttl.";
+    "bcrypt-cost" Unsigned, "10", "The cost / strength of the bcrypt algorithm for hashing auth passwords.";
+    "auth-token-ttl" Unsigned, "300", "Time (in seconds) of the auth-token-ttl.";
     "enable-pprof" NoEffect("runtime profiling"), "false", "Enable runtime profiling data via HTTP server.";
     "metrics" Text, "basic", "Set level of detail for exported metrics, 'extensive' to include server side grpc histogram metrics.";
     "logger" Text, "zap", "Logger type; the only value is zap.";
-    "log-outputs" Text, "default", "'stdout', 'stderr' or a list of files.";
+    "log-outputs" Text, "default", "'systemd/journal', or a list of 'stdout', 'stderr' and files.";
     "log-level" Text, "info", "Log level: debug, info, warn, error, panic, or fatal.";
     "log-format" Text, "json", "Log format: json or console.";
     "enable-log-rotation" Later("log rotation"), "false", "Enable log rotation of a single log-outputs file target.";
@@ -157,11 +166,11 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "compaction-batch-limit" Int, "0", "Sets the maximum revisions deleted in each compaction batch (0 defaults to 1000).";
     "compaction-sleep-interval" Duration, "0", "Sets the sleep interval between each compaction batch (0 defaults to 10ms).";
     "downgrade-check-time" Duration, "5s", "Duration of time between two downgrade status checks.";
-    "watch-progress-notify-interval" Duration, "10m0s", "Duration of periodical watch progress notification.";
+    "watch-progress-notify-interval" Duration, "10m0s", "Duration of periodical watch progress notification (0 is the default).";
     "warning-apply-duration" Duration, "100ms", "Warning is generated if requests take more than this duration.";
     "warning-unary-request-duration" Duration, "300ms", "Set time duration after which a warning is logged if a unary request takes more than this duration.";
     "max-learners" Int, "1", "Set the max number of learner members allowed in the cluster membership.";
-    "bootstrap-defrag-threshold-megabytes" Int, "0", "Enable the defrag during server bootstrap on condition that it will free at least the provided threshold of disk space.";
+    "bootstrap-defrag-threshold-megabytes" Unsigned, "0", "Enable the defrag during server bootstrap on condition that it will free at least the provided threshold of disk space.";
     "feature-gates" Text, "", "A set of key=value pairs that describe server level feature gates.";
     "unsafe-no-fsync" Bool, "false", "Disables fsync, unsafe, will cause data loss.";
     "force-new-cluster" Bool, "false", "Make this member the only one of its cluster: all other members are removed, and entries that are not known to be committed are dropped. Unsafe; `quorate util recover` first shows what would be lost.";
@@ -181,6 +190,16 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "snapshot" Ignored, "", "";
     "v" Ignored, "", "";
     "vv" Ignored, "", "";
+    "test.coverprofile" Ignored, "", "";
+    "test.outputdir" Ignored, "", "";
+};
+
+/// The common names that may use the client port. As in etcd, only a file can set them.
+pub(crate) const CLIENT_NAMES: Flag = Flag {
+    name: "client-transport-security.allowed-cn",
+    kind: Text,
+    default: "",
+    help: "",
 };
 
 /// Every feature gate of etcd 3.7.3.
@@ -210,6 +229,10 @@ pub(crate) const WITHOUT_EFFECT: &[(&str, &str)] = &[
 #[derive(Debug, Default)]
 pub(crate) struct Given {
     values: BTreeMap<&'static str, String>,
+    /// The items of lists of names in a file, which may contain commas and spaces.
+    names: BTreeMap<&'static str, Vec<String>>,
+    /// etcd omits some checks of flags for a file.
+    pub is_from_file: bool,
 }
 
 /// An invalid command line or environment. The texts contain the flag, its value and what to do.
@@ -245,16 +268,17 @@ pub(crate) enum Error {
     Help,
 }
 
-/// Finds a flag by its name.
+/// Finds a flag of etcd 3.7 or of Quorate by its name.
 pub(crate) fn find(name: &str) -> Option<&'static Flag> {
-    FLAGS.iter().find(|flag| flag.name == name)
+    let mut flags = FLAGS.iter();
+    flags.find(|flag| flag.name == name && !matches!(flag.kind, Removed(_)))
 }
 
 impl Given {
     /// Parses a command line without the program's name.
     pub(crate) fn from_arguments(arguments: &[String]) -> Result<Self, Error> {
         let mut given = Self::default();
-        let mut rest = arguments.iter();
+        let mut rest = arguments.iter().peekable();
         while let Some(word) = rest.next() {
             let Some(body) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
                 return Err(Error::Stray(word.clone()));
@@ -273,10 +297,16 @@ impl Given {
             if name == "h" || name == "help" {
                 return Err(Error::Help);
             }
-            let flag = find(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
+            let flag = FLAGS.iter().find(|flag| flag.name == name);
+            let flag = flag.ok_or_else(|| Error::Unknown(name.to_owned()))?;
             let value = match value {
                 Some(value) => value,
-                None if flag.is_switch() => "true".to_owned(),
+                None if flag.value_kind() == Bool => "true".to_owned(),
+                // In etcd these are booleans, so the next flag is not their value.
+                None if flag.kind == Ignored && flag.default.is_empty() => {
+                    let value = rest.next_if(|next| !next.starts_with('-'));
+                    value.cloned().unwrap_or_default()
+                }
                 None => rest
                     .next()
                     .cloned()
@@ -323,32 +353,56 @@ impl Given {
 
     /// Sets a value after checking its kind; for flags, environment and file.
     pub(crate) fn set(&mut self, flag: &'static Flag, value: String) -> Result<(), Error> {
-        let bad = |why: &str, value: &str| Error::Bad {
-            flag: flag.name,
-            value: value.to_owned(),
-            why: why.to_owned(),
+        let expected = match flag.value_kind() {
+            Bool if parse_bool(&value).is_none() => Some("expected true or false"),
+            kind @ (Int | Unsigned) => match parse_int(&value) {
+                None => Some("expected a whole number"),
+                Some(..0) if kind == Unsigned => Some("expected 0 or more"),
+                Some(number) if kind == Unsigned && u64::try_from(number).is_ok() => None,
+                Some(number) if i64::try_from(number).is_ok() => None,
+                Some(_) => Some("expected a number that fits into 64 bits"),
+            },
+            Duration if parse_duration(&value).is_none() => {
+                Some("expected a duration such as 100ms, 5s or 1m30s, of at most 292 years")
+            }
+            Removed(_) if !value.is_empty() => {
+                Some("etcd has removed this feature; remove the flag")
+            }
+            _ => None,
         };
-        match flag.kind {
-            Kind::Bool => {
-                parse_bool(&value).ok_or_else(|| bad("expected true or false", &value))?;
-            }
-            Kind::Int => {
-                parse_int(&value).ok_or_else(|| bad("expected a whole number", &value))?;
-            }
-            Kind::Duration => {
-                parse_duration(&value)
-                    .ok_or_else(|| bad("expected a duration such as 100ms, 5s or 1m30s", &value))?;
-            }
-            Kind::Later(what) if !means(&value, flag.default) => {
-                return Err(Error::Later {
-                    flag: flag.name,
-                    value,
-                    what,
-                });
-            }
-            Kind::Text | Kind::Ignored | Kind::Later(_) | Kind::NoEffect(_) => {}
+        if let Some(why) = expected {
+            return Err(Error::Bad {
+                flag: flag.name,
+                value,
+                why: why.to_owned(),
+            });
         }
+        if let Later(what) = flag.kind
+            && !means(&value, flag.default)
+        {
+            let flag = flag.name;
+            return Err(Error::Later { flag, value, what });
+        }
+        let value = match self.values.get(flag.name) {
+            _ if flag.kind == Urls && value.is_empty() => self.text(flag.name).to_owned(),
+            Some(earlier) if flag.name == "feature-gates" => format!("{earlier},{value}"),
+            _ => value,
+        };
+        self.names.remove(flag.name);
         self.values.insert(flag.name, value);
+        Ok(())
+    }
+
+    /// Sets a list of a file. The names that a port allows are kept exactly as they are.
+    pub(crate) fn set_list(
+        &mut self,
+        flag: &'static Flag,
+        items: Vec<String>,
+    ) -> Result<(), Error> {
+        self.set(flag, items.join(","))?;
+        if flag.name.contains("allowed-") {
+            self.names.insert(flag.name, items);
+        }
         Ok(())
     }
 
@@ -378,6 +432,7 @@ impl Given {
     pub(crate) fn text(&self, name: &'static str) -> &str {
         match self.values.get(name) {
             Some(value) => value,
+            None if name == CLIENT_NAMES.name => CLIENT_NAMES.default,
             None => find(name).expect("a flag of the table").default,
         }
     }
@@ -387,9 +442,10 @@ impl Given {
         parse_bool(self.text(name)).expect("checked when set")
     }
 
-    /// A whole number's value.
+    /// A whole number's value. No limit above `i64::MAX` can be reached, so it stands for them.
     pub(crate) fn int(&self, name: &'static str) -> i64 {
-        parse_int(self.text(name)).expect("checked when set")
+        let number = parse_int(self.text(name)).expect("checked when set");
+        i64::try_from(number).unwrap_or(i64::MAX)
     }
 
     /// A duration's value; zero for `0`.
@@ -399,7 +455,8 @@ impl Given {
 
     /// The trimmed items of a comma-separated list, without empty ones.
     pub(crate) fn list(&self, name: &'static str) -> Vec<String> {
-        split_list(self.text(name))
+        let names = self.names.get(name).cloned();
+        names.unwrap_or_else(|| split_list(self.text(name)))
     }
 }
 
@@ -419,7 +476,9 @@ pub(crate) fn nearest(unknown: &str) -> String {
     // Many flags of former versions had the prefix `experimental-`.
     let unknown = unknown.to_ascii_lowercase().replace('_', "-");
     let unknown = unknown.strip_prefix("experimental-").unwrap_or(&unknown);
-    let flags = FLAGS.iter().filter(|flag| flag.kind != Kind::Ignored);
+    let flags = FLAGS
+        .iter()
+        .filter(|flag| !matches!(flag.kind, Ignored | Removed(_)));
     let flags = flags.map(|flag| {
         (
             strsim::normalized_levenshtein(unknown, flag.name),
@@ -458,8 +517,9 @@ fn means(value: &str, default: &str) -> bool {
         }
 }
 
-/// Parses a whole number like Go: also `10_000`, `0x10`, `0b1`, `0o17` and `017`.
-pub(crate) fn parse_int(text: &str) -> Option<i64> {
+/// Parses a whole number like Go: also `10_000`, `0x10`, `0b1`, `0o17` and `017`. The caller
+/// checks its range.
+pub(crate) fn parse_int(text: &str) -> Option<i128> {
     let (negative, digits) = match text.strip_prefix(['-', '+']) {
         Some(rest) => (text.starts_with('-'), rest),
         None => (false, text),
@@ -481,10 +541,11 @@ pub(crate) fn parse_int(text: &str) -> Option<i64> {
         return None;
     }
     let magnitude = i128::from_str_radix(&digits.replace('_', ""), radix).ok()?;
-    i64::try_from(if negative { -magnitude } else { magnitude }).ok()
+    Some(if negative { -magnitude } else { magnitude })
 }
 
-fn parse_bool(text: &str) -> Option<bool> {
+/// Parses a boolean like Go.
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
@@ -495,38 +556,40 @@ fn parse_bool(text: &str) -> Option<bool> {
 /// Parses a Go duration: a sum of numbers with the units `ns us µs ms s m h`, or `0`. A negative
 /// duration becomes zero, which has the same effect for all of etcd's flags.
 pub(crate) fn parse_duration(text: &str) -> Option<std::time::Duration> {
-    if let Some(length) = text.strip_prefix('-') {
-        let is_one = !length.starts_with(['-', '+']) && parse_duration(length).is_some();
-        return is_one.then_some(std::time::Duration::ZERO);
-    }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    let is_negative = text.starts_with('-');
+    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if rest == "0" {
         return Some(std::time::Duration::ZERO);
     }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut nanos = 0f64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit_len = rest
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(rest.len());
-        let unit = match &rest[..unit_len] {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
+    let mut nanos = 0_u64;
+    loop {
+        let is_number = |c: char| c.is_ascii_digit() || c == '.';
+        let (number, after) = rest.split_at(rest.find(|c| !is_number(c))?);
+        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
+        let unit: u64 = match unit {
+            "ns" => 1,
+            "us" | "µs" | "μs" => 1_000,
+            "ms" => 1_000_000,
+            "s" => 1_000_000_000,
+            "m" => 60_000_000_000,
+            "h" => 3_600_000_000_000,
             _ => return None,
         };
-        nanos += number * unit;
-        rest = &rest[unit_len..];
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if whole.is_empty() && fraction.is_empty() {
+            return None;
+        }
+        let whole: u64 = format!("0{whole}").parse().ok()?;
+        let fraction: f64 = format!("0.{fraction}").parse().ok()?;
+        nanos = nanos.checked_add(whole.checked_mul(unit)?)?;
+        nanos = nanos.checked_add((fraction * unit as f64) as u64)?;
+        rest = after;
+        if rest.is_empty() {
+            break;
+        }
     }
-    (nanos < u64::MAX as f64).then(|| std::time::Duration::from_nanos(nanos as u64))
+    let fits = nanos <= i64::MAX as u64 + u64::from(is_negative);
+    fits.then(|| std::time::Duration::from_nanos(if is_negative { 0 } else { nanos }))
 }
 
 /// The text of `--help`.
@@ -536,7 +599,7 @@ pub(crate) fn help() -> String {
     );
     for flag in FLAGS
         .iter()
-        .filter(|f| !matches!(f.kind, Ignored | Later(_) | NoEffect(_)))
+        .filter(|f| !matches!(f.kind, Ignored | Later(_) | NoEffect(_) | Removed(_)))
     {
         let line = if flag.default.is_empty() {
             format!("  --{}\n        {}\n", flag.name, flag.help)
@@ -550,7 +613,7 @@ pub(crate) fn help() -> String {
     }
     text.push_str("\nFlags of etcd that are not supported yet and are rejected:\n");
     for flag in FLAGS {
-        if let Later(what) = flag.kind {
+        if let Later(what) | Removed(what) = flag.kind {
             text.push_str(&format!("  --{} ({what})\n", flag.name));
         }
     }
@@ -582,6 +645,20 @@ mod tests {
         assert!(g.bool("unsafe-no-fsync"));
         assert_eq!(g.int("max-wals"), 3);
         assert_eq!(g.int("max-snapshots"), 5);
+    }
+
+    #[test]
+    fn flags_of_former_versions_are_accepted() {
+        for line in [
+            "--discovery= --name a",
+            "--force --name a",
+            "--snapshot 5 --name a -v",
+        ] {
+            assert_eq!(given(line).expect(line).text("name"), "a", "{line}");
+        }
+        assert!(given("--discovery=http://a:1").is_err());
+        let (_, warnings) = from_environment("", &[("ETCD_DISCOVERY", "http://a:1")]);
+        assert!(warnings[0].starts_with("unrecognized"), "{warnings:?}");
     }
 
     #[test]
@@ -691,8 +768,8 @@ mod tests {
             ("017", Some(15)),
             ("0_17", Some(15)),
             ("0", Some(0)),
-            ("-9223372036854775808", Some(i64::MIN)),
-            ("9223372036854775808", None),
+            ("-9223372036854775808", Some(i64::MIN.into())),
+            ("18446744073709551615", Some(u64::MAX.into())),
             ("", None),
             ("-", None),
             ("--1", None),
@@ -725,5 +802,8 @@ mod tests {
         assert_eq!(ms("--1s"), None);
         assert_eq!(ms("-"), None);
         assert_eq!(ms("1x"), None);
+        assert_eq!(ms("9223372036854775807ns"), Some(9_223_372_036_854));
+        assert_eq!(ms("9223372036854775808ns"), None);
+        assert_eq!(ms("-9223372036854775808ns"), Some(0));
     }
 }

@@ -15,6 +15,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::config::Log;
+use crate::journal::{self, Journal};
 
 /// Starts logging.
 pub(crate) fn start(log: &Log) -> Result<()> {
@@ -29,6 +30,12 @@ pub(crate) fn start(log: &Log) -> Result<()> {
         outputs.push(match name.as_str() {
             "default" | "stderr" => Output::Stderr,
             "stdout" => Output::Stdout,
+            journal::OUTPUT => Output::Journal(Journal::open().with_context(|| {
+                format!(
+                    "--log-outputs={name}: can't find journal at {}; start systemd-journald, or use stderr",
+                    journal::SOCKET
+                )
+            })?),
             path => Output::File(
                 std::fs::OpenOptions::new()
                     .create(true)
@@ -55,6 +62,7 @@ pub(crate) fn start(log: &Log) -> Result<()> {
 enum Output {
     Stderr,
     Stdout,
+    Journal(Journal),
     File(std::sync::Arc<std::fs::File>),
 }
 
@@ -97,6 +105,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
             let _ = match output {
                 Output::Stderr => writeln!(std::io::stderr(), "{line}"),
                 Output::Stdout => writeln!(std::io::stdout(), "{line}"),
+                Output::Journal(journal) => journal
+                    .send(*metadata.level(), metadata.target(), &line)
+                    .or_else(|_| writeln!(std::io::stderr(), "{line}")),
                 Output::File(file) => writeln!(file.make_writer(), "{line}"),
             };
         }

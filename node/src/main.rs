@@ -5,12 +5,15 @@ mod config;
 mod discover;
 mod file;
 mod flags;
+mod journal;
 mod log;
 mod ports;
 mod process_limits;
 mod run;
 mod security;
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -20,7 +23,11 @@ use server::config::{ANNOUNCED_VERSION, QUORATE_VERSION};
 const COMMIT: Option<&str> = option_env!("QUORATE_COMMIT");
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments = std::env::args_os().skip(1).map(OsString::into_string);
+    let arguments: Vec<String> = match arguments.collect() {
+        Ok(arguments) => arguments,
+        Err(argument) => return usage(&format!("the argument {argument:?} is not valid UTF-8")),
+    };
     match arguments.first().map(String::as_str) {
         Some("local") => command(local::main(&arguments[1..]), 2),
         Some("bench") => command(bench::main(&arguments[1..]), 2),
@@ -139,13 +146,17 @@ fn log_start(config: &config::Config) {
 fn read(given: &mut flags::Given, warnings: &mut Vec<String>) -> anyhow::Result<config::Config> {
     let mut file = given.text("config-file").to_owned();
     if file.is_empty() {
-        file = std::env::var("ETCD_CONFIG_FILE").unwrap_or_default();
+        file = variable("ETCD_CONFIG_FILE")?;
     }
     if file.is_empty() {
-        let environment = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        given.add_environment(environment, warnings)?;
+        // Sorted, so that a name in capitals, the only one that etcd reads, has precedence.
+        let mut environment = BTreeMap::new();
+        for (name, _) in std::env::vars_os() {
+            if let Some(name) = name.to_str().filter(|name| name.starts_with("ETCD_")) {
+                environment.insert(name.to_owned(), variable(name)?);
+            }
+        }
+        given.add_environment(environment.into_iter(), warnings)?;
     } else {
         *given = file::read(&file, warnings)?;
         warnings.push(format!(
@@ -153,6 +164,12 @@ fn read(given: &mut flags::Given, warnings: &mut Vec<String>) -> anyhow::Result<
         ));
     }
     config::build(given, warnings)
+}
+
+/// The value of a variable; empty if it is not set. To ignore an unreadable value could open a port.
+fn variable(name: &str) -> anyhow::Result<String> {
+    let value = std::env::var_os(name).unwrap_or_default().into_string();
+    value.map_err(|_| anyhow::anyhow!("environment variable {name} is not valid UTF-8"))
 }
 
 /// Reports an invalid configuration; nothing was changed yet. The exit code is that of Go's flag

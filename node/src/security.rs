@@ -53,7 +53,7 @@ const CLIENT: Flags = Flags {
     client_cert_auth: "client-cert-auth",
     trusted_ca: "trusted-ca-file",
     crl: "client-crl-file",
-    allowed_common_names: None,
+    allowed_common_names: Some(crate::flags::CLIENT_NAMES.name),
     allowed_hostnames: "client-cert-allowed-hostname",
     auto: "auto-tls",
 };

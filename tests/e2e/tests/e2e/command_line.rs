@@ -213,9 +213,9 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
             &["--listen-peer-urls", "http://host:1", "expected IP"],
         ),
         (
-            &["--auto-compaction-retention=4294967297"],
+            &["--auto-compaction-retention=1d"],
             &[],
-            &["--auto-compaction-retention", "\"4294967297\"", "30m"],
+            &["--auto-compaction-retention", "\"1d\"", "30m"],
         ),
         (
             &["--feature-gates=NoSuchGate=true"],
@@ -278,10 +278,10 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         (
             &[
                 "--auto-compaction-mode=revision",
-                "--auto-compaction-retention=1h",
+                "--auto-compaction-retention=-1",
             ],
             &[],
-            &["--auto-compaction-retention", "\"1h\"", "of revisions"],
+            &["--auto-compaction-retention", "\"-1\"", "of revisions"],
         ),
         // The environment.
         (
