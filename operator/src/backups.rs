@@ -39,9 +39,11 @@ use kube::{Api, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
 use crate::cluster_objects::ClusterObjects;
-use crate::context::Context;
+use crate::context::{Context, NamespaceLimits};
+use crate::isolation::{Fault, report};
 use crate::namespaces::Terminating;
 use crate::reconcile::AT_REST;
+use crate::unreadable;
 
 /// Time between two reconciles while a Pod is expected to change.
 const POLL: Duration = Duration::from_secs(1);
@@ -52,8 +54,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// A reconcile that takes longer is abandoned and repeated.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Objects of one kind that are reconciled at the same time.
-const CONCURRENCY: u16 = 16;
+/// Objects of one kind and namespace that are reconciled at the same time.
+const CONCURRENCY: usize = 16;
 
 /// The API server accepts Events with 1024 bytes of text. Longer messages are cut.
 const MESSAGE_BYTES_MAX: usize = 1000;
@@ -111,7 +113,8 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
             backups,
             backup_keys.boxed(),
             |shared, one| backup::reconcile(shared, one).boxed(),
-            |_, _| ()
+            |_, _| (),
+            |_, _| (),
         ),
         control(
             &shared,
@@ -119,6 +122,7 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
             schedule_keys.boxed(),
             |shared, one| schedule::reconcile(shared, one).boxed(),
             |namespace, name| metrics.forget(namespace, name),
+            |schedule, reason| metrics.fail(schedule, reason),
         ),
     );
 }
@@ -127,9 +131,7 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
 fn watch<K: Kind>(context: &Context, namespace: Option<&str>) -> (Store<K>, BoxStream<'static, K>) {
     let (store, writer) = reflector::store();
     let cache = store.clone();
-    let api = crate::caches::api::<K>(&context.client, namespace);
-    let changes = watcher(api, watcher::Config::default())
-        .modify(|object| object.meta_mut().managed_fields = None)
+    let changes = unreadable::watch::<K>(&context.client, namespace, watcher::Config::default())
         .default_backoff()
         .reflect(writer)
         .flat_map(move |event| {
@@ -169,14 +171,17 @@ fn in_terminating_namespaces(
         .boxed()
 }
 
-/// `forget` is called for an object that is deleted, or that another operator manages.
+/// `forget` is called for an object that is deleted, or that another operator manages, and `fail` for
+/// one with a fault.
 async fn control<K: Kind>(
     shared: &Arc<Backups>,
     store: Store<K>,
     keys: BoxStream<'static, ObjectRef<K>>,
     reconcile: Reconcile<K>,
     forget: impl Fn(&str, &str),
+    fail: impl Fn(&K, Reason) + Sync,
 ) {
+    let (limits, fail) = (&NamespaceLimits::new(CONCURRENCY), &fail);
     let start = |object: Arc<K>, shared: Arc<Backups>| {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let others = shared.context.own_operators.as_ref();
@@ -185,21 +190,39 @@ async fn control<K: Kind>(
             forget(&namespace, &name);
         }
         async move {
-            if is_foreign || !shared.context.leadership.may_act() {
+            let _permit = limits.wait(&namespace).await;
+            let context = &shared.context;
+            if is_foreign || !context.leadership.may_act() {
                 return Ok(Action::requeue(AT_REST));
             }
-            let error =
-                match tokio::time::timeout(RECONCILE_TIMEOUT, reconcile(&shared, &object)).await {
-                    Ok(Ok(after)) => {
-                        return Ok(after.map_or_else(Action::await_change, Action::requeue));
+            let work = {
+                let (shared, object) = (Arc::clone(&shared), Arc::clone(&object));
+                async move {
+                    let result = reconcile(&shared, &object).await;
+                    let fault = result.as_ref().err().and_then(Fault::of_request);
+                    fault.map_or(Ok(result), Err)
+                }
+            };
+            let error = match context
+                .isolation
+                .run(object.as_ref(), RECONCILE_TIMEOUT, work)
+                .await
+            {
+                Ok(Ok(after)) => {
+                    return Ok(after.map_or_else(Action::await_change, Action::requeue));
+                }
+                // The cache was stale.
+                Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {
+                    return Ok(Action::requeue(POLL));
+                }
+                Ok(Err(error)) => crate::execute::answer(&error),
+                Err(failure) => {
+                    if let Some(fault) = &failure.fault {
+                        fail(&object, fault.reason());
                     }
-                    // The cache was stale.
-                    Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {
-                        return Ok(Action::requeue(POLL));
-                    }
-                    Ok(Err(error)) => crate::execute::answer(&error),
-                    Err(elapsed) => elapsed.to_string(),
-                };
+                    return Ok(report::failure(context, object.as_ref(), &failure).await);
+                }
+            };
             shared.context.http_state.metrics.failure();
             tracing::warn!(kind = %K::kind(&()), namespace, name, error, "the reconcile failed");
             Ok(Action::requeue(RETRY))
@@ -213,13 +236,13 @@ async fn control<K: Kind>(
         store,
         keys.map(Ok::<_, Infallible>),
         // A status with new progress causes the next reconcile.
-        Config::default()
-            .concurrency(CONCURRENCY)
-            .debounce(POLL / 5),
+        Config::default().debounce(POLL / 5),
     )
     .for_each(|done| {
         if let Err(controller::Error::ObjectNotFound(gone)) = done {
-            forget(gone.namespace.as_deref().unwrap_or_default(), &gone.name);
+            let namespace = gone.namespace.as_deref().unwrap_or_default();
+            shared.context.isolation.forget::<K>(namespace, &gone.name);
+            forget(namespace, &gone.name);
         }
         ready(())
     })

@@ -18,10 +18,10 @@ use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Client, Resource, ResourceExt as _};
 use manifests::CLUSTER_LABEL;
-use serde::de::DeserializeOwned;
 
 use crate::flags::NAMESPACE_LEASE;
 use crate::namespaces::Terminating;
+use crate::unreadable::watch;
 
 /// One store per kind.
 #[derive(Clone)]
@@ -50,15 +50,13 @@ impl Caches {
         let mut triggers = Triggers::new();
         let ours = watcher::Config::default().labels(CLUSTER_LABEL);
         let clusters = follow(
-            api::<QuorateCluster>(client, namespace),
-            watcher::Config::default(),
+            watch::<QuorateCluster>(client, namespace, watcher::Config::default()),
             |_| (),
             |cluster| Some(ObjectRef::from_obj(cluster)),
             &mut triggers,
         );
         let members = follow(
-            api::<QuorateMember>(client, namespace),
-            watcher::Config::default(),
+            watch::<QuorateMember>(client, namespace, watcher::Config::default()),
             |_| (),
             |member| {
                 let namespace = member.namespace().unwrap_or_default();
@@ -71,29 +69,25 @@ impl Caches {
             clusters,
             members,
             pods: follow(
-                api(client, namespace),
-                ours.clone(),
+                watch(client, namespace, ours.clone()),
                 slim_pod,
                 of_label::<Pod>,
                 &mut triggers,
             ),
             claims: follow(
-                api(client, namespace),
-                ours.clone(),
+                watch(client, namespace, ours.clone()),
                 |_| (),
                 of_label::<PersistentVolumeClaim>,
                 &mut triggers,
             ),
             budgets: follow(
-                api(client, namespace),
-                ours.clone(),
+                watch(client, namespace, ours.clone()),
                 |_| (),
                 of_label::<PodDisruptionBudget>,
                 &mut triggers,
             ),
             services: follow(
-                api(client, namespace),
-                ours,
+                watch(client, namespace, ours),
                 // Only the Service's resource version is used.
                 |service: &mut Service| (service.spec, service.status) = (None, None),
                 of_label::<Service>,
@@ -102,8 +96,7 @@ impl Caches {
             operators: namespace.is_none().then(|| {
                 let name = format!("metadata.name={NAMESPACE_LEASE}");
                 follow(
-                    api::<Lease>(client, None),
-                    watcher::Config::default().fields(&name),
+                    watch::<Lease>(client, None, watcher::Config::default().fields(&name)),
                     |_| (),
                     // Renewals are no reason to reconcile.
                     |_| None,
@@ -174,25 +167,20 @@ fn of_label<K: Resource>(object: &K) -> Option<ObjectRef<QuorateCluster>> {
 }
 
 fn follow<K, F>(
-    api: Api<K>,
-    config: watcher::Config,
+    events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
     slim: fn(&mut K),
     cluster_of: F,
     triggers: &mut Triggers,
 ) -> Store<K>
 where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+    K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
     K::DynamicType: Hash + Eq,
     F: Fn(&K) -> Option<ObjectRef<QuorateCluster>> + Send + Sync + 'static,
 {
     let (reader, writer) = reflector::store::<K>();
     let kind = K::kind(&()).into_owned();
-    let events = watcher(api, config)
-        // Managed fields are the larger half of many objects, and nothing here reads them.
-        .modify(move |object| {
-            object.managed_fields_mut().clear();
-            slim(object);
-        })
+    let events = events
+        .modify(slim)
         .default_backoff()
         .reflect(writer)
         .touched_objects()

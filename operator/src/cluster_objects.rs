@@ -8,12 +8,14 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
-use kube::{Api, Client, ResourceExt as _};
+use kube::{Api, Client, Resource, ResourceExt as _};
 use manifests::{CLUSTER_LABEL, budget_name, selector_text};
 
 use crate::caches::{Caches, matching};
 use crate::execute::answer;
+use crate::isolation::Fault;
 use crate::ownership::{Ownership, controller, ownership};
+use crate::unreadable;
 
 /// One kind of object; `None`: it could not be read.
 pub(crate) type Part<T> = Option<T>;
@@ -173,6 +175,22 @@ impl ClusterObjects {
             warnings: BTreeMap::new(),
             lacks_certificates: false,
         }))
+    }
+
+    /// Fails if one of the cached objects is a placeholder.
+    pub(crate) fn check_readable(&self) -> Result<(), Fault> {
+        fn all<'a, K: Resource<DynamicType = ()> + 'a>(
+            objects: impl IntoIterator<Item = &'a Arc<K>>,
+        ) -> Result<(), Fault> {
+            objects
+                .into_iter()
+                .try_for_each(|one| unreadable::check(one.as_ref()))
+        }
+        all([&self.cluster])?;
+        all(&self.members)?;
+        all(self.pods.iter().flatten())?;
+        all(self.claims.iter().flatten())?;
+        all(self.budget.iter().flatten())
     }
 
     /// Whether a Pod or a volume claim that existed is missing: it was deleted, or has lost its

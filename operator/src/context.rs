@@ -19,6 +19,7 @@ use crate::certificates::Certificates;
 use crate::cluster_objects::Nodes;
 use crate::execute;
 use crate::http::HttpState;
+use crate::isolation::Isolation;
 use crate::lease::{Leadership, OwnOperators};
 use crate::members::Members;
 use crate::memory::Memory;
@@ -32,7 +33,9 @@ pub(crate) struct Context {
     pub leadership: Leadership,
     pub(crate) recorder: Recorder,
     pub(crate) http_state: Arc<HttpState>,
-    pub(crate) cluster_caches: Mutex<HashMap<ObjectRef<QuorateCluster>, ClusterCache>>,
+    /// Each has its own lock, which a reconcile that loops may never release.
+    cluster_caches: Mutex<HashMap<ObjectRef<QuorateCluster>, Arc<Mutex<ClusterCache>>>>,
+    pub(crate) isolation: Isolation,
     pub(crate) limits: NamespaceLimits,
     pub(crate) own_operators: Option<OwnOperators>,
 }
@@ -56,6 +59,7 @@ impl Context {
             leadership,
             http_state,
             cluster_caches: Mutex::new(HashMap::new()),
+            isolation: Isolation::default(),
             limits: NamespaceLimits::new(concurrency.into()),
         }
     }
@@ -65,7 +69,12 @@ impl Context {
         key: &ObjectRef<QuorateCluster>,
         change: impl FnOnce(&mut ClusterCache) -> T,
     ) -> T {
-        change(self.cluster_caches.lock().entry(key.clone()).or_default())
+        let cache = Arc::clone(self.cluster_caches.lock().entry(key.clone()).or_default());
+        change(&mut cache.lock())
+    }
+
+    pub(crate) fn remove_cache(&self, key: &ObjectRef<QuorateCluster>) {
+        self.cluster_caches.lock().remove(key);
     }
 }
 
@@ -90,16 +99,16 @@ pub(crate) struct ClusterCache {
     pub warnings: HashMap<String, (Option<String>, Instant)>,
 }
 
-/// Limits how many clusters of one namespace are reconciled at the same time: members that respond
-/// slowly, or never, delay only clusters of their own namespace.
+/// Limits how many objects of one namespace are reconciled at the same time: members or Pods that respond
+/// slowly, or never, delay only objects of their own namespace.
 pub(crate) struct NamespaceLimits {
-    /// clusters of one namespace at a time
+    /// objects of one namespace at a time
     each: usize,
     namespaces: Mutex<HashMap<String, Arc<Semaphore>>>,
 }
 
 impl NamespaceLimits {
-    fn new(each: usize) -> Self {
+    pub(crate) fn new(each: usize) -> Self {
         Self {
             each,
             namespaces: Mutex::default(),

@@ -15,11 +15,16 @@ use kube::runtime::reflector::ObjectRef;
 use crate::caches::{Triggers, infallible};
 use crate::cluster_objects::ClusterObjects;
 use crate::context::Context;
+use crate::isolation::{Fault, report};
 use crate::reconcile::{AFTER_ACTION, AT_REST, Error, Reconciler};
+use crate::status;
 
 /// Back-off after the n-th error in a row: 2^n of these, at most [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+/// Longer than the longest action, a defragmentation, with all reads and writes around it.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A burst of events is one reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(20);
@@ -47,14 +52,36 @@ pub(crate) async fn run(context: Arc<Context>, triggers: Triggers) {
     };
     let work = work.for_each(|done| {
         if let Err(kube::runtime::controller::Error::ObjectNotFound(gone)) = &done {
-            let namespace = gone.namespace.clone().unwrap_or_default();
-            context.http_state.metrics.forget(&namespace, &gone.name);
-            let key = ObjectRef::new(&gone.name).within(&namespace);
-            context.cluster_caches.lock().remove(&key);
+            let namespace = gone.namespace.as_deref().unwrap_or_default();
+            forget(&context, namespace, &gone.name);
         }
         futures::future::ready(())
     });
     futures::join!(work, filled);
+}
+
+/// Cleans up after a cluster that does not exist.
+fn forget(context: &Arc<Context>, namespace: &str, name: &str) {
+    context.http_state.metrics.forget(namespace, name);
+    context.remove_cache(&ObjectRef::new(name).within(namespace));
+    context.isolation.forget::<QuorateCluster>(namespace, name);
+    let (context, namespace, name) = (Arc::clone(context), namespace.to_owned(), name.to_owned());
+    tokio::spawn(async move {
+        context.caches.filled().await;
+        let others = context.own_operators.as_ref();
+        while context.leadership.may_act()
+            && !others.is_some_and(|others| others.manage(&namespace))
+            && !report::release_members(&context, &namespace, &name).await
+        {
+            tokio::time::sleep(AT_REST).await;
+        }
+    });
+}
+
+/// The time until the next attempt after this many failures in a row.
+pub(crate) fn backoff(failures: u32) -> Duration {
+    let doublings = failures.saturating_sub(1).min(10);
+    BACKOFF_MIN.saturating_mul(1 << doublings).min(BACKOFF_MAX)
 }
 
 fn after_error(cluster: &Arc<QuorateCluster>, error: &Error, context: &Context) -> Action {
@@ -64,9 +91,7 @@ fn after_error(cluster: &Arc<QuorateCluster>, error: &Error, context: &Context) 
         cache.errors_in_a_row
     });
     context.http_state.metrics.failure();
-    let wait = BACKOFF_MIN
-        .saturating_mul(1 << (errors - 1).min(10))
-        .min(BACKOFF_MAX);
+    let wait = backoff(errors);
     tracing::warn!(cluster = %key, %error, errors, again_in_ms = wait.as_millis(), "the reconcile failed");
     Action::requeue(wait)
 }
@@ -90,18 +115,54 @@ async fn reconcile(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Resul
         return Ok(Action::requeue(AT_REST));
     }
     let _permit = context.limits.wait(&namespace).await;
-    let Some(objects) = ClusterObjects::cached(&context.caches, &key) else {
-        return Ok(Action::await_change());
+    let work = reconcile_isolated(Arc::clone(&context), key.clone());
+    let failure = match context
+        .isolation
+        .run(cluster.as_ref(), RECONCILE_TIMEOUT, work)
+        .await
+    {
+        Ok(Err(error)) if error.is_permanent() && cluster.metadata.deletion_timestamp.is_some() => {
+            report::release_after(&context, &cluster, &error.to_string()).await;
+            return Err(error);
+        }
+        Ok(result) => return result,
+        Err(failure) => failure,
     };
+    if let Some(fault) = &failure.fault {
+        // It may be locked, or half updated.
+        context.remove_cache(&key);
+        let gauges = cluster.status.as_ref().map(status::gauges);
+        let metrics = &context.http_state.metrics;
+        metrics.stall(
+            &namespace,
+            &key.name,
+            gauges.unwrap_or_default(),
+            fault.reason(),
+        );
+        report::release_members(&context, &namespace, &key.name).await;
+    }
+    Ok(report::failure(&context, cluster.as_ref(), &failure).await)
+}
+
+async fn reconcile_isolated(
+    context: Arc<Context>,
+    key: ObjectRef<QuorateCluster>,
+) -> Result<Result<Action, Error>, Fault> {
+    let Some(objects) = ClusterObjects::cached(&context.caches, &key) else {
+        return Ok(Ok(Action::await_change()));
+    };
+    objects.check_readable()?;
     let reconciler = Reconciler {
         context: &context,
         key,
     };
-    let action = reconciler.run(objects).await?;
-    reconciler
-        .context
-        .with_cache(&reconciler.key, |cache| cache.errors_in_a_row = 0);
-    Ok(action)
+    let result = reconciler.run(objects).await;
+    match &result {
+        Ok(_) => context.with_cache(&reconciler.key, |cache| cache.errors_in_a_row = 0),
+        Err(Error::Status(source)) => Fault::of_request(source).map_or(Ok(()), Err)?,
+        Err(_) => {}
+    }
+    Ok(result)
 }
 
 #[cfg(test)]
@@ -115,10 +176,8 @@ mod tests {
     async fn no_cluster_is_reconciled_before_the_caches_are_filled() {
         let (client, requests) = api_server(|_| None);
         let (caches, _watches) = Caches::watch(&client, None);
-        let context = Context {
-            caches,
-            ..context(client)
-        };
+        let mut context = context(client);
+        context.caches = caches;
         let next = reconcile(Fixture::settled().objects.cluster, Arc::new(context)).await;
         assert_eq!(next.expect("no error"), Action::requeue(AFTER_ACTION));
         assert_eq!(requests.take_lines(), [""; 0]);

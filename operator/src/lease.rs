@@ -281,7 +281,8 @@ impl Holder {
     async fn write(&mut self, mut lease: Lease) -> Result<bool, kube::Error> {
         let old = lease.spec.take().unwrap_or_default();
         let ours = old.holder_identity.as_ref() == Some(&self.identity);
-        let mut new = self.spec(old.lease_transitions.unwrap_or_default() + i32::from(!ours));
+        let transitions = old.lease_transitions.unwrap_or_default();
+        let mut new = self.spec(transitions.saturating_add(i32::from(!ours)));
         if let Some(acquired) = old.acquire_time.filter(|_| ours) {
             new.acquire_time = Some(acquired);
         }

@@ -14,7 +14,8 @@
 //!
 //! This crate decides nothing about members: that is the task of `planner`. Only `manifests` contains
 //! the shape of an object. The program, `main.rs`, reads the flags and calls [`run`].
-#![forbid(unsafe_code)]
+// One call lowers the priority of a thread, in `isolation/executor.rs`.
+#![deny(unsafe_code)]
 
 mod auth;
 mod backups;
@@ -32,7 +33,9 @@ mod execute;
 mod fixtures;
 pub mod flags;
 mod http;
+mod isolation;
 mod lease;
+mod managed_fields;
 mod member_responses;
 mod member_tls;
 mod members;
@@ -53,6 +56,7 @@ mod services;
 mod status;
 mod status_writer;
 mod transport;
+mod unreadable;
 mod volume_size;
 mod volumes;
 

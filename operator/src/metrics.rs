@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crd::Reason;
 use metrics::Text;
 use parking_lot::Mutex;
 
@@ -85,6 +86,14 @@ impl Metrics {
             .insert((namespace.to_owned(), name.to_owned()), gauges);
     }
 
+    /// Marks a cluster that cannot be reconciled. `last` is for one that has no gauges yet.
+    pub(crate) fn stall(&self, namespace: &str, name: &str, last: ClusterGauges, reason: Reason) {
+        let mut clusters = self.clusters.lock();
+        let key = (namespace.to_owned(), name.to_owned());
+        let gauges = clusters.entry(key).or_insert(last);
+        (gauges.ready, gauges.stalled) = (false, Some(reason.as_str().to_owned()));
+    }
+
     pub(crate) fn forget(&self, namespace: &str, name: &str) {
         self.clusters
             .lock()
@@ -133,7 +142,7 @@ impl Metrics {
             text.labelled(name, "gauge", help, &values);
         };
         let number = |value| Some((String::new(), value));
-        let reason = |reason: Option<&str>| Some((format!(",reason=\"{}\"", reason?), 1));
+        let reason = |reason: Option<&str>| Some((format!(",reason=\"{}\"", escaped(reason?)), 1));
         gauge(
             "quorate_operator_cluster_voters",
             "Voting members of a cluster.",
@@ -167,7 +176,7 @@ impl Metrics {
         let (mut since, mut until) = (Vec::new(), Vec::new());
         for ((namespace, name), gauges) in clusters.iter() {
             for one in &gauges.certificates {
-                let secret = &one.secret;
+                let secret = escaped(&one.secret);
                 let labels =
                     format!("namespace=\"{namespace}\",cluster=\"{name}\",secret=\"{secret}\"");
                 since.push((labels.clone(), one.since_s));
@@ -189,6 +198,12 @@ impl Metrics {
         self.schedules.write(&mut text);
         text.finish()
     }
+}
+
+/// The value of a label from a spec or a status. One malformed line would fail the whole scrape.
+fn escaped(value: &str) -> String {
+    let value = value.replace('\\', r"\\").replace('"', r#"\""#);
+    value.replace('\n', r"\n")
 }
 
 #[cfg(test)]
@@ -221,6 +236,15 @@ mod tests {
                 text.lines().any(|one| one == line),
                 "{line} is not in\n{text}"
             );
+        }
+        let odd = ClusterGauges {
+            blocked: Some("a\"\n\\".to_owned()),
+            ..ClusterGauges::default()
+        };
+        metrics.stall("shop", "odd", odd, Reason::InternalError);
+        for reason in [r#"a\"\n\\"#, "InternalError"] {
+            let line = format!("cluster=\"odd\",reason=\"{reason}\"}} 1\n");
+            assert!(metrics.text().contains(&line), "{line}");
         }
         metrics.forget("shop", "orders");
         assert!(!metrics.text().contains("orders"));

@@ -75,6 +75,8 @@ pub(crate) enum Error {
         what: &'static str,
         source: Box<kube::Error>,
     },
+    #[error("cannot write a status: {}", execute::answer(.0))]
+    Status(Box<kube::Error>),
     #[error(transparent)]
     Record(#[from] records::Error),
     /// the plan violates a safety rule: a bug of the planner
@@ -106,6 +108,16 @@ pub(crate) enum Error {
     NetworkPolicy(#[from] network_policy::Failure),
     #[error("the lease has expired")]
     NotLeading,
+}
+
+impl Error {
+    /// Whether no plan is possible until a user changes an object.
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(
+            self,
+            Self::Record(_) | Self::UnsafePlan(_) | Self::TooManyMembers(_)
+        )
+    }
 }
 
 /// Waits no longer than an action may take: after that another operator may hold the lease.

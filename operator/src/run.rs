@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::flags::Flags;
 use crate::http::HttpState;
 use crate::lease::Leadership;
-use crate::{QUORATE_VERSION, backups, controller, http, lease};
+use crate::{QUORATE_VERSION, backups, controller, http, lease, managed_fields};
 
 /// Runs the operator until `ended` returns the name of a signal.
 ///
@@ -47,7 +47,8 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
         pod_user: PodUser::default(),
         operator_namespace: config.default_namespace.clone(),
     };
-    let client = Client::try_from(config).context("no client for the API server")?;
+    let client =
+        managed_fields::client_without_them(config).context("no client for the API server")?;
     check_kinds(&client).await?;
 
     // An operator that waits for the lease is ready.

@@ -111,7 +111,7 @@ impl Reconciler<'_> {
                 Ok(written.resource_version())
             }
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(None),
-            Err(error) => Err(api_error("write the cluster's status")(error)),
+            Err(error) => Err(Error::Status(Box::new(error))),
         }
     }
 
@@ -145,7 +145,7 @@ impl Reconciler<'_> {
             {
                 Ok(_) => {}
                 Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => all = false,
-                Err(error) => return Err(api_error("write a member's status")(error)),
+                Err(error) => return Err(Error::Status(Box::new(error))),
             }
         }
         Ok(all)

@@ -295,7 +295,7 @@ async fn is_archived(
         return Ok(false);
     };
     let api = shared.api::<QuorateBackupSchedule>(backup);
-    let schedules = api.list(&ListParams::default()).await?;
+    let schedules = crate::unreadable::list(api, &ListParams::default()).await?;
     Ok(schedules.iter().any(|schedule| {
         let source = source(&cluster, &schedule.spec.store, Some(&schedule.name_any()));
         schedule.archives() && source.is_some_and(|source| source.directory == directory)

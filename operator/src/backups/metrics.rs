@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct Schedules(Mutex<BTreeMap<(String, String), Gauges>>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Gauges {
     pub(super) cluster: String,
     pub(super) failure: Option<Reason>,
@@ -21,6 +21,19 @@ pub(super) struct Gauges {
 impl Schedules {
     pub(super) fn set(&self, namespace: String, name: String, gauges: Gauges) {
         self.0.lock().insert((namespace, name), gauges);
+    }
+
+    /// Marks a schedule that cannot be reconciled.
+    pub(super) fn fail(&self, schedule: &crd::QuorateBackupSchedule, reason: Reason) {
+        let meta = schedule.metadata.clone();
+        let key = (
+            meta.namespace.unwrap_or_default(),
+            meta.name.unwrap_or_default(),
+        );
+        let mut schedules = self.0.lock();
+        let gauges = schedules.entry(key).or_default();
+        gauges.cluster.clone_from(&schedule.spec.cluster_name);
+        gauges.failure = Some(reason);
     }
 
     pub(super) fn forget(&self, namespace: &str, name: &str) {

@@ -64,7 +64,7 @@ pub(super) async fn reconcile(
     // The cache may lack the last backup, or have one that was deleted.
     if planned.creates || !planned.expired.is_empty() {
         let own = ListParams::default().labels(&format!("{SCHEDULE_LABEL}={name}"));
-        listed = shared.api::<QuorateBackup>(schedule).list(&own).await?;
+        listed = crate::unreadable::list(shared.api::<QuorateBackup>(schedule), &own).await?;
         planned = plan(observed(
             listed
                 .iter()

@@ -188,6 +188,8 @@ names! {
         AdoptionIncomplete,
         /// The API server or a member has rejected an action.
         Refused,
+        /// The reconcile of this object panics, does not end, or cannot write its result.
+        InternalError,
         /// The members are ready, but `spec.auth` is not applied completely.
         AuthPending,
         /// No member could be queried.

@@ -20,8 +20,8 @@
 //!   server's budget.
 //! - IDs are strings of 16 hexadecimal digits, as a JSON number does not hold 64 bits.
 //! - Objects that an older or newer version stored must load. New fields have defaults, and the
-//!   enumerations of a status read unknown values as `Unknown`, since one object that cannot be
-//!   parsed stops the whole watch.
+//!   enumerations of a status read unknown values as `Unknown`, since the operator does not
+//!   manage an object that it cannot parse.
 //!
 //! This crate does not depend on the API server, the planner, or the shape of a Pod.
 #![forbid(unsafe_code)]
