@@ -11,6 +11,7 @@
 //! It checks all objects ten times a second, from a cache that watches update. Failures that a test
 //! injects (processes, nodes, volumes, images, scheduling) last until the test removes them.
 
+mod status;
 mod tasks;
 mod tests;
 
@@ -31,6 +32,7 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use self::status::{Report, Runs};
 use crate::control::kill_with_thread;
 use crate::member_proxy::MemberProxy;
 use crate::world::run_on_spawner;
@@ -40,11 +42,11 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of the readiness probe; for ready processes it may be longer.
 const PROBE_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Longest back-off before a process that has exited is restarted.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The first back-off of a process that exits repeatedly.
+const BACKOFF: Duration = Duration::from_millis(200);
 
-/// A process that ran for this long is restarted immediately.
-const BACKOFF_RESET: Duration = Duration::from_secs(10);
+/// Pods and claims with this label are left alone. A test may make them unreadable.
+pub(crate) const IGNORED_LABEL: &str = "test.quorate.dev/ignored";
 
 const MOUNT: &str = "/var/lib/quorate";
 
@@ -66,8 +68,10 @@ struct State {
     running: BTreeMap<String, Running>,
     /// By UID of the Pod.
     tasks: BTreeMap<String, tasks::Task>,
-    /// UIDs of Pods whose init container has completed.
-    initialized: BTreeSet<String>,
+    /// The init container of each Pod, by its UID.
+    init: BTreeMap<String, Runs>,
+    /// The last status that was written, by UID of the Pod.
+    reported: BTreeMap<String, Value>,
     /// Suffix of the image's name, and the program.
     images: Vec<(String, PathBuf)>,
     /// Pods whose process must not run.
@@ -93,16 +97,14 @@ struct Running {
     node: String,
     address: String,
     child: Option<Child>,
-    started_at: Option<Instant>,
-    restart_at: Instant,
-    backoff: Duration,
-    restarts: u32,
-    last_exit: Option<i32>,
+    log: PathBuf,
+    runs: Runs,
+    /// Whether this run has passed the startup probe.
+    started: bool,
     terminated_at: Option<Instant>,
     probed_at: Option<Instant>,
     ready: bool,
     ready_changed: Timestamp,
-    reported_status: Value,
 }
 
 impl Kubelet {
@@ -329,23 +331,21 @@ impl Kubelet {
     }
 
     async fn watch(self, client: Client) {
+        let config = watcher::Config::default().labels(&format!("!{IGNORED_LABEL}"));
         let (pods, pods_writer) = reflector::store::<Pod>();
         let (claims, claims_writer) = reflector::store::<PersistentVolumeClaim>();
         tokio::spawn(
             reflector(
                 pods_writer,
-                watcher(Api::all(client.clone()), watcher::Config::default()),
+                watcher(Api::all(client.clone()), config.clone()),
             )
             .default_backoff()
             .for_each(|_| futures::future::ready(())),
         );
         tokio::spawn(
-            reflector(
-                claims_writer,
-                watcher(Api::all(client.clone()), watcher::Config::default()),
-            )
-            .default_backoff()
-            .for_each(|_| futures::future::ready(())),
+            reflector(claims_writer, watcher(Api::all(client.clone()), config))
+                .default_backoff()
+                .for_each(|_| futures::future::ready(())),
         );
         pods.wait_until_ready().await.expect("the watch continues");
         claims
@@ -467,44 +467,49 @@ impl Kubelet {
             }
             return Ok(());
         }
+        let mut report = Report::default();
+        self.run_containers(client, pod, &node, claims, &mut report)
+            .await?;
+        self.report_status(&api, &uid, &name, report.status(pod))
+            .await
+    }
+
+    /// Takes the steps of a start in order, as far as they succeed.
+    async fn run_containers(
+        &self,
+        client: &Client,
+        pod: &Pod,
+        node: &str,
+        claims: &[Arc<PersistentVolumeClaim>],
+        report: &mut Report,
+    ) -> Result<(), kube::Error> {
+        let (namespace, uid) = (
+            pod.namespace().unwrap_or_default(),
+            pod.uid().unwrap_or_default(),
+        );
         let Some(program) = self.program_of(pod) else {
-            let waiting =
-                json!({"waiting": {"reason": "ImagePullBackOff", "message": "no such image"}});
-            let status = status_of(pod, "Pending", None, false, 0, &waiting, &Value::Null, None);
-            return self.report_status(&api, &uid, &name, status).await;
+            report.add(status::without_image(pod));
+            return Ok(());
         };
         let started = self.with(|state| state.running.contains_key(&uid));
         if !started && self.with(|state| state.unmountable.contains(&namespace)) {
-            let waiting = json!({"waiting": {"reason": "ContainerCreating"}});
-            let mut status =
-                status_of(pod, "Pending", None, false, 0, &waiting, &Value::Null, None);
-            let prepared = json!({"type": "PodReadyToStartContainers", "status": "False"});
-            status["conditions"]
-                .as_array_mut()
-                .expect("the value is a list")
-                .push(prepared);
-            return self.report_status(&api, &uid, &name, status).await;
+            report.is_unprepared = true;
+            return Ok(());
         }
-        if !self.sync_task(client, pod).await? {
+        if !self.sync_task(client, pod, report).await? {
             return Ok(());
         }
         if !self.mount_secret(client, pod, &uid).await? {
-            let waiting = json!({"waiting": {"reason": "ContainerCreating"}});
-            let status = status_of(pod, "Pending", None, false, 0, &waiting, &Value::Null, None);
-            return self.report_status(&api, &uid, &name, status).await;
-        }
-        if let Some(code) = self.run_init_container(pod, &uid, &program, claims) {
-            let waiting = json!({"waiting": {"reason": "CrashLoopBackOff", "message": format!("init container ended with {code}")}});
-            let status = status_of(pod, "Pending", None, false, 0, &waiting, &Value::Null, None);
-            return self.report_status(&api, &uid, &name, status).await;
-        }
-        self.ensure_running(pod, &uid, &node, &program, claims);
-        self.probe(&uid).await;
-        let Some(status) = self.with(|state| state.running.get(&uid).map(|one| one.status(pod)))
-        else {
+            report.is_unprepared = true;
             return Ok(());
-        };
-        self.report_status(&api, &uid, &name, status).await
+        }
+        if self.run_init_container(pod, &program, claims, report) == Some(false) {
+            return Ok(());
+        }
+        self.ensure_running(pod, &uid, node, &program, claims);
+        self.probe(&uid).await;
+        self.with(|state| state.running.get(&uid).map(|one| one.report(pod, report)));
+        Ok(())
     }
 
     /// Writes the files of a Pod's Secret. Returns whether they exist.
@@ -626,47 +631,44 @@ impl Kubelet {
         })
     }
 
-    /// Runs the Pod's init container once, to completion. Returns its exit code if it failed. It is
-    /// quick, so it may block the other checks.
+    /// Runs the Pod's init container to completion, and returns whether it has succeeded. It is quick, so
+    /// it may block the other checks.
     fn run_init_container(
         &self,
         pod: &Pod,
-        uid: &str,
         program: &Path,
         claims: &[Arc<PersistentVolumeClaim>],
-    ) -> Option<i32> {
-        let init = pod
-            .spec
-            .as_ref()?
-            .init_containers
-            .as_ref()?
-            .iter()
-            .find(|one| one.name != manifests::backup::PROGRAM)?;
-        if self.with(|state| state.initialized.contains(uid)) {
-            return None;
-        }
-        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        report: &mut Report,
+    ) -> Option<bool> {
+        let mut all = pod.spec.as_ref()?.init_containers.as_ref()?.iter();
+        let init = all.find(|one| one.name != manifests::backup::PROGRAM)?;
+        let (namespace, name, uid) = (pod.namespace()?, pod.name_any(), pod.uid()?);
         let volume = self.volume(&volume_of(pod, claims)?);
-        let log = self.with(|state| log_path(&state.dir, &namespace, &name));
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(log)
-            .expect("the test directory is writable");
-        let args = words(init.args.as_deref().unwrap_or_default(), &volume);
-        let status = Command::new(program)
-            .args(args)
-            .env_clear()
-            .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("the descriptor can be duplicated"))
-            .stderr(log)
-            .status()
-            .expect("the program can be started");
-        if !status.success() {
-            return Some(status.code().unwrap_or(137));
+        let mut runs = self
+            .with(|state| state.init.remove(&uid))
+            .unwrap_or_default();
+        if runs.exit_code() != Some(0) && runs.may_start() {
+            let path = self.with(|state| log_path(&state.dir, &namespace, &name));
+            let log = File::options()
+                .create(true)
+                .append(true)
+                .open(&path)
+                .expect("the test directory is writable");
+            runs.start();
+            let exit = Command::new(program)
+                .args(words(init.args.as_deref().unwrap_or_default(), &volume))
+                .env_clear()
+                .stdin(Stdio::null())
+                .stdout(log.try_clone().expect("the descriptor can be duplicated"))
+                .stderr(log)
+                .status()
+                .expect("the program can be started");
+            runs.exit(exit, &status::end_of_log(&path, exit), BACKOFF);
         }
-        self.with(|state| state.initialized.insert(uid.to_owned()));
-        None
+        let has_succeeded = runs.exit_code() == Some(0);
+        report.add(runs.status(init, !has_succeeded));
+        self.with(|state| state.init.insert(uid, runs));
+        Some(has_succeeded)
     }
 
     /// Starts or restarts the process of a Pod if it does not run.
@@ -703,19 +705,16 @@ impl Kubelet {
                     node: node.to_owned(),
                     address,
                     child: None,
-                    started_at: None,
-                    restart_at: Instant::now(),
-                    backoff: Duration::ZERO,
-                    restarts: 0,
-                    last_exit: None,
+                    log: log.clone(),
+                    runs: Runs::default(),
+                    started: false,
                     terminated_at: None,
                     probed_at: None,
                     ready: false,
                     ready_changed: Timestamp::now(),
-                    reported_status: Value::Null,
                 });
             running.check_exit();
-            if running.child.is_none() && !stopped && Instant::now() >= running.restart_at {
+            if !stopped && running.runs.may_start() {
                 running.start(program, &args, &log);
             }
         });
@@ -739,11 +738,14 @@ impl Kubelet {
             Some(running.address.clone())
         });
         let Some(address) = address else { return };
-        let ready = tokio::time::timeout(Duration::from_millis(500), readyz(&address))
-            .await
-            .unwrap_or(false);
+        let mut listens = false;
+        let ready =
+            tokio::time::timeout(Duration::from_millis(500), readyz(&address, &mut listens))
+                .await
+                .unwrap_or(false);
         self.with(|state| {
             if let Some(running) = state.running.get_mut(uid) {
+                running.started |= listens;
                 running.set_ready(ready && running.child.is_some());
             }
         });
@@ -778,6 +780,8 @@ impl Kubelet {
         let current: BTreeSet<String> = pods.iter().filter_map(|pod| pod.uid()).collect();
         self.with(|state| {
             state.tasks.retain(|uid, _| current.contains(uid));
+            state.init.retain(|uid, _| current.contains(uid));
+            state.reported.retain(|uid, _| current.contains(uid));
             let silent = state.silent_nodes.clone();
             state.running.retain(|uid, running| {
                 let node = (running.name.0.clone(), running.node.clone());
@@ -798,21 +802,7 @@ impl Kubelet {
         name: &str,
         status: Value,
     ) -> Result<(), kube::Error> {
-        let current = self.with(|state| {
-            let reported_status = state
-                .running
-                .get(uid)
-                .map(|running| &running.reported_status);
-            reported_status == Some(&status)
-        });
-        // For a Pod without a process only the API server has the last status.
-        let current = current
-            || (self.with(|state| !state.running.contains_key(uid))
-                && api
-                    .get_opt(name)
-                    .await?
-                    .is_some_and(|pod| has_status(&pod, &status)));
-        if current {
+        if self.with(|state| state.reported.get(uid) == Some(&status)) {
             return Ok(());
         }
         api.patch_status(
@@ -821,11 +811,7 @@ impl Kubelet {
             &Patch::Strategic(json!({"metadata": {"uid": uid}, "status": status})),
         )
         .await?;
-        self.with(|state| {
-            if let Some(running) = state.running.get_mut(uid) {
-                running.reported_status = status;
-            }
-        });
+        self.with(|state| state.reported.insert(uid.to_owned(), status));
         Ok(())
     }
 }
@@ -848,11 +834,8 @@ impl Running {
                 .spawn()
                 .expect("the program can be started")
         });
-        if self.started_at.is_some() {
-            self.restarts += 1;
-        }
-        self.child = Some(child);
-        self.started_at = Some(Instant::now());
+        (self.child, self.started) = (Some(child), false);
+        self.runs.start();
     }
 
     /// Checks whether the process has exited, and computes when to restart it.
@@ -864,22 +847,17 @@ impl Running {
             return;
         };
         self.child = None;
-        self.last_exit = Some(status.code().unwrap_or(137));
-        let ran = self.started_at.map_or(Duration::ZERO, |at| at.elapsed());
-        self.backoff = if ran > BACKOFF_RESET {
-            Duration::ZERO
-        } else {
-            (self.backoff * 2).clamp(Duration::from_millis(200), BACKOFF_MAX)
-        };
-        self.restart_at = Instant::now() + self.backoff;
+        self.runs
+            .exit(status, &status::end_of_log(&self.log, status), BACKOFF);
     }
 
     fn kill_and_wait(&mut self) {
-        if let Some(mut child) = self.child.take() {
+        if let Some(child) = &mut self.child {
             // The process may have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
+        self.check_exit();
     }
 
     #[expect(
@@ -901,115 +879,15 @@ impl Running {
         }
     }
 
-    fn status(&self, pod: &Pod) -> Value {
-        let state = if self.child.is_some() {
-            json!({"running": {}})
-        } else {
-            json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off restarting failed container"}})
-        };
-        let last = self.last_exit.map_or(
-            Value::Null,
-            |code| json!({"terminated": {"exitCode": code, "reason": "Error"}}),
-        );
-        status_of(
-            pod,
-            "Running",
-            Some(&self.address),
-            self.ready,
-            self.restarts,
-            &state,
-            &last,
-            Some(self.ready_changed),
-        )
+    fn report(&self, pod: &Pod, report: &mut Report) {
+        let spec = pod.spec.as_ref().expect("a Pod has a spec");
+        let mut status = self.runs.status(&spec.containers[0], true);
+        status["ready"] = json!(self.ready);
+        status["started"] = json!(self.started && self.child.is_some());
+        report.add(status);
+        report.address = Some(self.address.clone());
+        report.ready_changed = Some(self.ready_changed);
     }
-}
-
-#[expect(
-    clippy::too_many_arguments,
-    reason = "the fields of one status; all callers are in this module"
-)]
-fn status_of(
-    pod: &Pod,
-    phase: &str,
-    address: Option<&str>,
-    ready: bool,
-    restarts: u32,
-    state: &Value,
-    last: &Value,
-    changed: Option<Timestamp>,
-) -> Value {
-    let container = pod.spec.as_ref().and_then(|spec| spec.containers.first());
-    let changed = changed.map(|at| at.to_string());
-    let condition = |kind: &str, holds: bool| {
-        let status = if holds { "True" } else { "False" };
-        json!({"type": kind, "status": status, "lastTransitionTime": changed})
-    };
-    let mut status = json!({
-        "phase": phase,
-        "conditions": [
-            condition("Initialized", true),
-            condition("ContainersReady", ready),
-            condition("Ready", ready),
-        ],
-        "containerStatuses": [{
-            "name": container.map(|one| one.name.clone()),
-            "image": container.and_then(|one| one.image.clone()),
-            "imageID": "",
-            "ready": ready,
-            "started": ready,
-            "restartCount": restarts,
-            "state": state,
-            "lastState": last,
-        }],
-    });
-    // Sidecars are not run, and have the state of the first container.
-    for sidecar in pod
-        .spec
-        .iter()
-        .flat_map(|spec| spec.containers.iter().skip(1))
-    {
-        let all = status["containerStatuses"]
-            .as_array_mut()
-            .expect("the value is a list");
-        let mut own = all[0].clone();
-        own["name"] = json!(sidecar.name);
-        own["restartCount"] = json!(0);
-        all.push(own);
-    }
-    if let Some(address) = address {
-        status["podIP"] = json!(address);
-        status["podIPs"] = json!([{"ip": address}]);
-        status["hostIP"] = json!("127.0.0.1");
-    }
-    status
-}
-
-/// Whether the Pod already has this status.
-fn has_status(pod: &Pod, status: &Value) -> bool {
-    let Some(now) = &pod.status else { return false };
-    let expected = |of: &Value| {
-        of["containerStatuses"][0]["state"]["waiting"]["reason"]
-            .as_str()
-            .map(str::to_owned)
-            .or_else(|| of["conditions"][0]["message"].as_str().map(str::to_owned))
-    };
-    let waiting = now.container_statuses.as_ref().and_then(|all| {
-        all.first()?
-            .state
-            .as_ref()?
-            .waiting
-            .as_ref()?
-            .reason
-            .clone()
-    });
-    let unscheduled = now.conditions.as_ref().and_then(|all| {
-        all.iter()
-            .find(|one| one.type_ == "PodScheduled" && one.status == "False")?
-            .message
-            .clone()
-    });
-    let expected = expected(status);
-    expected.is_some() && (expected == waiting || expected == unscheduled)
 }
 
 fn claims_of(pod: &Pod) -> Vec<String> {
@@ -1083,10 +961,11 @@ fn log_path(dir: &Path, namespace: &str, pod: &str) -> PathBuf {
     dir.join(format!("{namespace}.{pod}.log"))
 }
 
-async fn readyz(address: &str) -> bool {
+async fn readyz(address: &str, listens: &mut bool) -> bool {
     let Ok(mut stream) = tokio::net::TcpStream::connect((address, 2381)).await else {
         return false;
     };
+    *listens = true;
     let request = format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     if stream.write_all(request.as_bytes()).await.is_err() {
         return false;

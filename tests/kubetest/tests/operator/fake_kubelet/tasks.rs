@@ -6,27 +6,24 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, Secret};
-use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::PROGRAM;
-use serde_json::{Value, json};
 
+use super::status::{Report, Runs, in_state, waiting};
 use super::{Kubelet, log_path, write_secret};
 use crate::control::kill_with_thread;
 use crate::world::run_on_spawner;
 
-const BACKOFF: Duration = Duration::from_secs(3);
+const BACKOFF: Duration = Duration::from_secs(2);
 
 /// The process is killed when this is dropped.
 #[derive(Default)]
 pub(super) struct Task {
     child: Option<Child>,
-    /// The state `terminated` of the last run, and its time.
-    ended: Option<(Value, Instant)>,
-    reported: Value,
+    runs: Runs,
 }
 
 impl Drop for Task {
@@ -41,7 +38,12 @@ impl Drop for Task {
 
 impl Kubelet {
     /// Runs such a container, if the Pod has one. Returns whether the Pod has a member that may start.
-    pub(super) async fn sync_task(&self, client: &Client, pod: &Pod) -> Result<bool, kube::Error> {
+    pub(super) async fn sync_task(
+        &self,
+        client: &Client,
+        pod: &Pod,
+        report: &mut Report,
+    ) -> Result<bool, kube::Error> {
         let spec = pod.spec.as_ref().expect("a Pod has a spec");
         let mut containers = spec
             .containers
@@ -53,73 +55,38 @@ impl Kubelet {
         };
         let is_init = !spec.containers.contains(container);
         let restarts = spec.restart_policy.as_deref() != Some("Never");
-        let (uid, namespace) = (
-            pod.uid().unwrap_or_default(),
-            pod.namespace().unwrap_or_default(),
-        );
+        let uid = pod.uid().unwrap_or_default();
         let dir = self.with(|state| state.dir.join("tasks").join(&uid));
         let mut task = self
             .with(|state| state.tasks.remove(&uid))
             .unwrap_or_default();
         if let Some(Ok(Some(exit))) = task.child.as_mut().map(Child::try_wait) {
             let message = fs::read_to_string(dir.join("termination-log")).unwrap_or_default();
-            let ended = json!({"exitCode": exit.code().unwrap_or(137), "message": message});
-            (task.child, task.ended) = (None, Some((ended, Instant::now())));
+            task.child = None;
+            task.runs.exit(exit, &message, BACKOFF);
         }
-        let waiting = |reason: &str, message: &str| json!({"waiting": {"reason": reason, "message": message}});
-        let (phase, state) = match &task.ended {
-            _ if task.child.is_some() => ("Running", json!({"running": {}})),
-            Some((ended, _)) if ended["exitCode"] == 0 => {
-                ("Succeeded", json!({"terminated": ended}))
-            }
-            Some((ended, _)) if !restarts => ("Failed", json!({"terminated": ended})),
-            Some((_, at)) if at.elapsed() < BACKOFF => {
-                ("Running", waiting("CrashLoopBackOff", "back-off"))
-            }
-            _ => match self.command(client, pod, container, &dir).await {
+        let has_succeeded = task.runs.exit_code() == Some(0);
+        let runs_again = !has_succeeded && (restarts || task.runs.exit_code().is_none());
+        let mut error = None;
+        if runs_again && task.runs.may_start() {
+            match self.command(client, pod, container, &dir).await {
                 Ok(mut command) => {
                     let child = run_on_spawner(move || kill_with_thread(&mut command).spawn());
                     task.child = Some(child.expect("quorate-backup is built"));
-                    ("Running", json!({"running": {}}))
+                    task.runs.start();
                 }
-                Err(error) => (
-                    "Pending",
-                    waiting("CreateContainerConfigError", &error.to_string()),
-                ),
-            },
-        };
+                Err(missing) => error = Some(missing.to_string()),
+            }
+        }
+        report.add(match error {
+            Some(error) => in_state(container, waiting("CreateContainerConfigError", &error)),
+            None => task.runs.status(container, runs_again),
+        });
         let mut arguments = container.args.iter().flatten();
         let address = arguments.find_map(|word| word.strip_prefix("--listen=")?.split(':').next());
-        let list = if is_init {
-            "initContainerStatuses"
-        } else {
-            "containerStatuses"
-        };
-        let last = task
-            .ended
-            .as_ref()
-            .filter(|_| state["terminated"].is_null());
-        let patch = json!({"metadata": {"uid": uid}, "status": {
-            "phase": if is_init { "Pending" } else { phase },
-            "podIP": address,
-            list: [{
-                "name": container.name, "image": container.image, "imageID": "", "ready": false,
-                "restartCount": 0, "state": state, "lastState": {"terminated": last.map(|last| &last.0)},
-            }],
-        }});
-        let mut result = Ok(());
-        if task.reported != patch {
-            let (api, name) = (
-                Api::<Pod>::namespaced(client.clone(), &namespace),
-                pod.name_any(),
-            );
-            let written = api
-                .patch_status(&name, &PatchParams::default(), &Patch::Merge(&patch))
-                .await;
-            result = written.map(|_| task.reported = patch);
-        }
+        report.address = address.map(str::to_owned);
         self.with(|state| state.tasks.insert(uid, task));
-        result.map(|()| is_init && phase == "Succeeded")
+        Ok(is_init && has_succeeded)
     }
 
     async fn command(

@@ -104,6 +104,10 @@ fn a_pods_status_follows_its_process() {
     etcdctl.ok(&["put", "a", "1"]);
     world.kubelet.kill(n, "alone");
     until(".status.containerStatuses[0].restartCount", "1");
+    until(
+        ".status.containerStatuses[0].lastState.terminated.exitCode",
+        "137",
+    );
     until(ready, "True");
     assert_eq!(etcdctl.ok(&["get", "a", "--print-value-only"]).trim(), "1");
 
