@@ -182,7 +182,7 @@ spec:
                 properties:
                   adopt:
                     default: false
-                    description: If true, the cluster starts on the kept volumes of a deleted cluster of the same name, with its data and its members. Otherwise these volumes are not used.
+                    description: If true, the cluster starts on the kept volumes of a deleted cluster of the same name, with its data and its members. Otherwise these volumes are not used. It cannot be set later, but may be removed after the adoption.
                     type: boolean
                   restoreFrom:
                     description: The backup with whose data the cluster starts. It cannot be added or changed later, but may be removed after the restore.
@@ -305,8 +305,11 @@ spec:
                   digest:
                     description: 'Digest of the image, sha256: and 64 hexadecimal digits. It takes precedence over the tag. The image must contain the version of the spec.'
                     maxLength: 71
-                    pattern: ^sha256:[0-9a-f]{64}$
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'image.digest must be sha256: and 64 hexadecimal digits in lower case, without the repository and the @'
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^sha256:[0-9a-f]{64}$')
                   pullPolicy:
                     default: IfNotPresent
                     description: When the kubelet pulls the image.
@@ -334,13 +337,19 @@ spec:
                     description: 'Repository of the image without a tag, such as registry.example/quorate. Default: the repository in the operator''s settings.'
                     maxLength: 255
                     minLength: 1
-                    pattern: ^[a-z0-9]([a-zA-Z0-9._:/-]*[a-z0-9])?$
                     type: string
+                    x-kubernetes-validations:
+                    - message: image.repository must be a repository in lower case, without a scheme, a tag or a digest, such as registry.example/quorate
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^[a-z0-9]([a-zA-Z0-9._:/-]*[a-z0-9])?$')
                   tag:
                     description: 'Tag of the image, such as 0.1.0-patched. The image must contain the version of the spec. Default: that version.'
                     maxLength: 128
-                    pattern: ^[a-zA-Z0-9_][a-zA-Z0-9._-]*$
                     type: string
+                    x-kubernetes-validations:
+                    - message: image.tag must be only the tag, of letters, digits, _ . and -, such as 0.1.0-patched
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^[a-zA-Z0-9_][a-zA-Z0-9._-]*$')
                 type: object
               membership:
                 default:
@@ -362,8 +371,11 @@ spec:
                     description: DNS domain of the Kubernetes cluster, such as cluster.local, which is appended to the host names of members. Without it, the names end in .svc, which every cluster resolves. It cannot be changed.
                     maxLength: 100
                     minLength: 1
-                    pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$
                     type: string
+                    x-kubernetes-validations:
+                    - message: membership.domain must be a DNS name in lower case, without a dot at either end, such as cluster.local
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$')
                   maxReplacementsPerHour:
                     default: 1
                     description: Maximum number of failed members that are replaced per hour.
@@ -382,14 +394,20 @@ spec:
                     default: 10m
                     description: Time that an operation may take, such as 10m. After that the condition Stalled is true, and the operation continues.
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: membership.operationTimeout must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
                   replaceFailedAfter:
                     default: 10m
                     description: Time after which a failed member is replaced, such as 10m. 0s disables automatic replacement.
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: membership.replaceFailedAfter must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
                 type: object
                 x-kubernetes-validations:
                 - message: 'membership.domain cannot be changed: it is part of the members'' addresses'
@@ -501,8 +519,11 @@ spec:
                     description: 'Addresses that the member list shows to clients, as HOST:PORT, for clients outside the Kubernetes cluster that discover members from it. {member} as the first label of HOST stands for the member''s name. With TLS, the hosts are added to the certificate. Default: the DNS name of each Pod.'
                     items:
                       maxLength: 260
-                      pattern: ^((\{member\}\.)?([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]*[a-z0-9])?|\[[0-9a-f:]+\]):[1-9][0-9]{0,4}$
                       type: string
+                      x-kubernetes-validations:
+                      - message: options.advertisedClientAddresses must be HOST:PORT in lower case and without a scheme, such as {member}.store.example:2379
+                        reason: FieldValueInvalid
+                        rule: self.matches(r'^((\{member\}\.)?([a-z0-9]([a-z0-9-]*[a-z0-9])?\.)*[a-z0-9]([a-z0-9-]*[a-z0-9])?|\[[0-9a-f:]+\]):[1-9][0-9]{0,4}$')
                     maxItems: 8
                     type: array
                   autoCompaction:
@@ -529,8 +550,11 @@ spec:
                   electionTimeout:
                     description: 'Time without a heartbeat after which a follower starts an election, such as 1s; at least five heartbeat intervals, ten are recommended. Default: 1s.'
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: options.electionTimeout must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
                   extraArgs:
                     description: Further flags of the members, each as --NAME=VALUE; `quorate --help` lists them. Flags that the operator sets, that have a field here, or that endanger the data are rejected.
                     items:
@@ -548,8 +572,11 @@ spec:
                   heartbeatInterval:
                     description: 'Interval between heartbeats of the leader, such as 100ms; it should be about the round-trip time between members. Default: 100ms.'
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: options.heartbeatInterval must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
                   logFormat:
                     description: 'Format of the log. Default: json.'
                     enum:
@@ -567,8 +594,11 @@ spec:
                   maxRequestBytes:
                     description: 'Size of the largest request, such as 10Mi; from 64Ki to 32Mi. Default: 1536Ki.'
                     maxLength: 20
-                    pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: options.maxRequestBytes must be a number of bytes with k, M, G, T, Ki, Mi, Gi or Ti and without B, such as 8Gi or 1.5Gi
+                      reason: FieldValueInvalid
+                      rule: type(self) == int || self.matches(r'^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$')
                   maxTxnOps:
                     description: 'Maximum number of operations in a transaction. Default: 128.'
                     format: int64
@@ -578,8 +608,11 @@ spec:
                   quotaBackendBytes:
                     description: 'Size of the database, such as 8Gi, at which the store rejects writes until it is compacted and defragmented. Default: 2Gi.'
                     maxLength: 20
-                    pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: options.quotaBackendBytes must be a number of bytes with k, M, G, T, Ki, Mi, Gi or Ti and without B, such as 8Gi or 1.5Gi
+                      reason: FieldValueInvalid
+                      rule: type(self) == int || self.matches(r'^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$')
                   snapshotCount:
                     description: 'Number of committed transactions that triggers a snapshot to disk. Default: 10000.'
                     format: int64
@@ -589,8 +622,11 @@ spec:
                   watchProgressNotifyInterval:
                     description: 'Interval between progress notifications to watchers that request them, such as 5s. Default: 10m.'
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: options.watchProgressNotifyInterval must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
                 type: object
                 x-kubernetes-validations:
                 - message: 'options.electionTimeout must be at least five times options.heartbeatInterval (defaults: 1s and 100ms)'
@@ -604,10 +640,10 @@ spec:
                   rule: '!has(self.heartbeatInterval) || duration(self.heartbeatInterval) >= duration(''10ms'')'
                 - message: options.maxRequestBytes must be between 64Ki and 32Mi
                   reason: FieldValueInvalid
-                  rule: '!has(self.maxRequestBytes) || (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''64Ki'')) >= 0 && (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''32Mi'')) <= 0'
+                  rule: '!has(self.maxRequestBytes) || type(self.maxRequestBytes) != int && !isQuantity(self.maxRequestBytes) || (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''64Ki'')) >= 0 && (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''32Mi'')) <= 0'
                 - message: options.quotaBackendBytes must be at least 16Mi
                   reason: FieldValueInvalid
-                  rule: '!has(self.quotaBackendBytes) || (type(self.quotaBackendBytes) == int ? quantity(''0'').add(int(self.quotaBackendBytes)) : quantity(self.quotaBackendBytes)).compareTo(quantity(''16Mi'')) >= 0'
+                  rule: '!has(self.quotaBackendBytes) || type(self.quotaBackendBytes) != int && !isQuantity(self.quotaBackendBytes) || (type(self.quotaBackendBytes) == int ? quantity(''0'').add(int(self.quotaBackendBytes)) : quantity(self.quotaBackendBytes)).compareTo(quantity(''16Mi'')) >= 0'
               paused:
                 default: false
                 description: If true, the operator makes no changes, but continues to update the status.
@@ -3658,8 +3694,11 @@ spec:
                     description: 'IP families of the Service, IPv4 and IPv6. Kubernetes accepts no change of the first one. Default: those of the Kubernetes cluster.'
                     items:
                       maxLength: 4
-                      pattern: ^IPv[46]$
                       type: string
+                      x-kubernetes-validations:
+                      - message: service.ipFamilies must be IPv4 or IPv6
+                        reason: FieldValueInvalid
+                        rule: self.matches(r'^IPv[46]$')
                     maxItems: 2
                     type: array
                   ipFamilyPolicy:
@@ -3762,8 +3801,11 @@ spec:
                   size:
                     description: Size of each member's volume, such as 20Gi; at least 256Mi. A larger size grows the volumes one at a time; a smaller one replaces the members one at a time.
                     maxLength: 20
-                    pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
                     x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: storage.size must be a number of bytes with k, M, G, T, Ki, Mi, Gi or Ti and without B, such as 8Gi or 1.5Gi
+                      reason: FieldValueInvalid
+                      rule: type(self) == int || self.matches(r'^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$')
                   type:
                     default: PersistentVolumeClaim
                     description: Where a member keeps its data. With EmptyDir and Memory the data is lost with the Pod, and the cluster is lost with the Pods of half of its voters. It cannot be changed.
@@ -3781,7 +3823,7 @@ spec:
                   rule: self.type == oldSelf.type
                 - message: 'storage.size must be at least 256Mi: the volume holds two log files of 64 MB, a snapshot and the database'
                   reason: FieldValueInvalid
-                  rule: '(type(self.size) == int ? quantity(''0'').add(int(self.size)) : quantity(self.size)).compareTo(quantity(''256Mi'')) >= 0'
+                  rule: 'type(self.size) != int && !isQuantity(self.size) || (type(self.size) == int ? quantity(''0'').add(int(self.size)) : quantity(self.size)).compareTo(quantity(''256Mi'')) >= 0'
               tls:
                 default:
                   allowPlaintext: false
@@ -3866,8 +3908,11 @@ spec:
               version:
                 description: Version of Quorate, such as 0.1.0, which is also the default tag of the image. A change restarts the members one by one, the leader last. An upgrade may skip no minor version.
                 maxLength: 20
-                pattern: ^(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})$
                 type: string
+                x-kubernetes-validations:
+                - message: version must be three numbers without a v or a suffix, such as 0.1.0; put another tag into image.tag
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})\.(0|[1-9][0-9]{0,5})$')
             required:
             - storage
             - version
@@ -3890,13 +3935,13 @@ spec:
               rule: self.version == oldSelf.version || !has(self.image.digest) || !has(oldSelf.image.digest) || self.image.digest != oldSelf.image.digest
             - message: 'options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota'
               reason: FieldValueInvalid
-              rule: '!has(self.options.quotaBackendBytes) || (type(self.options.quotaBackendBytes) == int ? quantity(''0'').add(int(self.options.quotaBackendBytes)) : quantity(self.options.quotaBackendBytes)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'
+              rule: '!has(self.options.quotaBackendBytes) || type(self.options.quotaBackendBytes) != int && !isQuantity(self.options.quotaBackendBytes) || type(self.storage.size) != int && !isQuantity(self.storage.size) || (type(self.options.quotaBackendBytes) == int ? quantity(''0'').add(int(self.options.quotaBackendBytes)) : quantity(self.options.quotaBackendBytes)).compareTo((type(self.storage.size) == int ? quantity(''0'').add(int(self.storage.size)) : quantity(self.storage.size))) < 0'
             - message: set either bootstrap.adopt or bootstrap.restoreFrom
               reason: FieldValueInvalid
               rule: '!self.bootstrap.adopt || !has(self.bootstrap.restoreFrom)'
-            - message: bootstrap is read once, when the cluster is created, and cannot be changed
+            - message: bootstrap is read once, when the cluster is created, and can only be removed; to adopt volumes or to restore a backup, create a new cluster
               reason: FieldValueForbidden
-              rule: self.bootstrap.adopt == oldSelf.bootstrap.adopt && (!has(self.bootstrap.restoreFrom) || self.bootstrap == oldSelf.bootstrap)
+              rule: (!self.bootstrap.adopt || oldSelf.bootstrap.adopt) && (!has(self.bootstrap.restoreFrom) || self.bootstrap == oldSelf.bootstrap)
           status:
             default:
               observedGeneration: 0
@@ -4418,7 +4463,7 @@ spec:
                           maxRequestBytes:
                             description: 'Size of the largest request, such as 10Mi; from 64Ki to 32Mi. Default: 1536Ki.'
                             maxLength: 20
-                            pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                            pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                             x-kubernetes-int-or-string: true
                           maxTxnOps:
                             description: 'Maximum number of operations in a transaction. Default: 128.'
@@ -4429,7 +4474,7 @@ spec:
                           quotaBackendBytes:
                             description: 'Size of the database, such as 8Gi, at which the store rejects writes until it is compacted and defragmented. Default: 2Gi.'
                             maxLength: 20
-                            pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                            pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                             x-kubernetes-int-or-string: true
                           snapshotCount:
                             description: 'Number of committed transactions that triggers a snapshot to disk. Default: 10000.'
@@ -4455,10 +4500,10 @@ spec:
                           rule: '!has(self.heartbeatInterval) || duration(self.heartbeatInterval) >= duration(''10ms'')'
                         - message: options.maxRequestBytes must be between 64Ki and 32Mi
                           reason: FieldValueInvalid
-                          rule: '!has(self.maxRequestBytes) || (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''64Ki'')) >= 0 && (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''32Mi'')) <= 0'
+                          rule: '!has(self.maxRequestBytes) || type(self.maxRequestBytes) != int && !isQuantity(self.maxRequestBytes) || (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''64Ki'')) >= 0 && (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''32Mi'')) <= 0'
                         - message: options.quotaBackendBytes must be at least 16Mi
                           reason: FieldValueInvalid
-                          rule: '!has(self.quotaBackendBytes) || (type(self.quotaBackendBytes) == int ? quantity(''0'').add(int(self.quotaBackendBytes)) : quantity(self.quotaBackendBytes)).compareTo(quantity(''16Mi'')) >= 0'
+                          rule: '!has(self.quotaBackendBytes) || type(self.quotaBackendBytes) != int && !isQuantity(self.quotaBackendBytes) || (type(self.quotaBackendBytes) == int ? quantity(''0'').add(int(self.quotaBackendBytes)) : quantity(self.quotaBackendBytes)).compareTo(quantity(''16Mi'')) >= 0'
                       podTemplate:
                         default: {}
                         description: Additional settings of the Pod.
@@ -7441,7 +7486,7 @@ spec:
                           sizeLimit:
                             description: Size of a volume in memory.
                             maxLength: 20
-                            pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                            pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                             x-kubernetes-int-or-string: true
                           type:
                             default: PersistentVolumeClaim
@@ -7513,6 +7558,9 @@ spec:
         - message: restoreFrom cannot be removed before the restore has finished, because the cluster would start empty; delete the cluster instead
           reason: FieldValueForbidden
           rule: has(self.spec.bootstrap.restoreFrom) || !has(oldSelf.spec.bootstrap.restoreFrom) || has(oldSelf.status) && has(oldSelf.status.clusterID)
+        - message: bootstrap.adopt cannot be removed before the adoption has finished, because the cluster would start empty; delete the cluster instead
+          reason: FieldValueForbidden
+          rule: self.spec.bootstrap.adopt || !oldSelf.spec.bootstrap.adopt || has(oldSelf.status) && has(oldSelf.status.clusterID)
         - message: metadata.name must be at most 40 characters, consist of lower-case letters, digits and '-', and begin with a letter, because it is part of the names of Services and Pods
           reason: FieldValueInvalid
           rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')

@@ -195,7 +195,7 @@ spec:
                       maxRequestBytes:
                         description: 'Size of the largest request, such as 10Mi; from 64Ki to 32Mi. Default: 1536Ki.'
                         maxLength: 20
-                        pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                        pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                         x-kubernetes-int-or-string: true
                       maxTxnOps:
                         description: 'Maximum number of operations in a transaction. Default: 128.'
@@ -206,7 +206,7 @@ spec:
                       quotaBackendBytes:
                         description: 'Size of the database, such as 8Gi, at which the store rejects writes until it is compacted and defragmented. Default: 2Gi.'
                         maxLength: 20
-                        pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                        pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                         x-kubernetes-int-or-string: true
                       snapshotCount:
                         description: 'Number of committed transactions that triggers a snapshot to disk. Default: 10000.'
@@ -232,10 +232,10 @@ spec:
                       rule: '!has(self.heartbeatInterval) || duration(self.heartbeatInterval) >= duration(''10ms'')'
                     - message: options.maxRequestBytes must be between 64Ki and 32Mi
                       reason: FieldValueInvalid
-                      rule: '!has(self.maxRequestBytes) || (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''64Ki'')) >= 0 && (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''32Mi'')) <= 0'
+                      rule: '!has(self.maxRequestBytes) || type(self.maxRequestBytes) != int && !isQuantity(self.maxRequestBytes) || (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''64Ki'')) >= 0 && (type(self.maxRequestBytes) == int ? quantity(''0'').add(int(self.maxRequestBytes)) : quantity(self.maxRequestBytes)).compareTo(quantity(''32Mi'')) <= 0'
                     - message: options.quotaBackendBytes must be at least 16Mi
                       reason: FieldValueInvalid
-                      rule: '!has(self.quotaBackendBytes) || (type(self.quotaBackendBytes) == int ? quantity(''0'').add(int(self.quotaBackendBytes)) : quantity(self.quotaBackendBytes)).compareTo(quantity(''16Mi'')) >= 0'
+                      rule: '!has(self.quotaBackendBytes) || type(self.quotaBackendBytes) != int && !isQuantity(self.quotaBackendBytes) || (type(self.quotaBackendBytes) == int ? quantity(''0'').add(int(self.quotaBackendBytes)) : quantity(self.quotaBackendBytes)).compareTo(quantity(''16Mi'')) >= 0'
                   podTemplate:
                     default: {}
                     description: Additional settings of the Pod.
@@ -3218,7 +3218,7 @@ spec:
                       sizeLimit:
                         description: Size of a volume in memory.
                         maxLength: 20
-                        pattern: ^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                        pattern: ^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$
                         x-kubernetes-int-or-string: true
                       type:
                         default: PersistentVolumeClaim

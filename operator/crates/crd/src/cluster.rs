@@ -16,7 +16,7 @@ use crate::extra_args::ExtraArg;
 use crate::service::{ClientService, PeerService};
 use crate::status::QuorateClusterStatus;
 use crate::store::RestoreFrom;
-use crate::values::{DurationText, QuantityText, RetentionText, cel_quantity};
+use crate::values::{DurationText, QuantityText, RetentionText, cel_no_quantity, cel_quantity};
 use crate::{CLUSTER_NAME_MAX, REPLICAS_MAX};
 
 /// [`Auth::is_used`] in CEL.
@@ -55,6 +55,9 @@ const USES_AUTH: &str = "self.auth.enabled || has(self.auth.users) && size(self.
     validation = Rule::new("has(self.spec.bootstrap.restoreFrom) || !has(oldSelf.spec.bootstrap.restoreFrom) || has(oldSelf.status) && has(oldSelf.status.clusterID)")
         .message("restoreFrom cannot be removed before the restore has finished, because the cluster would start empty; delete the cluster instead")
         .reason(Reason::FieldValueForbidden),
+    validation = Rule::new("self.spec.bootstrap.adopt || !oldSelf.spec.bootstrap.adopt || has(oldSelf.status) && has(oldSelf.status.clusterID)")
+        .message("bootstrap.adopt cannot be removed before the adoption has finished, because the cluster would start empty; delete the cluster instead")
+        .reason(Reason::FieldValueForbidden),
     validation = Rule::new(format!("size(self.metadata.name) <= {CLUSTER_NAME_MAX} && self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')"))
         .message(format!("metadata.name must be at most {CLUSTER_NAME_MAX} characters, consist of lower-case letters, digits and '-', and begin with a letter, because it is part of the names of Services and Pods").as_str())
         .reason(Reason::FieldValueInvalid)
@@ -76,14 +79,14 @@ const USES_AUTH: &str = "self.auth.enabled || has(self.auth.users) && size(self.
     validation = Rule::new("self.version == oldSelf.version || !has(self.image.digest) || !has(oldSelf.image.digest) || self.image.digest != oldSelf.image.digest")
         .message("version was changed, but image.digest still selects the old image; change both")
         .reason(Reason::FieldValueInvalid),
-    validation = Rule::new(format!("!has(self.options.quotaBackendBytes) || {}.compareTo({}) < 0", cel_quantity("self.options.quotaBackendBytes"), cel_quantity("self.storage.size")))
+    validation = Rule::new(format!("!has(self.options.quotaBackendBytes) || {} || {} || {}.compareTo({}) < 0", cel_no_quantity("self.options.quotaBackendBytes"), cel_no_quantity("self.storage.size"), cel_quantity("self.options.quotaBackendBytes"), cel_quantity("self.storage.size")))
         .message("options.quotaBackendBytes must be less than storage.size: the volume also holds the log, and a full volume stops a member before it reaches the quota")
         .reason(Reason::FieldValueInvalid),
     validation = Rule::new("!self.bootstrap.adopt || !has(self.bootstrap.restoreFrom)")
         .message("set either bootstrap.adopt or bootstrap.restoreFrom")
         .reason(Reason::FieldValueInvalid),
-    validation = Rule::new("self.bootstrap.adopt == oldSelf.bootstrap.adopt && (!has(self.bootstrap.restoreFrom) || self.bootstrap == oldSelf.bootstrap)")
-        .message("bootstrap is read once, when the cluster is created, and cannot be changed")
+    validation = Rule::new("(!self.bootstrap.adopt || oldSelf.bootstrap.adopt) && (!has(self.bootstrap.restoreFrom) || self.bootstrap == oldSelf.bootstrap)")
+        .message("bootstrap is read once, when the cluster is created, and can only be removed; to adopt volumes or to restore a backup, create a new cluster")
         .reason(Reason::FieldValueForbidden)
 )]
 pub struct QuorateClusterSpec {
@@ -245,7 +248,7 @@ pub struct PullSecret {
     validation = Rule::new("self.type == oldSelf.type")
         .message("storage.type cannot be changed; create a new cluster from a backup")
         .reason(Reason::FieldValueForbidden),
-    validation = Rule::new(format!("{}.compareTo(quantity('256Mi')) >= 0", cel_quantity("self.size")))
+    validation = Rule::new(format!("{} || {}.compareTo(quantity('256Mi')) >= 0", cel_no_quantity("self.size"), cel_quantity("self.size")))
         .message("storage.size must be at least 256Mi: the volume holds two log files of 64 MB, a snapshot and the database")
         .reason(Reason::FieldValueInvalid)
 )]
@@ -339,10 +342,10 @@ pub enum Retention {
     validation = Rule::new("!has(self.heartbeatInterval) || duration(self.heartbeatInterval) >= duration('10ms')")
         .message("options.heartbeatInterval must be at least 10ms")
         .reason(Reason::FieldValueInvalid),
-    validation = Rule::new(format!("!has(self.maxRequestBytes) || {0}.compareTo(quantity('64Ki')) >= 0 && {0}.compareTo(quantity('32Mi')) <= 0", cel_quantity("self.maxRequestBytes")))
+    validation = Rule::new(format!("!has(self.maxRequestBytes) || {1} || {0}.compareTo(quantity('64Ki')) >= 0 && {0}.compareTo(quantity('32Mi')) <= 0", cel_quantity("self.maxRequestBytes"), cel_no_quantity("self.maxRequestBytes")))
         .message("options.maxRequestBytes must be between 64Ki and 32Mi")
         .reason(Reason::FieldValueInvalid),
-    validation = Rule::new(format!("!has(self.quotaBackendBytes) || {}.compareTo(quantity('16Mi')) >= 0", cel_quantity("self.quotaBackendBytes")))
+    validation = Rule::new(format!("!has(self.quotaBackendBytes) || {} || {}.compareTo(quantity('16Mi')) >= 0", cel_no_quantity("self.quotaBackendBytes"), cel_quantity("self.quotaBackendBytes")))
         .message("options.quotaBackendBytes must be at least 16Mi")
         .reason(Reason::FieldValueInvalid)
 )]
@@ -792,7 +795,7 @@ pub enum WithoutTolerance {
 #[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Bootstrap {
-    /// If true, the cluster starts on the kept volumes of a deleted cluster of the same name, with its data and its members. Otherwise these volumes are not used.
+    /// If true, the cluster starts on the kept volumes of a deleted cluster of the same name, with its data and its members. Otherwise these volumes are not used. It cannot be set later, but may be removed after the adoption.
     #[serde(default)]
     pub adopt: bool,
 

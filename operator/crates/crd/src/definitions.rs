@@ -50,13 +50,6 @@ fn chart_values_schema() -> Value {
     if let Some(properties) = schema["properties"].as_object_mut() {
         let name = "Name of the cluster. Default: the name of the release.";
         properties.insert("name".to_owned(), text(name, CLUSTER_NAME_MAX));
-        // An empty string selects the version of the chart.
-        properties["version"]["pattern"] = json!(format!(
-            "^$|{}",
-            properties["version"]["pattern"]
-                .as_str()
-                .unwrap_or_default()
-        ));
         properties.insert("labels".to_owned(), words("Labels of the QuorateCluster."));
         let about = "Annotations of the QuorateCluster.";
         properties.insert("annotations".to_owned(), words(about));
@@ -116,6 +109,9 @@ fn definition(crd: &CustomResourceDefinition) -> Value {
     {
         for version in versions {
             if let Some(schema) = version.pointer_mut("/schema/openAPIV3Schema") {
+                if crd.spec.names.kind == "QuorateCluster" {
+                    crate::sentences::replace_patterns(&mut schema["properties"]["spec"]);
+                }
                 clean(schema);
                 adapt_pod_types(schema, "");
                 // kstatus reports an object without a status as up to date.

@@ -39,6 +39,8 @@ mod definitions;
 mod extra_args;
 mod member;
 mod schedule;
+#[cfg(test)]
+mod sentences;
 mod service;
 mod status;
 mod store;

@@ -106,12 +106,12 @@ impl JsonSchema for DurationText {
 pub struct QuantityText(#[serde(deserialize_with = "text_or_number")] pub String);
 
 impl QuantityText {
-    /// The pattern in the schema: whole numbers only, so that there are no fractions of bytes.
-    pub const PATTERN: &str = "^[0-9]{1,18}(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$";
+    /// The pattern in the schema. A fraction needs a unit.
+    pub const PATTERN: &str = "^[0-9]{1,18}(([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi))?$";
 
     pub const LENGTH_MAX: u32 = 20;
 
-    /// In bytes.
+    /// In bytes, rounded up as by Kubernetes.
     ///
     /// # Errors
     /// The string is not such a quantity, or its bytes exceed an `i64`.
@@ -119,12 +119,18 @@ impl QuantityText {
         let wrong = || Error::Quantity(self.0.clone());
         let unit_at = self
             .0
-            .find(|c: char| !c.is_ascii_digit())
+            .find(|c: char| !c.is_ascii_digit() && c != '.')
             .unwrap_or(self.0.len());
         let (number, unit) = self.0.split_at(unit_at);
-        let number: i64 = number.parse().map_err(|_| wrong())?;
-        let (base, power): (i64, u32) = match unit {
-            "" => (1, 0),
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let number: u64 = format!("{whole}{fraction}").parse().map_err(|_| wrong())?;
+        // The API server writes 0.1Gi in a claim as 107374182400m.
+        let decimals = fraction.len() + if unit == "m" { 3 } else { 0 };
+        let divisor = u32::try_from(decimals)
+            .ok()
+            .and_then(|decimals| 10_u128.checked_pow(decimals));
+        let (base, power): (u128, u32) = match unit {
+            "" | "m" => (1, 0),
             "k" => (1000, 1),
             "M" => (1000, 2),
             "G" => (1000, 3),
@@ -137,7 +143,8 @@ impl QuantityText {
             "Pi" => (1024, 5),
             _ => return Err(wrong()),
         };
-        number.checked_mul(base.pow(power)).ok_or_else(wrong)
+        let bytes = (u128::from(number) * base.pow(power)).div_ceil(divisor.ok_or_else(wrong)?);
+        i64::try_from(bytes).map_err(|_| wrong())
     }
 }
 
@@ -188,6 +195,12 @@ impl JsonSchema for RetentionText {
 /// cost limit of the API server, which cannot estimate the length of that string.
 pub(crate) fn cel_quantity(field: &str) -> String {
     format!("(type({field}) == int ? quantity('0').add(int({field})) : quantity({field}))")
+}
+
+/// The CEL expression for a field on which [`cel_quantity`] would fail with a regular expression as its
+/// message. The field's own rule reports such a value.
+pub(crate) fn cel_no_quantity(field: &str) -> String {
+    format!("type({field}) != int && !isQuantity({field})")
 }
 
 /// Reads a number as its text, so that both forms of a value have the same revision.
@@ -275,7 +288,10 @@ mod tests {
         assert_eq!(bytes("20Gi"), Ok(20 << 30));
         assert_eq!(bytes("500M"), Ok(500_000_000));
         assert_eq!(bytes("7Pi"), Ok(7 << 50));
-        for wrong in ["", "Gi", "1.5Gi", "-1", "1E", "1gi", "999999999999Pi"] {
+        assert_eq!(bytes("1.5Gi"), Ok(3 << 29));
+        assert_eq!(bytes("0.1Gi"), Ok(107_374_183));
+        assert_eq!(bytes("107374182400m"), Ok(107_374_183));
+        for wrong in ["", "Gi", "1.5.0Gi", "-1", "1E", "1gi", "999999999999Pi"] {
             assert_eq!(bytes(wrong), Err(Error::Quantity(wrong.to_owned())));
         }
     }

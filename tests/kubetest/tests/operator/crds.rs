@@ -183,7 +183,7 @@ fn creation_rules() -> Vec<CreationRule> {
             text: "spec.storage.size",
             accepted: vec![],
             rejected: vec![
-                json!({"spec": {"storage": {"size": "1.5Gi"}}}),
+                json!({"spec": {"storage": {"size": "1,5Gi"}}}),
                 json!({"spec": {"storage": {"size": null}}}),
                 json!({"spec": {"storage": {"size": "-1Gi"}}}),
             ],
@@ -436,6 +436,15 @@ fn update_rules() -> Vec<UpdateRule> {
             stored: with(cluster("restored"), &restore(json!({"backupName": "b"}))),
             accepted: vec![json!({"spec": {"replicas": 5}})],
             rejected: vec![restore(json!({"backupName": "c"}))],
+        },
+        UpdateRule {
+            text: "bootstrap.adopt cannot be removed",
+            stored: with(
+                cluster("adopting"),
+                &json!({"spec": {"bootstrap": {"adopt": true}}}),
+            ),
+            accepted: vec![json!({"spec": {"replicas": 5}})],
+            rejected: vec![json!({"spec": {"bootstrap": null}})],
         },
         UpdateRule {
             text: "restoreFrom cannot be removed",

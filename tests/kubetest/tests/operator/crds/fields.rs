@@ -139,6 +139,67 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
             json!({"quorate.dev/cluster": "b"}),
         ));
     }
+    let digest = format!("sha256:{}", "a".repeat(64));
+    for (text, accepted, rejected) in [
+        ("version must be", json!("0.1.0"), json!("v0.1.0")),
+        ("image.repository must be", json!("a.b/c"), json!("a.b/c@d")),
+        ("image.tag must be", json!("a"), json!(":a")),
+        ("image.digest must be", json!(digest), json!("abc")),
+        (
+            "storage.size must be a number",
+            json!("1.5Gi"),
+            json!("10GB"),
+        ),
+        (
+            "options.quotaBackendBytes must be a number",
+            json!("0.5G"),
+            json!("500mb"),
+        ),
+        (
+            "options.maxRequestBytes must be a number",
+            json!(1 << 20),
+            json!("1 Mi"),
+        ),
+        (
+            "options.heartbeatInterval must be whole",
+            json!("50ms"),
+            json!("50"),
+        ),
+        (
+            "options.electionTimeout must be whole",
+            json!("1s500ms"),
+            json!("1.5s"),
+        ),
+        (
+            "options.watchProgressNotifyInterval must be",
+            json!("5s"),
+            json!("5"),
+        ),
+        (
+            "options.advertisedClientAddresses must be",
+            json!(["a:1"]),
+            json!(["a"]),
+        ),
+        (
+            "membership.operationTimeout must be",
+            json!("1h"),
+            json!("1 h"),
+        ),
+        (
+            "membership.replaceFailedAfter must be",
+            json!("0s"),
+            json!("never"),
+        ),
+        ("membership.domain must be", json!("a.b"), json!("a.b.")),
+        (
+            "service.ipFamilies must be",
+            json!(["IPv6"]),
+            json!(["ipv6"]),
+        ),
+    ] {
+        let (path, _) = text.split_once(' ').expect("a sentence");
+        rules.push(rule(text, path, accepted, rejected));
+    }
     rules
 }
 
