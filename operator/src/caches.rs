@@ -122,12 +122,13 @@ impl Caches {
     }
 }
 
-/// Keeps the parts of a Pod's spec that the observation reads: the node, the sidecars, and the sizes of
+/// Keeps the parts of a Pod's spec that the observation reads: the node, the containers, and the sizes of
 /// ephemeral volumes. The rest is in the member's object.
 fn slim_pod(pod: &mut Pod) {
     let slim = |containers: &[Container]| -> Vec<Container> {
         let slim = containers.iter().map(|container| Container {
             name: container.name.clone(),
+            image: container.image.clone(),
             restart_policy: container.restart_policy.clone(),
             ..Container::default()
         });

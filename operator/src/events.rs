@@ -34,7 +34,7 @@ pub(crate) fn new_events(
     let serious: BTreeSet<&str> = plan
         .iter()
         .flat_map(|plan| &plan.waiting)
-        .filter(|one| one.is_stalled() || one.is_blocked())
+        .filter(|one| one.warns())
         .map(WaitingOn::reason)
         .chain([REFUSED])
         .collect();

@@ -508,6 +508,7 @@ impl Act<'_> {
             })?;
             manifests::backup::add_restore(&mut pod, cluster, from, &found, &settings);
         }
+        crate::default_image::record(&mut pod, &settings);
         self.create(&pod).await
     }
 

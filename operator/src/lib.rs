@@ -27,6 +27,7 @@ mod client_service;
 mod cluster_objects;
 mod context;
 mod controller;
+mod default_image;
 mod events;
 mod execute;
 #[cfg(test)]

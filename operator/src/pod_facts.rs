@@ -15,6 +15,10 @@ const GONE_AFTER_MS: u64 = 15_000;
 /// counts as ready only after this time.
 const STABLE_AFTER_MS: u64 = 30_000;
 
+/// A new process has this long to answer the operator, whose resolver may have cached that the Pod's
+/// name does not exist.
+const ANSWERS_WITHIN_MS: u64 = 30_000;
+
 /// The version of the Pod's image. The member itself reports etcd's version.
 pub(crate) fn running_version(pod: &Pod) -> Option<Version> {
     Version::parse(pod.labels().get("app.kubernetes.io/version")?)
@@ -43,6 +47,7 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
             .get(manifests::VOTER_LABEL)
             .is_some_and(|value| value == "true"),
         phase: pod_phase(pod, now_ms),
+        starting: is_starting(pod, now_ms),
         // A deletion's timestamp is the end of the grace period.
         node_silent: gone_by.is_some_and(|at| at + GONE_AFTER_MS < now_ms)
             || is_given_up_by_its_node(pod),
@@ -50,6 +55,21 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
         problem: pods::problem(pod, warning),
         unready_sidecar: unready_sidecar(pod, now_ms),
     }
+}
+
+/// Whether the member's container is about to be restarted, is new, or has not passed its startup probe.
+fn is_starting(pod: &Pod, now_ms: u64) -> bool {
+    let mut own = statuses(pod).filter(|status| status.name == manifests::CONTAINER);
+    own.any(|status| {
+        let running = status.state.as_ref().and_then(|one| one.running.as_ref());
+        let started = running.and_then(|running| running.started_at.as_ref());
+        let has_exited = status.state.iter().any(|state| state.terminated.is_some());
+        // If it exits repeatedly, the Pod's phase shows that.
+        has_exited
+            || started.is_some_and(|at| {
+                status.started == Some(false) || now_ms < ms(at) + ANSWERS_WITHIN_MS
+            })
+    })
 }
 
 /// The first container next to the member's that is not ready. Init containers that are always
@@ -96,7 +116,7 @@ pub(crate) fn is_given_up_by_its_node(pod: &Pod) -> bool {
         && condition("ContainersReady").is_some_and(|ready| ready.status == "True")
 }
 
-fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
+pub(crate) fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
     if pod.metadata.deletion_timestamp.is_some() {
         return PodPhase::Terminating;
     }
@@ -124,7 +144,7 @@ fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
             Some("CreateContainerConfigError" | "CreateContainerError" | "RunContainerError") => {
                 return PodPhase::Pending(Pending::Config);
             }
-            Some("CrashLoopBackOff") => {
+            _ if pods::awaits_restart(pod, container) => {
                 return PodPhase::CrashLooping {
                     restarts: u32::try_from(container.restart_count).unwrap_or_default(),
                 };
@@ -254,6 +274,27 @@ mod tests {
             );
         }
         assert_eq!(pod(json!({"phase": "Failed"})), PodPhase::Ended);
+    }
+
+    /// A kubelet reports the exit itself for much of the back-off.
+    #[test]
+    fn a_container_that_exits_repeatedly_crashes_also_while_it_is_reported_as_terminated() {
+        let exit = |code: i32, finished: &str| {
+            json!({"terminated": {"exitCode": code, "startedAt": "1970-01-01T00:00:00Z",
+                "finishedAt": format!("1970-01-01T{finished}Z")}})
+        };
+        let (short, long) = (exit(1, "00:00:01"), exit(137, "09:00:00"));
+        for (list, state, last, crashes) in [
+            ("initContainerStatuses", &short, &json!({}), true),
+            ("initContainerStatuses", &exit(0, "00:00:01"), &short, false),
+            ("containerStatuses", &short, &json!({}), false),
+            ("containerStatuses", &short, &short, true),
+            ("containerStatuses", &long, &short, false),
+        ] {
+            let phase = pod(json!({list: [{"name": "a", "state": state, "lastState": last}]}));
+            let found = matches!(phase, PodPhase::CrashLooping { .. });
+            assert_eq!(found, crashes, "{list} {state} {last}");
+        }
     }
 
     #[test]

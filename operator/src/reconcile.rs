@@ -26,6 +26,7 @@ use crate::backups::{restore, task};
 use crate::claims;
 use crate::cluster_objects::ClusterObjects;
 use crate::context::{ClusterCache, Context};
+use crate::default_image;
 use crate::events::{ClusterEvent, new_events};
 use crate::execute::{self, Clients, Done, set_finalizer};
 use crate::flags::ACT;
@@ -303,9 +304,10 @@ impl Reconciler<'_> {
     /// Plans. If that is not possible, the status shows the reason.
     async fn plan(
         &self,
-        objects: ClusterObjects,
+        mut objects: ClusterObjects,
         responses: MemberResponses,
     ) -> Result<Reconciliation, Error> {
+        default_image::mark_outdated(&mut objects, &self.context.settings);
         let template = &self.context.settings.member_host;
         let planned = self.context.with_cache(&self.key, |cache| {
             plan(&objects, &responses, &mut cache.memory, template, now_ms())

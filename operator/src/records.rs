@@ -251,7 +251,9 @@ pub(crate) fn write(
             counts_as_replacement,
         } => {
             status.operation = Some(stored_operation(operation));
-            status.next_operation = status.next_operation.max(stored(operation.id) + 1);
+            status.next_operation = status
+                .next_operation
+                .max(stored(operation.id).saturating_add(1));
             status.next_member = status.next_member.max(stored(*member_number_next));
             status.replacements.retain(|one| {
                 one.at
@@ -276,7 +278,7 @@ pub(crate) fn write(
                 let recovery = status.recovery.get_or_insert_default();
                 recovery.order = Some(order.clone());
                 if *outcome == Outcome::Done {
-                    recovery.count += 1;
+                    recovery.count = recovery.count.saturating_add(1);
                     recovery.last_at = Some(time(now_ms));
                     recovery.survivor = survivor;
                 }

@@ -23,7 +23,7 @@ use crate::status::{self, Refused};
 /// A status that differs only in the numbers of its messages is written again after this.
 const NUMBERS_MIN_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Characters in an Event's note; the API server rejects longer ones.
+/// Bytes in an Event's note; the API server rejects longer ones.
 const EVENT_NOTE_MAX: usize = 1000;
 
 impl Reconciler<'_> {
@@ -203,11 +203,14 @@ impl Reconciler<'_> {
     }
 
     /// An Event that cannot be stored stops nothing.
-    pub(crate) async fn publish(&self, objects: &ClusterObjects, event: ClusterEvent) {
+    pub(crate) async fn publish(&self, objects: &ClusterObjects, mut event: ClusterEvent) {
+        event
+            .note
+            .truncate(event.note.floor_char_boundary(EVENT_NOTE_MAX));
         let event = Event {
             type_: event.kind,
             reason: event.reason,
-            note: Some(event.note.chars().take(EVENT_NOTE_MAX).collect()),
+            note: Some(event.note),
             action: event.action,
             secondary: None,
         };

@@ -252,7 +252,7 @@ impl<'a> Facts<'a> {
             .iter()
             .map(|object| object.number.saturating_add(1));
         let kept = self.kept_volumes().iter();
-        let numbers = objects.chain(kept.map(|volume| volume.number + 1));
+        let numbers = objects.chain(kept.map(|volume| volume.number.saturating_add(1)));
         let recorded = self.observed.recorded.member_number_next;
         numbers.max().unwrap_or(0).max(recorded)
     }
@@ -335,6 +335,13 @@ pub(crate) fn is_unready(object: &MemberObject) -> bool {
 /// Its Pod is being deleted: by an eviction, a user or the operator.
 pub(crate) fn is_terminating(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| pod.phase == PodPhase::Terminating)
+}
+
+/// Its process runs, and need not answer yet.
+pub(crate) fn is_starting(object: &MemberObject) -> bool {
+    pod(object).is_some_and(|pod| {
+        pod.starting && !pod.node_silent && matches!(pod.phase, PodPhase::Running { .. })
+    })
 }
 
 /// Its Pod shows that its process runs or has run. A terminating Pod may never have started.

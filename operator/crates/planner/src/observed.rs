@@ -241,6 +241,8 @@ pub struct PodFacts {
     /// It has the label of a voter, so the disruption budget counts it.
     pub labelled_voter: bool,
     pub phase: PodPhase,
+    /// Its member's process has just started, or still reads its data, so it need not answer yet.
+    pub starting: bool,
     /// Its node has stopped reporting. The Pod's status is outdated, and its process may still
     /// run.
     pub node_silent: bool,

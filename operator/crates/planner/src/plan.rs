@@ -43,7 +43,9 @@ pub fn plan(observed: &Observed, policy: &Policy) -> Plan {
         waiting: Vec::new(),
     };
     let action = planner.decide();
+    planner.omit_passing_refusals();
     planner.report_deleted_claims();
+    planner.report_unused_volumes();
     planner.report_shared_nodes();
     let Planner { facts, waiting } = planner;
     let summary = Summary::of(&facts, action.as_ref(), &waiting);
@@ -186,6 +188,52 @@ impl<'a> Planner<'a> {
         if waits { Next::Wait } else { Next::Idle }
     }
 
+    /// A step that waits only for voters that are starting or settling is not blocked: no user has to
+    /// act. The reasons of these voters remain.
+    fn omit_passing_refusals(&mut self) {
+        let refuses = |reason: &WaitingOn| {
+            matches!(
+                reason,
+                WaitingOn::QuorumUnsafe(_) | WaitingOn::UnhealthyVoter { .. }
+            )
+        };
+        if !self.waiting.iter().any(refuses) {
+            return;
+        }
+        let voters = self.facts.voter_objects();
+        let unhealthy: Vec<_> = voters.filter(|voter| !self.facts.healthy(voter)).collect();
+        if !unhealthy.is_empty()
+            && unhealthy
+                .iter()
+                .all(|voter| self.facts.is_on_its_way(voter))
+        {
+            self.waiting.retain(|reason| !refuses(reason));
+            for voter in unhealthy {
+                self.wait_for(voter);
+            }
+        }
+    }
+
+    /// A cluster that was created again starts empty, and its user may expect the old data.
+    fn report_unused_volumes(&mut self) {
+        let (desired, recorded) = (&self.facts.observed.desired, &self.facts.observed.recorded);
+        let bootstraps = self
+            .facts
+            .operation()
+            .is_some_and(|operation| matches!(operation.kind, OperationKind::Bootstrap { .. }));
+        // Otherwise an adoption may still take them.
+        if recorded.cluster_id.is_none() && !bootstraps {
+            return;
+        }
+        let mut kept: Vec<_> = self.facts.kept_volumes().iter().collect();
+        kept.retain(|volume| !volume.released && volume.cluster_uid != desired.uid);
+        kept.sort_by_key(|volume| volume.number);
+        if !kept.is_empty() {
+            let members = kept.iter().map(|volume| volume.member.clone()).collect();
+            self.note(WaitingOn::VolumesLeftAlone { members });
+        }
+    }
+
     /// Reported in every plan, including those of a paused cluster.
     fn report_deleted_claims(&mut self) {
         for object in self.facts.objects.clone() {
@@ -240,9 +288,11 @@ impl<'a> Planner<'a> {
                 id: observed.recorded.operation_id_next,
                 kind,
                 started_ms: observed.now_ms,
-                deadline_ms: observed.now_ms + self.facts.policy.operation_timeout_ms,
+                deadline_ms: observed
+                    .now_ms
+                    .saturating_add(self.facts.policy.operation_timeout_ms),
             },
-            member_number_next: self.facts.next_number() + numbers,
+            member_number_next: self.facts.next_number().saturating_add(numbers),
             counts_as_replacement: replacement,
         })
     }
@@ -463,6 +513,7 @@ impl<'a> Planner<'a> {
             // The Pod of a member that has just ended is still reported as ready.
             let for_ms = self.facts.unhealthy_ms(object);
             if pod.phase == (PodPhase::Running { ready: true })
+                && !pod.starting
                 && crate::facts::answer(object).is_none()
                 && for_ms >= Some(self.facts.policy.min_healthy_ms)
             {

@@ -495,6 +495,13 @@ impl WaitingOn {
         )
     }
 
+    /// Its Event is a Warning. A healthy operation has no such reason.
+    pub fn warns(&self) -> bool {
+        // While clients write, the other voter is behind at most moments.
+        let passes = matches!(self, WaitingOn::SurvivorNotReady { .. });
+        self.is_stalled() || self.is_blocked() && !passes
+    }
+
     /// A step was refused to protect the quorum. Listed in `status.blocked`.
     pub fn is_blocked(&self) -> bool {
         matches!(

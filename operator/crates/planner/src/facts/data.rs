@@ -2,7 +2,7 @@
 
 use quorum::need;
 
-use super::{Facts, PREPARING_MAX_MS, answer, claim_deleted, has_run, pod, volume};
+use super::{Facts, PREPARING_MAX_MS, answer, claim_deleted, has_run, is_starting, pod, volume};
 use crate::{MemberObject, Pending, Pod, PodPhase, VolumePhase};
 
 impl<'a> Facts<'a> {
@@ -47,8 +47,8 @@ impl<'a> Facts<'a> {
         stays && self.data_intact(object) && runs_or_did
     }
 
-    /// Its Pod does not run, because it has no node, no image or has just been created, but its
-    /// data is intact. It serves again when its Pod runs.
+    /// Its Pod does not run, because it has no node, no image or has just been created, or its
+    /// process is starting, and its data is intact. It serves again when its Pod runs.
     pub(crate) fn is_stopped_intact(&self, object: &MemberObject) -> bool {
         let runs = pod(object).is_some_and(|pod| match pod.phase {
             PodPhase::Running { .. } => true,
@@ -58,7 +58,9 @@ impl<'a> Facts<'a> {
             }
             _ => false,
         });
-        self.keeps_data(object) && !runs && answer(object).is_none()
+        let is_bound = volume(object).is_some_and(|volume| volume.phase == VolumePhase::Bound);
+        let starts = is_starting(object) && is_bound && self.data_intact(object);
+        (self.keeps_data(object) && !runs || starts) && answer(object).is_none()
     }
 
     /// The voters whose volume claims are being deleted, if the volumes that are known to hold

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use quorum::{Health, MemberId, UnhealthyReason};
 
-use super::{Facts, answer, is_terminating};
-use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Probe};
+use super::{Facts, answer, has_usable_volume, is_starting, is_terminating};
+use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Pending, Pod, PodPhase, Probe};
+
+/// A Pod is deleted, created and started within this time, unless something is wrong.
+const RESTART_MS: u64 = 60_000;
 
 impl<'a> Facts<'a> {
     pub(super) fn health(&self, member: &ClusterMember, object: Option<&MemberObject>) -> Health {
@@ -90,6 +93,37 @@ impl<'a> Facts<'a> {
                 || self
                     .unhealthy_ms(object)
                     .is_some_and(|for_ms| for_ms >= self.policy.min_healthy_ms))
+    }
+
+    /// It does not count as healthy yet, but nothing is wrong with it: it settles, or its Pod is being
+    /// replaced.
+    pub(crate) fn is_on_its_way(&self, object: &MemberObject) -> bool {
+        // The time without a quorum, as in hibernation, does not count.
+        let quorum_ms = self
+            .observed
+            .quorum_since_ms
+            .map_or(0, |since| self.since(since));
+        let is_brief = self
+            .unhealthy_ms(object)
+            .is_none_or(|for_ms| for_ms.min(quorum_ms) < RESTART_MS);
+        let settles = matches!(
+            self.health_of(object),
+            Some(Health::Unhealthy(UnhealthyReason::ConnectedFor(_)))
+        );
+        let restarts = match &object.pod {
+            Pod::Unknown => false,
+            Pod::Absent => !self.rejected(&object.name, &object.revision),
+            Pod::Present(pod) => {
+                !pod.node_silent
+                    && matches!(
+                        pod.phase,
+                        PodPhase::Terminating
+                            | PodPhase::Pending(Pending::Starting | Pending::Preparing { .. })
+                    )
+            }
+        };
+        let comes_back = restarts && is_brief || is_starting(object) && self.data_intact(object);
+        settles || comes_back && has_usable_volume(object) && !self.corrupt(object)
     }
 
     pub(crate) fn corrupt(&self, object: &MemberObject) -> bool {

@@ -256,7 +256,10 @@ impl Planner<'_> {
         let mut members: Vec<_> = learners.collect();
         let mut numbers = 0;
         while members.len() < places {
-            members.push(self.facts.name_for(self.facts.next_number() + numbers));
+            members.push(
+                self.facts
+                    .name_for(self.facts.next_number().saturating_add(numbers)),
+            );
             numbers += 1;
         }
         self.begin_operation(OperationKind::AddMembers { members }, numbers, false)
@@ -439,7 +442,7 @@ fn refused(from: Version, to: Version) -> Option<VersionRefused> {
         Some(VersionRefused::Downgrade)
     } else if to.major != from.major {
         Some(VersionRefused::OtherMajor)
-    } else if to.minor > from.minor + 1 {
+    } else if to.minor > from.minor.saturating_add(1) {
         Some(VersionRefused::SkipsMinor)
     } else {
         None

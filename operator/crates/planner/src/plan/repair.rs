@@ -190,6 +190,8 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
     let is_ready = |voter: &&MemberObject| {
         pod(voter)
             .is_some_and(|pod| pod.phase == PodPhase::Running { ready: true } && !pod.node_silent)
+            // The operator may not resolve the name of a new Pod yet.
+            && !facts.is_stopped_intact(voter)
     };
     let ready = facts.last_voters().filter(is_ready).count();
     let stopped = facts.last_voters();

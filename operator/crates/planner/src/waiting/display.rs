@@ -6,6 +6,9 @@ use std::fmt::{Display, Formatter, Result};
 use super::{BlockedChange, Broken, Part, RecoveryRefused, VersionRefused, WaitingOn};
 use crate::{Pending, Remedy};
 
+/// Claims that a message names: those of the largest cluster. The advice must fit into an Event.
+const CLAIMS_NAMED: usize = 7;
+
 impl Display for WaitingOn {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
@@ -336,12 +339,19 @@ impl Display for WaitingOn {
                 "spec.storage.size is {bytes} bytes, expected at least {needed}, twice the \
                  database plus the log; raise it, or delete keys, compact and defragment"
             ),
-            WaitingOn::VolumesLeftAlone { members } => write!(
-                f,
-                "the volumes of {} belong to a cluster that was deleted earlier; they are neither \
-                 adopted nor changed",
-                members.join(", ")
-            ),
+            WaitingOn::VolumesLeftAlone { members } => {
+                let (older, newest) = members.split_at(members.len().saturating_sub(CLAIMS_NAMED));
+                write!(f, "the volume claims data-{}", newest.join(", data-"))?;
+                if !older.is_empty() {
+                    write!(f, " and {} older ones", older.len())?;
+                }
+                f.write_str(
+                    " have the data of a deleted cluster of this name, which this cluster does not \
+                     use; to continue with that data, delete this cluster and its own claims, and \
+                     create it again with spec.bootstrap.adopt: true; otherwise delete them \
+                     (`kubectl quorate claims`)",
+                )
+            }
             WaitingOn::VotersShareNode { node, members } => write!(
                 f,
                 "voters {} run on node {node} and fail together with it; to replace one of them by \

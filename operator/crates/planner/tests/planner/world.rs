@@ -640,6 +640,7 @@ impl World {
                     _ => Some(member.node.clone().unwrap_or_else(|| format!("n{number}"))),
                 },
                 node_silent: member.kubelet_dead || member.silent && !member.unobserved,
+                starting: false,
                 problem: None,
                 unready_sidecar: self
                     .bad_sidecars
