@@ -14,10 +14,11 @@ use anyhow::{Context as _, Result, bail};
 use crd::{QuorateClusterStatus, QuorateMemberStatus};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 /// With the group, because another CRD may have the same name.
 pub(crate) const CLUSTERS: &str = "quorateclusters.quorate.dev";
-const MEMBERS: &str = "quoratemembers.quorate.dev";
+pub(crate) const MEMBERS: &str = "quoratemembers.quorate.dev";
 
 /// Timeout of `kubectl port-forward`.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -115,13 +116,35 @@ impl Kubectl {
         kind: &str,
         all_namespaces: bool,
     ) -> Result<Vec<T>> {
+        self.select(kind, "", all_namespaces)
+    }
+
+    /// Returns the objects with these labels. One that cannot be parsed is left out with a warning.
+    pub(crate) fn select<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        labels: &str,
+        all_namespaces: bool,
+    ) -> Result<Vec<T>> {
         let everywhere: &[&str] = if all_namespaces {
             &["--all-namespaces"]
         } else {
             &[]
         };
-        let list: List<T> = self.get(&[&[kind], everywhere].concat())?;
-        Ok(list.items)
+        let selector = format!("--selector={labels}");
+        let list: List<Value> = self.get(&[&[kind, &selector], everywhere].concat())?;
+        let parse = |object: &Value| {
+            let meta = &object["metadata"];
+            let (name, namespace) = (&meta["name"], &meta["namespace"]);
+            T::deserialize(object)
+                .inspect_err(|error| {
+                    eprintln!(
+                        "warning: cannot parse {kind} {name} in namespace {namespace}: {error}"
+                    );
+                })
+                .ok()
+        };
+        Ok(list.items.iter().filter_map(parse).collect())
     }
 
     /// Forwards a local port to a port of a Pod until the result is dropped.

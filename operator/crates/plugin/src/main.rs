@@ -1,12 +1,13 @@
 //! The kubectl plugin: `kubectl quorate`.
 //!
 //! ```text
-//! kubectl quorate status  ──▶ kubectl get           QuorateCluster, QuorateMember
+//! kubectl quorate status  ──▶ kubectl get           QuorateCluster, QuorateMember, Pod
 //!                 explain ──▶ kubectl exec          quorate explain, in a member's Pod
 //!                 promote ──▶ kubectl port-forward  MemberPromote; the leader checks it
 //!                 recover ──▶ kubectl annotate      quorate.dev/recover-from; the operator executes it
 //!                 backup  ──▶ kubectl create        QuorateBackup
 //!                 restore ──▶ kubectl create        QuorateCluster with bootstrap.restoreFrom
+//!                 claims  ──▶ kubectl get           PersistentVolumeClaim
 //! ```
 //!
 //! It runs kubectl to reach the API server, so that all of kubectl's ways to authenticate work, and errors are
@@ -19,9 +20,11 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod claims;
 mod complete;
 mod flags;
 mod kubectl;
+mod outdated;
 mod promote;
 mod query;
 mod recover;
@@ -78,6 +81,7 @@ fn run(arguments: &[String]) -> Result<()> {
         Some(Command::Recover(flags)) => recover::command(&flags),
         Some(Command::Backup(flags)) => backup::command(&flags),
         Some(Command::Restore(flags)) => restore::command(&flags),
+        Some(Command::Claims(flags)) => claims::command(&flags),
         Some(Command::Completion { shell }) => complete::script(shell),
         None => print(&Plugin::command().render_help().to_string()),
     }

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use crate::backup::Overview;
 use crate::flags::Status;
 use crate::kubectl::{Cluster, Kubectl, Member};
-use crate::print;
 use crate::words::{age, columns, health, or_dash, quorum, role};
+use crate::{outdated, print};
 
 /// Increased when a field is removed or changes its meaning.
 const VERSION: u32 = 1;
@@ -23,7 +23,7 @@ const VERSION: u32 = 1;
 pub(crate) fn command(flags: &Status) -> Result<()> {
     let kubectl = Kubectl::with(flags.kubectl.given());
     let all_namespaces = flags.all_namespaces;
-    let clusters = match &flags.name {
+    let mut clusters = match &flags.name {
         Some(name) => {
             anyhow::ensure!(
                 !all_namespaces,
@@ -34,6 +34,15 @@ pub(crate) fn command(flags: &Status) -> Result<()> {
         None => kubectl.clusters(all_namespaces)?,
     };
     let members = kubectl.members(all_namespaces)?;
+    match kubectl.select("pods", manifests::MEMBER_LABEL, all_namespaces) {
+        Ok(pods) => clusters
+            .iter_mut()
+            .for_each(|one| outdated::correct(one, &pods)),
+        Err(error) => eprintln!(
+            "warning: cannot check against the Pods that the status is current: {}",
+            error.to_string().trim()
+        ),
+    }
     let backups = Overview::read(&kubectl, all_namespaces);
     if flags.output.is_json() {
         let all: Vec<Value> = clusters
@@ -273,6 +282,10 @@ fn alarms(rows: &[Row]) -> String {
 
 /// Why the status may be out of date.
 fn stale(cluster: &Cluster) -> Option<String> {
+    let ready = cluster.condition(ConditionType::Ready);
+    if let Some(ready) = ready.filter(|ready| ready.reason == outdated::REASON) {
+        return Some(ready.message.clone());
+    }
     let status = cluster.status.as_ref();
     let observed = status.and_then(|status| status.observed_generation);
     let generation = cluster.metadata.generation;

@@ -103,6 +103,43 @@ fn json_contains_everything_that_the_text_contains() {
     assert!(down[0]["memberID"].is_string());
 }
 
+#[test]
+fn a_status_that_the_pods_contradict_is_shown_as_outdated() {
+    let Situation {
+        now,
+        cluster,
+        members,
+        ..
+    } = situation("healthy");
+    let text = |ready: [&str; 3], since: &str| {
+        let pods = members
+            .iter()
+            .zip(ready)
+            .filter(|(_, ready)| !ready.is_empty());
+        let pods = pods.map(|(member, ready)| {
+            let meta = &member.metadata;
+            json!({"metadata": {"name": meta.name, "namespace": meta.namespace},
+                "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": since}]}})
+        });
+        let pods: Vec<_> = serde_json::from_value(pods.collect()).expect("Pods");
+        let mut cluster = cluster.clone();
+        crate::outdated::correct(&mut cluster, &pods);
+        status::as_text(&cluster, &members, now)
+    };
+    let (unchanged, later) = (status::as_text(&cluster, &members, now), now.to_string());
+    assert_eq!(text(["True"; 3], &later), unchanged);
+    // The member has served since, and its first probe is still to come.
+    assert_eq!(text(["False"; 3], "2000-01-01T00:00:00Z"), unchanged);
+    let lost = text(["True", "False", ""], &later);
+    for part in [
+        "not ready, StatusOutdated",
+        "3 voters, 1 healthy",
+        "the operator is running",
+    ] {
+        assert!(lost.contains(part), "{lost}");
+    }
+}
+
 /// An object of a later version, with unknown values and fields.
 #[test]
 fn objects_of_another_version_are_shown() {
