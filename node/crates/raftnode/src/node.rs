@@ -22,7 +22,7 @@ use crate::removed_leader::RemovedLeader;
 use crate::status::{MemberStatus, Replication, Role, Status};
 use crate::turn::{
     ConfChangeChecker, ConfResult, Config, DropReason, Dropped, Effects, Fetched, Inputs, Payload,
-    PersistNumber, Proposal, ReadFailure, ReadResult, Recovered, Refused, SoftState, Stop,
+    Persist, PersistNumber, Proposal, ReadFailure, ReadResult, Recovered, Refused, SoftState, Stop,
 };
 use crate::{
     Error, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, UNCOMMITTED_BYTES_MAX,
@@ -295,6 +295,13 @@ impl RaftNode {
         self.trim();
         self.report(effects);
         inputs.clear();
+    }
+
+    /// Returns the last write before a stop: the commit index, if it has not been written.
+    pub fn last_write(&mut self) -> Option<Persist> {
+        let mut effects = Effects::default();
+        self.write_commit(&mut effects);
+        effects.persist
     }
 
     /// Returns the current state of this member.

@@ -131,6 +131,9 @@ impl RaftLoop {
             };
             let stop = self.inbox.take(&mut inputs, deadline);
             if stop {
+                if let Some(persist) = self.node.last_write() {
+                    self.wal.push(WalJob::Persist(persist));
+                }
                 return;
             }
             let now = Instant::now();

@@ -253,5 +253,10 @@ impl WalWriter {
                 }
             }
         }
+        // The commit index is not synced on its own, and `--force-new-cluster` drops the entries
+        // after it.
+        if let Err(error) = self.wal.close() {
+            tracing::warn!(%error, "the last commit index cannot be written to the log");
+        }
     }
 }
