@@ -189,7 +189,7 @@ pub(crate) async fn snapshot(
     router.admit(&call, true)?;
     router.permit(&call.credentials, Needs::Root).await?;
     let (sender, response) = Sender::new(SNAPSHOT_CHUNKS_WAITING);
-    let version = router.member.storage_version()?;
+    let version = router.member.snapshot_version().await?;
     let source = router.member.snapshot().await?;
     // A long stream keeps its pages of the database, but no thread between two reads.
     tokio::spawn(async move {

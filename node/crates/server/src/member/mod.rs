@@ -303,12 +303,27 @@ impl Member {
         }
     }
 
+    /// The storage version that a snapshot contains; empty before version 3.6. A new cluster that has
+    /// a leader decides it within a moment, for which this function waits.
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub async fn snapshot_version(&self) -> Result<String, api::Error> {
+        if self.progress.leader() != 0 {
+            // A snapshot without a version is better than none.
+            let _ = self.wait_version_decided().await;
+        }
+        membership::store::storage_version(&self.state.get().backend.view())
+            .map(|version| version.map_or_else(String::new, |version| version.to_string()))
+            .map_err(|error| api::Error::Other(error.to_string().into()))
+    }
+
     /// The schema version of the database; empty if it has none yet.
     ///
     /// # Errors
     /// The database cannot be read.
     pub fn storage_version(&self) -> Result<String, api::Error> {
-        membership::store::storage_version(&self.state.get().backend.view())
+        membership::store::schema_version(&self.state.get().backend.view())
             .map(|version| version.map_or_else(String::new, |version| version.to_string()))
             .map_err(|error| api::Error::Other(error.to_string().into()))
     }
