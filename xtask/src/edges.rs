@@ -53,7 +53,7 @@ pub(crate) const CRATES: &[Crate] = &[
     pure("mvcc", &["api", "backend", "failpoint"]),
     pure("lease", &["api", "backend"]),
     pure("auth", &["api", "backend"]),
-    pure("membership", &["backend", "raftpb"]),
+    pure("membership", &["api", "backend", "raftpb"]),
     pure(
         "apply",
         &[

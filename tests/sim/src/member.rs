@@ -786,7 +786,8 @@ impl Running {
         let received = self.wal.snapshotter.database_path(index);
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let applier = &mut self.applier;
-        let installed = bootstrap::install_received(&disk, &self.config, &received, index, applier);
+        let installed =
+            bootstrap::install_received(&disk, &self.config, &received, snapshot, applier);
         self.committer = installed.map_err(|e| self.violation(&e))?;
         self.snapshot_last = index;
         self.snapshot_pending = None;

@@ -5,11 +5,11 @@ use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{InternalRaftRequest, RangeRequest, RequestV2, TxnRequest};
 use api::nesting;
 use bytes::Bytes;
+use membership::legacy::{self, LegacyRequest};
 use membership::{MemberId, Membership, Version};
 use prost::Message as _;
 
 use crate::check;
-use crate::legacy::{self, LegacyRequest};
 
 /// The longest key in etcd's database, that of bbolt. A user or role with a longer name would end
 /// every etcd member that adds it. The names of users and roles are the only keys of the database

@@ -144,7 +144,7 @@ impl Applier {
             let writer = &mut self.writer;
             let (request_id, result) = self
                 .cluster
-                .update(|membership| conf::apply(membership, entry, writer));
+                .update(|membership| conf::apply(membership, entry, writer))?;
             outcome.request_id = request_id;
             outcome.conf_change = Some(Box::new(result));
         } else if entry.data.is_empty() {

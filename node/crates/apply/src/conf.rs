@@ -7,6 +7,7 @@ use raftpb::{ConfChange, ConfState, Entry};
 
 use backend::Writer;
 
+use crate::Fatal;
 use crate::error::membership_error;
 
 /// The result of a conf change.
@@ -25,8 +26,8 @@ pub struct ConfResult {
     pub refused: Option<membership::Error>,
 }
 
-/// Decodes the conf change of an entry. Invalid bytes become a change without effect.
-pub(crate) fn decode(entry: &Entry) -> (ConfChange, Result<Change, membership::Error>) {
+/// Decodes the conf change of an entry.
+fn decode(entry: &Entry) -> (ConfChange, Result<Change, membership::Error>) {
     match ConfChange::decode(entry.data.clone()) {
         Ok(raft) => {
             let change = Change::decode(&raft);
@@ -47,11 +48,12 @@ pub(crate) fn apply(
     membership: &mut Membership,
     entry: &Entry,
     writer: &mut Writer,
-) -> (u64, ConfResult) {
+) -> Result<(u64, ConfResult), Fatal> {
     let (mut raft, change) = decode(entry);
-    let allowed = change.and_then(|change| membership.validate(&change).map(|()| change));
-    let (result, applied, refused) = match allowed {
-        Ok(change) => {
+    let index = entry.index;
+    let change = change.map_err(|error| Fatal::ConfChange { index, error })?;
+    let (result, applied, refused) = match membership.validate(&change) {
+        Ok(()) => {
             let applied = membership.apply(&change, writer);
             (
                 Ok(membership.members().cloned().collect()),
@@ -66,7 +68,7 @@ pub(crate) fn apply(
     };
     let request_id = raft.id;
     let conf_state = membership.conf_state().clone();
-    (
+    Ok((
         request_id,
         ConfResult {
             raft,
@@ -75,7 +77,7 @@ pub(crate) fn apply(
             applied,
             refused,
         },
-    )
+    ))
 }
 
 /// Returns the result for an entry that the database has already applied. Raft either started with

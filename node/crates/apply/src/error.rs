@@ -35,6 +35,22 @@ pub enum Fatal {
         cluster: String,
         server: String,
     },
+    /// A member has started whose addition this member has rejected.
+    #[error(
+        "failed to update; member unknown: entry {index} publishes member {id}, which the cluster has added and this member has not. Give all members the same --max-learners, and start this member again: it adds the member if its log still has the addition. Otherwise remove this member, delete its data directory and add it again"
+    )]
+    UnknownMember {
+        index: u64,
+        id: membership::MemberId,
+    },
+    /// etcd members either stop at such a change too, or accept it.
+    #[error(
+        "entry {index} is a membership change that cannot be read: {error}. Skipping it could leave this member with other voters than its cluster: remove this member, delete its data directory and add it again"
+    )]
+    ConfChange {
+        index: u64,
+        error: membership::Error,
+    },
     /// An entry that this program does not support, but must not skip.
     #[error("entry {index} has a type that this server does not support: {what}")]
     Unsupported { index: u64, what: &'static str },
@@ -82,6 +98,7 @@ pub fn membership_error(error: &membership::Error) -> api::Error {
         membership::Error::PeerUrlExists => api::Error::PeerUrlExists,
         membership::Error::NotLearner => api::Error::MemberNotLearner,
         membership::Error::TooManyLearners => api::Error::TooManyLearners,
+        membership::Error::LastVoter => api::Error::MemberNotEnoughStarted,
         membership::Error::BadUrl { .. } => api::Error::MemberBadUrls,
         other => api::Error::Other(other.to_string().into()),
     }

@@ -38,7 +38,6 @@ pub mod check;
 mod conf;
 mod error;
 mod kv;
-mod legacy;
 mod outcome;
 mod permission;
 pub mod quota;

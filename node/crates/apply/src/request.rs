@@ -8,12 +8,12 @@ use api::etcdserverpb::{AlarmType, InternalRaftRequest, RequestV2};
 use api::nesting;
 use auth::Identity;
 use lease::LeaseId;
+use membership::legacy::{self, LegacyRequest};
 use membership::{DowngradeInfo, MemberId, Version};
 use prost::Message;
 use raftpb::Entry;
 
 use crate::error::{Failure, lease_error};
-use crate::legacy::{self, LegacyRequest};
 use crate::outcome::header;
 use crate::permission::PermissionCheck;
 use crate::users::without_effect;
@@ -371,7 +371,7 @@ impl Applier {
                 attributes.name,
                 attributes.client_urls,
                 outcome,
-            );
+            )?;
         } else if let Some(set) = &request.downgrade_info_set {
             let info = DowngradeInfo {
                 target_version: if set.enabled {
@@ -406,7 +406,7 @@ impl Applier {
                 name,
                 client_urls,
             }) => {
-                self.set_attributes(id, name, client_urls, outcome);
+                self.set_attributes(id, name, client_urls, outcome)?;
             }
             Err(ignored) => outcome.ignored = Some(ignored),
         }
@@ -445,15 +445,13 @@ impl Applier {
         name: String,
         client_urls: Vec<String>,
         outcome: &mut Outcome,
-    ) {
-        let writer = &mut self.writer;
-        let result = self
-            .cluster
-            .update(|membership| membership.set_attributes(id, name, client_urls, writer));
-        match result {
-            Ok(()) => outcome.result = Some(Ok(Response::Empty)),
-            Err(error) => outcome.ignored = Some(format!("member attributes: {error}")),
-        }
+    ) -> Result<(), Fatal> {
+        let (index, writer) = (outcome.index, &mut self.writer);
+        self.cluster
+            .update(|membership| membership.set_attributes(id, name, client_urls, writer))
+            .map_err(|_| Fatal::UnknownMember { index, id })?;
+        outcome.result = Some(Ok(Response::Empty));
+        Ok(())
     }
 
     /// Checks the quota. If it is exceeded, the request is still applied, as on members whose

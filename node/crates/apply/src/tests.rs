@@ -318,7 +318,6 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
         v2("PUT", "/0/members/xyz/attributes", "{}"),
         v2("PUT", "/0/members/00000000000000001/attributes", "{}"),
         v2("PUT", &path, "{"),
-        v2("PUT", "/0/members/77/attributes", "{}"),
         v2("PUT", "/0/version", "three"),
     ] {
         let what = format!("{ignored:?}");
@@ -331,6 +330,16 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
             "{what}: {outcome:?}"
         );
     }
+
+    // The cluster has a member that this one has not added.
+    let unknown = InternalRaftRequest {
+        v2: Some(v2("PUT", "/0/members/77/attributes", "{}")),
+        ..InternalRaftRequest::default()
+    };
+    assert!(matches!(
+        node.entry(EntryType::EntryNormal, unknown.encode_to_vec()),
+        Err(Fatal::UnknownMember { .. })
+    ));
 }
 
 #[test]
@@ -666,13 +675,6 @@ fn conf_changes_return_the_change_for_raft_and_the_server() {
         (0, Some(membership::Error::IdNotFound))
     );
 
-    // Invalid bytes: etcd stops, but here the change is rejected and raft continues.
-    let outcome = node
-        .entry(EntryType::EntryConfChange, b"\xff".to_vec())
-        .expect("rejected");
-    let change = outcome.conf_change.expect("a conf change");
-    assert!(change.result.is_err() && change.raft.node_id == 0);
-
     let local = node.applier.local_id();
     let change = node
         .conf(&Change::Remove(local))
@@ -682,6 +684,10 @@ fn conf_changes_return_the_change_for_raft_and_the_server() {
     assert!(matches!(
         node.entry(EntryType::EntryConfChangeV2, Vec::new()),
         Err(Fatal::Unsupported { .. })
+    ));
+    assert!(matches!(
+        node.entry(EntryType::EntryConfChange, b"\xff".to_vec()),
+        Err(Fatal::ConfChange { .. })
     ));
 
     // When an entry is replayed after a restart, it changes nothing.

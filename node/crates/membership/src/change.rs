@@ -43,7 +43,7 @@ impl Change {
     ///
     /// # Errors
     /// Entries that etcd never writes, and that make it stop: an unknown type, invalid JSON, or two
-    /// different IDs. Here they are rejected like any other invalid change.
+    /// different IDs.
     pub fn decode(change: &ConfChange) -> Result<Change, Error> {
         let kind = ConfChangeType::try_from(change.change_type)
             .map_err(|_| Error::UnknownChange(change.change_type))?;
@@ -90,11 +90,12 @@ impl Membership {
     /// order. Only members added by conf changes count, not those from the initial configuration.
     ///
     /// All members must get the same result, so the limit on learners is that of the leader that
-    /// proposed the change. If the leader runs etcd, the change contains no limit, and this member
-    /// uses its own flag, as every etcd member does.
+    /// proposed the change. If the leader runs etcd, the change contains no limit, and
+    /// [`learners_max_of_etcd`](Membership::learners_max_of_etcd) applies, except to a member that
+    /// the cluster listed when this one joined.
     ///
     /// # Errors
-    /// The first six variants of [`Error`].
+    /// The first seven variants of [`Error`].
     pub fn validate(&self, change: &Change) -> Result<(), Error> {
         if self.is_removed(change.node) {
             return Err(Error::IdRemoved);
@@ -119,13 +120,21 @@ impl Membership {
                         .stored_members()
                         .filter(|member| member.is_learner)
                         .count();
-                    if learners >= change.learners_max.unwrap_or(self.learners_max()) {
+                    let learners_max = match change.learners_max {
+                        Some(learners_max) => learners_max,
+                        None if self.member(change.node).is_some() => usize::MAX,
+                        None => self.learners_max_of_etcd(),
+                    };
+                    if learners >= learners_max {
                         return Err(Error::TooManyLearners);
                     }
                 }
             }
             ConfChangeType::ConfChangeRemoveNode => {
                 existing.ok_or(Error::IdNotFound)?;
+                if self.conf_state().voters == [change.node.0] {
+                    return Err(Error::LastVoter);
+                }
             }
             ConfChangeType::ConfChangeUpdateNode => {
                 existing.ok_or(Error::IdNotFound)?;
@@ -178,9 +187,14 @@ impl Membership {
                 Applied::Promoted(change.node)
             }
             ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
-                store::save_member(writer, &change.member);
-                self.insert_stored(change.member.clone());
-                Applied::Added(change.member.clone())
+                // Raft takes the role from the type of the change, whatever the context has.
+                let member = Member {
+                    is_learner: change.kind == ConfChangeType::ConfChangeAddLearnerNode,
+                    ..change.member.clone()
+                };
+                store::save_member(writer, &member);
+                self.insert_stored(member.clone());
+                Applied::Added(member)
             }
             ConfChangeType::ConfChangeRemoveNode => {
                 store::remove_member(writer, change.node);

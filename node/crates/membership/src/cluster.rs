@@ -87,6 +87,7 @@ impl Membership {
     }
 
     /// Loads the membership from the database. `cluster_id` and `local_id` come from the WAL.
+    /// A database that this process has not written needs [`Membership::reconcile`] afterwards.
     ///
     /// # Errors
     /// Invalid data in the membership buckets, or a read error.
@@ -97,11 +98,7 @@ impl Membership {
         learners_max: usize,
     ) -> Result<Membership, Error> {
         let (members, removed) = store::load_members(view)?;
-        let conf_state = match store::load_conf_state(view)? {
-            Some(state) => state,
-            // The conf state is stored since etcd 3.5; older databases only have the members.
-            None => conf_state_of(members.values()),
-        };
+        let conf_state = conf_state_of(members.values());
         Ok(Membership {
             cluster_id,
             local_id,
@@ -113,6 +110,21 @@ impl Membership {
             downgrade: store::load_downgrade(view)?.unwrap_or_default(),
             learners_max,
         })
+    }
+
+    /// This membership with other members, all of which count as added by conf changes.
+    pub(crate) fn with_members(
+        &self,
+        members: BTreeMap<MemberId, Member>,
+        removed: BTreeSet<MemberId>,
+    ) -> Membership {
+        Membership {
+            stored: members.keys().copied().collect(),
+            conf_state: conf_state_of(members.values()),
+            members,
+            removed,
+            ..self.clone()
+        }
     }
 
     fn from_members(members: BTreeMap<MemberId, Member>) -> Membership {
@@ -204,9 +216,7 @@ impl Membership {
         &self.conf_state
     }
 
-    /// Sets raft's configuration. At start this is that of the newest snapshot, if the database has
-    /// none.
-    pub fn set_conf_state(&mut self, conf_state: ConfState) {
+    pub(crate) fn set_conf_state(&mut self, conf_state: ConfState) {
         self.conf_state = conf_state;
     }
 
@@ -228,6 +238,16 @@ impl Membership {
         self.learners_max
     }
 
+    /// The limit that etcd members of this cluster apply, as far as it is known: etcd 3.5 has no
+    /// flag for it, and later versions are assumed to have the flag of this member.
+    #[must_use]
+    pub fn learners_max_of_etcd(&self) -> usize {
+        match &self.version {
+            Some(version) if version.to_minor() == Version::new(3, 5) => LEARNERS_MAX_DEFAULT,
+            _ => self.learners_max,
+        }
+    }
+
     /// Sets the cluster version and returns the previous one. The caller first checks that this
     /// server supports it ([`Version::can_serve`]).
     pub fn set_version(&mut self, version: Version, writer: &mut Writer) -> Option<Version> {
@@ -245,7 +265,7 @@ impl Membership {
     /// member.
     ///
     /// # Errors
-    /// [`Error::UnknownMember`]; nothing has changed then.
+    /// [`Error::UnknownMember`] if no conf change has added it here; nothing has changed then.
     pub fn set_attributes(
         &mut self,
         id: MemberId,
@@ -253,15 +273,15 @@ impl Membership {
         client_urls: Vec<String>,
         writer: &mut Writer,
     ) -> Result<(), Error> {
-        let exists = self.change_member(id, writer, |member| {
+        if self.is_removed(id) {
+            return Ok(());
+        }
+        self.stored_member(id).ok_or(Error::UnknownMember(id))?;
+        self.change_member(id, writer, |member| {
             member.name = name;
             member.client_urls = client_urls;
         });
-        if exists || self.is_removed(id) {
-            Ok(())
-        } else {
-            Err(Error::UnknownMember(id))
-        }
+        Ok(())
     }
 
     pub(crate) fn stored_member(&self, id: MemberId) -> Option<&Member> {

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use raftpb::conf::{Change, decode_conf_change};
-use raftpb::{ConfChangeType, ConfState, Entry, EntryType, HardState};
+use raftpb::{ConfChangeType, Entry, EntryType, HardState};
 
-use crate::{Error, MemberId};
+use crate::{Error, Member, MemberId};
 
 /// The log of a member, as read from its disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Log<'a> {
-    /// The conf state in the last snapshot record.
-    pub snapshot: Option<&'a ConfState>,
-    /// The index and term of that snapshot; zeros if there is none.
+    /// The members at `applied`, or at a later committed index.
+    pub members: &'a [Member],
+    /// The index and term of the last snapshot; zeros if there is none.
     pub begin: (u64, u64),
     pub hard_state: HardState,
     /// All entries after the snapshot.
@@ -44,9 +44,8 @@ pub struct ForcedLog {
 
 /// Computes the log that makes `local_id` the only member of its cluster.
 ///
-/// The members are determined as in etcd's `--force-new-cluster`: from the last snapshot record and
-/// the conf changes after it. The database is not used, because it may not have applied all of
-/// them.
+/// The members include those of the conf changes that the database has not applied. If such a change
+/// is not valid, the removal of its member has no effect either.
 ///
 /// # Errors
 /// [`Error::IdNotFound`] if this member is not in the log, because it was removed or the log is
@@ -69,7 +68,8 @@ pub fn force_new_cluster(
     };
     let kept = log.entries.partition_point(|entry| entry.index <= end);
     let entries = &log.entries[..kept];
-    let members = members_of_log(log.snapshot, entries)?;
+    let applied = entries.partition_point(|entry| entry.index <= log.applied);
+    let members = members_after(log.members, &entries[applied..])?;
     let is_learner = *members.get(&local_id).ok_or(Error::IdNotFound)?;
 
     let last_term = entries.last().map_or(log.begin.1, |entry| entry.term);
@@ -99,19 +99,12 @@ pub fn force_new_cluster(
     })
 }
 
-/// Returns the members according to the log, and whether each is a learner.
-///
-/// # Errors
-/// Invalid conf changes.
-pub(crate) fn members_of_log(
-    snapshot: Option<&ConfState>,
-    entries: &[Entry],
-) -> Result<BTreeMap<MemberId, bool>, Error> {
-    let mut members = BTreeMap::new();
-    if let Some(state) = snapshot {
-        members.extend(state.voters.iter().map(|id| (MemberId(*id), false)));
-        members.extend(state.learners.iter().map(|id| (MemberId(*id), true)));
-    }
+/// Returns the members after these entries, and whether each is a learner.
+fn members_after(before: &[Member], entries: &[Entry]) -> Result<BTreeMap<MemberId, bool>, Error> {
+    let mut members: BTreeMap<MemberId, bool> = before
+        .iter()
+        .map(|member| (member.id, member.is_learner))
+        .collect();
     for entry in entries {
         if entry.entry_type != i32::from(EntryType::EntryConfChange) {
             continue;
@@ -120,15 +113,19 @@ pub(crate) fn members_of_log(
             what: "conf change",
             reason: format!("entry {}: {error}", entry.index),
         })?;
-        let id = MemberId(change.node_id);
-        match ConfChangeType::try_from(change.change_type)
-            .map_err(|_| Error::UnknownChange(change.change_type))?
-        {
+        let change = crate::Change::decode(&change)?;
+        let id = change.node;
+        match change.kind {
+            ConfChangeType::ConfChangeAddNode if change.is_promote => {
+                members
+                    .entry(id)
+                    .and_modify(|is_learner| *is_learner = false);
+            }
             ConfChangeType::ConfChangeAddNode => {
-                members.insert(id, false);
+                members.entry(id).or_insert(false);
             }
             ConfChangeType::ConfChangeAddLearnerNode => {
-                members.insert(id, true);
+                members.entry(id).or_insert(true);
             }
             ConfChangeType::ConfChangeRemoveNode => {
                 members.remove(&id);
@@ -141,7 +138,7 @@ pub(crate) fn members_of_log(
 
 #[cfg(test)]
 mod tests {
-    use raftpb::conf::Member;
+    use raftpb::ConfState;
 
     use super::*;
 
@@ -188,14 +185,22 @@ mod tests {
         let hard_state = HardState {
             term: 5,
             vote: B.0,
-            commit: committed - 1,
+            commit: committed,
         };
+        let state = snapshot.cloned().unwrap_or_default();
+        let ids = state.voters.iter().chain(&state.learners);
+        let members: Vec<Member> = ids
+            .map(|id| Member {
+                is_learner: state.learners.contains(id),
+                ..member(MemberId(*id))
+            })
+            .collect();
         let log = Log {
-            snapshot,
+            members: &members,
             begin: (begin, 2),
             hard_state,
             entries,
-            applied: committed,
+            applied: begin,
         };
         force_new_cluster(&log, local_id, uncommitted)
     }
@@ -245,6 +250,21 @@ mod tests {
         );
         let kept = alone(Some(&snapshot), &log, 11, A, Uncommitted::Keep);
         assert_eq!(kept.expect("a member of the log").forced, []);
+    }
+
+    #[test]
+    fn applied_entries_are_kept_and_not_evaluated_again() {
+        // The addition was not valid, and the commit index was not written.
+        let entries = [entry(1, &Change::Add(member(C))), normal(2), normal(3)];
+        let log = Log {
+            members: &[member(A), member(B)],
+            begin: (0, 0),
+            hard_state: HardState::default(),
+            entries: &entries,
+            applied: 2,
+        };
+        let alone = force_new_cluster(&log, A, Uncommitted::Drop).expect("a member of the log");
+        assert_eq!(changes(&alone.forced), [(3, 2, 1, B.0)]);
     }
 
     #[test]

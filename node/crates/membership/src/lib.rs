@@ -13,6 +13,9 @@
 //!                       members, versions, conf state                cluster, meta
 //! ```
 //!
+//! The buckets of a database from another program may be wrong; [`Membership::reconcile`] corrects
+//! them by the snapshot and the log.
+//!
 //! [`Membership`] is a plain value. [`Cluster`] shares it between threads: serving threads get an
 //! immutable snapshot, the applier replaces it.
 //!
@@ -30,7 +33,9 @@ mod change;
 mod cluster;
 mod force_new_cluster;
 pub mod json;
+pub mod legacy;
 mod member;
+mod reconcile;
 pub mod store;
 mod url;
 pub mod v2store;
@@ -43,12 +48,13 @@ pub use force_new_cluster::{ForcedLog, Log, Uncommitted, force_new_cluster};
 pub use member::{cluster_id, is_started, member_id, new_member};
 pub use raftpb::MemberId;
 pub use raftpb::conf::Member;
+pub use reconcile::{History, Reconciled};
 pub use url::{format_initial_cluster, parse_initial_cluster, parse_urls};
 pub use version::Version;
 
 /// Errors of the membership.
 ///
-/// The first six are results of validating a conf change. Their texts are part of the protocol,
+/// The first seven are results of validating a conf change. Their texts are part of the protocol,
 /// because etcd members compare them. The others are caused by invalid data or configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -69,6 +75,19 @@ pub enum Error {
     #[error("membership: too many learner members in cluster")]
     TooManyLearners,
 
+    /// A removal that would leave raft without a voter. etcd stops at it.
+    #[error("membership: the last voter cannot be removed")]
+    LastVoter,
+    /// The database and the log have no member in common.
+    #[error(
+        "the database lists the members [{database}], but the log has [{log}]: they belong to different clusters"
+    )]
+    OtherMembers { database: String, log: String },
+    /// Neither the database nor a v2 store has the URLs of a voter.
+    #[error(
+        "the snapshot has the voter {0}, which the database lists neither as member nor as removed"
+    )]
+    MemberMissing(MemberId),
     /// A conf change with a type that etcd does not have.
     #[error("unknown conf change type {0}")]
     UnknownChange(i32),

@@ -53,10 +53,15 @@ pub(crate) fn load_members(view: &View) -> Result<Members, Error> {
     Ok((members, removed))
 }
 
-pub(crate) fn load_conf_state(view: &View) -> Result<Option<ConfState>, Error> {
-    get(view, Bucket::Meta, CONF_STATE)?
-        .map(|value| json::decode_conf_state(&value))
-        .transpose()
+/// Whether `meta/confState` has these voters and learners, in any order.
+pub(crate) fn has_conf_state(view: &View, state: &ConfState) -> Result<bool, Error> {
+    let stored = get(view, Bucket::Meta, CONF_STATE)?;
+    let stored = stored.and_then(|value| json::decode_conf_state(&value).ok());
+    Ok(stored.is_some_and(|mut stored| {
+        stored.voters.sort_unstable();
+        stored.learners.sort_unstable();
+        stored == *state
+    }))
 }
 
 pub(crate) fn load_cluster_version(view: &View) -> Result<Option<Version>, Error> {
@@ -81,12 +86,21 @@ pub(crate) fn save_member(writer: &mut Writer, member: &Member) {
     writer.put(Bucket::Members, key.as_bytes(), member.to_json().into());
 }
 
+/// Saves a member that the database may list as removed.
+pub(crate) fn restore_member(writer: &mut Writer, member: &Member) {
+    writer.delete(Bucket::MembersRemoved, member.id.to_string().as_bytes());
+    save_member(writer, member);
+}
+
+pub(crate) fn delete_member(writer: &mut Writer, id: MemberId) {
+    writer.delete(Bucket::Members, id.to_string().as_bytes());
+}
+
 pub(crate) fn remove_member(writer: &mut Writer, id: MemberId) {
-    let key = id.to_string();
-    writer.delete(Bucket::Members, key.as_bytes());
+    delete_member(writer, id);
     writer.put(
         Bucket::MembersRemoved,
-        key.as_bytes(),
+        id.to_string().as_bytes(),
         Bytes::from_static(REMOVED),
     );
 }
@@ -103,8 +117,8 @@ pub(crate) fn save_downgrade(writer: &mut Writer, info: &DowngradeInfo) {
     );
 }
 
-/// Saves raft's configuration. [`Membership::apply`](crate::Membership::apply) does this for conf
-/// changes; a start from a snapshot may have to do it too.
+/// Saves raft's configuration, which etcd expects in a database. Restores and crashes of etcd leave
+/// an old value there, so this program never takes the voters from it.
 pub fn save_conf_state(writer: &mut Writer, state: &ConfState) {
     writer.put(
         Bucket::Meta,

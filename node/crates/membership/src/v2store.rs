@@ -6,12 +6,14 @@
 //! order of IDs. etcd uses the random order of a Go map, so the indices differ between its own
 //! members too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use raftpb::conf::go_json;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
-use crate::{Membership, json};
+use crate::{Member, MemberId, Membership, json};
 
 /// Capacity of the ring buffer of events. The document contains every slot, even if it is empty.
 const EVENTS_MAX: usize = 1000;
@@ -40,6 +42,80 @@ pub fn encode(membership: &Membership) -> String {
         store.set("/0/version", version.to_string());
     }
     store.encode()
+}
+
+/// The parts of a v2 store that matter to this program.
+#[derive(Debug)]
+pub(crate) struct Contents {
+    pub(crate) members: BTreeMap<MemberId, Member>,
+    pub(crate) removed: BTreeSet<MemberId>,
+    /// Whether it has keys of clients.
+    pub(crate) has_keys: bool,
+}
+
+/// Decodes a v2 store. Returns `None` if it is invalid or has no members; etcd 3.7 does not need it
+/// either.
+pub(crate) fn decode(bytes: &[u8]) -> Option<Contents> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Document {
+        root: Parent<Spaces>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Parent<T> {
+        children: Option<T>,
+    }
+    #[derive(Deserialize)]
+    struct Spaces {
+        #[serde(rename = "0")]
+        cluster: Tree,
+        /// May be large and deep, so only the first level is kept.
+        #[serde(rename = "1")]
+        keys: Option<Parent<BTreeMap<String, IgnoredAny>>>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Tree {
+        #[serde(default)]
+        value: String,
+        children: Option<BTreeMap<String, Tree>>,
+    }
+    impl Tree {
+        fn child(&self, name: &str) -> Option<&Tree> {
+            self.children.as_ref()?.get(name)
+        }
+    }
+
+    let spaces = serde_json::from_slice::<Document>(bytes)
+        .ok()?
+        .root
+        .children?;
+    let directory = |name| {
+        let children = spaces.cluster.child(name);
+        children
+            .into_iter()
+            .flat_map(|tree| tree.children.iter().flatten())
+    };
+    let mut members = BTreeMap::new();
+    for (id, tree) in directory("members") {
+        let mut member =
+            json::decode_member(tree.child("raftAttributes")?.value.as_bytes()).ok()?;
+        member.id = MemberId::from_hex(id)?;
+        if let Some(attributes) = tree.child("attributes") {
+            (member.name, member.client_urls) =
+                json::decode_attributes(attributes.value.as_bytes()).ok()?;
+        }
+        members.insert(member.id, member);
+    }
+    let removed = directory("removed_members").filter_map(|(id, _)| MemberId::from_hex(id));
+    let removed = removed.collect();
+    let keys = spaces.keys.and_then(|keys| keys.children);
+    (!members.is_empty()).then_some(Contents {
+        members,
+        removed,
+        has_keys: keys.is_some_and(|keys| !keys.is_empty()),
+    })
 }
 
 /// A v2 store that supports only additions.

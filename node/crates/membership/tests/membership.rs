@@ -189,8 +189,7 @@ fn a_change_is_disputed_if_members_with_different_flags_would_disagree() {
     ));
 }
 
-/// etcd adds such a member, so it is added here too; raft and the member list then disagree about
-/// it.
+/// etcd adds such a member, so it is added here too.
 #[test]
 fn an_added_voter_with_the_learner_flag_does_not_count_as_a_learner() {
     let mut database = database();
@@ -331,10 +330,7 @@ fn invalid_buckets_are_rejected() {
         put(Bucket::Cluster, "downgrade", r#"{"enabled":true}"#),
         Some(Error::BadVersion { .. })
     ));
-    assert!(matches!(
-        put(Bucket::Meta, "confState", "null,"),
-        Some(Error::BadJson { .. })
-    ));
+    assert_eq!(put(Bucket::Meta, "confState", "null,"), None, "not used");
     assert_eq!(
         put(Bucket::Cluster, "downgrade", r#"{"enabled":false}"#),
         None

@@ -109,6 +109,8 @@ pub fn start(
     warn_of_quota(&config);
     let last_snapshot = recovered.snapshot_index;
     let was_removed = recovered.removed;
+    // The previous process may have ended before the snapshot that a downgrade needs.
+    let forced = applier.cluster().get().downgrade().enabled && recovered.applied > last_snapshot;
 
     let inbox: Arc<RaftInbox> = Arc::default();
     let stats: Arc<Stats> = Arc::default();
@@ -204,7 +206,7 @@ pub fn start(
             received: received.clone(),
             last: last_snapshot,
             wanted: None,
-            forced: false,
+            forced,
         },
         raft: inbox.clone(),
         progress: progress.clone(),

@@ -42,7 +42,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use platform::{Disk, DiskFile, OpenMode};
 use prost::Message;
-use raftpb::Snapshot;
+use raftpb::{Snapshot, SnapshotMetadata};
 
 /// Largest `.snap` file that is read: etcd's limit for a snapshot message between peers
 /// (`snapshotLimitByte`). Most files have a few kilobytes; one from a cluster with old v2 keys may
@@ -141,11 +141,31 @@ impl Snapshotter {
             .write_all_at(&content, 0)
             .and_then(|()| file.sync_all())
             .map_err(|source| Error::io("write", &temporary, source));
-        let target = self.dir.join(format!("{term:016x}-{index:016x}.snap"));
+        let target = self.path(index, term);
         self.keep_or_remove(
             written.and_then(|()| self.publish(&temporary, &target)),
             &temporary,
         )
+    }
+
+    /// Returns the snapshot of a record in the log, and changes no file. If its file is missing or
+    /// damaged, the snapshot has no data.
+    pub fn of_record(&self, record: SnapshotMetadata) -> Snapshot {
+        let file = read(&*self.disk, &self.path(record.index, record.term)).unwrap_or_default();
+        // Records before etcd 3.5 have no conf state.
+        let in_file = file.metadata.and_then(|metadata| metadata.conf_state);
+        Snapshot {
+            data: file.data,
+            metadata: Some(SnapshotMetadata {
+                conf_state: record.conf_state.or(in_file),
+                index: record.index,
+                term: record.term,
+            }),
+        }
+    }
+
+    fn path(&self, index: u64, term: u64) -> PathBuf {
+        self.dir.join(format!("{term:016x}-{index:016x}.snap"))
     }
 
     /// Returns the newest snapshot that is in `valid`, the indexes and terms of the valid snapshots

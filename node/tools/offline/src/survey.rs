@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmMember, AlarmType};
 use backend::{Applied, Backend, Bucket, View};
-use membership::{Change, Member, MemberId, Membership};
+use membership::{Change, History, Member, MemberId, Membership};
 use platform::Disk;
 use prost::Message as _;
 use raftpb::conf::decode_conf_change;
-use raftpb::{ConfChangeType, Entry};
+use raftpb::{ConfChangeType, Entry, SnapshotMetadata};
 use snap::Snapshotter;
 use wal::SnapshotRecord;
 
@@ -62,7 +62,7 @@ pub struct Survey {
     pub applied: Applied,
     /// The MVCC revision at `applied`.
     pub revision: i64,
-    /// The membership in the database, with the committed conf changes after `applied`.
+    /// The members with which a member would start, with the committed conf changes after `applied`.
     pub members: Vec<Member>,
     /// The removed members, likewise.
     pub removed: BTreeSet<MemberId>,
@@ -131,7 +131,7 @@ impl Survey {
     #[must_use]
     pub(crate) fn as_log(&self) -> membership::Log<'_> {
         membership::Log {
-            snapshot: self.snapshot.conf_state.as_ref(),
+            members: &self.members,
             begin: (self.snapshot.index, self.snapshot.term),
             hard_state: self.log.hard_state,
             entries: &self.log.entries,
@@ -185,11 +185,12 @@ pub(crate) fn read(
         error => Error::Backend(error),
     };
     let open = |path: &Path| Backend::open(disk.clone(), path, backend::Options::default());
+    let snapshotter = Snapshotter::new(disk.clone(), &paths.snap());
     let mut path = paths.database();
     let (mut backend, _, _) = open(&path).map_err(held)?;
     if backend.committed_index() < snapshot.index {
         // At its next start the member would replace the database with the received one.
-        let received = Snapshotter::new(disk.clone(), &paths.snap()).database_path(snapshot.index);
+        let received = snapshotter.database_path(snapshot.index);
         let is_there = disk
             .exists(&received)
             .map_err(|error| Error::Io(received.clone(), error))?;
@@ -207,8 +208,19 @@ pub(crate) fn read(
         });
     }
     let view = backend.view();
+    let history = History {
+        snapshot: &snapshotter.of_record(SnapshotMetadata {
+            conf_state: snapshot.conf_state.clone(),
+            index: snapshot.index,
+            term: snapshot.term,
+        }),
+        entries: &log.entries,
+        applied: applied.index,
+    };
     let membership = Membership::load(&view, cluster, member, usize::MAX)
-        .map_err(|error| Error::Membership(path.clone(), error))?;
+        .and_then(|stored| stored.reconcile(&view, &history))
+        .map_err(|error| Error::Membership(path.clone(), error))?
+        .membership;
     let mut members = membership
         .members()
         .map(|member| (member.id, member.clone()))

@@ -5,7 +5,7 @@
 
 mod discovery;
 pub(crate) mod dns;
-mod fake;
+pub(crate) mod fake;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
@@ -499,6 +499,13 @@ fn joiners(outputs: &mut Outputs) {
     for case in ["a cluster of another version", "a clock that is far off"] {
         outputs.insert(case, result.clone());
     }
+    let older = Fake::start(
+        &members(8),
+        r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#,
+        "",
+    );
+    let result = joiner().with_members(&[("old", &older.url)]).run();
+    outputs.insert("a cluster of etcd 3.4", result);
     let strange = Fake::start("rubbish", "{}", "");
     let result = joiner().with_members(&[("old", &strange.url)]).run();
     outputs.insert("a URL that is not a peer URL", result);

@@ -1,7 +1,8 @@
 //! The tasks that a member runs in the background: it publishes its name, decides the cluster
-//! version, revokes expired leases, compacts, and compares hashes. They run on the peers' runtime
-//! until the member stops.
+//! version, revokes expired leases, compacts, and compares members and hashes. They run on the
+//! peers' runtime until the member stops.
 
+mod agreement;
 mod compactor;
 pub mod corrupt;
 mod versions;
@@ -35,6 +36,7 @@ pub fn start(
     spawn(member, follow_membership(m()));
     spawn(member, advance_ticks(m()));
     spawn(member, publish(m(), c()));
+    spawn(member, agreement::compare_members(m(), c()));
     spawn(member, demote_lessor(m()));
     spawn(member, end_leases(m(), c()));
     spawn(member, versions::decide(m(), c()));
@@ -107,7 +109,11 @@ async fn publish(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             }),
             ..Default::default()
         };
-        match member.propose_own(&raft_client, request).await {
+        let published = async {
+            versions::exclude_old_members(&member).await?;
+            member.propose_own(&raft_client, request).await
+        };
+        match published.await {
             Ok(_) => {
                 tracing::info!(
                     local_member_id = %member.id,

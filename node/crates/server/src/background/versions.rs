@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use api::membershippb;
 use membership::Version;
+use tokio::task::JoinSet;
 
+use crate::bootstrap::startup_check::{PEER_VERSION_MIN, check_peer_version, is_old_cluster};
 use crate::config::ANNOUNCED_VERSION;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
@@ -54,6 +56,12 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         };
         let versions = member_versions(&member, wait.max(VERSION_FIRST_INTERVAL)).await;
         let lowest = versions.and_then(|versions| versions.into_iter().min());
+        if lowest
+            .as_ref()
+            .is_some_and(|lowest| *lowest < PEER_VERSION_MIN)
+        {
+            continue;
+        }
         let cluster = member.state.get().cluster.get();
         let target = if cluster.downgrade().enabled {
             downgrade_target(&cluster, lowest.as_ref())
@@ -80,6 +88,47 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             tracing::warn!(%error, "failed to update the cluster version");
         }
     }
+}
+
+/// Stops this member if a peer is older than 3.5 and did not respond at the start. If the cluster
+/// has had such members, all started ones must respond. To be called before the first proposal.
+pub(super) async fn exclude_old_members(member: &Arc<Member>) -> Result<(), api::Error> {
+    let cluster = || member.state.get().cluster.get();
+    if cluster().version() >= Some(&PEER_VERSION_MIN) {
+        return Ok(());
+    }
+    member
+        .wait_leader(Instant::now() + member.config.request_timeout())
+        .await?;
+    let cluster = cluster();
+    let deadline = Instant::now() + VERSION_FIRST_INTERVAL;
+    let mut requests = JoinSet::new();
+    for other in cluster.members().filter(|other| other.id != member.id) {
+        let (member, other) = (member.clone(), other.clone());
+        requests.spawn(async move {
+            let versions = member.peers.versions(&other.peer_urls, deadline).await;
+            (other, versions)
+        });
+    }
+    let mut result = Ok(());
+    for (other, versions) in requests.join_all().await {
+        let urls = other.peer_urls.join(",");
+        if let Some(versions) = versions {
+            if let Err(error) = check_peer_version(&urls, &versions.server) {
+                member.lifecycle.fatal(error.to_string());
+                return Err(api::Error::Stopped);
+            }
+        } else if !other.client_urls.is_empty() && cluster.version().is_some_and(is_old_cluster) {
+            let text = format!(
+                "{urls} does not respond, and may run etcd before 3.5: start it with a newer version, or remove it"
+            );
+            result = Err(api::Error::Other(text.into()));
+        }
+    }
+    if result.is_err() {
+        tokio::time::sleep(VERSION_FIRST_INTERVAL).await;
+    }
+    result
 }
 
 /// The next cluster version during a downgrade: its target, if all members can still run it.

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use raftpb::MemberId;
 
+use crate::config::Config;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot {what} {path}: {error}{}", remedy(error))]
@@ -15,11 +17,15 @@ pub enum Error {
         error: io::Error,
     },
     #[error(
-        "{db} exists, but {wal} contains no log: this member's log was lost or moved. A member must not vote without its log. Restore the log directory, or remove the member from the cluster, delete its data directory and add it again"
+        "{db} exists, but {wal} contains no log: this member's log was lost or moved. A member must not vote without its log. Restore the log directory if you can. {remedy}"
     )]
-    LogMissing { db: PathBuf, wal: PathBuf },
+    LogMissing {
+        db: PathBuf,
+        wal: PathBuf,
+        remedy: String,
+    },
     #[error(
-        "failed to find database snapshot file (snap: snapshot file doesn't exist): database file ({db} index {applied}) does not match with snapshot (index {snapshot}): the database is too old for the log. Restore the newer database, or remove the member, delete its data directory and add it again"
+        "failed to find database snapshot file (snap: snapshot file doesn't exist): database file ({db} index {applied}) does not match with snapshot (index {snapshot}): the database is too old for the log. Restore the newer database if you can. {remedy}"
     )]
     DatabaseBehind {
         db: PathBuf,
@@ -27,13 +33,20 @@ pub enum Error {
         applied: u64,
         /// The index of the last snapshot record in the log.
         snapshot: u64,
+        remedy: String,
+    },
+    #[error("the members in {db} cannot be used: {error}. {remedy}")]
+    Members {
+        db: PathBuf,
+        error: Box<membership::Error>,
+        remedy: String,
     },
     #[error(
-        "the database {file}, received from a leader, cannot be used: {reason}. It was not installed. If this member does not start because of it, remove the member from the cluster, delete its data directory and add it again"
+        "the database {file}, received from a leader, cannot be used: {reason}. It was not installed. If this member does not start because of it and the others have a quorum, remove the member from the cluster, delete its data directory and add it again"
     )]
     Received { file: PathBuf, reason: String },
     #[error(
-        "the log in {wal} ends at index {last}, but the database {db} has applied index {applied}: log files are missing. Restore them, or remove the member, delete its data directory and add it again"
+        "the log in {wal} ends at index {last}, but the database {db} has applied index {applied}: log files are missing. Restore them if you can. {remedy}"
     )]
     LogBehind {
         wal: PathBuf,
@@ -42,6 +55,7 @@ pub enum Error {
         db: PathBuf,
         /// The consistent index of the database.
         applied: u64,
+        remedy: String,
     },
     #[error(
         "member {id} was removed from cluster {cluster:x}{when}, according to the database {db}. Its ID cannot be used again. To run a member here, delete the data directory, add it as a new member (`etcdctl member add`), and start it with --initial-cluster-state=existing"
@@ -76,6 +90,21 @@ impl Error {
         let path = path.to_owned();
         move |error| Error::Io { what, path, error }
     }
+}
+
+/// Returns what to do with a data directory from which this member cannot start. With
+/// `--force-new-cluster` there is no other member from which it could get the data again.
+pub(super) fn replacement(config: &Config) -> String {
+    let restore = format!(
+        "keep it, and create a new cluster from a backup or from its database: `etcdutl snapshot restore {} --skip-hash-check --data-dir NEW_DIRECTORY`",
+        config.database_path().display()
+    );
+    if config.force_new_cluster {
+        return format!("This may be the last copy of the data: {restore}");
+    }
+    format!(
+        "If the other members have a quorum, remove this member, delete its data directory and add it again. If this is the last copy of the data, {restore}"
+    )
 }
 
 /// Returns what to do about an error of the disk.

@@ -13,9 +13,9 @@ use snap::Snapshotter;
 use wal::{Metadata, Wal};
 
 use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
-use crate::bootstrap::database::{apply_config, exists, open_backend};
+use crate::bootstrap::database::{apply_config, open_backend};
 use crate::bootstrap::dirs::CreatedDirs;
-use crate::bootstrap::error::Error;
+use crate::bootstrap::error::{Error, replacement};
 use crate::config::Config;
 
 pub(super) fn first_start(
@@ -24,13 +24,8 @@ pub(super) fn first_start(
     membership: Membership,
     bootstrap: bool,
 ) -> Result<Bootstrapped, Error> {
+    check_no_database(disk.as_ref(), config)?;
     let db = config.database_path();
-    if exists(disk, &db)? {
-        return Err(Error::LogMissing {
-            db,
-            wal: config.wal_dir(),
-        });
-    }
     let id = membership.local_id();
     let cluster_id = membership.cluster_id();
     let created = CreatedDirs::create(disk.as_ref(), config)?;
@@ -73,6 +68,19 @@ pub(super) fn first_start(
             Err(error)
         }
     }
+}
+
+/// Checks that a member without a log has no database either.
+pub(super) fn check_no_database(disk: &dyn Disk, config: &Config) -> Result<(), Error> {
+    let db = config.database_path();
+    if disk.exists(&db).map_err(Error::io("access", &db))? {
+        return Err(Error::LogMissing {
+            db,
+            wal: config.wal_dir(),
+            remedy: replacement(config),
+        });
+    }
+    Ok(())
 }
 
 /// Writes the first entries of a new log, and creates the database.

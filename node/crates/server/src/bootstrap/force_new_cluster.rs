@@ -11,7 +11,7 @@
 //! first. The lost members may have acknowledged the dropped entries; `quorate util recover` shows
 //! these entries before it changes the log, and keeps them.
 
-use membership::{Uncommitted, force_new_cluster};
+use membership::{Member, Membership, Uncommitted, force_new_cluster};
 use raftpb::MemberId;
 use wal::{Recovered, SnapshotRecord, Wal};
 
@@ -25,10 +25,12 @@ pub(crate) fn new_cluster(
     on_disk: &mut Recovered,
     last: &SnapshotRecord,
     applied: u64,
+    membership: &Membership,
 ) -> Result<(), Error> {
     let id = MemberId(on_disk.metadata.node_id);
+    let members: Vec<Member> = membership.members().cloned().collect();
     let log = membership::Log {
-        snapshot: last.conf_state.as_ref(),
+        members: &members,
         begin: (last.index, last.term),
         hard_state: on_disk.hard_state,
         entries: &on_disk.entries,
@@ -50,6 +52,18 @@ pub(crate) fn new_cluster(
         conf_changes = alone.forced.len(),
         "forcing restart member: it will be alone in its cluster; never start the other members' disks again"
     );
+    if let Some(own) = membership.member(id)
+        && !own
+            .peer_urls
+            .iter()
+            .any(|url| config.advertise_peer_urls.contains(url))
+    {
+        tracing::warn!(
+            "the cluster lists this member at {}: if it has moved, run `etcdctl member update {id} --peer-urls={}` with the endpoint of this member",
+            own.peer_urls.join(","),
+            config.advertise_peer_urls.join(",")
+        );
+    }
     wal.save(Some(&alone.hard_state), &alone.forced)?;
     wal.sync()?;
     on_disk.hard_state = alone.hard_state;

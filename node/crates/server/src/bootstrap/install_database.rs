@@ -8,11 +8,12 @@ use apply::Applier;
 use backend::{Backend, Committer};
 use membership::Membership;
 use platform::Disk;
+use raftpb::Snapshot;
 use snap::Snapshotter;
-use wal::SnapshotRecord;
 
 use crate::bootstrap::database::{apply_config, exists, open_backend_at};
-use crate::bootstrap::error::Error;
+use crate::bootstrap::error::{Error, replacement};
+use crate::bootstrap::members;
 use crate::config::Config;
 
 /// Renames the file of a received snapshot to the path of the database, if a crash has prevented
@@ -21,11 +22,11 @@ pub(super) fn adopt_received_database(
     disk: &Arc<dyn Disk>,
     config: &Config,
     snapshotter: &Snapshotter,
-    last: &SnapshotRecord,
+    index: u64,
 ) -> Result<(), Error> {
-    let received = snapshotter.database_path(last.index);
+    let received = snapshotter.database_path(index);
     let db = config.database_path();
-    if last.index == 0 {
+    if index == 0 {
         return Ok(());
     }
     if !exists(disk, &received)? {
@@ -37,21 +38,19 @@ pub(super) fn adopt_received_database(
         return Err(Error::DatabaseBehind {
             db,
             applied: 0,
-            snapshot: last.index,
+            snapshot: index,
+            remedy: replacement(config),
         });
     }
     let behind = if exists(disk, &db)? {
         let (backend, _, _) = Backend::open(disk.clone(), &db, backend::Options::default())?;
-        backend.committed_index() < last.index
+        backend.committed_index() < index
     } else {
         true
     };
     if behind {
-        tracing::info!(
-            snapshot_index = last.index,
-            "Recovering from snapshot backend"
-        );
-        check_received(disk, config, &received, last.index)?;
+        tracing::info!(snapshot_index = index, "Recovering from snapshot backend");
+        open_received(disk, config, &received, index)?;
         install_database(disk, config, &received)?;
     }
     Ok(())
@@ -60,22 +59,39 @@ pub(super) fn adopt_received_database(
 /// Checks that a received database can replace that of this member, and returns its membership.
 ///
 /// # Errors
-/// The file is damaged or belongs to another snapshot.
+/// The file is damaged, belongs to another snapshot, or has other members than the snapshot.
 pub(crate) fn check_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
-    index: u64,
+    snapshot: &Snapshot,
 ) -> Result<Membership, Error> {
-    let unusable = |reason: String| Error::Received {
-        file: received.to_owned(),
-        reason,
-    };
+    let (backend, stored) = open_received(disk, config, received, snapshot.index())?;
+    let reconciled = members::of_received(&backend.view(), &stored, snapshot);
+    Ok(reconciled.map_err(unusable(received))?.membership)
+}
+
+/// Opens a received database and reads all of it. Returns it with the members in its buckets.
+fn open_received(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    received: &Path,
+    index: u64,
+) -> Result<(Backend, Membership), Error> {
+    let unusable = unusable(received);
     let opened = Backend::open(disk.clone(), received, backend::Options::default());
     let (backend, _, _) = opened.map_err(|error| unusable(error.to_string()))?;
-    check_index(&backend, index).map_err(unusable)?;
-    apply::check_database(&backend.view(), apply_config(config)?.lease)
-        .map_err(|error| unusable(error.to_string()))
+    check_index(&backend, index).map_err(&unusable)?;
+    let stored = apply::check_database(&backend.view(), apply_config(config)?.lease)
+        .map_err(|error| unusable(error.to_string()))?;
+    Ok((backend, stored))
+}
+
+fn unusable(received: &Path) -> impl Fn(String) -> Error {
+    move |reason| Error::Received {
+        file: received.to_owned(),
+        reason,
+    }
 }
 
 fn check_index(backend: &Backend, index: u64) -> Result<(), String> {
@@ -99,14 +115,16 @@ pub fn install_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
-    index: u64,
+    snapshot: &Snapshot,
     applier: &mut Applier,
 ) -> Result<Committer, Error> {
-    let (backend, writer, mut committer) = open_backend_at(disk, config, received)?;
-    check_index(&backend, index).map_err(|reason| Error::Received {
-        file: received.to_owned(),
-        reason,
-    })?;
+    let (backend, mut writer, mut committer) = open_backend_at(disk, config, received)?;
+    check_index(&backend, snapshot.index()).map_err(unusable(received))?;
+    let view = backend.view();
+    let stored = Membership::load(&view, 0, applier.local_id(), 0)?;
+    let reconciled = members::of_received(&view, &stored, snapshot).map_err(unusable(received))?;
+    drop(view);
+    members::store(&reconciled, &mut writer)?;
     applier.replace(backend, writer)?;
     install_database(disk, config, received)?;
     committer.renamed(&config.database_path());
@@ -132,7 +150,7 @@ mod tests {
     use crate::loops::wal_writer::{WalJob, WalWriter};
     use platform::{Fault, FaultOperation, MemDisk, SeededRng};
     use raftnode::Persist;
-    use raftpb::{HardState, Snapshot, SnapshotMetadata};
+    use raftpb::{HardState, SnapshotMetadata};
 
     #[test]
     fn promise_06_a_received_database_is_renamed_to_the_default_path() {

@@ -7,7 +7,7 @@
 //! new      computed IDs      ┐
 //! join     IDs of the cluster┴▶ directories ▶ WAL (metadata, first entries) ▶ database
 //! restart  snapshot records of the WAL ▶ rename a received database, if necessary
-//!          ▶ WAL after the last snapshot ▶ database, with conf state and applied index
+//!          ▶ WAL after the last snapshot ▶ database ▶ members, corrected by the log
 //! ```
 //!
 //! This module uses no sockets or threads; the simulation starts its members with it, too.
@@ -19,6 +19,7 @@ mod error;
 mod first_start;
 mod force_new_cluster;
 mod install_database;
+mod members;
 mod restart;
 pub mod startup_check;
 #[cfg(test)]
@@ -52,9 +53,16 @@ pub enum Start {
 }
 
 /// Whether the data directory contains a log.
+///
+/// # Errors
+/// A directory cannot be used, or there is a database without a log.
 pub fn has_log(disk: &dyn Disk, config: &Config) -> Result<bool, Error> {
     dirs::check(disk, config)?;
-    Ok(wal::exists(disk, &config.wal_dir())?)
+    let has_log = wal::exists(disk, &config.wal_dir())?;
+    if !has_log {
+        first_start::check_no_database(disk, config)?;
+    }
+    Ok(has_log)
 }
 
 /// Opens or creates the files of a member.

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use apply::Applier;
 use jiff::Timestamp;
-use membership::{Cluster, Membership};
+use membership::{Cluster, History, Membership};
 use platform::Disk;
 use raftnode::Recovered;
-use raftpb::{HardState, MemberId};
+use raftpb::{HardState, MemberId, SnapshotMetadata};
 use snap::Snapshotter;
 use wal::Wal;
 
 use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
-use crate::bootstrap::database::{apply_config, open_backend};
-use crate::bootstrap::error::Error;
+use crate::bootstrap::database::{apply_config, exists, open_backend};
+use crate::bootstrap::error::{Error, replacement};
 use crate::bootstrap::first_start::write_bootstrap;
-use crate::bootstrap::force_new_cluster;
 use crate::bootstrap::install_database::adopt_received_database;
+use crate::bootstrap::{force_new_cluster, members};
 use crate::config::Config;
 
 pub(super) fn restart(
@@ -24,8 +24,6 @@ pub(super) fn restart(
     config: &Config,
     may_be_removed: bool,
 ) -> Result<Bootstrapped, Error> {
-    let snapshotter = Snapshotter::new(disk.clone(), &config.snap_dir());
-    snapshotter.clean_up()?;
     let records = wal::valid_snapshots(disk.as_ref(), &config.wal_dir())?;
     // The newest is not always the last one: a member may write its own snapshot after it has
     // received a newer one.
@@ -33,13 +31,22 @@ pub(super) fn restart(
         .into_iter()
         .max_by_key(|record| record.index)
         .unwrap_or_default();
-    adopt_received_database(disk, config, &snapshotter, &last)?;
+    let snap_dir = config.snap_dir();
+    let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
+    if exists(disk, &snap_dir)? {
+        snapshotter.clean_up()?;
+    } else if last.index == 0 {
+        tracing::warn!(dir = %snap_dir.display(), "the directory of the database is missing; rebuilding the database from the log");
+        disk.create_dir_all(&snap_dir)
+            .map_err(Error::io("create", &snap_dir))?;
+    }
+    adopt_received_database(disk, config, &snapshotter, last.index)?;
 
     let (mut wal, mut on_disk) = Wal::open(disk.clone(), &config.wal_dir(), last.clone())?;
     wal.set_unsafe_no_fsync(config.unsafe_no_fsync);
     let id = MemberId(on_disk.metadata.node_id);
     let cluster_id = on_disk.metadata.cluster_id;
-    let (backend, writer, committer) = open_backend(disk, config)?;
+    let (backend, mut writer, committer) = open_backend(disk, config)?;
     membership::store::check_schema(&backend.view())?;
     let applied = backend.committed_index();
     if applied < last.index {
@@ -47,6 +54,7 @@ pub(super) fn restart(
             db: config.database_path(),
             applied,
             snapshot: last.index,
+            remedy: replacement(config),
         });
     }
     if applied == 0
@@ -69,17 +77,6 @@ pub(super) fn restart(
             source: Source::Flags,
         });
     }
-    let membership = Membership::load(&backend.view(), cluster_id, id, config.max_learners)?;
-    let removed = membership.is_removed(id);
-    if removed && !may_be_removed {
-        return Err(Error::Removed {
-            id,
-            cluster: cluster_id,
-            when: removed_when(disk, config, id, &on_disk.entries),
-            db: config.database_path(),
-        });
-    }
-    let in_database = membership.conf_state().clone();
     let last_index = on_disk
         .entries
         .last()
@@ -90,23 +87,53 @@ pub(super) fn restart(
             last: last_index,
             db: config.database_path(),
             applied,
+            remedy: replacement(config),
         });
     }
-    if config.force_new_cluster {
-        force_new_cluster::new_cluster(config, &mut wal, &mut on_disk, &last, applied)?;
-    }
-    let conf_state = if applied == 0 {
-        last.conf_state.clone().unwrap_or_default()
-    } else {
-        in_database
+    let history = History {
+        snapshot: &snapshotter.of_record(SnapshotMetadata {
+            conf_state: last.conf_state.clone(),
+            index: last.index,
+            term: last.term,
+        }),
+        entries: &on_disk.entries,
+        applied,
     };
+    let reconciled = Membership::load(&backend.view(), cluster_id, id, config.max_learners)
+        .and_then(|stored| stored.reconcile(&backend.view(), &history))
+        .map_err(|error| Error::Members {
+            db: config.database_path(),
+            error: Box::new(error),
+            remedy: replacement(config),
+        })?;
+    let removed = reconciled.membership.is_removed(id);
+    if removed && !may_be_removed {
+        return Err(Error::Removed {
+            id,
+            cluster: cluster_id,
+            when: removed_when(disk, config, id, &on_disk.entries),
+            db: config.database_path(),
+        });
+    }
+    members::store(&reconciled, &mut writer)?;
+    let membership = reconciled.membership;
+    if config.force_new_cluster {
+        force_new_cluster::new_cluster(
+            config,
+            &mut wal,
+            &mut on_disk,
+            &last,
+            applied,
+            &membership,
+        )?;
+    }
     let recovered = Recovered {
         hard_state: on_disk.hard_state,
         snapshot_index: last.index,
         snapshot_term: last.term,
-        conf_state,
+        conf_state: membership.conf_state().clone(),
         entries: on_disk.entries,
-        applied: applied.max(last.index),
+        applied,
         removed,
     };
     let cluster = Arc::new(Cluster::new(membership));

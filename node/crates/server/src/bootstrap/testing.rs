@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use backend::Backend;
+use backend::{Backend, Bucket};
 use membership::Membership;
 use platform::Disk;
 use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
@@ -88,6 +88,10 @@ pub(super) fn received_database(disk: &Arc<dyn Disk>, path: &Path, index: u64) {
         Backend::open(disk.clone(), path, backend::Options::default()).expect("a database");
     let conf_state = metadata(index).conf_state.expect("created above");
     membership::store::save_conf_state(&mut writer, &conf_state);
+    for member in seed(&config()).members() {
+        let key = member.id.to_string();
+        writer.put(Bucket::Members, key.as_bytes(), member.to_json().into());
+    }
     writer.end_entry(index, 1);
     committer.commit().expect("a commit");
     assert_eq!(backend.committed_index(), index);

@@ -415,9 +415,8 @@ impl ApplierLoop {
                 let when = self.peer_diagnostics.removed(*member, index, outcome.term);
                 tracing::info!(%member, when, "removed a member; its ID cannot be used again");
             }
-            if change.applied.is_some() || outcome.replayed {
-                self.state.membership_changed();
-            }
+            // Also for a rejected change, which other members may have accepted.
+            self.state.membership_changed();
             let valid = change.raft.node_id != 0;
             results.conf_results.push(ConfResult {
                 index,
@@ -571,10 +570,12 @@ impl ApplierLoop {
                 self.state.compaction_finished(hash.revision);
             }
         }
-        if std::mem::take(&mut self.version_changed) {
+        self.snapshots.step(&self.applier)?;
+        // A lower storage version shows that the older program can start, which needs the snapshot.
+        if !self.snapshots.is_waiting() && std::mem::take(&mut self.version_changed) {
             self.migrate()?;
         }
-        self.snapshots.step(&self.applier)
+        Ok(())
     }
 
     /// Updates the schema of the database to the cluster version (etcd `monitorStorageVersion`).

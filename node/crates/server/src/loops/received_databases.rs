@@ -19,7 +19,7 @@ use apply::quota::BYTES_RECOMMENDED_MAX;
 use backend::Committer;
 use parking_lot::Mutex;
 use platform::Disk;
-use raftpb::MemberId;
+use raftpb::{MemberId, Snapshot};
 use snap::{DatabaseReceiver, Snapshotter};
 
 use crate::bootstrap;
@@ -113,10 +113,12 @@ impl ReceivedDatabases {
     pub fn finish(
         &self,
         receiver: DatabaseReceiver,
-        index: u64,
+        snapshot: &Snapshot,
         local: MemberId,
     ) -> Result<PathBuf, Rejected> {
-        let received = bootstrap::check_received(&self.disk, &self.config, receiver.path(), index)?;
+        let index = snapshot.index();
+        let received =
+            bootstrap::check_received(&self.disk, &self.config, receiver.path(), snapshot)?;
         if received.member(local).is_none() {
             return Err(Rejected::NotListed(local));
         }
@@ -151,13 +153,14 @@ impl ReceivedDatabases {
     /// Replaces the state and the database by the received one, see [`bootstrap::install_received`].
     pub fn install(
         &self,
-        index: u64,
+        snapshot: &Snapshot,
         applier: &mut Applier,
     ) -> Result<Committer, bootstrap::Error> {
+        let index = snapshot.index();
         let mut undecided = self.undecided.lock();
         let received = self.snapshotter.database_path(index);
         let installed =
-            bootstrap::install_received(&self.disk, &self.config, &received, index, applier);
+            bootstrap::install_received(&self.disk, &self.config, &received, snapshot, applier);
         undecided.remove(&index);
         installed
     }
@@ -237,7 +240,22 @@ mod tests {
         for piece in bytes.chunks(1 << 20) {
             received.write(&mut receiver, piece)?;
         }
-        received.finish(receiver, INDEX, LOCAL)
+        received.finish(receiver, &snapshot(), LOCAL)
+    }
+
+    fn snapshot() -> Snapshot {
+        let conf_state = raftpb::ConfState {
+            voters: vec![LOCAL.0],
+            ..raftpb::ConfState::default()
+        };
+        Snapshot {
+            metadata: Some(raftpb::SnapshotMetadata {
+                conf_state: Some(conf_state),
+                index: INDEX,
+                term: 1,
+            }),
+            ..Snapshot::default()
+        }
     }
 
     fn files(disk: &MemDisk) -> Vec<String> {
@@ -259,7 +277,12 @@ mod tests {
         let unlisted = |writer: &mut backend::Writer| {
             writer.delete(backend::Bucket::Members, b"a");
         };
+        let more_voters = |writer: &mut backend::Writer| {
+            let member = r#"{"id":11,"peerURLs":["http://b:1"]}"#;
+            writer.put(backend::Bucket::Members, b"b", member.into());
+        };
         for (what, bytes) in [
+            ("other voters than raft has", database(INDEX, more_voters)),
             ("an empty file", Vec::new()),
             ("zeros", vec![0; 8192]),
             (
@@ -302,7 +325,7 @@ mod tests {
         let mut second = received.receive(INDEX).expect("two may arrive at a time");
         received.write(&mut second, &good).expect("enough space");
         receive(&received, &good).expect("a good database");
-        let rejected = received.finish(second, INDEX, LOCAL);
+        let rejected = received.finish(second, &snapshot(), LOCAL);
         assert!(matches!(rejected, Err(Rejected::Undecided)));
         assert!(matches!(
             receive(&received, &good),

@@ -111,9 +111,9 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// Whether an own snapshot waits for the database.
+    /// Whether an own snapshot is forced, or waits for the database.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.wanted.is_some()
+        self.forced || self.wanted.is_some()
     }
 
     /// Starts an own snapshot at the next step.
@@ -145,9 +145,12 @@ impl Snapshots {
         let snapshot = of_committed(&database, cluster.cluster_id(), cluster.local_id())
             .map_err(|error| format!("making a snapshot failed: {error}"))?;
         self.last = database.applied().index;
+        // As in etcd, at least the first entry is dropped, so that a new member gets a snapshot.
+        // After a downgrade it could not apply the entries before it.
         let compact_to = self
             .last
-            .saturating_sub(self.config.snapshot_catchup_entries);
+            .saturating_sub(self.config.snapshot_catchup_entries)
+            .max(1);
         self.wal.push(WalJob::Snapshot {
             snapshot,
             compact_to,
@@ -174,7 +177,7 @@ impl Snapshots {
         failpoint!("raftAfterWALRelease");
         self.committer.stop();
         failpoint!("applyBeforeOpenSnapshot");
-        let committer = self.received.install(index, applier).map_err(|error| {
+        let committer = self.received.install(snapshot, applier).map_err(|error| {
             format!("applying snapshot {index} failed: {error}. The previous database is unchanged")
         })?;
         tracing::info!("applySnapshot: opened snapshot backend");

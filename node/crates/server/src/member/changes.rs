@@ -260,7 +260,8 @@ impl Member {
                 .wait_until_trusted(*id, deadline)
                 .await;
         }
-        let change = change.to_conf_change_limited(0, self.config.max_learners);
+        let of_etcd = self.state.get().cluster.get().learners_max_of_etcd();
+        let change = change.to_conf_change_limited(0, of_etcd.min(self.config.max_learners));
         raft_client
             .propose_conf_change_here(change, expected.map(u64::from))
             .await?;

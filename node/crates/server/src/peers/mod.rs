@@ -308,6 +308,27 @@ impl Peers {
         Err(last)
     }
 
+    /// Requests the member list of a member of this cluster.
+    pub(crate) async fn members(&self, id: MemberId, deadline: Instant) -> Option<Vec<MemberInfo>> {
+        for url in self.urls(id) {
+            if let Ok((body, cluster)) = self.peer_client(deadline).members(&url).await
+                && cluster == self.cluster_id
+            {
+                let members = json::decode_member_list(&body).ok();
+                return members.filter(|members| !members.is_empty());
+            }
+        }
+        None
+    }
+
+    /// Waits until a member has applied its committed entries. The peer protocol has no request for
+    /// that, but a member does so before it reports that no lease has the ID zero.
+    pub(crate) async fn wait_applied(&self, id: MemberId, deadline: Instant) -> Option<()> {
+        let request = pb::LeaseTimeToLiveRequest::default();
+        let response = self.lease_time_to_live(id, &request, deadline).await;
+        matches!(response, Err(api::Error::LeaseNotFound)).then_some(())
+    }
+
     /// Requests `/version` from a member.
     pub async fn versions(&self, urls: &[String], deadline: Instant) -> Option<Versions> {
         match self.peer_client(deadline).version(urls).await {

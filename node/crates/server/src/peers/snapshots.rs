@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rafthttp::{BoxFuture, SnapshotStore, SnapshotWriter};
-use raftpb::{MemberId, Message};
+use raftpb::{MemberId, Message, Snapshot};
 use snap::DatabaseReceiver;
 
 use crate::loops::raft_inbox::RaftInbox;
@@ -85,6 +85,7 @@ impl SnapshotStore for ReceivedSnapshots {
             self.inbox.posted(message.clone());
         }
         let (databases, stats, id) = (self.databases.clone(), self.stats.clone(), self.id);
+        let snapshot = message.snapshot.clone().unwrap_or_default();
         Box::pin(async move {
             let index = checked.map_err(io::Error::other)?;
             tracing::info!(index, "receiving database snapshot");
@@ -96,7 +97,7 @@ impl SnapshotStore for ReceivedSnapshots {
             let receiving = Receiving {
                 receiver: Some(receiver.await?),
                 databases,
-                index,
+                snapshot,
                 id,
                 began,
                 stats,
@@ -110,7 +111,7 @@ struct Receiving {
     /// `None` only during a write.
     receiver: Option<DatabaseReceiver>,
     databases: Arc<ReceivedDatabases>,
-    index: u64,
+    snapshot: Snapshot,
     id: MemberId,
     began: Instant,
     stats: Arc<Stats>,
@@ -141,8 +142,9 @@ impl SnapshotWriter for Receiving {
         Box::pin(async move {
             let receiver = self.take()?;
             let (bytes, syncing) = (receiver.written(), Instant::now());
-            let (databases, index, id) = (self.databases.clone(), self.index, self.id);
-            let path = blocking(move || databases.finish(receiver, index, id)).await?;
+            let (databases, id) = (self.databases.clone(), self.id);
+            let snapshot = self.snapshot.clone();
+            let path = blocking(move || databases.finish(receiver, &snapshot, id)).await?;
             self.stats.database_synced.observe(syncing.elapsed());
             self.stats.database_saved.observe(self.began.elapsed());
             tracing::info!(path = %path.display(), bytes, "saved database snapshot");

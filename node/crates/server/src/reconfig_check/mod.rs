@@ -238,9 +238,9 @@ impl ReconfigChecker {
         from: Option<MemberId>,
     ) -> Result<(), String> {
         let (lowest, highest) = self.peer_diagnostics.learner_limits(cluster.learners_max());
-        let disputed = membership::Change::decode(change)
-            .is_ok_and(|change| cluster.depends_on_learners_max(&change, lowest, highest));
-        if !disputed {
+        // A change that cannot be decoded would stop every Quorate member that applies it.
+        let change = membership::Change::decode(change).map_err(|error| error.to_string())?;
+        if !cluster.depends_on_learners_max(&change, lowest, highest) {
             return Ok(());
         }
         self.count(Outcome::Other, from);

@@ -71,7 +71,7 @@ impl CurrentState {
         *self.current.write() = Arc::new(state);
     }
 
-    /// Called by the applier when a member was added, removed or changed.
+    /// Called by the applier after each conf change and each received snapshot.
     pub(crate) fn membership_changed(&self) {
         self.membership_changes.send_modify(|changes| *changes += 1);
     }

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-pub(super) struct Fake {
+pub(crate) struct Fake {
     pub url: String,
 }
 
@@ -11,12 +11,15 @@ impl Fake {
     /// Serves `/members`, `/version` and `/raft/probing` until the test process ends. `FAKE` in
     /// `members` stands for the URL of the fake itself.
     pub(super) fn start(members: &str, version: &str, now: &str) -> Fake {
+        let url = format!("http://127.0.0.1:{}", testkit::ports::free());
+        Fake::start_at(&url, members, version, now)
+    }
+
+    /// Like [`Fake::start`], at a given URL.
+    pub(crate) fn start_at(url: &str, members: &str, version: &str, now: &str) -> Fake {
         let listener =
-            TcpListener::bind(("127.0.0.1", testkit::ports::free())).expect("the port is free");
-        let url = format!(
-            "http://{}",
-            listener.local_addr().expect("the listener is bound")
-        );
+            TcpListener::bind(url.trim_start_matches("http://")).expect("the port is free");
+        let url = url.to_owned();
         let responses = [
             ("/members ", members.replace("FAKE", &url)),
             ("/version ", version.to_owned()),

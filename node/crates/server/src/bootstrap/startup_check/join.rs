@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use super::members::{
     Error, bootstrapped, check_learners, check_name, endpoints, list, own, same_urls,
 };
+use super::old_members::{check_peer_version, is_old_cluster};
 use super::requests::{ClusterReport, TIME_LIMIT};
 use crate::config::{ANNOUNCED_CLUSTER_VERSION, Config, MIN_CLUSTER_VERSION};
 
@@ -142,9 +143,15 @@ pub(super) async fn check_versions(
         let mut known = false;
         let mut without = Vec::new();
         for (url, versions, _) in &responses {
+            if let Ok(versions) = versions {
+                check_peer_version(url, &versions.server)?;
+            }
             match versions {
                 Ok(Versions { cluster, .. }) => match cluster.parse::<Version>() {
                     Ok(version) => {
+                        if is_old_cluster(&version) {
+                            check_peer_version(url, cluster)?;
+                        }
                         known = true;
                         check_version(url, &version, downgrade)?;
                     }

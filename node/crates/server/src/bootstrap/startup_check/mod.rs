@@ -12,6 +12,7 @@
 mod join;
 mod members;
 mod new_cluster;
+mod old_members;
 mod requests;
 mod restart;
 
@@ -25,6 +26,7 @@ use crate::bootstrap::Start;
 use crate::config::Config;
 
 pub use members::Error;
+pub(crate) use old_members::{PEER_VERSION_MIN, check_peer_version, is_old_cluster};
 pub use restart::{check_other_process, check_restart};
 
 /// Decides how a member without a log starts. The disk is not changed.
@@ -39,11 +41,13 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
     let own = urls_of(&by_name, |name| name == config.name);
     if config.new_cluster {
         let peer_client = peer_client.within(TIME_LIMIT);
-        let (reports, own) = tokio::join!(
+        let (reports, own, versions) = tokio::join!(
             request_members(&peer_client, &others, TIME_LIMIT),
-            request_members(&peer_client, &own, TIME_LIMIT)
+            request_members(&peer_client, &own, TIME_LIMIT),
+            old_members::check_peers(&peer_client, others.iter().map(|(_, url)| url))
         );
         check_own_url(&own)?;
+        versions?;
         new_cluster::decide_new(config, membership, &reports)
     } else {
         if others.is_empty() {

@@ -7,6 +7,7 @@ use raftpb::MemberId;
 use tokio::task::JoinSet;
 
 use super::members::{Error, check_learners, check_name};
+use super::old_members::{self, PEER_VERSION_MIN};
 use super::requests::{ClusterReport, TIME_LIMIT, peer_client, request_members, urls_of};
 use crate::bootstrap::Bootstrapped;
 use crate::config::Config;
@@ -34,12 +35,16 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
         .map(|url| ("in its data".to_owned(), url.clone()))
         .collect();
     let given = urls_of(&config.peer_urls_by_name(), |name| name != config.name);
-    let (other_process, listed, given) = tokio::join!(
+    let may_be_old = members.version() < Some(&PEER_VERSION_MIN);
+    let maybe_old = listed.iter().filter(|_| may_be_old).map(|(_, url)| url);
+    let (versions, other_process, listed, given) = tokio::join!(
+        old_members::check_peers(&peer_client, maybe_old),
         check_other_process(config, bootstrapped),
         request_members(&peer_client, &listed, TIME_LIMIT),
         request_members(&peer_client, &given, TIME_LIMIT)
     );
     other_process?;
+    versions?;
     let of_cluster = listed.iter().chain(&given).filter_map(|report| {
         let (theirs, members) = report.result.as_ref().ok()?;
         (*theirs == disk).then_some((report.url.as_str(), members.as_slice()))
@@ -59,13 +64,13 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     let Some((url, theirs)) = given.iter().find_map(responded) else {
         return Ok(());
     };
-    if is_of_given_token(config, disk) {
+    if is_of_given_token(config, disk) || is_own_data(config, &members, &listed, &given) {
         tracing::warn!(
             cluster_id = %disk,
             running_cluster_id = %theirs,
             peer_url = url,
             initial_cluster_token = config.initial_cluster_token,
-            "a peer in --initial-cluster belongs to another cluster; this member continues in the cluster of its --initial-cluster-token"
+            "a peer in --initial-cluster belongs to another cluster; this member continues in the cluster of its data"
         );
         return Ok(());
     }
@@ -101,12 +106,45 @@ pub async fn check_other_process(
     }
     while let Some(response) = requests.join_next().await {
         if let Ok((url, true)) = response {
+            let (endpoints, urls) = (
+                config.advertise_client_urls.join(","),
+                config.advertise_peer_urls.join(","),
+            );
             return Err(Error::Other(format!(
-                "member {id} is already running at {url}: this data directory is a copy of its directory. Two processes of one member could vote twice. Stop the other process if this directory must replace it; to run an additional member, add it (`etcdctl member add`) and start it with an empty directory"
+                "member {id} is already running at {url}: this data directory is a copy of its directory. Two processes of one member could vote twice. To run the copy as a cluster of its own, start it with --force-new-cluster and give it its own URL: `etcdctl --endpoints={endpoints} member update {id} --peer-urls={urls}`; to run an additional member, add it (`etcdctl member add`) and start it with an empty directory"
             )));
         }
     }
     Ok(())
+}
+
+/// Whether the data is that of this member although peers of another cluster respond, which may have
+/// got the addresses of former members. It is not if that cluster expects this member, if it has the
+/// addresses of the voters that this member needs, or if the data is that of another member.
+fn is_own_data(
+    config: &Config,
+    members: &Membership,
+    listed: &[ClusterReport],
+    given: &[ClusterReport],
+) -> bool {
+    let has_own_url = |member: &MemberInfo| {
+        let mut urls = member.peer_urls.iter();
+        urls.any(|url| config.advertise_peer_urls.contains(url))
+    };
+    let mut foreign = given
+        .iter()
+        .filter_map(|report| report.result.as_ref().ok());
+    let is_expected = foreign.any(|(_, members)| members.iter().any(has_own_url));
+    let is_taken = |voter: &&MemberInfo| {
+        let mut responded = listed.iter().filter(|report| report.result.is_ok());
+        responded.any(|report| voter.peer_urls.contains(&report.url))
+    };
+    let has_no_quorum =
+        2 * members.voters().filter(is_taken).count() >= members.voters().count().max(1);
+    // The data of a member that has applied nothing does not list it.
+    let own = members.member(members.local_id());
+    let is_other_member = own.is_some_and(|own| own.name != config.name && !has_own_url(own));
+    !(is_expected || has_no_quorum || is_other_member)
 }
 
 /// Whether this is the cluster that an explicit `--initial-cluster-token` and `--initial-cluster`

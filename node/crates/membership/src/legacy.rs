@@ -2,10 +2,12 @@
 //! longer exists, but two of these requests still have an effect.
 
 use api::etcdserverpb::RequestV2;
-use membership::{MemberId, json};
+
+use crate::{MemberId, json};
 
 /// A v2 request that concerns the cluster.
-pub(crate) enum LegacyRequest {
+#[derive(Debug)]
+pub enum LegacyRequest {
     /// `PUT /0/members/<hexadecimal ID>/attributes`: a member of version 3.5 publishes its name and
     /// client URLs.
     Attributes {
@@ -18,7 +20,10 @@ pub(crate) enum LegacyRequest {
 }
 
 /// Decodes a v2 request. All others changed only the v2 store and are ignored.
-pub(crate) fn read(request: &RequestV2) -> Result<LegacyRequest, String> {
+///
+/// # Errors
+/// A description of the ignored request.
+pub fn read(request: &RequestV2) -> Result<LegacyRequest, String> {
     let ignored = || format!("v2 request {} {:?}", request.method, request.path);
     if request.method != "PUT" {
         return Err(ignored());
@@ -40,4 +45,9 @@ pub(crate) fn read(request: &RequestV2) -> Result<LegacyRequest, String> {
         name,
         client_urls,
     })
+}
+
+/// Whether a client of the v2 API writes a key. Such keys are below `/1`.
+pub(crate) fn writes_key(request: &RequestV2) -> bool {
+    matches!(request.method.as_str(), "PUT" | "POST") && request.path.starts_with("/1/")
 }
