@@ -81,6 +81,8 @@ impl Spec {
 pub struct Member {
     /// The program of the next start.
     pub kind: Kind,
+    /// An executable in place of that of `kind`, such as an older version.
+    pub program: Option<PathBuf>,
     pub name: String,
     /// `http://127.0.0.1:port`.
     pub client_url: String,
@@ -104,6 +106,7 @@ impl Member {
     pub fn new(kind: Kind, name: &str, client_url: String, peer_url: String, dir: &Path) -> Self {
         Self {
             kind,
+            program: None,
             name: name.to_owned(),
             client_url,
             peer_url,
@@ -121,8 +124,9 @@ impl Member {
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "{} is already running", self.name);
         let program = self
-            .kind
-            .program()
+            .program
+            .clone()
+            .or_else(|| self.kind.program())
             .expect("the program was found before the cluster was created");
         let log = File::options()
             .create(true)

@@ -19,6 +19,7 @@ mod load;
 mod logs;
 mod membership;
 mod metrics;
+mod procedures;
 mod recover;
 mod slow_disk;
 mod start;
