@@ -7,8 +7,12 @@
 //! ```
 //!
 //! The read is linearizable. So the head states a time before which no revision is missing, also if
-//! the cluster is idle or the member is cut off. After any error the archiver starts again from the
+//! the cluster is idle or the member is cut off. After an error the archiver starts again from the
 //! head in the store: the cluster keeps the revisions until it is compacted.
+//!
+//! Each connection begins with a read of all keys, because the cluster may have been rolled back
+//! since the last one. The states in a segment therefore are states that the cluster has had,
+//! whatever the store contains.
 
 use std::collections::btree_map::Entry;
 use std::convert::Infallible;
@@ -16,36 +20,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest, WatchRequest,
-    WatchResponse,
-};
+use api::etcdserverpb::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 use api::mvccpb::Event;
 use clap::Args;
 use jiff::Timestamp;
 use prost::Message as _;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::audit::Audit;
 use crate::codec::Codec;
-use crate::layout::{Directory, Gap, Head, Segment, Transaction};
-use crate::member::{self, CALL_TIMEOUT, Member, STREAM_TIMEOUT, within};
+use crate::history::{Diverged, History, Point};
+use crate::layout::{Directory, Gap, Head, Segment, Transaction, UNKNOWN_TTL};
+use crate::member::{self, CALL_TIMEOUT, Endpoints, Member, STREAM_TIMEOUT, within};
 use crate::progress::Progress;
+use crate::state::State;
 use crate::store::{self, Store};
-use crate::{one_line, wait};
+use crate::watch::Watch;
+use crate::{head, one_line};
 
-/// A segment is written early when its events have this size. As many bytes may wait during an
-/// upload; beyond that the member holds the events back.
+/// A segment is written early when its events have this size.
 const SEGMENT_BYTES: usize = 16 << 20;
 
 /// The pause after an error.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// The TTL in seconds that is recorded for a lease that ended before the archiver could query it.
-const UNKNOWN_TTL: i64 = 60;
 
 /// Queries of leases that run concurrently; then the archiver waits. One at a time, it would fall
 /// behind clients that grant a lease for each key.
@@ -54,8 +52,6 @@ const LEASE_QUERIES_MAX: usize = 128;
 /// The process exits if it cannot read the head for this long, because the credentials may have been
 /// replaced, and Secrets are read only at its start.
 const STORE_FAILURE_MAX: Duration = Duration::from_secs(60);
-
-const DIVERGED: &str = "the cluster has lost revisions, as in a recovery from a loss of the quorum, and needs a new directory in the store";
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
@@ -75,13 +71,18 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     progress.step("connecting to the store");
     let store = Arc::new(Store::open(&flags.store)?);
-    let mut audit = Audit::new(store.clone(), flags.directory.clone());
-    let mut attempt = 0;
+    let mut command = Command {
+        flags,
+        progress,
+        endpoints: Endpoints::new(&flags.member),
+        audit: Audit::new(store.clone(), flags.directory.clone()),
+        store: &store,
+    };
     let mut exit_at = Instant::now();
     loop {
-        let error = match read_head(flags, &store, progress) {
-            Ok(head) => {
-                let Err(error) = follow(flags, &store, head, attempt, &mut audit, progress);
+        let error = match command.read_end() {
+            Ok((history, head)) => {
+                let Err(error) = command.follow(history, head);
                 exit_at = Instant::now() + STORE_FAILURE_MAX;
                 error
             }
@@ -89,62 +90,119 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
             Err(error) => error,
         };
         progress.step(one_line(&error));
-        attempt += 1;
         std::thread::sleep(PAUSE);
     }
 }
 
-fn read_head(flags: &Flags, store: &Store, progress: &Progress) -> Result<Option<Head>> {
-    let stored = flags.directory.read_head(store)?;
-    if let Some(head) = &stored {
-        progress.archived(head);
-        head.check_key(store)?;
-    }
-    Ok(stored)
+/// What outlives a connection.
+struct Command<'a> {
+    flags: &'a Flags,
+    progress: &'a Progress,
+    store: &'a Store,
+    endpoints: Endpoints<'a>,
+    audit: Audit,
 }
 
-/// Archives the revisions of one member until there is an error.
-fn follow(
-    flags: &Flags,
-    store: &Store,
-    mut stored: Option<Head>,
-    attempt: usize,
-    audit: &mut Audit,
-    progress: &Progress,
-) -> Result<Infallible> {
-    let directory = &flags.directory;
-    let mut member = Member::connect(&flags.member, attempt)?;
-    // If the store has lost the head, the archive continues after its last segment.
-    if stored.is_none()
-        && let Some((revisions, _)) = directory.segments(store)?.pop()
-    {
-        stored = Some(Head {
-            start_revision: *revisions.end(),
-            revision: *revisions.end(),
-            time: Timestamp::UNIX_EPOCH,
-            ..empty_archive(&mut member, &store.codec)?
-        });
-    }
-    let mut archiver = Archiver::start(member, &store.codec, stored)?;
-    let mut due = Instant::now();
-    loop {
-        let segment = archiver.collect(due)?;
-        due = Instant::now() + Duration::from_millis(flags.interval_ms);
-        if let Some((first, last)) = segment
-            .transactions
-            .first()
-            .zip(segment.transactions.last())
-        {
-            let key = directory.segment(first.revision, last.revision, store.codec.extension());
-            store.put(&key, store.codec.encode(&segment.encode_to_vec()[..])?)?;
+impl<'a> Command<'a> {
+    fn read_end(&self) -> Result<(History, Option<Head>)> {
+        let history = History::last(self.store, &self.flags.directory)?;
+        let stored = head::read(self.store, &history.directory)?;
+        if let Some(head) = &stored {
+            self.progress.archived(history.number, head);
+            head.check_key(self.store)?;
         }
-        audit.poll(&mut archiver.head, progress);
-        store.put_json(&directory.head(), &archiver.head)?;
-        progress.archived(&archiver.head);
-        progress.step(format!(
-            "archiving the revisions of {}",
-            archiver.member.endpoint
-        ));
+        Ok((history, stored))
+    }
+
+    /// Archives the revisions of one member until there is an error.
+    fn follow(&mut self, mut history: History, stored: Option<Head>) -> Result<Infallible> {
+        let mut member = self.endpoints.connect()?;
+        let mut archiver = match self.resume(&history, stored, member.clone()) {
+            Ok(archiver) => archiver,
+            Err(error) => {
+                history = history.next(&self.flags.directory, &error.downcast::<Diverged>()?);
+                let empty = empty_archive(&mut member, &self.store.codec)?;
+                Archiver::start(member, &self.store.codec, empty)?
+            }
+        };
+        let interval = Duration::from_millis(self.flags.interval_ms);
+        let mut writer = head::Writer::new(self.store, &history.directory, interval)?;
+        let mut due = Instant::now();
+        loop {
+            let (segment, is_compacted) =
+                (archiver.collect(due)).inspect_err(|_| writer.finish(self.store))?;
+            let now = Instant::now();
+            due = now + interval;
+            let has_segment = self.write_segment(&history.directory, &segment)?;
+            self.audit
+                .poll(&history, &mut archiver.head, self.progress)?;
+            self.insist(&history.directory, || {
+                writer.write(self.store, &mut archiver.head, has_segment, now)
+            })?;
+            self.progress.archived(history.number, &archiver.head);
+            self.progress.step(format!(
+                "archiving the revisions of {}",
+                archiver.member.endpoint
+            ));
+            if is_compacted {
+                archiver = Archiver::start(archiver.member, archiver.codec, archiver.head)?;
+                due = now;
+            }
+        }
+    }
+
+    /// Fails with [`Diverged`] if the cluster does not continue the history.
+    fn resume(
+        &self,
+        history: &History,
+        stored: Option<Head>,
+        mut member: Member,
+    ) -> Result<Archiver<'a>> {
+        let (store, codec) = (self.store, &self.store.codec);
+        let snapshot = history.last_snapshot(store)?;
+        let empty = empty_archive(&mut member, codec)?;
+        let stored = match stored {
+            None => head::recover(store, &history.directory, empty.clone())?,
+            stored => stored,
+        };
+        self.progress
+            .step(format!("reading the keys of {}", member.endpoint));
+        if let Some(snapshot) = snapshot
+            && snapshot.cluster_id == member.cluster_id
+            && stored.iter().all(|head| head.revision < snapshot.revision)
+        {
+            snapshot.check(codec, empty.revision, |revision| {
+                Ok(member.state_at(revision)?.as_ref().map(State::sum))
+            })?;
+        }
+        Archiver::start(member, codec, stored.unwrap_or(empty))
+    }
+
+    /// Returns whether the segment has revisions.
+    fn write_segment(&self, directory: &Directory, segment: &Segment) -> Result<bool> {
+        let [first, last] = [segment.transactions.first(), segment.transactions.last()];
+        let Some((first, last)) = first.zip(last) else {
+            return Ok(false);
+        };
+        let codec = &self.store.codec;
+        let key = directory.segment(first.revision, last.revision, codec.extension());
+        let bytes = segment.encode_to_vec();
+        self.insist(directory, || {
+            self.store.put(&key, codec.encode(&bytes[..])?)
+        })?;
+        Ok(true)
+    }
+
+    /// Repeats a write as long as the store can be read. Each new connection would read all keys.
+    fn insist<T>(&self, directory: &Directory, mut write: impl FnMut() -> Result<T>) -> Result<T> {
+        loop {
+            match write() {
+                Ok(result) => return Ok(result),
+                Err(error) if directory.read_head(self.store).is_err() => return Err(error),
+                Err(error) => self.progress.step(one_line(&error)),
+            }
+            std::thread::sleep(PAUSE);
+        }
     }
 }
 
@@ -155,101 +213,123 @@ struct Archiver<'a> {
     lease_queries: JoinSet<Result<LeaseTimeToLiveResponse, client::Error>>,
     /// Includes the revisions that are collected and not yet stored.
     head: Head,
+    /// At the revision of `head`, or at the next one.
+    state: State,
 }
 
 impl<'a> Archiver<'a> {
-    fn start(mut member: Member, codec: &'a Codec, stored: Option<Head>) -> Result<Self> {
-        let current = empty_archive(&mut member, codec)?;
-        let head = stored.unwrap_or_else(|| current.clone());
+    /// Continues after `head`, or after a gap. Fails with [`Diverged`] if the cluster has not had
+    /// the state of `head`.
+    fn start(mut member: Member, codec: &'a Codec, mut head: Head) -> Result<Self> {
         ensure!(
-            head.cluster_id == current.cluster_id,
+            head.cluster_id == member.cluster_id,
             "the archive is of cluster {}, expected {}; use another directory",
             head.cluster_id,
-            current.cluster_id
+            member.cluster_id
         );
-        ensure!(
-            head.revision <= current.revision,
-            "the archive ends at revision {}, the cluster at {}: {DIVERGED}",
-            head.revision,
-            current.revision
-        );
-        // The last archived revision is received again, to be compared.
-        let from = head.revision.saturating_add(head.digest.is_none().into());
-        let watch = Watch::start(&mut member, from)?;
+        let (current, end) = (member.revision()?, Point::from(&head));
+        end.check(codec, current, |_| Ok(None))?;
+        let next = head.revision.saturating_add(1);
+        // Before the keys are read, so that events get their times meanwhile.
+        let mut watch = Watch::start(&mut member, next)?;
+        let mut state = member.state_at(head.revision)?;
+        if let Some(state) = &state {
+            end.check(codec, current, |_| Ok(Some(state.sum())))?;
+            if head.state.is_none() {
+                check_last_events(&mut member, codec, &head)?;
+            }
+            head.state = Some(codec.state_digest(state.sum()));
+        } else {
+            // A compaction at the next revision has lost nothing.
+            state = member.state_at(next)?;
+        }
+        let state = match state {
+            Some(state) => state,
+            None => {
+                // The revisions after a gap need a new snapshot, so there is no use for older ones.
+                head = empty_archive(&mut member, codec)?;
+                watch = Watch::start(&mut member, head.revision.saturating_add(1))?;
+                let state = member.state_at(head.revision)?.context(
+                    "the cluster was compacted while its keys were read; let compactions keep the revisions of some minutes",
+                )?;
+                eprintln!(
+                    "the archive lacks the revisions {next} to {}, because the cluster was compacted; save a new snapshot",
+                    head.revision
+                );
+                head.state = Some(codec.state_digest(state.sum()));
+                head.last_gap = Some(Gap {
+                    first_revision: next,
+                    last_revision: head.revision,
+                });
+                state
+            }
+        };
         Ok(Self {
             member,
             codec,
             watch,
             lease_queries: JoinSet::new(),
             head,
+            state,
         })
     }
 
-    /// Collects all revisions that are made until `due`, or as many as fit into a segment.
-    fn collect(&mut self, due: Instant) -> Result<Segment> {
+    /// Collects all revisions that are made until `due`, or as many as fit into a segment. Also
+    /// returns whether a compaction has ended the watch.
+    fn collect(&mut self, due: Instant) -> Result<(Segment, bool)> {
         let mut segment = Segment {
             cluster_id: self.head.cluster_id.clone(),
             after_us: self.head.time.as_microsecond(),
             ..Segment::default()
         };
-        let mut bytes = 0;
+        let (mut bytes, mut is_compacted, mut last_response) = (0, false, due);
         // The time and the result of the linearizable read.
         let mut goal = None;
         // A segment that is half full is ended, so that the goal is reached under high load too.
-        while bytes < SEGMENT_BYTES {
+        while bytes < SEGMENT_BYTES && !is_compacted {
             if goal.is_none() && (Instant::now() >= due || bytes >= SEGMENT_BYTES / 2) {
                 goal = Some((Timestamp::now(), self.member.revision()?));
+                last_response = Instant::now();
             }
-            let next = match goal {
+            let deadline = match goal {
                 Some((time, revision)) if self.head.revision >= revision => {
                     self.head.time = time;
                     break;
                 }
-                Some(_) => {
-                    let next = self.watch.next(Instant::now() + STREAM_TIMEOUT)?;
-                    Some(next.context("the watch delivers no events")?)
-                }
-                None => self.watch.next(due)?,
+                Some(_) => Instant::now() + CALL_TIMEOUT,
+                None => due,
             };
-            let Some((response, received)) = next else {
+            let Some((response, received)) = self.watch.next(deadline)? else {
+                if goal.is_some() {
+                    // The member may have stopped to answer.
+                    self.member.revision()?;
+                    let is_patient = last_response.elapsed() < STREAM_TIMEOUT;
+                    ensure!(is_patient, "the watch delivers no events");
+                }
                 continue;
             };
-            if response.compact_revision > 0 {
-                self.continue_after_compaction(response.compact_revision)?;
-                break;
-            }
+            last_response = Instant::now();
+            is_compacted = response.compact_revision > 0;
             ensure!(
-                !response.canceled,
+                is_compacted || !response.canceled,
                 "the member canceled the watch: {}",
                 response.cancel_reason
             );
             bytes += response.encoded_len();
             // Without `fragment`, the events of a revision are in one response.
-            for events in response
-                .events
-                .chunk_by(|a, b| revision_of(a) == revision_of(b))
-            {
+            for events in by_revision(&response.events) {
                 self.add(&mut segment, events, received)?;
             }
         }
         self.await_leases(&mut segment, 0)?;
-        if let Some(last) = segment.transactions.last()
-            && last.revision == self.head.revision
-        {
-            self.head.digest = Some(digest(self.codec, &last.events));
-        }
-        Ok(segment)
+        segment.ended_leases.sort_unstable();
+        segment.until_us = self.head.time.as_microsecond();
+        self.head.end_with(self.codec, &segment);
+        Ok((segment, is_compacted))
     }
 
     fn add(&mut self, segment: &mut Segment, events: &[Event], received: Timestamp) -> Result<()> {
         let revision = events.first().map_or(0, revision_of);
-        if revision == self.head.revision {
-            ensure!(
-                self.head.digest == Some(digest(self.codec, events)),
-                "revision {revision} differs from the archived one: {DIVERGED}"
-            );
-            return Ok(());
-        }
         let expected = self.head.revision.saturating_add(1);
         ensure!(
             revision == expected,
@@ -265,10 +345,12 @@ impl<'a> Archiver<'a> {
                 self.query_lease(id);
             }
         }
+        self.state.apply(events);
         segment.transactions.push(Transaction {
             revision,
             received_us: received.as_microsecond(),
             events: events.to_vec(),
+            state: Some(self.state.sum()),
         });
         self.head.revision = revision;
         Ok(())
@@ -291,29 +373,31 @@ impl<'a> Archiver<'a> {
             let lease = within(CALL_TIMEOUT, next)?.context("no lease is queried")???;
             if lease.granted_ttl > 0 {
                 segment.leases.insert(lease.id, lease.granted_ttl);
+            } else {
+                segment.ended_leases.push(lease.id);
             }
         }
         Ok(())
     }
+}
 
-    /// Records a gap, unless only archived revisions were compacted. The revisions after a gap need
-    /// a new snapshot, so the archive continues at the current one.
-    fn continue_after_compaction(&mut self, compacted: i64) -> Result<()> {
-        let first_revision = self.head.revision.saturating_add(1);
-        if compacted > first_revision {
-            self.head = empty_archive(&mut self.member, self.codec)?;
-            let last_revision = self.head.revision;
-            eprintln!(
-                "the archive lacks the revisions {first_revision} to {last_revision}, because the cluster was compacted at {compacted}; save a new snapshot"
-            );
-            self.head.last_gap = Some(Gap {
-                first_revision,
-                last_revision,
-            });
+/// A head of format 1 has no state, only the digest of its last events.
+fn check_last_events(member: &mut Member, codec: &Codec, head: &Head) -> Result<()> {
+    let Some(expected) = &head.digest else {
+        return Ok(());
+    };
+    let (revision, deadline) = (head.revision, Instant::now() + CALL_TIMEOUT);
+    let mut watch = Watch::start(member, revision)?;
+    // A compaction at this revision may have removed its events.
+    while let Some((response, _)) = watch.next(deadline)? {
+        if let Some(events) = by_revision(&response.events).next() {
+            let is_later = events.iter().any(|event| revision_of(event) > revision);
+            let is_equal = codec.events_digest(events) == *expected;
+            ensure!(is_later || is_equal, Diverged::Differs { revision });
+            break;
         }
-        self.watch = Watch::start(&mut self.member, self.head.revision.saturating_add(1))?;
-        Ok(())
     }
+    Ok(())
 }
 
 /// The head of an archive that starts now.
@@ -324,72 +408,15 @@ fn empty_archive(member: &mut Member, codec: &Codec) -> Result<Head> {
         start_revision: revision,
         revision,
         time,
-        digest: None,
-        last_gap: None,
-        older_gaps: Vec::new(),
         key_id: codec.key_id(),
+        ..Head::default()
     })
+}
+
+fn by_revision(events: &[Event]) -> impl Iterator<Item = &[Event]> {
+    events.chunk_by(|a, b| revision_of(a) == revision_of(b))
 }
 
 fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
-}
-
-fn digest(codec: &Codec, events: &[Event]) -> String {
-    let encoded: Vec<_> = events
-        .iter()
-        .map(Event::encode_length_delimited_to_vec)
-        .collect();
-    codec.digest(&encoded.concat())
-}
-
-/// A watch of all keys. A task receives its responses, so that an upload does not delay their times.
-struct Watch {
-    responses: mpsc::UnboundedReceiver<(WatchResponse, Timestamp, OwnedSemaphorePermit)>,
-    task: JoinHandle<Result<Infallible>>,
-}
-
-impl Watch {
-    fn start(member: &mut Member, start_revision: i64) -> Result<Self> {
-        let call = member.connection.exchange("/etcdserverpb.Watch/Watch");
-        let mut stream = within(CALL_TIMEOUT, call)?;
-        stream.send(&WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
-                key: "\0".into(),
-                range_end: "\0".into(),
-                start_revision,
-                ..WatchCreateRequest::default()
-            })),
-        })?;
-        let (sender, responses) = mpsc::unbounded_channel();
-        let task = tokio::spawn(async move {
-            let room = Arc::new(Semaphore::new(SEGMENT_BYTES));
-            loop {
-                let response: WatchResponse =
-                    stream.next().await?.context("the member ended the watch")?;
-                let received = Timestamp::now();
-                let bytes = size_of::<WatchResponse>() + response.encoded_len();
-                let permit = room
-                    .clone()
-                    .acquire_many_owned(bytes.min(SEGMENT_BYTES) as u32);
-                sender.send((response, received, permit.await?))?;
-            }
-        });
-        Ok(Self { responses, task })
-    }
-
-    /// The next response and its time; `None` at the deadline.
-    fn next(&mut self, deadline: Instant) -> Result<Option<(WatchResponse, Timestamp)>> {
-        match wait(tokio::time::timeout_at(deadline, self.responses.recv())) {
-            Ok(Some((response, received, _))) => Ok(Some((response, received))),
-            Ok(None) => match wait(&mut self.task)?? {},
-            Err(_) => Ok(None),
-        }
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use jiff::Timestamp;
 
+use crate::history::History;
 use crate::layout::{Directory, Gap, Head};
 use crate::progress::Progress;
 use crate::store::Store;
@@ -25,7 +26,9 @@ const OLDER_GAPS_MAX: usize = 16;
 /// Searches run on another thread, so that they delay no upload.
 pub(crate) struct Audit {
     store: Arc<Store>,
-    directory: Directory,
+    base: Directory,
+    /// The number of the history that is searched.
+    history: u32,
     due: Instant,
     running: Option<JoinHandle<Result<Findings>>>,
     found: Option<Findings>,
@@ -33,18 +36,20 @@ pub(crate) struct Audit {
 
 struct Findings {
     started: Instant,
-    /// When the newest snapshot was taken that has both its objects.
+    last_history: u32,
+    /// When the newest snapshot was taken that has both its objects, in any history.
     snapshot_time: Option<Timestamp>,
-    /// The last gap after that snapshot.
+    /// The last gap after the newest snapshot of this history.
     gap: Option<Gap>,
     older_gaps: Vec<Gap>,
 }
 
 impl Audit {
-    pub(crate) fn new(store: Arc<Store>, directory: Directory) -> Self {
+    pub(crate) fn new(store: Arc<Store>, base: Directory) -> Self {
         Self {
             store,
-            directory,
+            base,
+            history: 0,
             due: Instant::now(),
             running: None,
             found: None,
@@ -52,21 +57,34 @@ impl Audit {
     }
 
     /// Starts a search if one is due, and adds the gaps of the last one to `head`. All revisions of
-    /// `head` must be stored.
-    pub(crate) fn poll(&mut self, head: &mut Head, progress: &Progress) {
+    /// `head` must be stored. Fails if a backup has begun a later history.
+    pub(crate) fn poll(
+        &mut self,
+        history: &History,
+        head: &mut Head,
+        progress: &Progress,
+    ) -> Result<()> {
+        if history.number != self.history {
+            *self = Self::new(self.store.clone(), self.base.clone());
+            self.history = history.number;
+        }
         if self.running.is_none() && Instant::now() >= self.due {
             self.due = Instant::now() + INTERVAL;
-            let (store, directory, head) =
-                (self.store.clone(), self.directory.clone(), head.clone());
+            let (store, base) = (self.store.clone(), self.base.clone());
+            let (history, head) = (history.clone(), head.clone());
             let runtime = tokio::runtime::Handle::current();
             self.running = Some(std::thread::spawn(move || {
                 let _entered = runtime.enter();
-                search(&store, &directory, &head)
+                search(&store, &base, &history, &head)
             }));
         }
         let ended = self.running.take_if(|thread| thread.is_finished());
         match ended.and_then(|thread| thread.join().ok()) {
             Some(Ok(found)) => {
+                ensure!(
+                    found.last_history <= history.number,
+                    "a backup has begun a later history"
+                );
                 progress.audited(found.started, found.snapshot_time);
                 self.found = Some(found);
             }
@@ -77,7 +95,9 @@ impl Audit {
             None => {}
         }
         // The findings are kept, because the write of the head may fail.
-        let Some(found) = &self.found else { return };
+        let Some(found) = &self.found else {
+            return Ok(());
+        };
         head.older_gaps.clone_from(&found.older_gaps);
         if let Some(gap) = &found.gap
             && gap.last_revision > head.start_revision
@@ -89,17 +109,23 @@ impl Audit {
             head.start_revision = gap.last_revision;
             head.last_gap = Some(gap.clone());
         }
+        Ok(())
     }
 }
 
-fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Findings> {
+fn search(store: &Store, base: &Directory, own: &History, head: &Head) -> Result<Findings> {
     // The retention deletes a manifest before its segments, so in this order they never seem lost.
-    let segments = directory.segment_revisions(store)?;
+    let segments = own.directory.segment_revisions(store)?;
     let started = Instant::now();
-    let manifests = directory.manifests(store)?.into_iter().flatten();
-    let complete: Vec<_> = manifests
-        .filter_map(|(manifest, is_complete)| is_complete.then_some(manifest))
-        .collect();
+    let (mut complete, mut snapshot_time, mut last_history) = (Vec::new(), None, 0);
+    for history in History::all(store, base)? {
+        let manifests = history.directory.manifests(store)?.into_iter().flatten();
+        for (manifest, _) in manifests.filter(|(_, is_complete)| *is_complete) {
+            snapshot_time = snapshot_time.max(Some(manifest.time));
+            complete.extend((history.number == own.number).then_some(manifest));
+        }
+        last_history = history.number;
+    }
     let revisions = || complete.iter().map(|manifest| manifest.revision);
     let (mut older_gaps, mut gap) = (Vec::new(), None);
     if let Some((oldest, newest)) = revisions().min().zip(revisions().max()) {
@@ -117,7 +143,8 @@ fn search(store: &Store, directory: &Directory, head: &Head) -> Result<Findings>
     }
     Ok(Findings {
         started,
-        snapshot_time: complete.iter().map(|manifest| manifest.time).max(),
+        last_history,
+        snapshot_time,
         gap,
         older_gaps,
     })

@@ -3,13 +3,19 @@
 use std::io::{self, Cursor, Read};
 
 use anyhow::{Result, ensure};
-use flate2::Compression;
-use flate2::read::{GzEncoder, MultiGzDecoder};
+use api::mvccpb::Event;
+use flate2::read::MultiGzDecoder;
+use flate2::{Compression, GzBuilder};
+use prost::Message as _;
 use ring::digest::{Context, Digest, SHA256};
 
 use crate::encryption::{Key, MAGIC};
 
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+
+/// The gzip comment of a snapshot whose manifest and head have a `mac`. Without it, removing that
+/// field would make them objects of format 1, which need none.
+const MACS: &[u8] = b"mac";
 
 /// The possible ends of an object's key.
 pub(crate) const EXTENSIONS: [&str; 2] = ["gz", "gz.enc"];
@@ -34,12 +40,47 @@ impl Codec {
         }
     }
 
+    pub(crate) fn events_digest(&self, events: &[Event]) -> String {
+        let encoded = events
+            .iter()
+            .flat_map(Event::encode_length_delimited_to_vec);
+        self.digest(&encoded.collect::<Vec<u8>>())
+    }
+
+    /// The form of a state in the objects that are not encrypted.
+    pub(crate) fn state_digest(&self, sum: u64) -> String {
+        self.digest(format!("state {sum:016x}").as_bytes())
+    }
+
     pub(crate) fn encode<'a>(&self, source: impl Read + 'a) -> Result<Box<dyn Read + 'a>> {
-        let compressed = GzEncoder::new(source, Compression::fast());
+        self.encode_announcing(source, false)
+    }
+
+    /// With `macs` and a key, [`Codec::announces_macs`] holds for the result.
+    pub(crate) fn encode_announcing<'a>(
+        &self,
+        source: impl Read + 'a,
+        macs: bool,
+    ) -> Result<Box<dyn Read + 'a>> {
+        let header = match macs && self.0.is_some() {
+            true => GzBuilder::new().comment(MACS),
+            false => GzBuilder::new(),
+        };
+        let compressed = header.read(source, Compression::fast());
         Ok(match &self.0 {
             Some(key) => Box::new(key.encrypt(compressed)?),
             None => Box::new(compressed),
         })
+    }
+
+    /// Reads the beginning of an object, and fails if it needs another key.
+    pub(crate) fn announces_macs(&self, source: impl Read) -> Result<bool> {
+        let Some(key) = &self.0 else {
+            return self.decode(source).map(|_| false);
+        };
+        let mut decoder = MultiGzDecoder::new(key.decrypt(source)?);
+        decoder.read_exact(&mut [0])?;
+        Ok(decoder.header().and_then(|header| header.comment()) == Some(MACS))
     }
 
     /// Without a key, this also accepts an object that is not compressed, as etcdctl writes it.
@@ -53,7 +94,7 @@ impl Codec {
             .read_to_end(&mut start)?;
         ensure!(
             start != MAGIC,
-            "the object is encrypted; set the encryption key"
+            "the object is encrypted; set the encryption key in store.encryptionSecretName"
         );
         let is_compressed = start.starts_with(GZIP_MAGIC);
         let whole = Cursor::new(start).chain(source);

@@ -9,15 +9,28 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backend::{Backend, Committer, Writer};
-use mvcc::{Mvcc, MvccWriter};
+use mvcc::{Mvcc, MvccWriter, RangeOptions, ReadView as _};
 use platform::RealDisk;
 
 use crate::codec::{Hashing, hex};
 use crate::progress::Progress;
+use crate::state::State;
 use crate::store::Store;
 
 const CHECKSUM_BYTES: usize = 32;
 const WRITE_BYTES: usize = 1 << 20;
+
+/// The error for a stored object that is not the expected one.
+#[derive(Debug)]
+pub(crate) struct WrongObject(String);
+
+impl std::error::Error for WrongObject {}
+
+impl std::fmt::Display for WrongObject {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
 
 /// An open database. Nothing is written to its file before [`Database::commit`].
 pub(crate) struct Database {
@@ -64,10 +77,8 @@ impl Database {
         progress: &Progress,
     ) -> Result<Self> {
         progress.step("downloading the snapshot");
-        let object = store.get(key)?.with_context(|| {
-            format!("the store has no object {key}; check the key, or use another backup")
-        })?;
-        let size = object.size;
+        let object = store.get_snapshot(key)?;
+        let size = object.size();
         let mut stored = Hashing::new(progress.reading(object, size));
         let decoded = store.codec.decode(&mut stored).and_then(|mut snapshot| {
             let mut output = create(file)?;
@@ -78,12 +89,36 @@ impl Database {
         let found = hex(stored.finish()?);
         ensure!(
             found.eq_ignore_ascii_case(sha256),
-            "the snapshot is damaged, truncated or another one: its SHA-256 is {found}, expected {sha256}; check the key, or use another backup"
+            WrongObject(format!(
+                "the snapshot is damaged, truncated or another one: its SHA-256 is {found}, expected {sha256}; check the key, or use another backup"
+            ))
         );
         decoded.context("cannot unpack the snapshot")?;
         progress.step("checking the database");
         remove_checksum(file)?;
         Self::open(file)
+    }
+
+    /// Reads all keys at a revision; `None` if it is compacted.
+    pub(crate) fn state_at(&self, revision: i64) -> Result<Option<State>> {
+        State::read(|key, limit| {
+            let options = RangeOptions {
+                end: b"\0",
+                revision,
+                limit,
+                ..RangeOptions::key(&key)
+            };
+            match self.mvcc.range(&options) {
+                Err(mvcc::Error::Compacted) => Ok(None),
+                result => Ok(Some(result?.kvs)),
+            }
+        })
+    }
+
+    /// Reads all current keys.
+    pub(crate) fn state(&self) -> Result<State> {
+        let state = self.state_at(0)?;
+        state.context("the current revision of the snapshot is compacted")
     }
 
     pub(crate) fn size_bytes(&self) -> Result<u64> {

@@ -6,12 +6,13 @@ use anyhow::Result;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
+use crate::history::History;
 use crate::layout::{Directory, Head};
 use crate::store::{self, Store};
 
 /// An archive that was not written for this time has no archiver.
 const ABANDONED: SignedDuration = SignedDuration::from_hours(1);
-/// An archiver writes the head more often than this.
+/// An archiver writes the head more often than this, after its pause.
 const HEAD_AGE_MAX: SignedDuration = SignedDuration::from_secs(10);
 /// Enough for an archiver to stop and for its last head to exceed [`HEAD_AGE_MAX`].
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,16 +34,21 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<String> {
-    let (store, directory) = (Store::open(&flags.store)?, &flags.directory);
-    let (manifests, snapshots) = directory.attempts(&store, &flags.name)?;
-    // A manifest goes first, because it promises a complete snapshot.
-    store.delete(manifests)?;
-    store.delete(snapshots)?;
-    directory.delete_unfinished(&store, &flags.name);
-    let abandoned = flags.abandoned && !has_archiver(&store, directory)?;
-    let unneeded = unneeded_revisions(&store, directory, abandoned)?;
-    let count = unneeded.len();
-    store.delete(unneeded)?;
+    let store = Store::open(&flags.store)?;
+    let (mut histories, mut count) = (History::all(&store, &flags.directory)?.into_iter(), 0);
+    while let Some(History { directory, .. }) = histories.next() {
+        let (manifests, snapshots) = directory.attempts(&store, &flags.name)?;
+        // A manifest goes first, because it promises a complete snapshot.
+        store.delete(manifests)?;
+        store.delete(snapshots)?;
+        directory.delete_unfinished(&store, &flags.name);
+        // Only the last history can have an archiver.
+        let is_last = histories.len() == 0;
+        let abandoned = || Ok(!is_last || flags.abandoned && !has_archiver(&store, &directory)?);
+        let unneeded = unneeded_revisions(&store, &directory, abandoned)?;
+        count += unneeded.len();
+        store.delete(unneeded)?;
+    }
     Ok(format!(
         "deleted the snapshot {} and {count} objects of the archive",
         flags.name
@@ -51,10 +57,11 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
 
 /// A Pod may start long after its creation, when a schedule uses the directory again.
 fn has_archiver(store: &Store, directory: &Directory) -> Result<bool> {
-    let is_recent = |head: Head| Timestamp::now().duration_since(head.time) <= HEAD_AGE_MAX;
+    let is_recent =
+        |head: &Head| Timestamp::now().duration_since(head.time) <= HEAD_AGE_MAX + head.pause();
     let start = Instant::now();
-    while directory.read_head(store)?.is_some_and(is_recent) {
-        if start.elapsed() > STOP_TIMEOUT {
+    while let Some(head) = directory.read_head(store)?.filter(is_recent) {
+        if start.elapsed() > STOP_TIMEOUT + head.pause().unsigned_abs() {
             return Ok(true);
         }
         std::thread::sleep(POLL);
@@ -62,15 +69,17 @@ fn has_archiver(store: &Store, directory: &Directory) -> Result<bool> {
     Ok(false)
 }
 
+/// `abandoned` may wait for an archiver, so it is called only if the result depends on it.
 fn unneeded_revisions(
     store: &Store,
     directory: &Directory,
-    abandoned: bool,
+    abandoned: impl Fn() -> Result<bool>,
 ) -> Result<Vec<String>> {
     let head = directory.read_head(store)?;
     let is_old = |head: &Head| Timestamp::now().duration_since(head.time) > ABANDONED;
-    let abandoned = abandoned || head.as_ref().is_some_and(is_old);
     // Without a head, an archiver continues after the last segment.
+    let is_decisive = head.is_none() || directory.newest_manifests(store)?.is_empty();
+    let abandoned = head.as_ref().is_some_and(is_old) || is_decisive && abandoned()?;
     if head.is_none() && !abandoned {
         return Ok(Vec::new());
     }
@@ -87,6 +96,7 @@ fn unneeded_revisions(
             .collect(),
         None if abandoned => segments
             .map(|(_, key)| key)
+            .chain(directory.head_copies(store)?)
             .chain([directory.head()])
             .collect(),
         // A snapshot that is being saved may need them.

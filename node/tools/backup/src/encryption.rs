@@ -17,6 +17,8 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
+use crate::advice::read_secret;
+
 /// The last byte is the version of the format.
 pub(crate) const MAGIC: &[u8; 8] = b"QUORATE\x01";
 const SALT_BYTES: usize = 32;
@@ -31,8 +33,7 @@ pub(crate) struct Key(Vec<u8>);
 
 impl Key {
     pub(crate) fn read(file: &Path) -> Result<Self> {
-        let bytes = std::fs::read(file)
-            .with_context(|| format!("cannot read the encryption key {}", file.display()))?;
+        let bytes = read_secret(file, "the encryption key", "store.encryptionSecretName")?;
         ensure!(
             bytes.len() >= KEY_BYTES_MIN,
             "the encryption key has {} bytes, expected at least {KEY_BYTES_MIN}; create one with `head -c 32 /dev/urandom | base64`",
@@ -61,7 +62,7 @@ impl Key {
             .context("cannot read the header")?;
         let salt = header
             .strip_prefix(MAGIC)
-            .context("an encryption key is set, but the object is not encrypted")?;
+            .context("an encryption key is set, but the object is not encrypted; remove store.encryptionSecretName")?;
         self.chunks(source, salt, Direction::Decrypt)
     }
 

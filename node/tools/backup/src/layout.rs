@@ -1,19 +1,33 @@
 //! The keys and the contents of the objects in a store.
 
 use std::collections::BTreeMap;
+use std::io::Read as _;
 use std::ops::RangeInclusive;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use api::mvccpb::Event;
+use bytes::Bytes;
 use jiff::Timestamp;
+use prost::Message as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{EXTENSIONS, hex};
 use crate::encryption::random;
+use crate::signed::NotAuthentic;
 use crate::store::Store;
 
 const ATTEMPT_BYTES: usize = 4;
+
+/// The TTL in seconds that is recorded for a lease that ended before the archiver could query it.
+pub(crate) const UNKNOWN_TTL: i64 = 60;
+
+/// A segment ends with a whole response of a watch, which has at most 1 GiB. A larger one is
+/// rejected.
+const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (64 << 20);
+
+/// The revisions and the keys of segments.
+pub(crate) type Segments = Vec<(RangeInclusive<i64>, String)>;
 
 /// The name of a backup with a random suffix. An upload of a killed or unreachable Pod can arrive at
 /// any time, so no two attempts to save a backup may write to the same key.
@@ -47,6 +61,14 @@ impl Directory {
     pub(crate) fn of_snapshot(key: &str) -> Option<(Self, &str)> {
         let (directory, file) = key.rsplit_once("/snapshots/")?;
         Some((directory.into(), file.rsplit_once(".db.")?.0))
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    fn revisions(&self) -> String {
+        format!("{}/revisions", self.0)
     }
 
     fn snapshots(&self) -> String {
@@ -84,12 +106,37 @@ impl Directory {
         format!("{}/revisions/head.json", self.0)
     }
 
+    pub(crate) fn head_copy(&self, attempt: &str) -> String {
+        format!("{}/{attempt}.json", self.revisions())
+    }
+
+    pub(crate) fn head_copies(&self, store: &Store) -> Result<Vec<String>> {
+        Ok(self.after_head(store, i64::MAX)?.0)
+    }
+
+    /// The keys of the copies of the head, and the segments that begin at a revision or later.
+    pub(crate) fn after_head(&self, store: &Store, first: i64) -> Result<(Vec<String>, Segments)> {
+        let directory = self.revisions();
+        let keys = store.list_after(&directory, &format!("{directory}/{first:019}"))?;
+        let is_copy = |key: &&String| belongs_to("head", key.rsplit('/').next().unwrap_or(key));
+        let copies = keys.iter().filter(is_copy).cloned().collect();
+        let segment = |key: String| Some((revisions_of(&key)?, key));
+        Ok((copies, keys.into_iter().filter_map(segment).collect()))
+    }
+
     pub(crate) fn segment(&self, first: i64, last: i64, extension: &str) -> String {
         format!("{}/revisions/{first:019}-{last:019}.{extension}", self.0)
     }
 
     pub(crate) fn read_head(&self, store: &Store) -> Result<Option<Head>> {
         read_unless_damaged(store, &self.head(), "the archiver writes a new one")
+    }
+
+    /// The keys of the manifests, the last written one first.
+    pub(crate) fn newest_manifests(&self, store: &Store) -> Result<Vec<String>> {
+        let mut keys = store.list_newest_first(&self.snapshots())?;
+        keys.retain(|key| key.ends_with(".json"));
+        Ok(keys)
     }
 
     /// Each manifest, and whether its snapshot is stored with the right size; `None` if the manifest
@@ -109,7 +156,7 @@ impl Directory {
 
     /// The revisions and keys of all segments, in order. Segments overlap if an archiver was killed
     /// before it had written the head.
-    pub(crate) fn segments(&self, store: &Store) -> Result<Vec<(RangeInclusive<i64>, String)>> {
+    pub(crate) fn segments(&self, store: &Store) -> Result<Segments> {
         self.list_segments(store, |key| key)
     }
 
@@ -124,28 +171,31 @@ impl Directory {
         store: &Store,
         of_key: impl Fn(String) -> T,
     ) -> Result<Vec<(RangeInclusive<i64>, T)>> {
-        let with_revisions = |key: String, _| {
-            let (first, last) = key.rsplit_once('/')?.1.split_once('.')?.0.split_once('-')?;
-            let revisions: RangeInclusive<i64> = first.parse().ok()?..=last.parse().ok()?;
-            Some((revisions, of_key(key)))
-        };
-        let mut segments = store.list(&format!("{}/revisions", self.0), with_revisions)?;
+        let with_revisions = |key: String, _| Some((revisions_of(&key)?, of_key(key)));
+        let mut segments = store.list(&self.revisions(), with_revisions)?;
         segments.sort_by_key(|(revisions, _)| (*revisions.start(), *revisions.end()));
         Ok(segments)
     }
 }
 
+fn revisions_of(key: &str) -> Option<RangeInclusive<i64>> {
+    let (first, last) = key.rsplit_once('/')?.1.split_once('.')?.0.split_once('-')?;
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
 /// A damaged object counts as lost, so that it blocks neither the archiver nor deletions. No restore
 /// can use it either.
-fn read_unless_damaged<T: DeserializeOwned>(
+pub(crate) fn read_unless_damaged<T: DeserializeOwned>(
     store: &Store,
     key: &str,
     advice: &str,
 ) -> Result<Option<T>> {
     // Valid JSON with other fields may be that of a later version.
     let is_damaged = |error: &serde_json::Error| error.is_syntax() || error.is_eof();
-    match store.get_json(key) {
-        Err(error) if error.downcast_ref().is_some_and(is_damaged) => {
+    match store.get_signed(key) {
+        Err(error)
+            if error.is::<NotAuthentic>() || error.downcast_ref().is_some_and(is_damaged) =>
+        {
             eprintln!("ignoring a damaged object: {error:#}; {advice}");
             Ok(None)
         }
@@ -170,11 +220,33 @@ pub(crate) struct Manifest {
     pub(crate) cluster_id: String,
     /// The snapshot has no change that was made after this time.
     pub(crate) time: Timestamp,
+    #[serde(default)]
+    pub(crate) verification: Verification,
+    /// The digest of the state at `revision`; absent in format 1.
+    pub(crate) state: Option<String>,
+    #[serde(rename = "keyID")]
+    pub(crate) key_id: Option<String>,
+    /// Present if the encryption key authenticates this object.
+    #[serde(skip_serializing)]
+    pub(crate) mac: Option<String>,
+}
+
+/// How a snapshot was verified, after it was downloaded again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Verification {
+    /// As `Checksum`, and its keys have the member's hash.
+    #[default]
+    #[serde(rename = "HashKV")]
+    HashKv,
+    /// It has the member's checksum, and all its pages and records are valid. The methods of later
+    /// versions include that.
+    #[serde(other)]
+    Checksum,
 }
 
 /// The end of an archive. It shows whether the last segments are lost, and until when a cluster was
 /// idle.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Head {
     #[serde(rename = "clusterID")]
@@ -193,12 +265,20 @@ pub(crate) struct Head {
     pub(crate) older_gaps: Vec<Gap>,
     #[serde(rename = "keyID")]
     pub(crate) key_id: Option<String>,
+    /// The digest of the state at `revision`; absent in format 1.
+    pub(crate) state: Option<String>,
+    /// The time until the next head, if that is more than one interval.
+    #[serde(default)]
+    pub(crate) pause_ms: u32,
+    /// Present if the encryption key authenticates this object.
+    #[serde(skip_serializing)]
+    pub(crate) mac: Option<String>,
 }
 
 impl Head {
     /// A restore has one key for the snapshot and the revisions.
     pub(crate) fn check_key(&self, store: &Store) -> Result<()> {
-        anyhow::ensure!(
+        ensure!(
             self.key_id == store.codec.key_id(),
             "the archive in this directory has another encryption key; set the previous key again, or use a new prefix"
         );
@@ -208,7 +288,7 @@ impl Head {
 
 /// Revisions that are not in the archive: the cluster was compacted before they were read, or the
 /// store has lost them.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Gap {
     pub(crate) first_revision: i64,
@@ -228,6 +308,43 @@ pub(crate) struct Segment {
     /// The granted TTL of each lease in the events, by ID.
     #[prost(btree_map = "int64, int64", tag = "4")]
     pub(crate) leases: BTreeMap<i64, i64>,
+    /// All later revisions were made after this time; 0 in format 1.
+    #[prost(int64, tag = "5")]
+    pub(crate) until_us: i64,
+    /// The leases that have [`UNKNOWN_TTL`] because they had ended, in order.
+    #[prost(int64, repeated, tag = "6")]
+    pub(crate) ended_leases: Vec<i64>,
+}
+
+impl Segment {
+    pub(crate) fn read(store: &Store, key: &str) -> Result<Self> {
+        let object = store.get(key)?.context("it was deleted")?;
+        let mut bytes = Vec::new();
+        let size = store
+            .codec
+            .decode(object)?
+            .take(SEGMENT_BYTES_MAX)
+            .read_to_end(&mut bytes)?;
+        ensure!(
+            (1..SEGMENT_BYTES_MAX).contains(&(size as u64)),
+            "it is empty or too large"
+        );
+        Ok(Self::decode(Bytes::from(bytes))?)
+    }
+
+    /// Whether it has format 2.
+    pub(crate) fn has_states(&self) -> bool {
+        self.transactions
+            .first()
+            .is_some_and(|one| one.state.is_some())
+    }
+
+    /// The TTL of a lease, if the archiver could query it. Format 1 does not record that.
+    pub(crate) fn known_ttl(&self, id: i64) -> Option<i64> {
+        let is_known = self.has_states() && self.ended_leases.binary_search(&id).is_err();
+        let ttl = self.leases.get(&id).copied();
+        ttl.filter(|ttl| is_known || *ttl != UNKNOWN_TTL)
+    }
 }
 
 /// The changes of one revision.
@@ -240,6 +357,9 @@ pub(crate) struct Transaction {
     pub(crate) received_us: i64,
     #[prost(message, repeated, tag = "3")]
     pub(crate) events: Vec<Event>,
+    /// The sum of the state after the events; absent in format 1.
+    #[prost(fixed64, optional, tag = "4")]
+    pub(crate) state: Option<u64>,
 }
 
 #[cfg(test)]

@@ -12,21 +12,30 @@
 //!
 //! The commands are synchronous, because compression and the database are. One more thread drives
 //! the connections. `docs/formats.md` specifies the objects.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
+mod advice;
 mod archive;
 mod audit;
 mod codec;
 mod database;
 mod delete;
+mod download;
 mod encryption;
+mod head;
+mod history;
 mod layout;
+mod leases;
 mod member;
 mod progress;
 mod replay;
 mod restore;
 mod save;
+mod signed;
+mod state;
 mod store;
+mod target;
+mod watch;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -90,6 +99,7 @@ fn main() -> ExitCode {
 }
 
 fn run(flags: &Flags) -> Result<String> {
+    hide_files_from_others();
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -115,6 +125,14 @@ fn run(flags: &Flags) -> Result<String> {
         Command::Restore(flags) => restore::run(flags, &progress),
         Command::Delete(flags) => delete::run(flags),
     }
+}
+
+/// The library creates the files of a volume with the default mode. The group keeps its access,
+/// because the Pod of a restore may run as another user.
+#[expect(unsafe_code, reason = "std has no umask")]
+fn hide_files_from_others() {
+    // SAFETY: umask takes an integer, accesses no memory, and cannot fail.
+    unsafe { libc::umask(0o027) };
 }
 
 /// Blocks the main thread on a future.

@@ -7,6 +7,7 @@ use api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use clap::Args;
 use client::{Connection, Security};
 
+use crate::state::State;
 use crate::wait;
 
 /// Time for a connection or a small request. Then the next member is tried.
@@ -14,6 +15,11 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for the next message of a stream that is known to have one.
 pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// During a long call, the member must answer a small one within this time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const RANGE: &str = "/etcdserverpb.KV/Range";
 
 #[derive(Debug, Args)]
 #[group(id = "member_flags")]
@@ -28,28 +34,34 @@ pub(crate) struct Flags {
     tls: cli::TlsFlags,
 }
 
+/// The endpoints, in the order in which they are tried.
+pub(crate) struct Endpoints<'a> {
+    flags: &'a Flags,
+    /// The one after the last connection, whose member may be the cause of an error.
+    next: usize,
+}
+
+#[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) connection: Connection,
     pub(crate) endpoint: String,
     pub(crate) cluster_id: String,
 }
 
-impl Member {
-    /// Connects to a member that has applied all acknowledged writes. Each attempt starts with
-    /// another endpoint.
-    pub(crate) fn connect(flags: &Flags, attempt: usize) -> Result<Self> {
-        let tls = flags.tls.clone();
+impl<'a> Endpoints<'a> {
+    pub(crate) fn new(flags: &'a Flags) -> Self {
+        Self { flags, next: 0 }
+    }
+
+    /// Connects to a member that has applied all acknowledged writes.
+    pub(crate) fn connect(&mut self) -> Result<Member> {
+        let (flags, tls) = (self.flags, self.flags.tls.clone());
         let security = Security::new(tls.cacert, tls.cert, tls.key, tls.insecure_skip_tls_verify)?;
-        let count = flags.endpoints.len();
         let mut errors = Vec::new();
-        for endpoint in flags
-            .endpoints
-            .iter()
-            .cycle()
-            .skip(attempt % count)
-            .take(count)
-        {
-            match Self::open(endpoint, &security, flags.cluster_id.as_deref()) {
+        for _ in &flags.endpoints {
+            let endpoint = &flags.endpoints[self.next];
+            self.next = (self.next + 1) % flags.endpoints.len();
+            match Member::open(endpoint, &security, flags.cluster_id.as_deref()) {
                 Ok(member) => return Ok(member),
                 Err(error) => errors.push(format!("{endpoint}: {error:#}")),
             }
@@ -59,7 +71,9 @@ impl Member {
             errors.join("; ")
         )
     }
+}
 
+impl Member {
     fn open(endpoint: &str, security: &Security, expected: Option<&str>) -> Result<Self> {
         let endpoint = security.endpoint(endpoint);
         let mut connection = within(CALL_TIMEOUT, Connection::open_with(&endpoint, security))?;
@@ -80,15 +94,69 @@ impl Member {
     pub(crate) fn revision(&mut self) -> Result<i64> {
         Ok(linearizable_read(&mut self.connection)?.revision)
     }
+
+    /// Reads all keys at a revision that this member has applied; `None` if it is compacted.
+    pub(crate) fn state_at(&self, revision: i64) -> Result<Option<State>> {
+        let mut connection = self.connection.clone();
+        State::read(|key, limit| {
+            let request = RangeRequest {
+                key,
+                range_end: "\0".into(),
+                limit,
+                revision,
+                serializable: true,
+                ..RangeRequest::default()
+            };
+            let call = async {
+                match connection.unary::<RangeResponse>(RANGE, &request).await {
+                    Err(client::Error::Status { text, .. }) if text.contains("compacted") => {
+                        Ok(None)
+                    }
+                    result => result.map(|response| Some(response.kvs)),
+                }
+            };
+            self.while_alive(STREAM_TIMEOUT, call)
+        })
+    }
+
+    /// Waits for a call that may take long, but not for a member that has stopped to answer.
+    pub(crate) fn while_alive<T>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<T, client::Error>>,
+    ) -> Result<T> {
+        let silence = async {
+            let (mut connection, request) = (self.connection.clone(), small_read(true));
+            loop {
+                tokio::time::sleep(CALL_TIMEOUT).await;
+                let probe = connection.unary::<RangeResponse>(RANGE, &request);
+                if tokio::time::timeout(PROBE_TIMEOUT, probe).await.is_err() {
+                    return client::Error::Broken(format!("{} does not answer", self.endpoint));
+                }
+            }
+        };
+        within(timeout, async {
+            tokio::select! {
+                biased;
+                result = call => result,
+                error = silence => Err(error),
+            }
+        })
+    }
+}
+
+fn small_read(serializable: bool) -> RangeRequest {
+    RangeRequest {
+        key: "\0".into(),
+        count_only: true,
+        serializable,
+        ..RangeRequest::default()
+    }
 }
 
 fn linearizable_read(connection: &mut Connection) -> Result<ResponseHeader> {
-    let request = RangeRequest {
-        key: "\0".into(),
-        count_only: true,
-        ..RangeRequest::default()
-    };
-    let call = connection.unary::<RangeResponse>("/etcdserverpb.KV/Range", &request);
+    let request = small_read(false);
+    let call = connection.unary::<RangeResponse>(RANGE, &request);
     within(CALL_TIMEOUT, call)?
         .header
         .context("the response has no header")

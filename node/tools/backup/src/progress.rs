@@ -29,6 +29,7 @@ struct State {
     done: u64,
     total: u64,
     head: Option<Head>,
+    history: u32,
     audit: Option<(Instant, Option<Timestamp>)>,
 }
 
@@ -54,8 +55,9 @@ impl Progress {
         Counting(source, self.clone())
     }
 
-    pub(crate) fn archived(&self, head: &Head) {
-        self.0.lock().head = Some(head.clone());
+    pub(crate) fn archived(&self, history: u32, head: &Head) {
+        let mut state = self.0.lock();
+        (state.history, state.head) = (history, Some(head.clone()));
     }
 
     /// Records when the snapshots were listed, and the time of the newest complete one.
@@ -98,8 +100,9 @@ impl Progress {
         let audit = state.audit.map(|(started, snapshot_time)| {
             json!({"ageSeconds": started.elapsed().as_secs(), "snapshotTime": snapshot_time})
         });
-        json!({"message": message, "archive": state.head, "lagSeconds": lag, "audit": audit})
-            .to_string()
+        json!({"message": message, "archive": state.head, "lagSeconds": lag, "audit": audit,
+            "history": state.history})
+        .to_string()
     }
 }
 

@@ -1,30 +1,32 @@
 //! Applies archived revisions to a snapshot, up to a revision or a time.
 //!
 //! The target is reached exactly, or the replay fails: it never skips a revision or ends early.
+//! After each revision the keys must have the state that the archiver has recorded, so the result
+//! is never a mixture of two histories. Segments of format 1 have no states. For them the replay
+//! relies on the versions of the keys, and on the revisions that the snapshot has too.
 
-use std::collections::HashMap;
-use std::io::Read as _;
+use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::leasepb::Lease;
+use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
-use backend::Bucket;
-use bytes::Bytes;
 use jiff::Timestamp;
-use mvcc::{COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS};
+use mvcc::{COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, Mvcc};
 use prost::Message as _;
 
 use crate::database::Database;
-use crate::layout::{Directory, Head, Manifest, Segment, Transaction};
+use crate::history::Point;
+use crate::layout::{Directory, Manifest, Segment, Segments, Transaction};
+use crate::leases::Leases;
 use crate::progress::Progress;
+use crate::state::State;
 use crate::store::Store;
 
 /// A time is rejected if the result could lack a revision that was made more than this before it.
-const UNCERTAINTY_US_MAX: i64 = 10_000_000;
+pub(crate) const UNCERTAINTY_US_MAX: i64 = 10_000_000;
 
-/// A segment ends with a whole response of a watch, which has at most 1 GiB. A larger one is
-/// rejected.
-const SEGMENT_BYTES_MAX: u64 = (1 << 30) + (64 << 20);
+/// Segments of format 1 from before the snapshot that are compared with it.
+const OVERLAP_SEGMENTS_MAX: usize = 64;
 
 /// Changes stay in memory until they have this size.
 const COMMIT_BYTES: u64 = 8 << 20;
@@ -33,100 +35,20 @@ const COMMIT_BYTES: u64 = 8 << 20;
 /// history fits into the volume and the quota.
 const COMPACT_DIVISOR: u64 = 4;
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Target {
-    Revision(i64),
-    Time(Timestamp),
-    Latest,
-}
-
-/// The ID and the TTL of the lease of each key that the replay has written.
-type Leased = HashMap<Vec<u8>, (i64, i64)>;
-
 /// The part of an archive that a restore needs.
 pub(crate) struct Replay {
-    directory: Directory,
-    cluster_id: String,
+    pub(crate) directory: Directory,
+    pub(crate) manifest: Manifest,
+    /// The head, if the target depends on it.
+    pub(crate) end: Option<Point>,
     /// The replay ends at this revision, or earlier at `time`.
-    last: i64,
-    time: Option<Timestamp>,
+    pub(crate) last: i64,
+    pub(crate) time: Option<Timestamp>,
     /// The result is the state of this time, or of that of the last applied revision if it is later.
-    state_at: Timestamp,
+    pub(crate) state_at: Timestamp,
 }
 
 impl Replay {
-    /// Checks that the target is between the snapshot with this key and the end of its archive.
-    pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Self> {
-        const NO_ARCHIVE: &str = "there is no archive of revisions for this snapshot; restore it without a revision or a time";
-        let (directory, attempt) = Directory::of_snapshot(key).context(NO_ARCHIVE)?;
-        let manifest = directory.manifest(attempt);
-        let manifest: Manifest = store.get_json(&manifest)?.with_context(|| {
-            format!("{manifest} is missing, so the archive cannot be applied to this snapshot; use another backup, or restore this one without a revision or a time")
-        })?;
-        let ends = directory
-            .segments(store)?
-            .into_iter()
-            .map(|(revisions, _)| *revisions.end());
-        let end = ends.fold(manifest.revision, i64::max);
-        // A revision can be restored without the head.
-        let read_head = || -> Result<Head> {
-            let head = directory.read_head(store)?.with_context(|| {
-                let lost = format!("{} is missing or damaged", directory.head());
-                match end > manifest.revision {
-                    true => format!("{lost}, so the end of the archive is unknown; its segments reach revision {end}, so restore with `revision: {end}` or --revision={end}"),
-                    false => format!("{NO_ARCHIVE} ({lost})"),
-                }
-            })?;
-            check_cluster(&head.cluster_id, &manifest.cluster_id)?;
-            Ok(head)
-        };
-        let (last, time, state_at) = match target {
-            Target::Latest => {
-                let head = read_head()?;
-                ensure!(
-                    manifest.time.as_microsecond() - head.time.as_microsecond()
-                        <= UNCERTAINTY_US_MAX,
-                    "the archive ends at {}, before the snapshot was taken; restore the snapshot alone",
-                    head.time
-                );
-                (end.max(head.revision), None, head.time.max(manifest.time))
-            }
-            Target::Revision(revision) => {
-                ensure!(
-                    revision >= manifest.revision,
-                    "revision {revision} is before the snapshot, which has revision {}; use an older backup",
-                    manifest.revision
-                );
-                ensure!(
-                    revision <= end,
-                    "the archive ends at revision {end}, before revision {revision}"
-                );
-                (revision, None, manifest.time)
-            }
-            Target::Time(time) => {
-                let head = read_head()?;
-                ensure!(
-                    time >= manifest.time,
-                    "{time} is before the snapshot, which was taken at {}; use an older backup",
-                    manifest.time
-                );
-                ensure!(
-                    time <= head.time,
-                    "the archive ends at {}, before {time}",
-                    head.time
-                );
-                (end.max(head.revision), Some(time), time)
-            }
-        };
-        Ok(Self {
-            directory,
-            cluster_id: manifest.cluster_id,
-            last,
-            time,
-            state_at,
-        })
-    }
-
     /// Returns the time at which the cluster had the resulting state.
     pub(crate) fn run(
         &self,
@@ -137,20 +59,29 @@ impl Replay {
         progress.step("applying archived revisions");
         let mut state_at = self.state_at;
         let first = database.mvcc.revision();
-        let mut leased = Leased::new();
+        ensure!(
+            first == self.manifest.revision,
+            "the snapshot has revision {first}, its manifest {}; restore it without a revision or a time",
+            self.manifest.revision
+        );
+        let segments = self.directory.segments(store)?;
+        if self.last > first {
+            check_overlap(store, &segments, &database.mvcc)?;
+        }
+        let (mut state, mut leases) = (database.state()?, Leases::default());
         let (mut uncommitted, mut uncompacted) = (0, 0);
-        for (revisions, key) in self.directory.segments(store)? {
+        for (revisions, key) in segments {
             let current = database.mvcc.revision();
             if *revisions.end() <= current || current >= self.last {
                 continue;
             }
             progress.advance(current.abs_diff(first), self.last.abs_diff(first));
-            let segment = read_segment(store, &key).with_context(|| {
+            let segment = Segment::read(store, &key).with_context(|| {
                 format!(
                     "the archive can be restored only up to revision {current}: cannot read {key}"
                 )
             })?;
-            check_cluster(&segment.cluster_id, &self.cluster_id)?;
+            check_cluster(&segment.cluster_id, &self.manifest.cluster_id)?;
             for transaction in &segment.transactions {
                 let current = database.mvcc.revision();
                 if transaction.revision <= current || current >= self.last {
@@ -160,9 +91,17 @@ impl Replay {
                 if let Some(time) = self.time
                     && is_after(time, &segment, transaction)?
                 {
-                    return add_leases(database, leased).map(|()| state_at);
+                    // Nothing has shown yet that the times of this archive are those of the snapshot's history.
+                    if current == first {
+                        advance(&mut state, transaction)?;
+                    }
+                    return leases.write(&mut database.writer).map(|()| state_at);
                 }
-                apply(database, &segment, transaction, &mut leased)?;
+                apply(database, transaction)?;
+                advance(&mut state, transaction)?;
+                for event in &transaction.events {
+                    leases.record(&segment, event);
+                }
                 state_at = state_at.max(Timestamp::from_microsecond(transaction.received_us)?);
             }
             uncommitted += segment.encoded_len() as u64;
@@ -176,11 +115,17 @@ impl Replay {
             }
         }
         check_complete(database.mvcc.revision(), self.last)?;
-        add_leases(database, leased).map(|()| state_at)
+        if let Some(end) = &self.end
+            && end.revision == self.last
+        {
+            let result = end.check(&store.codec, self.last, |_| Ok(Some(state.sum())));
+            result.ok().with_context(|| foreign(self.last))?;
+        }
+        leases.write(&mut database.writer).map(|()| state_at)
     }
 }
 
-fn check_cluster(found: &str, expected: &str) -> Result<()> {
+pub(crate) fn check_cluster(found: &str, expected: &str) -> Result<()> {
     ensure!(
         found == expected,
         "the archive is of cluster {found}, expected {expected} as in the snapshot"
@@ -214,34 +159,61 @@ fn is_after(time: Timestamp, segment: &Segment, transaction: &Transaction) -> Re
     Ok(true)
 }
 
-fn read_segment(store: &Store, key: &str) -> Result<Segment> {
-    let object = store.get(key)?.context("it was deleted")?;
-    let mut bytes = Vec::new();
-    let size = store
-        .codec
-        .decode(object)?
-        .take(SEGMENT_BYTES_MAX)
-        .read_to_end(&mut bytes)?;
-    ensure!(
-        (1..SEGMENT_BYTES_MAX).contains(&(size as u64)),
-        "it is empty or too large"
-    );
-    Ok(Segment::decode(Bytes::from(bytes))?)
+fn foreign(revision: i64) -> String {
+    format!(
+        "revision {revision} of the archive does not continue this snapshot: they are of different histories, as after a rollback of the volumes; use another backup, or restore this one without a revision or a time"
+    )
 }
 
-fn apply(
-    database: &mut Database,
-    segment: &Segment,
-    transaction: &Transaction,
-    leased: &mut Leased,
-) -> Result<()> {
-    let foreign = || {
-        format!(
-            "revision {} of the archive does not continue this snapshot; use another backup",
-            transaction.revision
-        )
-    };
+/// Compares the snapshot with the segments of format 1 that lead up to it. The restore does not
+/// need them, so they may be missing or damaged.
+fn check_overlap(store: &Store, segments: &Segments, mvcc: &Mvcc) -> Result<()> {
+    let mut wanted = mvcc.revision();
+    for _ in 0..OVERLAP_SEGMENTS_MAX {
+        let found = segments.iter().rfind(|(range, _)| range.contains(&wanted));
+        let Some((revisions, key)) = found else { break };
+        let segment = Segment::read(store, key).ok();
+        let Some(segment) = segment.filter(|segment| !segment.has_states()) else {
+            break;
+        };
+        for transaction in &segment.transactions {
+            if (1..=wanted).contains(&transaction.revision) {
+                ensure!(has_had(mvcc, transaction)?, foreign(transaction.revision));
+            }
+        }
+        wanted = revisions.start().saturating_sub(1);
+    }
+    Ok(())
+}
 
+/// Whether a database may have had a transaction. A compaction hides the keys that changed since.
+fn has_had(mvcc: &Mvcc, transaction: &Transaction) -> Result<bool> {
+    let (revision, mut last_events) = (transaction.revision, BTreeMap::new());
+    let readable = revision.max(mvcc.compact_revision());
+    for event in &transaction.events {
+        last_events.extend(event.kv.as_ref().map(|kv| (&kv.key, (event.r#type(), kv))));
+    }
+    for (key, (kind, kv)) in last_events {
+        let agrees = match mvcc.get(key, readable)?.0 {
+            Some(found) => found.mod_revision > revision || found == *kv,
+            None => kind == EventType::Delete || readable > revision,
+        };
+        if !agrees {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn advance(state: &mut State, transaction: &Transaction) -> Result<()> {
+    state.apply(&transaction.events);
+    let agrees = transaction.state.is_none_or(|sum| sum == state.sum());
+    ensure!(agrees, foreign(transaction.revision));
+    Ok(())
+}
+
+fn apply(database: &mut Database, transaction: &Transaction) -> Result<()> {
+    let foreign = || foreign(transaction.revision);
     let mut txn = database.keys.txn(&mut database.writer);
     for event in &transaction.events {
         let kv = event
@@ -249,39 +221,20 @@ fn apply(
             .as_ref()
             .filter(|kv| !kv.key.is_empty())
             .with_context(foreign)?;
-        leased.remove(&kv.key[..]);
         if event.r#type() == EventType::Delete {
             ensure!(txn.delete_range(&kv.key, &[])?.len() == 1, foreign());
         } else {
             txn.put(kv.key.clone(), kv.value.clone(), kv.lease)?;
-            leased.extend(
-                segment
-                    .leases
-                    .get(&kv.lease)
-                    .map(|ttl| (kv.key.to_vec(), (kv.lease, *ttl))),
-            );
         }
     }
-    txn.end();
-    ensure!(database.mvcc.revision() == transaction.revision, foreign());
-    Ok(())
-}
-
-/// Leases whose keys are all deleted are left out: a long history has millions of them.
-fn add_leases(database: &mut Database, leased: Leased) -> Result<()> {
-    for (id, ttl) in leased.into_values() {
-        let key = id.to_be_bytes();
-        if database.writer.get(Bucket::Lease, &key)?.is_none() {
-            let lease = Lease {
-                id,
-                ttl,
-                remaining_ttl: 0,
-            };
-            database
-                .writer
-                .put(Bucket::Lease, &key, lease.encode_to_vec().into());
-        }
-    }
+    let made = txn.end().with_context(foreign)?;
+    let numbers = |kv: &KeyValue| (kv.create_revision, kv.mod_revision, kv.version);
+    let found = made.changes.iter().map(|change| numbers(&change.kv));
+    let expected = transaction.events.iter().flat_map(|event| &event.kv);
+    ensure!(
+        made.revision == transaction.revision && found.eq(expected.map(numbers)),
+        foreign()
+    );
     Ok(())
 }
 
@@ -308,7 +261,7 @@ mod tests {
         let transaction = Transaction {
             revision: 8,
             received_us: 200_000_000,
-            events: Vec::new(),
+            ..Transaction::default()
         };
         let at = |second| {
             is_after(

@@ -30,8 +30,8 @@ use wal::{SnapshotRecord, Wal};
 use crate::database::Database;
 use crate::layout::{Directory, Manifest};
 use crate::progress::Progress;
-use crate::replay::{Replay, Target};
 use crate::store::{self, Store};
+use crate::target::{self, Target};
 
 /// Added to a revision that is ahead of the clock: more than a week of 1000 writes per second.
 const REVISION_INCREASE: i64 = 1_000_000_000;
@@ -105,7 +105,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let store = Store::open(&flags.store)?;
     let replay = flags
         .target()
-        .map(|target| Replay::plan(&store, &flags.snapshot, target));
+        .map(|target| target::plan(&store, &flags.snapshot, target));
     let replay = replay.transpose()?;
 
     let unfinished = flags.data_dir.join("member.restoring");
@@ -142,7 +142,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
 /// A snapshot of etcdctl has no manifest, and a restore must not depend on one.
 fn snapshot_time(store: &Store, key: &str) -> Option<Timestamp> {
     let (directory, attempt) = Directory::of_snapshot(key)?;
-    let manifest: Manifest = store.get_json(&directory.manifest(attempt)).ok()??;
+    let manifest: Manifest = store.get_signed(&directory.manifest(attempt)).ok()??;
     Some(manifest.time)
 }
 

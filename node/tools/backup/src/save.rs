@@ -7,26 +7,29 @@
 //!
 //! The snapshot goes to a file first, because the member cannot reuse pages while it sends, and
 //! because its hash is comparable only until the next compaction. Neither should depend on the
-//! speed of the store.
+//! speed of the store. If the member has no comparable hash any more, its checksum at the end of
+//! the snapshot still shows that the file is intact.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb::{HashKvRequest, HashKvResponse, SnapshotRequest, SnapshotResponse};
 use clap::Args;
 use jiff::Timestamp;
 
 use crate::codec::{Hashing, hex};
-use crate::database::{self, Database};
-use crate::layout::{Directory, Manifest, new_attempt};
-use crate::member::{self, CALL_TIMEOUT, Member, STREAM_TIMEOUT, within};
+use crate::database::{self, Database, WrongObject};
+use crate::head;
+use crate::history::{Diverged, History, Point};
+use crate::layout::{Directory, Manifest, Verification, new_attempt};
+use crate::member::{self, CALL_TIMEOUT, Endpoints, Member, STREAM_TIMEOUT, within};
 use crate::progress::Progress;
 use crate::store::{self, Store};
 
-/// Attempts to receive a snapshot. A restart of the member or a compaction makes one fail.
+/// Attempts to receive a snapshot. A restart of the member makes one fail.
 const ATTEMPTS: usize = 4;
 /// Together the pauses outlast an election.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -54,10 +57,8 @@ pub(crate) struct Flags {
 /// The facts about a snapshot that was received from a member.
 struct Received {
     checksum: [u8; 32],
-    revision: i64,
-    /// As computed by the member.
-    hash: u32,
-    cluster_id: String,
+    database: Database,
+    member: Member,
     time: Timestamp,
 }
 
@@ -65,34 +66,70 @@ struct Received {
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
-    let directory = &flags.directory;
     if let Some(manifest) = saved(&store, flags)? {
         return Ok(serde_json::to_string(&manifest)?);
     }
+    let mut history = History::last(&store, &flags.directory)?;
     // A damaged archive must not prevent snapshots.
-    if let Ok(Some(head)) = directory.read_head(&store) {
-        head.check_key(&store)?;
-    }
+    let head = head::read(&store, &history.directory).unwrap_or_default();
+    head.iter().try_for_each(|head| head.check_key(&store))?;
+    let ends = [
+        history.last_snapshot(&store)?,
+        head.as_ref().map(Point::from),
+    ];
     let scratch =
         tempfile::tempdir_in(&flags.scratch_dir).context("cannot use the scratch directory")?;
     let file = scratch.path().join("db");
-    let received = receive_with_retries(&flags.member, &file, progress)?;
+    let Received {
+        checksum,
+        database,
+        member,
+        time,
+    } = receive_with_retries(&flags.member, &file, progress)?;
+    let revision = database.mvcc.revision();
+    let of_member = hash_of(&member, &database, progress);
+    let sum = database.state()?.sum();
+    let ends = ends.iter().flatten();
+    let ends = ends.filter(|end| end.cluster_id == member.cluster_id);
+    if let Some(end) = ends.max_by_key(|end| (end.revision, end.state.is_some()))
+        && let Err(error) = end.check(&store.codec, revision, |at| {
+            Ok(database.state_at(at)?.map(|state| state.sum()))
+        })
+    {
+        history = history.next(&flags.directory, &error.downcast::<Diverged>()?);
+    }
+    drop(database);
 
     progress.step("uploading the snapshot");
+    let directory = &history.directory;
     directory.delete_unfinished(&store, &flags.name);
     let attempt = new_attempt(&flags.name)?;
     let key = directory.snapshot(&attempt, store.codec.extension());
-    let database = progress.reading(File::open(&file)?, file.metadata()?.len());
-    let mut encoded = Hashing::new(store.codec.encode(database.chain(&received.checksum[..]))?);
-    let size_bytes = store.put(&key, &mut encoded)?;
+    let bytes = file.metadata()?.len();
+    let content = progress.reading(File::open(&file)?, bytes);
+    // An archiver of format 1 may still run.
+    let macs = head.is_none_or(|head| head.mac.is_some());
+    let encoded = (store.codec).encode_announcing(content.chain(&checksum[..]), macs);
+    let mut encoded = Hashing::new(encoded?);
+    let size_bytes = store.put_large(&key, &mut encoded, bytes)?;
     let sha256 = hex(encoded.finish()?);
 
     std::fs::remove_file(&file)?;
-    let restored = Database::download(&store, &key, &sha256, &file, progress)
-        .and_then(|restored| compare(&restored, &received).map(|()| restored));
+    let verified = match Database::download(&store, &key, &sha256, &file, progress) {
+        // This says nothing about the upload, which may be the only copy.
+        Err(error) if !error.is::<WrongObject>() => {
+            return Err(error.context(format!(
+                "{key} with the SHA-256 {sha256} stays in the store, but could not be verified"
+            )));
+        }
+        restored => restored.and_then(|mut restored| {
+            let (hash, verification) = compare(&mut restored, of_member)?;
+            Ok((restored, hash, verification))
+        }),
+    };
     // Another attempt may have completed meanwhile, and a backup has only one snapshot.
     let other = saved(&store, flags).unwrap_or_default();
-    if (restored.is_err() || other.is_some())
+    if (verified.is_err() || other.is_some())
         && let Err(error) = store.delete([key.clone()])
     {
         eprintln!("{key} remains in the store: {error:#}");
@@ -100,28 +137,35 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     if let Some(manifest) = other {
         return Ok(serde_json::to_string(&manifest)?);
     }
-    let restored = restored.context("the verification failed")?;
+    let (restored, hash, verification) = verified.context("the verification failed")?;
     let manifest = Manifest {
         key,
         size_bytes,
         sha256,
         database_bytes: restored.size_bytes()?,
-        revision: received.revision,
-        hash: received.hash,
+        revision,
+        hash,
         storage_version: restored.storage_version,
-        cluster_id: received.cluster_id,
-        time: received.time,
+        cluster_id: member.cluster_id,
+        time,
+        verification,
+        state: Some(store.codec.state_digest(sum)),
+        key_id: store.codec.key_id(),
+        mac: None,
     };
-    store.put_json(&directory.manifest(&attempt), &manifest)?;
+    store.put_signed(&directory.manifest(&attempt), &manifest)?;
     Ok(serde_json::to_string(&manifest)?)
 }
 
 /// The manifest of a completed attempt.
 fn saved(store: &Store, flags: &Flags) -> Result<Option<Manifest>> {
-    let (manifests, _) = flags.directory.attempts(store, &flags.name)?;
-    manifests
-        .first()
-        .map_or(Ok(None), |key| store.get_json(key))
+    for history in History::all(store, &flags.directory)? {
+        let (manifests, _) = history.directory.attempts(store, &flags.name)?;
+        if let Some(key) = manifests.first() {
+            return store.get_signed(key);
+        }
+    }
+    Ok(None)
 }
 
 fn receive_with_retries(
@@ -129,15 +173,16 @@ fn receive_with_retries(
     file: &Path,
     progress: &Progress,
 ) -> Result<Received> {
-    let attempt = |number| receive(Member::connect(flags, number)?, file, progress);
-    for number in 0..ATTEMPTS - 1 {
-        match attempt(number) {
+    let mut endpoints = Endpoints::new(flags);
+    let mut attempt = || receive(endpoints.connect()?, file, progress);
+    for _ in 1..ATTEMPTS {
+        match attempt() {
             Ok(received) => return Ok(received),
             Err(error) => progress.step(format!("trying again: {error:#}")),
         }
         std::thread::sleep(PAUSE);
     }
-    attempt(ATTEMPTS - 1).with_context(|| format!("cannot get a snapshot in {ATTEMPTS} attempts"))
+    attempt().with_context(|| format!("cannot get a snapshot in {ATTEMPTS} attempts"))
 }
 
 fn receive(mut member: Member, file: &Path, progress: &Progress) -> Result<Received> {
@@ -151,52 +196,77 @@ fn receive(mut member: Member, file: &Path, progress: &Progress) -> Result<Recei
     stream.send_last(&SnapshotRequest::default())?;
     let mut output = database::create(file)?;
     let (mut done, mut time) = (0, None);
-    while let Some(message) = within(STREAM_TIMEOUT, stream.next::<SnapshotResponse>())? {
+    while let Some(message) =
+        member.while_alive(STREAM_TIMEOUT, stream.next::<SnapshotResponse>())?
+    {
         time.get_or_insert_with(Timestamp::now);
         output.write_all(&message.blob).context(FULL)?;
         done += message.blob.len() as u64;
         progress.advance(done, done.saturating_add(message.remaining_bytes));
     }
     output.flush().context(FULL)?;
-    progress.step("requesting the member's hash");
-    let checksum = database::remove_checksum(file)?;
-    let mvcc = Database::open(file)?.mvcc;
+    progress.step("checking the database");
     Ok(Received {
-        checksum,
-        revision: mvcc.revision(),
-        hash: hash_of(&mut member, mvcc.revision(), mvcc.compact_revision())?,
-        cluster_id: member.cluster_id,
+        checksum: database::remove_checksum(file)?,
+        database: Database::open(file)?,
+        member,
         time: time.context("the member sent no snapshot")?,
     })
 }
 
-/// The member's hash of the revisions from `compacted` to `revision`.
-fn hash_of(member: &mut Member, revision: i64, compacted: i64) -> Result<u32> {
+/// The member's hash at the revision of the snapshot, if it still has one. Another snapshot would
+/// not help a database that takes longer to send than from one compaction to the next.
+fn hash_of(member: &Member, snapshot: &Database, progress: &Progress) -> Option<HashKvResponse> {
+    progress.step("requesting the member's hash");
+    let (revision, compacted) = (snapshot.mvcc.revision(), snapshot.mvcc.compact_revision());
     // For the revision of a compaction, a member returns the hash from before that compaction.
     let request = HashKvRequest {
         revision: if revision == compacted { 0 } else { revision },
     };
-    let call = member
-        .connection
-        .unary("/etcdserverpb.Maintenance/HashKV", &request);
-    let response: HashKvResponse =
-        within(HASH_TIMEOUT, call).context("cannot get the member's hash")?;
-    if (response.compact_revision, response.hash_revision) != (compacted, revision) {
-        bail!(
-            "the cluster was compacted while it sent the snapshot, so the hashes cannot be compared; compact it less often"
-        );
-    }
-    Ok(response.hash)
+    let mut connection = member.connection.clone();
+    let call = connection.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
+    let cause = match member.while_alive(HASH_TIMEOUT, call) {
+        Ok(hash) if hash.hash_revision == revision && hash.compact_revision == compacted => {
+            return Some(hash);
+        }
+        // Without keys, the hash depends on the progress of the compaction.
+        Ok(hash)
+            if hash.hash_revision == revision
+                && (compacted..revision).contains(&hash.compact_revision)
+                && snapshot.mvcc.keys() > 0 =>
+        {
+            return Some(hash);
+        }
+        Ok(_) => "its hash covers other revisions, as after a compaction".to_owned(),
+        Err(error) => format!("{error:#}"),
+    };
+    eprintln!(
+        "the member has no hash of revision {revision}, so only its checksum is compared: {cause}"
+    );
+    None
 }
 
-fn compare(restored: &Database, expected: &Received) -> Result<()> {
-    let (found, revision) = restored.mvcc.hash_by_revision(0)?;
+/// Returns the hash of the snapshot, and what it was compared with.
+fn compare(
+    restored: &mut Database,
+    of_member: Option<HashKvResponse>,
+) -> Result<(u32, Verification)> {
+    let (own, revision) = restored.mvcc.hash_by_revision(0)?;
+    let Some(expected) = of_member else {
+        return Ok((own.hash, Verification::Checksum));
+    };
+    let mut found = own;
+    if expected.compact_revision > own.compact_revision {
+        // The hash does not depend on whether the records are removed yet.
+        (restored.keys).compact(&mut restored.writer, expected.compact_revision)?;
+        found = restored.mvcc.hash_by_revision(0)?.0;
+    }
     ensure!(
-        (found.hash, revision) == (expected.hash, expected.revision),
+        (found.hash, revision) == (expected.hash, expected.hash_revision),
         "the restored database has the hash {} at revision {revision}, expected the member's hash {} at revision {}; compare the members with `etcdctl endpoint hashkv`",
         found.hash,
         expected.hash,
-        expected.revision
+        expected.hash_revision
     );
-    Ok(())
+    Ok((own.hash, Verification::HashKv))
 }
