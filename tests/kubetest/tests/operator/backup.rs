@@ -2,11 +2,14 @@
 
 mod bench;
 mod data;
+mod histories;
 mod kinds;
 mod page;
 mod points_in_time;
+mod rules;
 mod s3;
 mod snapshots;
+mod stores;
 mod tool;
 
 #[track_caller]

@@ -20,27 +20,31 @@ use crate::rng::Rng;
 use crate::world::whole;
 
 impl Tool {
-    fn archiver(&self) -> Process {
+    pub(super) fn archiver(&self) -> Process {
         let log = File::create(self.s3.dir().join("archiver.log"))
             .expect("the test directory is writable");
         Process::start(self.command("archive").arg("--interval-ms=100").stderr(log))
     }
 
-    fn archiver_log(&self) -> String {
+    pub(super) fn archiver_log(&self) -> String {
         fs::read_to_string(self.s3.dir().join("archiver.log")).unwrap_or_default()
     }
 
-    fn until_logged(&self, part: &str) {
+    pub(super) fn until_logged(&self, part: &str) {
         eventually(part, STEP, || {
             let log = self.archiver_log();
             log.contains(part).then_some(()).ok_or(log)
         });
     }
 
-    /// The head of the archive, and its time.
+    /// The head of the last history, and its time.
     pub(super) fn head(&self) -> Option<(Value, Timestamp)> {
-        let head: Value =
-            serde_json::from_slice(&fs::read(self.s3.file("d/revisions/head.json")).ok()?).ok()?;
+        let later = (1..).map(|number| self.s3.file(&format!("d/history-{number}")));
+        let last = later.take_while(|directory| directory.exists()).last();
+        let file = last
+            .unwrap_or(self.s3.file("d"))
+            .join("revisions/head.json");
+        let head: Value = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
         let time = text(&head["time"]).parse().ok()?;
         Some((head, time))
     }
@@ -237,6 +241,17 @@ fn a_gap_in_the_archive_is_never_skipped() {
         fs::write(file, bytes).unwrap();
     }
 
+    let (mut head, file) = (
+        tool.head().unwrap().0,
+        tool.s3.file("d/revisions/head.json"),
+    );
+    head["time"] = json!("2020-01-01T00:00:00Z");
+    for copy in tool.s3.files("revisions/head.") {
+        fs::remove_file(copy).unwrap();
+    }
+    fs::write(&file, head.to_string()).unwrap();
+    tool.assert_rejected(&first, &["--latest"], "before the snapshot was taken");
+
     // A compaction at the next revision loses nothing; one at a later revision does.
     for (writes, gap) in [
         (1, Value::Null),
@@ -303,7 +318,7 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
     // This head is later than the arrival of the revision.
     tool.until_archived();
     drop(archiver);
-    let mut head = tool.head().unwrap().0;
+    let head = tool.head().unwrap().0;
     let result = outcome(tool.prepare(&manifest).1.arg("--latest")).unwrap();
     let result: Value = serde_json::from_str(&result).unwrap();
     assert_eq!(
@@ -311,9 +326,6 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
         (&json!(2), &head["time"])
     );
     let file = tool.s3.file("d/revisions/head.json");
-    head["time"] = json!("2020-01-01T00:00:00Z");
-    fs::write(&file, head.to_string()).unwrap();
-    tool.assert_rejected(&manifest, &["--latest"], "before the snapshot was taken");
     fs::remove_file(&file).unwrap();
     for flag in ["--latest", "--time=2100-01-01T00:00:00Z"] {
         tool.assert_rejected(&manifest, &[flag], "restore with `revision: 2`");
@@ -355,11 +367,11 @@ fn another_history_is_not_appended_to_the_archive() {
     fs::remove_dir_all(&member.data_dir).unwrap();
     member.start();
     tool.data = Data::of(&member.endpoint());
-    tool.until_logged("the archive ends at revision 2, the cluster at 1");
+    tool.until_logged("the store has revision 2, the cluster only 1");
     tool.data.put("a", "2");
     tool.data.put("a", "3");
-    tool.until_logged("revision 2 differs");
-    assert_eq!(tool.s3.files("revisions/0").len(), 1);
+    assert_eq!(tool.until_archived()["revision"], 3);
+    assert_eq!(tool.s3.files("d/revisions/0").len(), 1);
 }
 
 #[test]

@@ -1,10 +1,15 @@
-//! An S3 server, versitygw, behind a TCP proxy that injects faults. Its objects are plain files.
+//! An S3 server, versitygw, whose objects are plain files.
+//!
+//! ```text
+//! client ─▶ TCP proxy that injects faults ─▶ front with a provider's rules (without TLS) ─▶ versitygw
+//! ```
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,6 +17,7 @@ use tempfile::TempDir;
 use testkit::pki::{Authority, Request};
 use testkit::{eventually, ports, report_skipped_test, tool};
 
+use super::rules::Front;
 use super::tool::Process;
 use crate::cluster::STEP;
 
@@ -32,6 +38,8 @@ pub(super) enum Fault {
     /// This many more uploads are interrupted.
     CutUploads(u32),
     CutDownloads(u32),
+    /// The next download is interrupted, and so is each request to continue one.
+    BreakDownloads,
     /// Uploads stop in the middle, until the fault is removed.
     Stall,
     StallDownloads,
@@ -48,7 +56,8 @@ pub(super) struct S3 {
     pub url: String,
     pub direct_url: String,
     pub authority: Authority,
-    fault: Arc<Mutex<Fault>>,
+    pub front: Front,
+    proxy: Proxy,
     _server: Process,
     dir: TempDir,
 }
@@ -85,26 +94,25 @@ impl S3 {
         eventually("the S3 server", STEP, || {
             TcpStream::connect(&address).map_err(|error| error.to_string())
         });
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let s3 = Self {
-            url: format!("{scheme}://{}", listener.local_addr().expect("it is bound")),
+        let front = Front::start(address.clone(), dir.path().join("objects").join(BUCKET));
+        let proxy = Proxy::start(match scheme {
+            "http" => front.address.clone(),
+            _ => address.clone(),
+        });
+        Some(Self {
+            url: format!("{scheme}://{}", proxy.address),
             direct_url: format!("{scheme}://{address}"),
             authority,
-            fault: Arc::new(Mutex::new(Fault::None)),
+            front,
+            proxy,
             _server: server,
             dir,
-        };
-        let fault = Arc::clone(&s3.fault);
-        std::thread::spawn(move || proxy(&listener, &address, &fault));
-        Some(s3)
+        })
     }
 
     /// Returns the previous fault.
     pub(super) fn inject(&self, fault: Fault) -> Fault {
-        std::mem::replace(
-            &mut self.fault.lock().expect("the mutex is not poisoned"),
-            fault,
-        )
+        self.proxy.inject(fault)
     }
 
     /// A directory for other files of the test.
@@ -132,7 +140,45 @@ impl S3 {
     }
 }
 
-fn proxy(listener: &TcpListener, address: &str, fault: &Arc<Mutex<Fault>>) -> io::Result<()> {
+/// A TCP proxy for a store or a member.
+pub(super) struct Proxy {
+    pub address: String,
+    faults: Arc<Faults>,
+}
+
+struct Faults {
+    current: Mutex<Fault>,
+    stalled_connections: AtomicUsize,
+}
+
+impl Proxy {
+    pub(super) fn start(server: String) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        let faults = Arc::new(Faults {
+            current: Mutex::new(Fault::None),
+            stalled_connections: AtomicUsize::new(0),
+        });
+        let shared = Arc::clone(&faults);
+        std::thread::spawn(move || proxy(&listener, &server, &shared));
+        Self { address, faults }
+    }
+
+    /// Returns the previous fault.
+    pub(super) fn inject(&self, fault: Fault) -> Fault {
+        let current = self.faults.current.lock();
+        std::mem::replace(&mut current.expect("the mutex is not poisoned"), fault)
+    }
+
+    pub(super) fn until_stalled(&self) {
+        eventually("a stalled connection", STEP, || {
+            let count = self.faults.stalled_connections.load(Ordering::Relaxed);
+            (count > 0).then_some(()).ok_or_else(String::new)
+        });
+    }
+}
+
+fn proxy(listener: &TcpListener, address: &str, fault: &Arc<Faults>) -> io::Result<()> {
     loop {
         let (client, server) = (listener.accept()?.0, TcpStream::connect(address)?);
         for (from, to, is_request) in [(&client, &server, true), (&server, &client, false)] {
@@ -151,10 +197,10 @@ fn forward(
     mut from: &TcpStream,
     mut to: &TcpStream,
     is_request: bool,
-    fault: &Mutex<Fault>,
+    faults: &Faults,
 ) -> io::Result<()> {
     const DATE: &[u8] = b"x-amz-date: ";
-    let fault = || fault.lock().expect("the mutex is not poisoned");
+    let fault = || faults.current.lock().expect("the mutex is not poisoned");
     let (mut buffer, mut total) = (vec![0; 64 << 10], 0);
     loop {
         let read = from.read(&mut buffer)?;
@@ -167,6 +213,9 @@ fn forward(
                 if is_middle && *left > 0 =>
             {
                 *left -= 1;
+                return from.shutdown(Shutdown::Both);
+            }
+            (Fault::BreakDownloads, false) if is_middle || bytes.starts_with(b"HTTP/1.1 206") => {
                 return from.shutdown(Shutdown::Both);
             }
             (Fault::Flip, false) if is_middle => bytes[0] ^= 1,
@@ -184,8 +233,12 @@ fn forward(
         } else {
             Fault::StallDownloads
         };
-        while is_middle && *fault() == stall {
-            std::thread::sleep(Duration::from_millis(20));
+        if is_middle && *fault() == stall {
+            faults.stalled_connections.fetch_add(1, Ordering::Relaxed);
+            while *fault() == stall {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            faults.stalled_connections.fetch_sub(1, Ordering::Relaxed);
         }
         to.write_all(bytes)?;
     }
