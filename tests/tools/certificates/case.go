@@ -33,8 +33,10 @@ type testCase struct {
 	sent, trusted []*certificate
 	// Presents the chain without having its key.
 	impostor crypto.Signer
-	keyLabel string
-	keyDER   func() []byte
+	// The certificate and the key are also loaded as those of a member.
+	checksIdentity bool
+	keyLabel       string
+	keyDER         func() []byte
 	// Changes of the files "cert", "key" and "trusted".
 	forms map[string]func(string) string
 

@@ -14,7 +14,10 @@ func listedCases() (all []func(*testCase)) {
 	}
 	for _, one := range changes {
 		for position, role := range []string{"leaf", "intermediate", "root"} {
-			add(role+": "+one.name, func(c *testCase) { one.apply(c, c.path[position]) })
+			add(role+": "+one.name, func(c *testCase) {
+				c.checksIdentity = position == 0
+				one.apply(c, c.path[position])
+			})
 		}
 		if strings.HasPrefix(one.name, "key") {
 			add("unused authority: "+one.name, func(c *testCase) { one.apply(c, c.addUnused()) })
@@ -22,12 +25,16 @@ func listedCases() (all []func(*testCase)) {
 	}
 	for _, one := range forms {
 		for _, file := range []string{"cert", "key", "trusted"} {
-			add(file+" file: "+one.name, func(c *testCase) { c.addUnused(); c.forms[file] = one.apply })
+			add(file+" file: "+one.name, func(c *testCase) {
+				c.addUnused()
+				c.forms[file], c.checksIdentity = one.apply, file != "trusted"
+			})
 		}
 	}
 	for _, one := range keyForms() {
 		add(fmt.Sprintf("key %s %s, label %q", one.kind, one.name, one.label), func(c *testCase) {
 			key := c.newKey(one.kind)
+			c.checksIdentity = true
 			c.path[0].key, c.keyLabel, c.keyDER = key, one.label, func() []byte { return one.encode(c, key) }
 		})
 	}
@@ -57,10 +64,14 @@ func listedCases() (all []func(*testCase)) {
 		c.path[0].set(alternativeNames, nil, sequence(append(names, address(loopback))...))
 		c.path[2].set(nameConstraints, yes, constraints(names, nil))
 	})
-	add("a host that is no DNS name", func(c *testCase) {
-		c.stricter, c.host = append(c.stricter, "host that is no DNS name"), "etcd.1"
-		c.path[0].set(alternativeNames, nil, sequence(dns(c.host)))
-	})
+	for _, host := range []string{"etcd.1", "etcd-.test", "etcd.test.", "fe80::1%eth0"} {
+		for _, name := range []string{host, "etcd.test"} {
+			add("host "+host+", name "+name, func(c *testCase) {
+				c.host = host
+				c.path[0].set(alternativeNames, nil, sequence(dns(name), address("0.0.0.0")))
+			})
+		}
+	}
 	add("wildcard of a StatefulSet", func(c *testCase) {
 		c.host, c.allowedHostnames = "etcd-0.etcd", []string{"etcd-1.etcd"}
 		c.path[0].set(alternativeNames, nil, sequence(dns("*.etcd")))
@@ -120,6 +131,7 @@ func (c *testCase) randomize() {
 }
 
 func (c *testCase) change() {
+	c.checksIdentity = true
 	for range 1 + c.IntN(2) {
 		one, position := pick(c, changes...), c.IntN(len(c.path))
 		c.note("certificate %d: %s", position, one.name)
@@ -172,6 +184,7 @@ func (c *testCase) crossSign() {
 
 // damage changes one byte of a certificate before it is signed.
 func (c *testCase) damage() {
+	c.checksIdentity = true
 	position := c.IntN(len(c.path))
 	s, at, bit := c.path[position], c.Float64(), byte(1)<<c.IntN(8)
 	for range 4 {
@@ -186,6 +199,7 @@ func (c *testCase) damage() {
 }
 
 func (c *testCase) saveFiles() {
+	c.checksIdentity = true
 	c.addUnused()
 	file, first, second := pick(c, "cert", "key", "trusted"), pick(c, forms...), pick(c, forms[:40]...)
 	c.note("%s file: %s, %s", file, first.name, second.name)
@@ -193,7 +207,7 @@ func (c *testCase) saveFiles() {
 }
 
 func (c *testCase) hostNames() {
-	hosts := []string{"etcd", "etcd-0.etcd", "ETCD-0.Etcd", "etcd-0.etcd.", "a.etcd-0.etcd", "a_b.etcd", "::1", "::ffff:127.0.0.1", loopback}
+	hosts := []string{"etcd", "etcd-0.etcd", "ETCD-0.Etcd", "etcd-0.etcd.", "a.etcd-0.etcd", "a_b.etcd", "etcd.1", "-a.etcd", "::1", "::ffff:127.0.0.1", loopback}
 	patterns := append([]string{"*", "*.etcd", "*.ETCD", "*.etcd.", "*.*.etcd", "etcd-*.etcd", "a.*.etcd", "*.etcd-0.etcd", ".etcd", "-a.etcd", "*.0.0.1", ""}, hosts...)
 	c.host = pick(c, hosts...)
 	names := some(c, 1, address(loopback), address("::1"), address("::ffff:127.0.0.1"), address("10.0.0.1"))

@@ -25,6 +25,7 @@ type report struct {
 	AllowedHostnames []string `json:"allowed_hostnames"`
 	HasCRL           bool     `json:"has_crl"`
 	ChecksAddress    bool     `json:"checks_address"`
+	ChecksIdentity   bool     `json:"checks_identity"`
 	CommonName       string   `json:"common_name"`
 	Client           string   `json:"client"`
 	Server           string   `json:"server"`
@@ -54,6 +55,9 @@ func (b *built) judge(directory string) report {
 		r.ChecksAddress = b.isPeer && (len(leaf.DNSNames) == 0 || leaf.VerifyHostname(loopback) == nil)
 	}
 	r.Client, r.Server = text(b.judgeClient(r.ChecksAddress)), text(b.judgeServer())
+	if r.ChecksIdentity = b.checksIdentity; !r.ChecksIdentity {
+		return r
+	}
 	loaded, err := tls.X509KeyPair(b.certFile, b.keyFile)
 	if r.Load = text(err); err == nil {
 		_, err = handshake(b.expectingFiles(), b.presenting(loaded))

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -31,7 +32,13 @@ struct Inner {
     settings: Settings,
     protocols: Protocols,
     /// `None` until the first connection.
-    config: Mutex<Option<Reloaded<Arc<ClientConfig>>>>,
+    config: Mutex<Option<Reloaded<Arc<Config>>>>,
+}
+
+/// Each connection gets a copy of `tls` with a verifier for its host.
+struct Config {
+    tls: ClientConfig,
+    verifier: Arc<ServerVerifier>,
 }
 
 impl fmt::Debug for Connector {
@@ -88,7 +95,7 @@ impl Connector {
         Ok(())
     }
 
-    fn config(&self) -> Result<Arc<ClientConfig>, Error> {
+    fn config(&self) -> Result<Arc<Config>, Error> {
         let mut config = self.inner.config.lock();
         if let Some(reloaded) = &*config {
             return Ok(reloaded.get());
@@ -119,9 +126,13 @@ impl Connector {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidInput, text);
         let config = self.config().map_err(|error| invalid(error.to_string()))?;
         let host = self.inner.settings.server_name.as_deref().unwrap_or(host);
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| invalid(format!("{host:?} is not a valid host name for TLS")))?;
-        let handshake = TlsConnector::from(config).connect(name, stream);
+        let mut tls = config.tls.clone();
+        let verifier = Arc::new(config.verifier.for_host(host));
+        tls.dangerous().set_certificate_verifier(verifier);
+        // The name is only sent to the server, unless it is an address.
+        let name = ServerName::try_from(host.to_owned());
+        let name = name.unwrap_or(ServerName::from(Ipv4Addr::UNSPECIFIED));
+        let handshake = TlsConnector::from(Arc::new(tls)).connect(name, stream);
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream.into()))),
             Ok(Err(error)) => Err(io::Error::new(error.kind(), reason(&error))),
@@ -133,7 +144,7 @@ impl Connector {
     }
 }
 
-fn client_config(settings: &Settings, protocols: Protocols) -> Result<Arc<ClientConfig>, Error> {
+fn client_config(settings: &Settings, protocols: Protocols) -> Result<Arc<Config>, Error> {
     let provider = provider(&settings.cipher_suites);
     let verifier = if settings.skip_server_verification {
         ServerVerifier::accept_all()
@@ -141,6 +152,7 @@ fn client_config(settings: &Settings, protocols: Protocols) -> Result<Arc<Client
         let authorities = trusted::read(settings.trusted_ca_file.as_deref())?;
         ServerVerifier::new(authorities, settings.allowed_names.clone())
     };
+    let verifier = Arc::new(verifier);
     let separate = settings.client_certificate.as_ref();
     let certificate = separate.or(settings.certificate.as_ref());
     let certified = certificate.map(certified_key);
@@ -148,14 +160,14 @@ fn client_config(settings: &Settings, protocols: Protocols) -> Result<Arc<Client
         .with_protocol_versions(&settings.versions.supported())
         .map_err(|error| Error::new(format!("the TLS settings cannot be used: {error}")))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match certified.transpose()? {
+        .with_custom_certificate_verifier(verifier.clone());
+    let mut tls = match certified.transpose()? {
         Some(certified) => builder.with_client_cert_resolver(certified),
         None => builder.with_no_client_auth(),
     };
-    config.alpn_protocols = protocols.names();
-    config.resumption = Resumption::disabled();
-    Ok(Arc::new(config))
+    tls.alpn_protocols = protocols.names();
+    tls.resumption = Resumption::disabled();
+    Ok(Arc::new(Config { tls, verifier }))
 }
 
 #[cfg(test)]

@@ -112,3 +112,10 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
         Error::new(format!("open {}: {reason}", path.display()))
     })
 }
+
+/// etcd skips a PEM block that it cannot read without a message, and then rejects certificates.
+pub(crate) fn warn_of_skipped_block(path: &Path, content: &[u8]) {
+    if let Some(problem) = x509::Pem::parse(content).problem {
+        tracing::warn!(file = %path.display(), %problem, "a part of a PEM file is ignored");
+    }
+}

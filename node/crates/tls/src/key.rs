@@ -29,13 +29,15 @@ impl Identity {
     /// The error names the files, and what is wrong.
     pub(crate) fn read(files: &KeyPairFiles) -> Result<Identity, Error> {
         let (cert, key) = (files::read(&files.cert)?, files::read(&files.key)?);
-        Identity::parse(&cert, &key).map_err(|reason| {
+        let identity = Identity::parse(&cert, &key).map_err(|reason| {
             Error::new(format!(
                 "tls: {reason} (certificate {}, key {})",
                 files.cert.display(),
                 files.key.display()
             ))
-        })
+        })?;
+        files::warn_of_skipped_block(&files.cert, &cert);
+        Ok(identity)
     }
 
     /// Parses the content of the two files.
@@ -61,9 +63,6 @@ impl Identity {
             return Err(Error::new(format!(
                 "private key does not match public key{cause}"
             )));
-        }
-        if let Some(problem) = &cert.problem {
-            tracing::warn!(%problem, "a part of a certificate file is ignored");
         }
         Ok(Identity { leaf, chain, key })
     }

@@ -13,7 +13,10 @@ pub(crate) fn read(file: Option<&Path>) -> Result<Trusted, Error> {
         return system();
     };
     let content = files::read(file)?;
-    parse(&content).map_err(|error| Error::new(format!("{}: {error}", file.display())))
+    let trusted = parse(&content);
+    let trusted = trusted.map_err(|error| Error::new(format!("{}: {error}", file.display())))?;
+    files::warn_of_skipped_block(file, &content);
+    Ok(trusted)
 }
 
 /// Parses the content of a file. As in etcd, every block must be a certificate, whatever its label is.
@@ -34,9 +37,6 @@ pub(crate) fn parse(file: &[u8]) -> Result<Trusted, Error> {
         })
     });
     let certificates = certificates.collect::<Result<Vec<_>, Error>>()?;
-    if let Some(problem) = &pem.problem {
-        tracing::warn!(%problem, "a part of a file of trusted certificates is ignored");
-    }
     Ok(Trusted::new(certificates))
 }
 

@@ -4,6 +4,7 @@
 //! of the allowed names, and that of a client must not be revoked.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,7 +15,7 @@ use rustls::{
 };
 use x509::{Algorithm, Certificate, PublicKey, Purpose, RSA_BITS, Rejected, Revoked, Trusted};
 
-use crate::error::refused;
+use crate::error::{Error, refused};
 use crate::provider::SCHEMES;
 use crate::settings::{AllowedNames, Version};
 
@@ -109,15 +110,28 @@ impl ClientCertVerifier for ClientVerifier {
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     /// `None`: every certificate is accepted.
-    trusted: Option<Trusted>,
+    trusted: Option<Arc<Trusted>>,
     allowed: AllowedNames,
+    /// Replaces the server name of rustls.
+    host: Option<String>,
 }
 
 impl ServerVerifier {
     pub(crate) fn new(trusted: Trusted, allowed: AllowedNames) -> ServerVerifier {
         ServerVerifier {
-            trusted: Some(trusted),
+            trusted: Some(Arc::new(trusted)),
             allowed,
+            host: None,
+        }
+    }
+
+    /// Verifies a host as it is written. rustls removes a period at its end, and has no server name
+    /// for some hosts that Go accepts, such as `etcd.1`.
+    pub(crate) fn for_host(&self, host: &str) -> ServerVerifier {
+        ServerVerifier {
+            trusted: self.trusted.clone(),
+            allowed: self.allowed.clone(),
+            host: Some(host.to_owned()),
         }
     }
 
@@ -126,6 +140,7 @@ impl ServerVerifier {
         ServerVerifier {
             trusted: None,
             allowed: AllowedNames::All,
+            host: None,
         }
     }
 }
@@ -142,7 +157,8 @@ impl ServerCertVerifier for ServerVerifier {
         let (leaf, others) = parse_chain(end_entity, intermediates)?;
         if let Some(trusted) = &self.trusted {
             verify_chain(trusted, &leaf, &others, Purpose::Server, now)?;
-            verify_name(&leaf, server_name)?;
+            let name = server_name.to_str();
+            verify_name(&leaf, self.host.as_deref().unwrap_or(&name))?;
             self.allowed.check(&leaf)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -222,17 +238,23 @@ pub(crate) fn seconds(time: UnixTime) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
-fn verify_name(certificate: &Certificate, name: &ServerName<'_>) -> Result<(), rustls::Error> {
-    if certificate.is_valid_for(&name.to_str()) {
+fn verify_name(certificate: &Certificate, host: &str) -> Result<(), rustls::Error> {
+    if certificate.is_valid_for(host) {
         return Ok(());
     }
     let addresses = certificate.addresses().iter().map(IpAddr::to_string);
     let names = certificate.dns_names().iter().cloned();
-    Err(CertificateError::NotValidForNameContext {
-        expected: name.to_owned(),
-        presented: addresses.chain(names).collect(),
-    }
-    .into())
+    let presented: Vec<String> = addresses.chain(names).collect();
+    Err(match ServerName::try_from(host.to_owned()) {
+        Ok(expected) => CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        }
+        .into(),
+        Err(_) => refused(Error::new(format!(
+            "x509: certificate is valid for {presented:?}, not {host:?}"
+        ))),
+    })
 }
 
 /// Verifies that the other side has the key of its certificate.

@@ -17,11 +17,10 @@ use tls::{
 use tokio::io::AsyncReadExt as _;
 
 /// The reasons for which a member refuses what Go accepts; `docs/certificates.md` lists them.
-const STRICTER: [&str; 6] = [
+const STRICTER: [&str; 5] = [
     "P-224",
     "RSA 1024",
     "RSA key that is not two primes with CRT values",
-    "host that is no DNS name",
     "more than 100 candidates",
     "more than a million comparisons",
 ];
@@ -100,7 +99,9 @@ impl Go {
             return false;
         }
         let mut verdicts = self.verify(&case).await;
-        verdicts.extend(self.present().await);
+        if case["checks_identity"] == true {
+            verdicts.extend(self.present().await);
+        }
         for (role, own) in verdicts {
             let go = text(&case[role]);
             let stricter = texts(&case["stricter"]);
