@@ -4,6 +4,7 @@
 //!   save      member ── Snapshot ──▶ DIRECTORY/snapshots/NAME.ATTEMPT.db.gz, then its manifest
 //!   archive   member ── Watch ─────▶ DIRECTORY/revisions/FIRST-LAST.gz, then head.json
 //!   restore   a snapshot, and the revisions after it ──▶ the data directory of a new cluster
+//!   check     whether the store still has snapshots
 //!   delete    a snapshot, and the revisions that no other snapshot needs
 //! ```
 //!
@@ -17,6 +18,7 @@
 mod advice;
 mod archive;
 mod audit;
+mod check;
 mod codec;
 mod database;
 mod delete;
@@ -74,6 +76,8 @@ enum Command {
     Restore(restore::Flags),
     /// Delete a snapshot, and the revisions that no other snapshot needs
     Delete(delete::Flags),
+    /// List those of the given snapshots that the store has lost
+    Check(check::Flags),
 }
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]
@@ -124,6 +128,7 @@ fn run(flags: &Flags) -> Result<String> {
         Command::Archive(flags) => archive::run(flags, &progress),
         Command::Restore(flags) => restore::run(flags, &progress),
         Command::Delete(flags) => delete::run(flags),
+        Command::Check(flags) => check::run(flags),
     }
 }
 
