@@ -71,8 +71,11 @@ spec:
               clusterName:
                 description: Name of the QuorateCluster, in the same namespace.
                 maxLength: 40
-                pattern: ^[a-z]([a-z0-9-]*[a-z0-9])?$
                 type: string
+                x-kubernetes-validations:
+                - message: expected the name of a QuorateCluster in this namespace, such as orders
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^([a-z]([a-z0-9-]*[a-z0-9])?)$')
               podTemplate:
                 default: {}
                 description: Additional settings of the Pods. A volume named scratch replaces the emptyDir that holds one copy of the database.
@@ -3044,7 +3047,7 @@ spec:
                 type: object
               retention:
                 default: {}
-                description: 'Which backups are deleted, with their data. Default: none. The newest completed backup is always kept.'
+                description: 'Which backups are deleted, with their data. Default: none. The newest backup that the store has is always kept.'
                 properties:
                   count:
                     description: Maximum number of backups.
@@ -3053,16 +3056,22 @@ spec:
                     minimum: 1.0
                     type: integer
                   maxAge:
-                    description: Maximum age of a backup, such as 168h.
+                    description: Maximum age of a backup, such as 30d or 12h.
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: expected whole numbers with the units s, m (minutes), h, d or w, such as 30d or 1h30m
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^(([0-9]{1,9}(ms|s|m|h|d|w))+)$')
                 type: object
               schedule:
-                description: 'Times of the backups: the five fields of cron, such as "0 */6 * * *", or @hourly, @daily, @weekly or @monthly. The first backup starts at once.'
+                description: 'Times of the backups: the five fields of cron, such as "0 */6 * * *", or @hourly, @daily, @weekly, @monthly or @yearly. The first backup starts at once.'
                 maxLength: 256
-                pattern: ^(@(hourly|daily|weekly|monthly)|[!-~]+( +[!-~]+){4})$
                 type: string
+                x-kubernetes-validations:
+                - message: expected the five fields minute, hour, day, month and weekday, such as "0 3 * * *", or @hourly, @daily, @weekly, @monthly or @yearly; leave out seconds and years, and put a zone into timeZone
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^(\s*(@(?i:hourly|daily|midnight|weekly|monthly|yearly|annually)|[!-~]+(\s+[!-~]+){4})\s*)$')
               store:
                 description: Where snapshots and revisions are saved.
                 properties:
@@ -3074,16 +3083,22 @@ spec:
                   prefix:
                     description: Prefix of all keys, such as production/etcd.
                     maxLength: 256
-                    pattern: ^[a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?$
                     type: string
+                    x-kubernetes-validations:
+                    - message: expected names that are separated by single slashes, such as production/etcd; a name begins with a letter, a digit or _, and may also contain . = and -
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^(/?([a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?)?)$')
                   s3:
                     description: A bucket of Amazon S3 or of a compatible store.
                     properties:
                       bucket:
                         description: Name of the bucket, which must exist.
                         maxLength: 255
-                        pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]*$
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected only the name of the bucket, such as backups; leave out s3://, and put a path into prefix
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-zA-Z0-9][a-zA-Z0-9._-]*)$')
                       caSecretName:
                         description: Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
                         maxLength: 253
@@ -3095,18 +3110,24 @@ spec:
                         minLength: 1
                         type: string
                       endpoint:
-                        description: 'URL of the store, without the bucket. Default: Amazon S3.'
+                        description: 'URL of the store, without the bucket. Without a scheme, https is used. Default: Amazon S3.'
                         maxLength: 512
-                        pattern: ^https?://[\]\[a-zA-Z0-9._:/-]+$
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected the URL of the store without the bucket, such as https://s3.example.com or http://minio:9000
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^(https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?)$')
                       pathStyle:
                         description: 'If true, the bucket is in the path of URLs, otherwise in the host name. Default: true if endpoint is set or the bucket''s name has a dot.'
                         type: boolean
                       region:
                         description: 'Region of the bucket. Default: the Pod''s variable AWS_REGION, or us-east-1.'
                         maxLength: 63
-                        pattern: ^[a-zA-Z0-9_-]+$
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected the name of a region, such as eu-central-1
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-zA-Z0-9_-]+)$')
                     required:
                     - bucket
                     type: object
@@ -3133,20 +3154,28 @@ spec:
               timeZone:
                 description: 'Time zone of the schedule, such as Europe/Berlin. Default: UTC.'
                 maxLength: 64
-                pattern: ^[a-zA-Z0-9/_+-]+$
                 type: string
+                x-kubernetes-validations:
+                - message: expected a name from the time zone database, such as Europe/Berlin or America/New_York
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^([a-zA-Z0-9/_:+-]+)$')
               timeout:
                 default: 1h
                 description: Time after which a backup fails, and after which a missing one is overdue, such as 1h.
                 maxLength: 32
-                pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                 type: string
+                x-kubernetes-validations:
+                - message: expected whole numbers with the units s, m (minutes), h, d or w, such as 30d or 1h30m
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^(([0-9]{1,9}(ms|s|m|h|d|w))+)$')
             required:
             - clusterName
             - schedule
             - store
             type: object
           status:
+            default:
+              observedGeneration: 0
             description: The observed state of the schedule.
             properties:
               archive:
@@ -3203,6 +3232,10 @@ spec:
                 - startRevision
                 - time
                 type: object
+              archiveDirectory:
+                description: The directory of that archive in the store.
+                maxLength: 1024
+                type: string
               conditions:
                 description: Ready is false if the last backup has failed, one is overdue, the newest snapshot is lost, or the archive is behind or has a gap.
                 items:
@@ -3240,8 +3273,32 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              lastCheck:
+                description: The last check whether the store has the snapshots.
+                properties:
+                  backup:
+                    description: Name of the newest QuorateBackup that was checked.
+                    maxLength: 253
+                    type: string
+                  error:
+                    description: Why the check has failed.
+                    maxLength: 1024
+                    type: string
+                  generation:
+                    description: Generation of the schedule at that time.
+                    format: int64
+                    type: integer
+                  time:
+                    description: When the check began.
+                    format: date-time
+                    type: string
+                required:
+                - backup
+                - generation
+                - time
+                type: object
               lastSuccessfulBackup:
-                description: Name of the newest completed QuorateBackup.
+                description: Name of the newest completed QuorateBackup whose snapshot is not lost.
                 maxLength: 253
                 type: string
               lastSuccessfulTime:
@@ -3256,6 +3313,10 @@ spec:
                 description: Generation of the spec that the operator has observed.
                 format: int64
                 type: integer
+              resumeTime:
+                description: When the last suspension of the schedule, or the last hibernation of its cluster, has ended. No backup is due earlier.
+                format: date-time
+                type: string
             type: object
         required:
         - spec

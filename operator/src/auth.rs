@@ -16,6 +16,7 @@
 mod changes;
 mod client;
 mod passwords;
+mod restored;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -88,7 +89,7 @@ impl Reconciler<'_> {
             return Err(Error::NotLeading);
         }
         let until_ms = current.observed.now_ms + 1000 * lifetime_s(&cluster.spec.tls);
-        let recorded = old.cloned().unwrap_or_default();
+        let recorded = self.auth_record(cluster).await?;
         let recorded = changes::record_before(recorded, &cluster.spec.auth, &client_user, until_ms);
         if old != Some(&recorded) {
             return self.write_auth_status(current, Some(recorded)).await;
@@ -119,6 +120,7 @@ impl Reconciler<'_> {
         let problem = cache.problem.clone();
         self.context.with_cache(&self.key, |all| all.auth = cache);
         if old != new.as_ref() {
+            self.report_restored_users(current, new.as_ref()).await;
             return self.write_auth_status(current, new).await;
         }
         problem.map_or(Ok(false), |(text, _)| Err(Error::Auth(text)))
@@ -187,14 +189,16 @@ impl Reconciler<'_> {
         };
         let (deletable, kept) = changes::split_former_clients(recorded, now_ms);
         new.former_client_users = kept;
-        self.apply_accounts(
-            client,
-            desired.clone(),
-            &deletable,
-            &passwords,
-            &mut problems,
-        )
-        .await?;
+        let unlisted = self
+            .apply_accounts(
+                client,
+                desired.clone(),
+                &deletable,
+                &passwords,
+                &mut problems,
+            )
+            .await?;
+        new.restored_users = restored::reported(cluster, recorded, unlisted);
         cache
             .verified
             .retain(|user, known| passwords.get(user) == known.as_ref());
@@ -234,6 +238,7 @@ impl Reconciler<'_> {
         Ok(spec.is_used().then_some(new))
     }
 
+    /// Returns the users of the store that the operator does not maintain.
     async fn apply_accounts(
         &self,
         client: &Client,
@@ -241,7 +246,7 @@ impl Reconciler<'_> {
         recorded: &AuthStatus,
         passwords: &BTreeMap<String, String>,
         problems: &mut Vec<String>,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<String>, Error> {
         let actual = match client.accounts(&desired).await {
             Err(error)
                 if error.is(&api::Error::UserNotFound)
@@ -268,7 +273,7 @@ impl Reconciler<'_> {
             };
             client.apply(change, password.unwrap_or(&unknown)).await?;
         }
-        Ok(())
+        Ok(restored::unlisted(&desired, &actual, recorded))
     }
 
     async fn write_auth_status(

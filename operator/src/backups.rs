@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! QuorateBackupSchedule ─┬─ Pod <schedule>-archive
-//!                        └╌ QuorateBackup ─┬─ Pod <backup>-save
+//!                        ├─ Pod <schedule>-check
+//!                        └╌ QuorateBackup ─┬─ Pod <backup>-save, or -check for a copy
 //!                            (by a label)  └─ Pod <backup>-delete
 //! ```
 //!
@@ -11,9 +12,13 @@
 //! for these controllers, so clusters are managed even if the two kinds are not installed.
 
 mod backup;
+mod check;
+mod cron;
 pub(crate) mod metrics;
 mod plan;
+mod record;
 pub(crate) mod restore;
+mod retention;
 mod schedule;
 pub(crate) mod task;
 
@@ -81,6 +86,7 @@ type Reconcile<K> = for<'a> fn(&'a Backups, &'a K) -> BoxFuture<'a, kube::Result
 struct Backups {
     context: Arc<Context>,
     backups: Store<QuorateBackup>,
+    silences: task::Silences,
 }
 
 /// Reconciles both kinds in one namespace, or in all.
@@ -105,6 +111,7 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     let shared = Arc::new(Backups {
         context,
         backups: backups.clone(),
+        silences: task::Silences::default(),
     });
     let metrics = &shared.context.http_state.metrics.schedules;
     futures::join!(
@@ -314,9 +321,12 @@ impl State {
         Self { reason, message }
     }
 
-    /// A suspended schedule is as its spec requests.
+    /// A suspended schedule is as its spec requests, and so is that of a hibernated cluster.
     fn is_ready(&self) -> bool {
-        matches!(self.reason, Reason::BackupCompleted | Reason::Suspended)
+        matches!(
+            self.reason,
+            Reason::BackupCompleted | Reason::Suspended | Reason::Hibernated
+        )
     }
 
     fn is_failure(&self) -> bool {
@@ -340,6 +350,16 @@ impl State {
             );
         }
     }
+}
+
+fn is_available(cluster: &QuorateCluster) -> bool {
+    let mut status = cluster.status.iter();
+    status.any(|status| crd::is_true(&status.conditions, ConditionType::Available))
+}
+
+/// Not while the operator delays or refuses the hibernation, and the members still serve.
+fn is_hibernated(cluster: &QuorateCluster) -> bool {
+    cluster.spec.replicas == 0 && !is_available(cluster)
 }
 
 fn created(object: &impl Resource) -> Timestamp {

@@ -8,27 +8,37 @@
 //! The source is recorded before the Pod exists, so a deletion knows where data may be. The result
 //! is recorded before the Pod is deleted. A Pod that is lost is created again, and reports the
 //! snapshot of its predecessor if that one is complete.
+//!
+//! A backup that returns without its status takes over its earlier snapshot; see record.rs.
 
 use std::time::Duration;
 
 use crd::{
-    BACKUP_FINALIZER, BackupPhase, BackupSource, ConditionType, DeletionPolicy, QuorateBackup,
+    BACKUP_FINALIZER, BackupAccounts, BackupPhase, BackupSource, DeletionPolicy, QuorateBackup,
     QuorateBackupSchedule, QuorateBackupStatus, QuorateCluster, Reason, RestoreFrom, Snapshot,
 };
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
-use kube::api::ListParams;
-use manifests::backup::{Task, delete_pod, save_pod, source};
+use kube::api::{ListParams, Patch};
+use manifests::backup::{Task, check_pod, delete_pod, save_pod, source};
+use serde_json::json;
 
 use super::plan::started;
+use super::record::{self, Origin, Record};
 use super::task::{self, creation_message, posting};
-use super::{Backups, POLL, RETRY, State, created, has_passed};
+use super::{Backups, POLL, RETRY, State, check, created, has_passed, is_available, is_hibernated};
 use crate::caches::matching;
-use crate::execute::set_finalizer;
+use crate::execute::{merging, set_finalizer};
 
 /// A deletion that has failed is repeated after this time. One that takes longer is reported.
 const DELETION_RETRY: SignedDuration = SignedDuration::from_mins(5);
+
+/// A copy looks for its snapshot again after this time, until its timeout.
+const TAKE_OVER_RETRY: SignedDuration = SignedDuration::from_mins(1);
+
+/// The limit of the schema for `status.accounts.users`.
+const USERS_MAX: usize = 512;
 
 pub(super) async fn reconcile(
     shared: &Backups,
@@ -56,10 +66,13 @@ pub(super) async fn reconcile(
         (BackupPhase::Unknown, _) => return Ok(None),
         (BackupPhase::Completed | BackupPhase::Failed, _) => {
             // The Pod would keep its scratch volume, and protect the claim of the store.
-            if let Some(pod) = shared.pod(backup, Task::Save).await? {
-                shared.delete_pod(backup, &pod).await?;
+            for task in [Task::Save, Task::Check] {
+                if let Some(pod) = shared.pod(backup, task).await? {
+                    shared.delete_pod(backup, &pod).await?;
+                }
             }
             let reason = match status.phase {
+                BackupPhase::Completed if backup.is_lost() => Reason::SnapshotLost,
                 BackupPhase::Completed => Reason::BackupCompleted,
                 _ => Reason::BackupFailed,
             };
@@ -72,13 +85,18 @@ pub(super) async fn reconcile(
             .await?;
             return Ok(None);
         }
-        (_, None) if has_passed(&backup.spec.timeout, started(backup), created(backup)) => failed(
-            "this is a copy of an old backup without its status; restore its snapshot by store, \
-             key and sha256"
-                .to_owned(),
-        ),
-        (_, None) => start(shared, backup, &mut status),
-        (_, Some(source)) => follow(shared, backup, source, &mut status).await?,
+        (_, source) => match (record::origin(backup), source) {
+            (Origin::Returned(record, snapshot), _) => {
+                take_over(shared, backup, *record, *snapshot, &mut status).await?
+            }
+            (Origin::Unusable(message), _) => failed(message),
+            (Origin::New, None) if is_older_than_its_object(backup) => failed(format!(
+                "this is a copy of an old backup without its status; {}",
+                record::search_advice(backup)
+            )),
+            (Origin::New, None) => start(shared, backup, &mut status),
+            (Origin::New, Some(source)) => follow(shared, backup, source, &mut status).await?,
+        },
     };
     let timeout = &backup.spec.timeout;
     let is_final = matches!(state.reason, Reason::BackupCompleted | Reason::BackupFailed);
@@ -99,6 +117,12 @@ pub(super) async fn reconcile(
     Ok(Some(POLL))
 }
 
+/// For a backup of a schedule that has no record.
+fn is_older_than_its_object(backup: &QuorateBackup) -> bool {
+    let started = started(backup, Timestamp::now());
+    has_passed(&backup.spec.timeout, started, created(backup))
+}
+
 pub(super) fn has_finalizer(backup: &QuorateBackup) -> bool {
     backup
         .finalizers()
@@ -115,19 +139,32 @@ fn start(shared: &Backups, backup: &QuorateBackup, status: &mut QuorateBackupSta
             format!("there is no QuorateCluster {name} in this namespace"),
         );
     };
-    let is_available = cluster
-        .status
-        .iter()
-        .any(|one| crd::is_true(&one.conditions, ConditionType::Available));
     status.source =
-        source(&cluster, &backup.spec.store, backup.schedule()).filter(|_| is_available);
+        source(&cluster, &backup.spec.store, backup.schedule()).filter(|_| is_available(&cluster));
+    status.accounts = accounts(&cluster);
     match status.source {
         Some(_) => State::new(Reason::BackupRunning, creation_message(&Ok(()))),
+        None if is_hibernated(&cluster) => State::new(
+            Reason::BackupPending,
+            format!("QuorateCluster {name} is hibernated; raise its spec.replicas to back it up"),
+        ),
         None => State::new(
             Reason::BackupPending,
             format!("waiting until QuorateCluster {name} is available"),
         ),
     }
+}
+
+/// The users and roles that the operator maintains in a cluster.
+fn accounts(cluster: &QuorateCluster) -> Option<BackupAccounts> {
+    let auth = cluster.auth_status()?;
+    let users = auth.users.iter().chain([&auth.client_user]);
+    let users = users.chain(auth.former_client_users.keys());
+    let users = users.filter(|user| !user.is_empty());
+    Some(BackupAccounts {
+        users: users.take(USERS_MAX).cloned().collect(),
+        roles: auth.roles.clone(),
+    })
 }
 
 /// Creates the Pod, and reads its progress or its result.
@@ -180,9 +217,82 @@ fn completed(backup: &QuorateBackup, manifest: &str, status: &mut QuorateBackupS
         }
     };
     snapshot.uri = backup.spec.store.uri(&snapshot.key);
+    saved(status.snapshot.insert(snapshot))
+}
+
+fn saved(snapshot: &Snapshot) -> State {
     let message = format!("saved and verified revision {}", snapshot.revision);
-    status.snapshot = Some(snapshot);
     State::new(Reason::BackupCompleted, message)
+}
+
+fn lost(snapshot: &Snapshot) -> State {
+    let message = format!("{} or its manifest is missing or damaged", snapshot.uri);
+    State::new(Reason::SnapshotLost, message)
+}
+
+/// Records whether the store has lost the snapshot of a completed backup.
+pub(super) async fn mark(
+    shared: &Backups,
+    backup: &QuorateBackup,
+    is_lost: bool,
+) -> kube::Result<()> {
+    let Some(snapshot) = backup.snapshot().filter(|_| backup.is_lost() != is_lost) else {
+        return Ok(());
+    };
+    let state = if is_lost {
+        lost(snapshot)
+    } else {
+        saved(snapshot)
+    };
+    let status = backup.status.clone().unwrap_or_default();
+    write(shared, backup, status, &state).await
+}
+
+/// Completes a copy with the snapshot of its original, if the store still has that.
+async fn take_over(
+    shared: &Backups,
+    backup: &QuorateBackup,
+    record: Record,
+    snapshot: Snapshot,
+    status: &mut QuorateBackupStatus,
+) -> kube::Result<State> {
+    let pending = |step: String| {
+        let message = format!("looking for its earlier snapshot {}: {step}", snapshot.uri);
+        State::new(Reason::BackupPending, message)
+    };
+    let Some(pod) = shared.pod(backup, Task::Check).await? else {
+        let build =
+            |settings: &_| check_pod(backup, &backup.spec, &record.source, &[&snapshot], settings);
+        return Ok(pending(creation_message(
+            &shared.create_pod(backup, build).await,
+        )));
+    };
+    let state = match check::findings(&pod) {
+        None => return Ok(pending(shared.describe(&pod).await.message)),
+        // The Secret or the store may be restored later than this object.
+        Some(Err(error)) => {
+            if Timestamp::now().duration_since(created(&pod)) > TAKE_OVER_RETRY {
+                shared.delete_pod(backup, &pod).await?;
+            }
+            return Ok(pending(error));
+        }
+        Some(Ok(found)) if found.values().any(|is_stored| !is_stored) => {
+            return Ok(failed(format!(
+                "this is a copy of an earlier backup, but {}",
+                lost(&snapshot).message
+            )));
+        }
+        Some(Ok(_)) => State::new(
+            Reason::BackupCompleted,
+            format!(
+                "took over the snapshot of revision {} from {}",
+                snapshot.revision, snapshot.time.0
+            ),
+        ),
+    };
+    (status.source, status.accounts) = (Some(record.source), record.accounts);
+    status.snapshot = Some(snapshot);
+    Ok(state)
 }
 
 fn failed(message: String) -> State {
@@ -366,12 +476,24 @@ async fn write(
     let previous = status.conditions.clone();
     status.observed_generation = backup.metadata.generation;
     state.write(&mut status.conditions, backup.metadata.generation);
-    let new = QuorateBackup {
-        status: Some(status),
-        ..backup.clone()
-    };
+    let api = shared.api::<QuorateBackup>(backup);
+    let (mut new, old) = (backup.clone(), backup.annotations().get(record::ANNOTATION));
+    // Before the status, so that every copy of a completed backup has its snapshot in the record.
+    if let Some(text) = record::annotation(backup, &status)
+        && old != Some(&text)
+        // A copy that has failed keeps the record of its original.
+        && (status.phase == BackupPhase::Completed || backup.source().is_none() || old.is_none())
+    {
+        let patch = json!({"metadata": {
+            "resourceVersion": backup.resource_version(),
+            "annotations": {record::ANNOTATION: text},
+        }});
+        new = api
+            .patch(&backup.name_any(), &merging(), &Patch::Merge(&patch))
+            .await?;
+    }
+    new.status = Some(status);
     if new.status != backup.status {
-        let api = shared.api::<QuorateBackup>(backup);
         api.replace_status(&backup.name_any(), &posting(), &new)
             .await?;
         shared.publish(backup, &previous, state).await;
@@ -382,7 +504,6 @@ async fn write(
 #[cfg(test)]
 mod tests {
     use kube::runtime::{reflector, watcher};
-    use serde_json::json;
 
     use super::*;
     use crate::fixtures::{Fixture, api_server, context};
@@ -413,7 +534,12 @@ mod tests {
         let (client, _) = api_server(|_| None);
         let (backups, mut writer) = reflector::store();
         let context = context(client).into();
-        let shared = Backups { context, backups };
+        let silences = task::Silences::default();
+        let shared = Backups {
+            context,
+            backups,
+            silences,
+        };
         for (name, phase, expected) in [
             ("one", BackupPhase::Running, false),
             ("two", BackupPhase::Completed, false),
@@ -441,6 +567,7 @@ mod tests {
         let shared = Backups {
             context: context.into(),
             backups: reflector::store().0,
+            silences: task::Silences::default(),
         };
         let changes = async |since| {
             delete(&shared, &backup, since).await.expect("no error");

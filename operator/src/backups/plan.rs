@@ -3,20 +3,27 @@
 //! A schedule keeps no record of its runs: a backup is due if a time of the schedule has passed since
 //! the newest one. So any number of missed times causes one backup, and a restart of the operator
 //! causes none.
+//!
+//! The retention deletes a snapshot only after a check of the store that began when it had expired.
+//! Otherwise it might keep backups whose snapshots are gone, and delete the last good one.
 
-use std::collections::HashSet;
-
-use crd::{BackupPhase, ConditionType, QuorateBackup, QuorateBackupSchedule, Reason};
-use cronexpr::Crontab;
+use crd::{BackupPhase, QuorateBackup, QuorateBackupSchedule, Reason, StoreCheck};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
+use super::cron::Cron;
+use super::retention::{self, Completed};
 use super::task::Progress;
-use super::{State, created, has_passed};
+use super::{State, check, created, has_passed};
 
 /// Annotation on a backup: the operator's time at its creation. With the API server's time alone, a
 /// difference between the clocks could cause several backups for one time of the schedule.
 pub(super) const SCHEDULED_AT: &str = "quorate.dev/scheduled-at";
+
+/// That annotation is ignored if it is further ahead of the operator's clock, or of the API server's
+/// at the creation. It would postpone all backups.
+const AHEAD_OF_OPERATOR_MAX: SignedDuration = SignedDuration::from_mins(5);
+const AHEAD_OF_CREATION_MAX: SignedDuration = SignedDuration::from_hours(24);
 
 /// Annotation on a backup: the generation of the schedule that created it.
 pub(super) const SCHEDULE_GENERATION: &str = "quorate.dev/schedule-generation";
@@ -41,6 +48,13 @@ const ARCHIVER_START: SignedDuration = SignedDuration::from_mins(2);
 /// seconds, and the archiver's response may be two seconds old.
 const AUDIT_MARGIN_S: i64 = 5;
 
+/// The time between two checks of the store, and that after one that has failed.
+const CHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
+const CHECK_RETRY: SignedDuration = SignedDuration::from_mins(5);
+
+/// A check that began earlier permits no deletion. It may have taken [`check::TIMEOUT`].
+const CHECK_AGE_MAX: SignedDuration = SignedDuration::from_mins(check::TIMEOUT.as_mins() + 5);
+
 pub(super) struct Observed<'a> {
     pub(super) schedule: &'a QuorateBackupSchedule,
     pub(super) backups: Vec<&'a QuorateBackup>,
@@ -48,71 +62,101 @@ pub(super) struct Observed<'a> {
     pub(super) directory: Option<&'a str>,
     /// Present if the archive is enabled.
     pub(super) archiver: Option<&'a Progress>,
+    pub(super) is_hibernated: bool,
     pub(super) now: Timestamp,
 }
 
 pub(super) struct Plan<'a> {
     pub(super) creates: bool,
     pub(super) expired: Vec<&'a QuorateBackup>,
+    /// The backups for a check of the store, newest first; empty if none is due.
+    pub(super) checks: Vec<&'a QuorateBackup>,
+    /// The backups whose loss the archiver has found.
+    pub(super) lost: Vec<&'a QuorateBackup>,
     pub(super) next: Option<Timestamp>,
+    pub(super) resumed: Option<Timestamp>,
     pub(super) last_success: Option<&'a QuorateBackup>,
     pub(super) state: State,
 }
 
 pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
+    let (spec, now) = (&observed.schedule.spec, observed.now);
     observed
         .backups
-        .sort_by_key(|backup| std::cmp::Reverse((started(backup), backup.name_any())));
-    let last_success = observed.in_phase(&[BackupPhase::Completed]).next();
+        .sort_by_cached_key(|backup| std::cmp::Reverse((taken(backup, now), backup.name_any())));
+    let last_success = observed.completed().find(|one| !observed.is_lost(one));
     let idle = |state| Plan {
         creates: false,
         expired: Vec::new(),
+        checks: Vec::new(),
+        lost: Vec::new(),
         next: None,
+        resumed: observed.recorded_resume(),
         last_success,
         state,
     };
-    if observed.schedule.spec.suspend {
+    if spec.suspend {
         return idle(State::new(Reason::Suspended, "spec.suspend is true"));
     }
-    let last = observed
-        .backups
-        .first()
-        .map_or(observed.now, |backup| started(backup));
-    let next = crontab(observed.schedule)
-        .and_then(|crontab| Ok((crontab.find_next(last)?.timestamp(), crontab)));
-    match next {
-        Ok((next, crontab)) => Plan {
-            creates: observed.active().is_none()
-                && (next <= observed.now || observed.needs_extra_backup()),
-            expired: observed.expired(),
-            next: Some(next),
-            last_success,
-            state: observed.state(&crontab, last_success),
+    let starts = observed.backups.iter().map(|backup| started(backup, now));
+    let last = starts.max().unwrap_or(now);
+    let times = Cron::parse(&spec.schedule, spec.time_zone.as_deref()).and_then(|cron| {
+        let never = "correct spec.schedule: it matches no date in eight years";
+        Ok((cron.next(last).ok_or(never)?, cron))
+    });
+    let (next, cron) = match times {
+        Ok(times) => times,
+        Err(message) => return idle(State::new(Reason::InvalidSchedule, message)),
+    };
+    // No backup could replace one that turns out to be damaged, so none is deleted.
+    if observed.is_hibernated {
+        return Plan {
+            checks: observed.checks(false),
+            ..idle(observed.hibernated_state())
+        };
+    }
+    let creates = observed.active().is_none() && (next <= now || observed.needs_extra_backup());
+    let (expired, needs_check) = observed.expired();
+    Plan {
+        creates,
+        expired,
+        checks: if creates {
+            Vec::new()
+        } else {
+            observed.checks(needs_check)
         },
-        Err(error) => idle(State::new(
-            Reason::InvalidSchedule,
-            format!("correct spec.schedule or spec.timeZone: {error}"),
-        )),
+        lost: observed
+            .completed()
+            .filter(|one| observed.is_missed(one))
+            .collect(),
+        next: Some(next),
+        resumed: observed.resumed(),
+        last_success,
+        state: observed.state(&cron, last_success),
     }
 }
 
-fn crontab(schedule: &QuorateBackupSchedule) -> Result<Crontab, cronexpr::Error> {
-    let fields = match schedule.spec.schedule.as_str() {
-        "@hourly" => "0 * * * *",
-        "@daily" => "0 0 * * *",
-        "@weekly" => "0 0 * * 0",
-        "@monthly" => "0 0 1 * *",
-        fields => fields,
+/// When the schedule has started a backup.
+pub(super) fn started(backup: &QuorateBackup, now: Timestamp) -> Timestamp {
+    let annotated = backup.annotations().get(SCHEDULED_AT);
+    let is_plausible = |time: &Timestamp| {
+        time.duration_since(now) <= AHEAD_OF_OPERATOR_MAX
+            && time.duration_since(created(backup)) <= AHEAD_OF_CREATION_MAX
     };
-    let zone = schedule.spec.time_zone.as_deref().unwrap_or("UTC");
-    cronexpr::parse_crontab(&format!("{} {zone}", fields.to_uppercase()))
+    let annotated = annotated.and_then(|time| time.parse().ok());
+    annotated
+        .filter(is_plausible)
+        .unwrap_or_else(|| created(backup))
 }
 
-pub(super) fn started(backup: &QuorateBackup) -> Timestamp {
-    let annotated = backup.annotations().get(SCHEDULED_AT);
-    annotated
-        .and_then(|time| time.parse().ok())
-        .unwrap_or_else(|| created(backup))
+/// The age of a backup's data: its creation, unless the object is a copy of an older one. A wrong
+/// annotation alone, or the wrong clock of a node, does not change the order of a schedule's backups.
+fn taken(backup: &QuorateBackup, now: Timestamp) -> Timestamp {
+    let saved = backup.recorded_snapshot().map(|snapshot| snapshot.time.0);
+    let is_annotated = backup.annotations().contains_key(SCHEDULED_AT);
+    let started = is_annotated.then(|| started(backup, now));
+    let time = saved.max(started).unwrap_or(Timestamp::MAX);
+    time.min(created(backup))
 }
 
 impl<'a> Observed<'a> {
@@ -122,6 +166,10 @@ impl<'a> Observed<'a> {
         backups.filter(move |backup| {
             backup.metadata.deletion_timestamp.is_none() && phases.contains(&backup.phase())
         })
+    }
+
+    fn completed(&self) -> impl Iterator<Item = &'a QuorateBackup> {
+        self.in_phase(&[BackupPhase::Completed])
     }
 
     fn active(&self) -> Option<&'a QuorateBackup> {
@@ -137,10 +185,31 @@ impl<'a> Observed<'a> {
         last.filter(|backup| backup.phase() == BackupPhase::Failed)
     }
 
+    fn recorded_resume(&self) -> Option<Timestamp> {
+        let recorded = self.schedule.status.as_ref()?.resume_time.as_ref()?;
+        Some(recorded.0.min(self.now))
+    }
+
+    /// When the schedule was last suspended, or its cluster hibernated.
+    fn resumed(&self) -> Option<Timestamp> {
+        let mut conditions = self.schedule.status.iter().flat_map(|one| &one.conditions);
+        let idle = [Reason::Suspended, Reason::Hibernated].map(Reason::as_str);
+        match conditions.any(|one| idle.contains(&one.reason.as_str())) {
+            true => Some(self.now),
+            false => self.recorded_resume(),
+        }
+    }
+
     fn is_archiver_starting(&self) -> bool {
+        let is_recent = |since| self.now.duration_since(since) < ARCHIVER_START;
         self.archiver
-            .is_some_and(|archiver| archiver.archive.is_none())
-            && self.now.duration_since(created(self.schedule)) < ARCHIVER_START
+            .is_some_and(|archiver| match archiver.archive {
+                None => is_recent(self.resumed().unwrap_or_else(|| created(self.schedule))),
+                // At first it reports where the archive has ended before the pause.
+                Some(_) => {
+                    archiver.lag_seconds > Some(LAG_S_MAX) && self.resumed().is_some_and(is_recent)
+                }
+            })
     }
 
     /// Whether the current store has a snapshot of the current cluster that the archive continues.
@@ -153,71 +222,118 @@ impl<'a> Observed<'a> {
         let first = archive.map_or(0, |archive| archive.start_revision);
         self.lost().is_none()
             && self.current().any(|backup| {
-                backup
-                    .snapshot()
-                    .is_some_and(|snapshot| snapshot.revision >= first)
+                let mut snapshot = backup.snapshot().into_iter();
+                !self.is_lost(backup) && snapshot.any(|snapshot| snapshot.revision >= first)
             })
+    }
+
+    fn is_current(&self, backup: &QuorateBackup) -> bool {
+        let directory = backup.source().map(|source| source.directory.as_str());
+        backup.spec.store == self.schedule.spec.store
+            && (self.directory.is_none() || self.directory == directory)
     }
 
     /// The completed backups of the current cluster in the current store, newest first.
     fn current(&self) -> impl Iterator<Item = &'a QuorateBackup> {
-        self.in_phase(&[BackupPhase::Completed]).filter(|backup| {
-            let directory = backup.source().map(|source| source.directory.as_str());
-            backup.spec.store == self.schedule.spec.store
-                && (self.directory.is_none() || self.directory == directory)
-        })
+        self.completed().filter(|backup| self.is_current(backup))
     }
 
-    /// The newest backup, if the archiver has found neither its snapshot nor a later one.
+    /// Whether the archiver has found neither the snapshot of a backup nor a later one.
+    fn is_missed(&self, backup: &QuorateBackup) -> bool {
+        let audit = self.archiver.and_then(|archiver| archiver.audit.as_ref());
+        let (Some(audit), Some(ready), Some(snapshot)) = (audit, backup.ready(), backup.snapshot())
+        else {
+            return false;
+        };
+        let age = self.now.duration_since(ready.last_transition_time.0);
+        age.as_secs() - AUDIT_MARGIN_S >= audit.age_seconds
+            && audit.snapshot_time.as_ref() < Some(&snapshot.time)
+            && self.is_current(backup)
+    }
+
+    fn is_lost(&self, backup: &QuorateBackup) -> bool {
+        backup.is_lost() || self.is_missed(backup)
+    }
+
+    /// The newest backup, if it is lost.
     fn lost(&self) -> Option<&'a QuorateBackup> {
-        let (audit, backup) = (self.archiver?.audit.as_ref()?, self.current().next()?);
-        let mut conditions = backup.status.as_ref()?.conditions.iter();
-        let ready = conditions.find(|one| one.type_ == ConditionType::Ready.as_str())?;
-        let age_s = self
-            .now
-            .duration_since(ready.last_transition_time.0)
-            .as_secs();
-        let is_checked = age_s - AUDIT_MARGIN_S >= audit.age_seconds;
-        let is_missing = audit.snapshot_time.as_ref() < Some(&backup.snapshot()?.time);
-        (is_checked && is_missing).then_some(backup)
+        self.current().next().filter(|backup| self.is_lost(backup))
     }
 
     /// Whether a backup is needed before the next time of the schedule.
     fn needs_extra_backup(&self) -> bool {
-        match self.failed() {
-            Some(failed) => {
-                let generation = failed.annotations().get(SCHEDULE_GENERATION);
-                self.now.duration_since(started(failed)) >= RETRY_AFTER
-                    || generation
-                        .is_some_and(|text| text.parse().ok() < self.schedule.metadata.generation)
-            }
+        let may_repeat = |backup: &QuorateBackup| {
+            let generation = backup.annotations().get(SCHEDULE_GENERATION);
+            self.now.duration_since(started(backup, self.now)) >= RETRY_AFTER
+                || generation
+                    .is_some_and(|text| text.parse().ok() < self.schedule.metadata.generation)
+        };
+        // A store that keeps nothing must not cause one backup after the other.
+        let lost_replacement = self.lost().filter(|newest| {
+            let previous = self.current().nth(1).filter(|previous| previous.is_lost());
+            let found = previous.and_then(QuorateBackup::ready);
+            found.is_some_and(|found| found.last_transition_time.0 <= started(newest, self.now))
+        });
+        match self.failed().or(lost_replacement) {
+            Some(backup) => may_repeat(backup),
             None => !self.has_base() && !self.is_archiver_starting(),
         }
     }
 
-    /// Oldest first.
-    fn expired(&self) -> Vec<&'a QuorateBackup> {
-        let retention = &self.schedule.spec.retention;
-        let (mut expired, mut histories, mut successor) = (Vec::new(), HashSet::new(), self.now);
-        for (newer, backup) in (0..).zip(self.in_phase(&[BackupPhase::Completed])) {
-            // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
-            // Neither must a recovered one: the writes that it has lost may be in the old archive.
-            let is_newest = histories.insert(backup.history());
-            // With an archive, a backup is needed for all times until the next one.
-            let covers_until = if self.archiver.is_some() {
-                successor
-            } else {
-                started(backup)
-            };
-            let is_old = retention
-                .max_age
-                .iter()
-                .any(|age| has_passed(age, covers_until, self.now));
-            if !is_newest && (is_old || retention.count.is_some_and(|count| newer >= count)) {
-                expired.push(backup);
+    /// The backups that a Pod with the schedule's settings can check, newest first.
+    fn checkable(&self) -> impl Iterator<Item = &'a QuorateBackup> {
+        self.completed().filter(|backup| {
+            backup.spec.store == self.schedule.spec.store
+                && backup.snapshot().is_some()
+                && backup.source().is_some()
+        })
+    }
+
+    /// The last check with the current settings.
+    fn last_check(&self) -> Option<&'a StoreCheck> {
+        let check = self.schedule.status.as_ref()?.last_check.as_ref()?;
+        let is_valid =
+            Some(check.generation) == self.schedule.metadata.generation && check.time.0 <= self.now;
+        is_valid.then_some(check)
+    }
+
+    /// The backups for a check, if one is due. `is_needed`: the retention waits for it.
+    fn checks(&self, is_needed: bool) -> Vec<&'a QuorateBackup> {
+        let is_due = self.last_check().is_none_or(|last| {
+            let age = self.now.duration_since(last.time.0);
+            match last.error {
+                Some(_) => age >= CHECK_RETRY,
+                None => is_needed || age >= CHECK_INTERVAL,
             }
-            successor = started(backup);
+        });
+        // A running backup may hold the volume of the store, and is checked next anyway.
+        let is_saving = self.in_phase(&[BackupPhase::Running]).next().is_some();
+        match is_due && !is_saving {
+            true => self.checkable().collect(),
+            false => Vec::new(),
         }
+    }
+
+    /// The backups to delete, oldest first, and whether others wait for a check.
+    fn expired(&self) -> (Vec<&'a QuorateBackup>, bool) {
+        let at = |time| {
+            let backups = self.completed().map(|backup| Completed {
+                backup,
+                taken: taken(backup, self.now),
+                is_lost: self.is_lost(backup),
+            });
+            let retention = &self.schedule.spec.retention;
+            retention::expired(retention, backups, self.archiver.is_some(), time)
+        };
+        // After a change of the store, nothing is deleted before the new one has a snapshot.
+        let newest = self.checkable().next().map(|backup| backup.name_any());
+        let check = self.last_check().filter(|check| {
+            check.error.is_none()
+                && newest.as_ref() == Some(&check.backup)
+                && self.now.duration_since(check.time.0) <= CHECK_AGE_MAX
+        });
+        let mut expired = check.map(|check| at(check.time.0)).unwrap_or_default();
+        let needs_check = at(self.now).len() > expired.len();
         expired.extend(self.in_phase(&[BackupPhase::Failed]).skip(FAILED_KEPT));
         expired.reverse();
         let deleting = self
@@ -227,26 +343,51 @@ impl<'a> Observed<'a> {
             // Deletions that are stuck must not block the others.
             .filter(|since| !has_passed(&self.schedule.spec.timeout, since.0, self.now));
         expired.truncate(DELETIONS_MAX.saturating_sub(deleting.count()));
-        expired
+        (expired, needs_check)
+    }
+
+    fn hibernated_state(&self) -> State {
+        let sleeps = format!(
+            "QuorateCluster {} is hibernated; backups and deletions continue when it wakes",
+            self.schedule.spec.cluster_name
+        );
+        match self.lost() {
+            Some(lost) => State::new(Reason::SnapshotLost, format!("{}; {sleeps}", about(lost))),
+            None => self
+                .check_problem()
+                .unwrap_or_else(|| State::new(Reason::Hibernated, sleeps)),
+        }
+    }
+
+    fn check_problem(&self) -> Option<State> {
+        self.checkable().next()?;
+        let error = self.last_check()?.error.as_ref()?;
+        Some(State::new(Reason::CheckFailed, error))
     }
 
     /// The most serious problem, if there is one.
-    fn state(&self, crontab: &Crontab, last_success: Option<&QuorateBackup>) -> State {
-        let about = |backup: &QuorateBackup| format!("{}: {}", backup.name_any(), backup.message());
+    fn state(&self, cron: &Cron, last_success: Option<&QuorateBackup>) -> State {
         if let Some(failed) = self.failed() {
             return State::new(Reason::BackupFailed, about(failed));
+        }
+        if let Some(lost) = self.lost() {
+            return State::new(
+                Reason::SnapshotLost,
+                format!(
+                    "the snapshot of {} or its manifest is missing or damaged, so a new backup follows; check what deletes objects in the store, such as a lifecycle rule",
+                    lost.name_any()
+                ),
+            );
         }
         let timeout = &self.schedule.spec.timeout;
         let active = self
             .active()
             .map_or("no backup is running yet".to_owned(), about);
         let due = match last_success {
-            Some(backup) => crontab
-                .find_next(started(backup))
-                .ok()
-                .map(|due| due.timestamp()),
+            Some(backup) => cron.next(started(backup, self.now)),
             None => Some(created(self.schedule)),
         };
+        let due = due.map(|due| self.resumed().map_or(due, |resumed| due.max(resumed)));
         if let Some(due) = due.filter(|due| has_passed(timeout, *due, self.now)) {
             return State::new(
                 Reason::BackupOverdue,
@@ -268,6 +409,9 @@ impl<'a> Observed<'a> {
         };
         if let Some(stuck) = self.backups.iter().find(is_stuck) {
             return State::new(Reason::DeletionFailed, about(stuck));
+        }
+        if let Some(state) = self.check_problem() {
+            return state;
         }
         match last_success.filter(|_| self.has_base()) {
             Some(backup) => State::new(Reason::BackupCompleted, about(backup)),
@@ -293,15 +437,6 @@ impl<'a> Observed<'a> {
             let message = format!("the archive ends at {:.0}: {message}", archive.time.0);
             return Some(State::new(Reason::ArchiveBehind, message));
         }
-        if let Some(lost) = self.lost() {
-            return Some(State::new(
-                Reason::SnapshotLost,
-                format!(
-                    "the snapshot of {} or its manifest is missing or damaged, so a new backup follows; check what deletes objects in the store, such as a lifecycle rule",
-                    lost.name_any()
-                ),
-            ));
-        }
         let gap = archive.last_gap.as_ref().filter(|_| !self.has_base())?;
         Some(State::new(
             Reason::ArchiveGap,
@@ -313,234 +448,9 @@ impl<'a> Observed<'a> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn at(time: &str) -> Timestamp {
-        format!("2027-01-10T{time}:00Z").parse().unwrap()
-    }
-
-    /// An hourly schedule that was created at midnight.
-    fn hourly(mut spec: Value) -> QuorateBackupSchedule {
-        spec["clusterName"] = json!("a");
-        spec["store"] = json!({"s3": {"bucket": "b"}});
-        spec.as_object_mut()
-            .unwrap()
-            .entry("schedule")
-            .or_insert(json!("@hourly"));
-        let mut schedule = QuorateBackupSchedule::new("s", serde_json::from_value(spec).unwrap());
-        schedule.metadata.creation_timestamp = Some(crd::Time(at("00:00")));
-        schedule
-    }
-
-    /// Plans for backups such as `01:00 Completed`, whose snapshots have revision 5.
-    fn planned(
-        schedule: &QuorateBackupSchedule,
-        backups: &[&str],
-        archiver: Value,
-        now: &str,
-    ) -> String {
-        let backup = |text: &&str| {
-            let (time, phase) = text.split_once(' ').unwrap();
-            let (phase, cluster) = phase.split_once(' ').unwrap_or((phase, ""));
-            let recoveries = i32::from(cluster == "recovered");
-            let cluster = cluster.trim_end_matches("recovered");
-            let snapshot = json!({"key": "", "sizeBytes": 1, "sha256": "", "databaseBytes": 1,
-                "revision": 5, "hash": 1, "storageVersion": "", "time": at(time)});
-            let status = json!({"phase": phase, "snapshot": (phase == "Completed").then_some(snapshot),
-                "source": {"clusterID": cluster, "recoveries": recoveries, "version": "", "directory": "d"},
-                "conditions": [{"type": "Ready", "status": "", "reason": "", "message": "", "lastTransitionTime": at(time)}]});
-            let mut backup = hourly(json!({})).backup(at(time));
-            backup.metadata.name = Some(time.to_owned());
-            backup.metadata.creation_timestamp = Some(crd::Time(at(time)));
-            backup.status = serde_json::from_value(status).unwrap();
-            backup
-        };
-        let backups: Vec<QuorateBackup> = backups.iter().map(backup).collect();
-        let archiver: Option<Progress> = serde_json::from_value(archiver).unwrap();
-        let plan = plan(Observed {
-            schedule,
-            backups: backups.iter().collect(),
-            directory: Some("d"),
-            archiver: archiver.as_ref(),
-            now: at(now),
-        });
-        let mut words = vec![plan.state.reason.as_str().to_owned()];
-        words.extend(plan.creates.then(|| "create".to_owned()));
-        words.extend(
-            plan.expired
-                .iter()
-                .map(|backup| format!("-{}", backup.name_any())),
-        );
-        words.join(" ")
-    }
-
-    #[test]
-    fn backups_are_due_once_and_never_overlap() {
-        for (backups, now, expected) in [
-            (&[][..], "00:00", "BackupPending create"),
-            (&["00:00 Completed"], "00:59", "BackupCompleted"),
-            (&["00:00 Completed"], "01:00", "BackupCompleted create"),
-            (
-                &["00:00 Completed", "01:00 Running"],
-                "02:00",
-                "BackupCompleted",
-            ),
-            (
-                &["00:00 Completed", "01:00 Running"],
-                "02:01",
-                "BackupOverdue",
-            ),
-            (&["00:00 Completed"], "09:30", "BackupOverdue create"),
-            (
-                &["00:00 Completed", "09:30 Completed"],
-                "09:31",
-                "BackupCompleted",
-            ),
-            (
-                &["00:00 Completed", "01:00 Failed"],
-                "01:14",
-                "BackupFailed",
-            ),
-            (
-                &["00:00 Completed", "01:00 Failed"],
-                "01:15",
-                "BackupFailed create",
-            ),
-            (
-                &["01:00 Failed", "01:15 Completed"],
-                "01:40",
-                "BackupCompleted",
-            ),
-        ] {
-            let found = planned(&hourly(json!({})), backups, Value::Null, now);
-            assert_eq!(found, expected, "{backups:?} at {now}");
-        }
-    }
-
-    #[test]
-    fn the_spec_selects_the_times() {
-        for (spec, expected) in [
-            (json!({"schedule": "0 3 * * sun"}), "BackupCompleted"),
-            (
-                json!({"schedule": "0 3 * * sun", "timeZone": "Europe/Berlin"}),
-                "BackupCompleted create",
-            ),
-            (json!({"suspend": true}), "Suspended"),
-            (json!({"schedule": "61 * * * *"}), "InvalidSchedule"),
-            (json!({"schedule": "*/0 * * * *"}), "InvalidSchedule"),
-            (json!({"schedule": "0 0 30 2 *"}), "InvalidSchedule"),
-            (json!({"timeZone": "Mars/Olympus"}), "InvalidSchedule"),
-        ] {
-            let found = planned(
-                &hourly(spec.clone()),
-                &["00:00 Completed"],
-                Value::Null,
-                "02:00",
-            );
-            assert_eq!(found, expected, "{spec}");
-        }
-    }
-
-    #[test]
-    fn retention_keeps_the_newest_completed_backup() {
-        let backups = [
-            "00:00 Completed",
-            "01:00 Completed",
-            "02:00 Completed",
-            "03:00 Failed",
-            "04:00 Failed",
-            "05:00 Failed",
-            "06:00 Failed",
-        ];
-        for (retention, expected) in [
-            (json!({}), "BackupFailed -03:00"),
-            (json!({"count": 2}), "BackupFailed -03:00 -00:00"),
-            (
-                json!({"count": 9, "maxAge": "5h30m"}),
-                "BackupFailed -03:00 -00:00",
-            ),
-            (json!({"maxAge": "1s"}), "BackupFailed -03:00 -00:00 -01:00"),
-        ] {
-            let schedule = hourly(json!({"retention": retention}));
-            assert_eq!(planned(&schedule, &backups, Value::Null, "06:01"), expected);
-        }
-    }
-
-    #[test]
-    fn retention_keeps_a_lost_cluster_and_the_base_of_the_archive() {
-        let schedule = hourly(json!({"retention": {"maxAge": "30m"}}));
-        let backups = [
-            "00:00 Completed old",
-            "01:00 Completed old",
-            "02:00 Completed",
-            "03:00 Completed",
-        ];
-        assert_eq!(
-            planned(&schedule, &backups, Value::Null, "03:01"),
-            "BackupCompleted -00:00 -02:00"
-        );
-        assert_eq!(
-            planned(&schedule, &backups, json!({"message": ""}), "03:01"),
-            "ArchiveBehind -00:00"
-        );
-        let schedule = hourly(json!({"retention": {"count": 1}}));
-        let backups = [
-            "01:00 Completed",
-            "02:00 Completed",
-            "03:00 Completed recovered",
-        ];
-        assert_eq!(
-            planned(&schedule, &backups, Value::Null, "03:01"),
-            "BackupCompleted -01:00"
-        );
-    }
-
-    #[test]
-    fn a_lost_snapshot_is_reported_and_replaced() {
-        let backups = ["00:00 Completed", "00:10 Completed"];
-        for (age_s, newest, expected) in [
-            (60, Some("00:10"), "BackupCompleted"),
-            (60, Some("00:00"), "SnapshotLost create"),
-            (60, None, "SnapshotLost create"),
-            // The audit may be older than the backup.
-            (1198, None, "BackupCompleted"),
-        ] {
-            let archiver = json!({"message": "", "lagSeconds": 0,
-                "archive": {"startRevision": 1, "revision": 9, "time": at("00:30")},
-                "audit": {"ageSeconds": age_s, "snapshotTime": newest.map(at)}});
-            let found = planned(&hourly(json!({})), &backups, archiver, "00:30");
-            assert_eq!(found, expected, "{age_s} {newest:?}");
-        }
-    }
-
-    #[test]
-    fn the_archive_gets_a_snapshot_that_it_continues() {
-        let schedule = hourly(json!({}));
-        let silent = json!({"message": ""});
-        assert_eq!(
-            planned(&schedule, &[], silent.clone(), "00:01"),
-            "BackupPending"
-        );
-        assert_eq!(
-            planned(&schedule, &[], silent, "00:02"),
-            "ArchiveBehind create"
-        );
-        for (start, lag, expected) in [
-            (5, 10, "BackupCompleted"),
-            (6, 11, "ArchiveBehind"),
-            (6, 0, "ArchiveGap create"),
-        ] {
-            let archiver = json!({"message": "", "lagSeconds": lag, "archive": {
-                "startRevision": start, "revision": 9, "time": at("00:30"),
-                "lastGap": {"firstRevision": 2, "lastRevision": start}}});
-            assert_eq!(
-                planned(&schedule, &["00:00 Completed"], archiver, "00:30"),
-                expected
-            );
-        }
-    }
+fn about(backup: &QuorateBackup) -> String {
+    format!("{}: {}", backup.name_any(), backup.message())
 }
+
+#[cfg(test)]
+mod tests;

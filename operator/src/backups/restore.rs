@@ -1,13 +1,20 @@
 //! Finds the snapshot that `spec.bootstrap.restoreFrom` names.
 
-use crd::{QuorateBackup, QuorateCluster, RestoreFrom, Restored};
+use crd::{
+    QuorateBackup, QuorateBackupSchedule, QuorateCluster, Reach, Restorable, RestoreFrom,
+    RestorePoint, Restored,
+};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
+use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::Restore;
 
 /// The default of `--quota-backend-bytes`.
 const QUOTA_BYTES: i64 = 2 << 30;
+
+const IN_FUTURE: &str = "was in the future when this cluster was created";
+const AGAIN: &str = "delete this cluster, and create it with another restoreFrom";
 
 /// # Errors
 /// Why the cluster cannot be restored now, and what to do.
@@ -16,12 +23,16 @@ pub(crate) async fn find(
     cluster: &QuorateCluster,
     from: &RestoreFrom,
 ) -> Result<Restore, String> {
+    let (point, requested) = (point(from)?, super::created(cluster));
     let Some(name) = &from.backup_name else {
+        if let Some(point) = point.filter(|point| point.is_future(requested)) {
+            return Err(format!("{point} {IN_FUTURE}; {AGAIN}"));
+        }
         let store = from.store.clone().unwrap_or_default();
         return Ok(Restore {
             key: store.key(from.key.as_deref().unwrap_or_default()),
             store,
-            env: Vec::new(),
+            pod_template: crd::PodTemplate::default(),
             sha256: from.sha256.clone().unwrap_or_default(),
             service_account_name: from.service_account_name.clone(),
         });
@@ -48,14 +59,60 @@ pub(crate) async fn find(
     })?;
     let saved_by = backup.source().map_or("", |source| &source.version);
     check_fit(cluster, saved_by, snapshot.database_bytes)?;
+    if let Some(point) = point {
+        let (namespace, all) = (
+            cluster.namespace().unwrap_or_default(),
+            ListParams::default(),
+        );
+        let schedules = Api::<QuorateBackupSchedule>::namespaced(client.clone(), &namespace);
+        let (backups, schedules) = futures::try_join!(backups.list(&all), schedules.list(&all))
+            .map_err(|error| crate::execute::answer(&error))?;
+        let (of, now) = (&backup.spec.cluster_name, Timestamp::now());
+        let all = Restorable::all(of, &backups.items, &schedules.items, now);
+        check_point(&all, name, point, requested)?;
+    }
     let of_backup = backup.spec.pod_template.service_account_name.clone();
     Ok(Restore {
         store: backup.spec.store.clone(),
         key: snapshot.key.clone(),
-        env: backup.spec.pod_template.env.clone(),
+        pod_template: backup.spec.pod_template.clone(),
         sha256: snapshot.sha256.clone(),
         service_account_name: from.service_account_name.clone().or(of_backup),
     })
+}
+
+fn point(from: &RestoreFrom) -> Result<Option<RestorePoint>, String> {
+    let time = from.time.as_ref().map(|text| {
+        text.parse().map_err(|error| {
+            format!("restoreFrom.time cannot be used: {error}; expected a time such as 2026-12-24T18:00:00Z; {AGAIN}")
+        })
+    });
+    let time = time.transpose()?.map(RestorePoint::Time);
+    Ok(from.revision.map(RestorePoint::Revision).or(time))
+}
+
+/// Rejects a point that the backup cannot lead to, because its Pod would fail again and again. If the
+/// statuses leave a doubt, the Pod decides.
+fn check_point(
+    all: &[Restorable<'_>],
+    name: &str,
+    point: RestorePoint,
+    requested: Timestamp,
+) -> Result<(), String> {
+    let Some(one) = all.iter().find(|one| one.backup.name_any() == name) else {
+        return Ok(());
+    };
+    let why = match one.reach(point, requested) {
+        _ if point.is_before(one.snapshot) => format!("is before the snapshot of {name}"),
+        _ if point.is_future(requested) => IN_FUTURE.to_owned(),
+        Reach::Future => IN_FUTURE.to_owned(),
+        Reach::Pending => return Err(format!("waiting until the archive has {point}")),
+        Reach::No | Reach::Unknown | Reach::Yes => return Ok(()),
+    };
+    Err(format!(
+        "{point} {why}; {AGAIN}; {}",
+        Restorable::describe(all)
+    ))
 }
 
 /// The progress of the init container that restores the data.

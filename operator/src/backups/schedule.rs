@@ -15,11 +15,12 @@ use manifests::REVISION_LABEL;
 use manifests::backup::{Task, archive_pod, archive_revision, source};
 use serde_json::json;
 
-use super::backup::restoring_cluster;
+use super::backup::{mark, restoring_cluster};
+use super::check::{self, Step};
 use super::metrics::Gauges;
 use super::plan::{Observed, Plan, SCHEDULE_GENERATION, SCHEDULED_AT, plan};
 use super::task::{self, Progress, creation_message, only, posting};
-use super::{Backups, POLL, State};
+use super::{Backups, POLL, State, is_hibernated};
 use crate::caches::matching;
 use crate::execute::{answer, merging};
 use crate::pod_facts::is_given_up_by_its_node;
@@ -47,17 +48,23 @@ pub(super) async fn reconcile(
             *tls,
         ))
     });
-    let archiver = run_archiver(shared, schedule, target.as_ref()).await?;
+    let is_hibernated = cluster.iter().any(|(cluster, _)| is_hibernated(cluster));
+    let checker = check::follow(shared, schedule).await?;
+    if checker == Step::Recorded {
+        return Ok(Some(POLL));
+    }
+    let is_enabled = schedule.archives() && !is_hibernated;
+    let archiver = run_archiver(shared, schedule, target.as_ref(), is_enabled).await?;
+    let source = target.as_ref().map(|(_, source, _)| source);
     let now = Timestamp::now();
     let cached = matching(&shared.backups, |backup| schedule.has(backup));
     let listed;
     let observed = |backups| Observed {
         schedule,
         backups,
-        directory: target
-            .as_ref()
-            .map(|(_, source, _)| source.directory.as_str()),
+        directory: source.map(|source| source.directory.as_str()),
         archiver: archiver.as_ref(),
+        is_hibernated,
         now,
     };
     let mut planned = plan(observed(cached.iter().map(AsRef::as_ref).collect()));
@@ -71,6 +78,17 @@ pub(super) async fn reconcile(
                 .filter(|backup| schedule.has(backup))
                 .collect(),
         ));
+    }
+    for backup in &planned.lost {
+        mark(shared, backup, true).await?;
+    }
+    let mut is_checking = checker == Step::Present;
+    if !is_checking && !planned.checks.is_empty() {
+        let result = check::start(shared, schedule, &planned.checks, source).await;
+        is_checking = result.is_ok();
+        if !is_checking && !planned.state.is_failure() {
+            planned.state = check::failure(&creation_message(&result));
+        }
     }
     if planned.creates {
         let mut backup = schedule.backup(now);
@@ -97,13 +115,14 @@ pub(super) async fn reconcile(
             }
         }
     }
-    report(shared, schedule, &planned, archiver.as_ref(), now).await?;
+    report(shared, schedule, &planned, archiver.as_ref(), source, now).await?;
     for backup in &planned.expired {
         if restoring_cluster(shared, backup).is_none() {
             expire(shared, backup).await?;
         }
     }
     let pause = match archiver {
+        _ if is_checking => POLL,
         Some(_) => POLL * spec.archive.interval_seconds.unsigned_abs(),
         None => AT_REST,
     };
@@ -118,9 +137,9 @@ async fn run_archiver(
     shared: &Backups,
     schedule: &QuorateBackupSchedule,
     target: Option<&(&QuorateCluster, BackupSource, bool)>,
+    is_enabled: bool,
 ) -> kube::Result<Option<Progress>> {
     let spec = &schedule.spec;
-    let is_enabled = schedule.archives();
     let pod = shared.pod(schedule, Task::Archive).await?;
     let progress = match (pod, target.filter(|_| is_enabled)) {
         (None, None) => format!(
@@ -179,6 +198,7 @@ async fn report(
     schedule: &QuorateBackupSchedule,
     planned: &Plan<'_>,
     archiver: Option<&Progress>,
+    source: Option<&BackupSource>,
     now: Timestamp,
 ) -> kube::Result<()> {
     let (state, old) = (&planned.state, schedule.status.clone().unwrap_or_default());
@@ -207,9 +227,12 @@ async fn report(
     );
 
     let status_interval_s = STATUS_INTERVALS * i64::from(schedule.spec.archive.interval_seconds);
+    let directory = source.map(|source| source.directory.clone());
+    let has_moved = directory != old.archive_directory;
     let is_news = |new: &ArchiveStatus| {
         old.archive.as_ref().is_none_or(|old| {
-            old.start_revision != new.start_revision
+            has_moved
+                || old.start_revision != new.start_revision
                 || old.older_gaps != new.older_gaps
                 || new.time.0.duration_since(old.time.0).as_secs().abs() >= status_interval_s
         })
@@ -222,7 +245,13 @@ async fn report(
         next_schedule_time: planned.next.map(Time),
         last_successful_backup: planned.last_success.map(|backup| backup.name_any()),
         last_successful_time: success_time,
+        archive_directory: archive
+            .as_ref()
+            .and(directory)
+            .or_else(|| old.archive_directory.clone()),
         archive: archive.or_else(|| old.archive.clone()),
+        last_check: old.last_check.clone(),
+        resume_time: planned.resumed.map(Time),
         conditions: old.conditions.clone(),
     };
     state.write(&mut status.conditions, schedule.metadata.generation);

@@ -1,7 +1,8 @@
 //! The Pods that run `quorate-backup`: their creation, progress and results.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crd::{ArchiveStatus, Time};
 use k8s_openapi::api::core::v1::{ContainerState, Pod};
@@ -9,6 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use manifests::Settings;
 use manifests::backup::{PROGRAM, PROGRESS_PORT, Task};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -23,6 +25,37 @@ use crate::pods;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A longer response is invalid.
 const PROGRESS_BYTES_MAX: u64 = 64 << 10;
+
+/// A Pod does not respond for some seconds after its start and before its end is reported. Only a
+/// longer silence is a problem.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The first and the last of the consecutive queries that a Pod has not answered, by its UID.
+#[derive(Default)]
+pub(super) struct Silences(Mutex<HashMap<String, (Instant, Instant)>>);
+
+impl Silences {
+    /// Records a query without a response, and returns the message for it.
+    fn extend(&self, pod: &Pod, now: Instant) -> String {
+        let mut all = self.0.lock();
+        all.retain(|_, (_, last)| now.duration_since(*last) < 2 * SILENCE_MAX);
+        let (first, last) = all
+            .entry(pod.uid().unwrap_or_default())
+            .or_insert((now, now));
+        *last = now;
+        let name = pod.name_any();
+        match now.duration_since(*first) < SILENCE_MAX {
+            true => format!("Pod {name} runs"),
+            false => format!(
+                "Pod {name} runs, but does not respond on port {PROGRESS_PORT}; check for a NetworkPolicy that blocks the operator"
+            ),
+        }
+    }
+
+    fn end(&self, pod: &Pod) {
+        self.0.lock().remove(&pod.uid().unwrap_or_default());
+    }
+}
 
 /// The response of a running command.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -89,10 +122,8 @@ impl Backups {
     pub(super) async fn describe(&self, pod: &Pod) -> Progress {
         let name = pod.name_any();
         if is_running(pod) {
-            let unreachable = format!(
-                "Pod {name} runs, but does not respond on port {PROGRESS_PORT}; if that lasts, check for a NetworkPolicy that blocks the operator"
-            );
-            return progress(pod).await.unwrap_or(unreachable.into());
+            let progress = progress(pod).await.inspect(|_| self.silences.end(pod));
+            return progress.unwrap_or_else(|| self.silences.extend(pod, Instant::now()).into());
         }
         let warning = pods::warning(&self.context.client, pod).await;
         match pods::problem(pod, warning.as_ref()) {
@@ -167,6 +198,11 @@ pub(super) fn result(pod: &Pod) -> Option<Result<String, String>> {
     })
 }
 
+/// Whether an error of [`result`] means that the program is too old for its arguments.
+pub(super) fn is_usage_error(error: &str) -> bool {
+    error.starts_with("exit code 2:")
+}
+
 /// Queries a running command.
 pub(crate) async fn progress(pod: &Pod) -> Option<Progress> {
     let address: IpAddr = pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()?;
@@ -185,4 +221,21 @@ pub(crate) async fn progress(pod: &Pod) -> Option<Progress> {
         .ok()?
         .ok()?;
     serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_silence_causes_the_hint_on_network_policies() {
+        let (silences, pod, start) = (Silences::default(), Pod::default(), Instant::now());
+        let hints = |second| {
+            let message = silences.extend(&pod, start + Duration::from_secs(second));
+            message.contains("NetworkPolicy")
+        };
+        assert_eq!([0, 29, 30, 80].map(hints), [false, false, true, true]);
+        silences.end(&pod);
+        assert!(!hints(81));
+    }
 }

@@ -53,8 +53,11 @@ spec:
               clusterName:
                 description: Name of the QuorateCluster, in the same namespace. It cannot be changed.
                 maxLength: 40
-                pattern: ^[a-z]([a-z0-9-]*[a-z0-9])?$
                 type: string
+                x-kubernetes-validations:
+                - message: expected the name of a QuorateCluster in this namespace, such as orders
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^([a-z]([a-z0-9-]*[a-z0-9])?)$')
               deletionPolicy:
                 default: Retain
                 description: 'Whether the snapshot is deleted with this object: Retain keeps it, Delete deletes it.'
@@ -3042,16 +3045,22 @@ spec:
                   prefix:
                     description: Prefix of all keys, such as production/etcd.
                     maxLength: 256
-                    pattern: ^[a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?$
                     type: string
+                    x-kubernetes-validations:
+                    - message: expected names that are separated by single slashes, such as production/etcd; a name begins with a letter, a digit or _, and may also contain . = and -
+                      reason: FieldValueInvalid
+                      rule: self.matches(r'^(/?([a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?)?)$')
                   s3:
                     description: A bucket of Amazon S3 or of a compatible store.
                     properties:
                       bucket:
                         description: Name of the bucket, which must exist.
                         maxLength: 255
-                        pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]*$
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected only the name of the bucket, such as backups; leave out s3://, and put a path into prefix
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-zA-Z0-9][a-zA-Z0-9._-]*)$')
                       caSecretName:
                         description: Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
                         maxLength: 253
@@ -3063,18 +3072,24 @@ spec:
                         minLength: 1
                         type: string
                       endpoint:
-                        description: 'URL of the store, without the bucket. Default: Amazon S3.'
+                        description: 'URL of the store, without the bucket. Without a scheme, https is used. Default: Amazon S3.'
                         maxLength: 512
-                        pattern: ^https?://[\]\[a-zA-Z0-9._:/-]+$
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected the URL of the store without the bucket, such as https://s3.example.com or http://minio:9000
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^(https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?)$')
                       pathStyle:
                         description: 'If true, the bucket is in the path of URLs, otherwise in the host name. Default: true if endpoint is set or the bucket''s name has a dot.'
                         type: boolean
                       region:
                         description: 'Region of the bucket. Default: the Pod''s variable AWS_REGION, or us-east-1.'
                         maxLength: 63
-                        pattern: ^[a-zA-Z0-9_-]+$
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected the name of a region, such as eu-central-1
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([a-zA-Z0-9_-]+)$')
                     required:
                     - bucket
                     type: object
@@ -3098,8 +3113,11 @@ spec:
                 default: 1h
                 description: Time from the creation of this object after which the backup fails, such as 1h.
                 maxLength: 32
-                pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                 type: string
+                x-kubernetes-validations:
+                - message: expected whole numbers with the units s, m (minutes), h, d or w, such as 30d or 1h30m
+                  reason: FieldValueInvalid
+                  rule: self.matches(r'^(([0-9]{1,9}(ms|s|m|h|d|w))+)$')
             required:
             - clusterName
             - store
@@ -3109,10 +3127,32 @@ spec:
               reason: FieldValueForbidden
               rule: self.clusterName == oldSelf.clusterName && self.store == oldSelf.store
           status:
+            default:
+              observedGeneration: 0
             description: The progress and the result of the backup.
             properties:
+              accounts:
+                description: The users and roles that the operator maintained at the start of the backup. A cluster that is restored from it deletes those that its spec does not list.
+                properties:
+                  roles:
+                    default: []
+                    description: Names of the roles.
+                    items:
+                      maxLength: 63
+                      type: string
+                    maxItems: 256
+                    type: array
+                  users:
+                    default: []
+                    description: Names of the users, including those of the certificates for applications.
+                    items:
+                      maxLength: 1024
+                      type: string
+                    maxItems: 512
+                    type: array
+                type: object
               conditions:
-                description: Ready has the progress, the result or the error. Stalled is present if the backup has failed.
+                description: Ready has the progress, the result or the error. Stalled is present if the backup has failed, or the store has lost its snapshot.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

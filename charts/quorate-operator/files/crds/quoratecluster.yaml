@@ -213,9 +213,12 @@ spec:
                         type: string
                       sha256:
                         description: Checksum of that object, as printed by sha256sum.
-                        maxLength: 64
-                        pattern: ^[0-9a-fA-F]{64}$
+                        maxLength: 256
                         type: string
+                        x-kubernetes-validations:
+                        - message: expected the 64 hexadecimal digits that sha256sum prints, without the name of the file
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^([0-9a-fA-F]{64})$')
                       store:
                         description: The store with the snapshot, if there is no QuorateBackup.
                         properties:
@@ -227,16 +230,22 @@ spec:
                           prefix:
                             description: Prefix of all keys, such as production/etcd.
                             maxLength: 256
-                            pattern: ^[a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?$
                             type: string
+                            x-kubernetes-validations:
+                            - message: expected names that are separated by single slashes, such as production/etcd; a name begins with a letter, a digit or _, and may also contain . = and -
+                              reason: FieldValueInvalid
+                              rule: self.matches(r'^(/?([a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?)?)$')
                           s3:
                             description: A bucket of Amazon S3 or of a compatible store.
                             properties:
                               bucket:
                                 description: Name of the bucket, which must exist.
                                 maxLength: 255
-                                pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]*$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: expected only the name of the bucket, such as backups; leave out s3://, and put a path into prefix
+                                  reason: FieldValueInvalid
+                                  rule: self.matches(r'^([a-zA-Z0-9][a-zA-Z0-9._-]*)$')
                               caSecretName:
                                 description: Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
                                 maxLength: 253
@@ -248,18 +257,24 @@ spec:
                                 minLength: 1
                                 type: string
                               endpoint:
-                                description: 'URL of the store, without the bucket. Default: Amazon S3.'
+                                description: 'URL of the store, without the bucket. Without a scheme, https is used. Default: Amazon S3.'
                                 maxLength: 512
-                                pattern: ^https?://[\]\[a-zA-Z0-9._:/-]+$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: expected the URL of the store without the bucket, such as https://s3.example.com or http://minio:9000
+                                  reason: FieldValueInvalid
+                                  rule: self.matches(r'^(https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?)$')
                               pathStyle:
                                 description: 'If true, the bucket is in the path of URLs, otherwise in the host name. Default: true if endpoint is set or the bucket''s name has a dot.'
                                 type: boolean
                               region:
                                 description: 'Region of the bucket. Default: the Pod''s variable AWS_REGION, or us-east-1.'
                                 maxLength: 63
-                                pattern: ^[a-zA-Z0-9_-]+$
                                 type: string
+                                x-kubernetes-validations:
+                                - message: expected the name of a region, such as eu-central-1
+                                  reason: FieldValueInvalid
+                                  rule: self.matches(r'^([a-zA-Z0-9_-]+)$')
                             required:
                             - bucket
                             type: object
@@ -3974,6 +3989,13 @@ spec:
                     description: Generation of the last spec whose users, roles and passwords were applied completely.
                     format: int64
                     type: integer
+                  restoredUsers:
+                    description: Users from a restored snapshot that spec.auth does not list, at most 32. They have their passwords and roles of that time.
+                    items:
+                      maxLength: 256
+                      type: string
+                    maxItems: 32
+                    type: array
                   roles:
                     description: Names of the roles.
                     items:

@@ -177,6 +177,11 @@ pub struct AuthStatus {
     #[schemars(length(max = 256), inner(length(max = 63)))]
     pub users_with_password: Vec<String>,
 
+    /// Users from a restored snapshot that spec.auth does not list, at most 32. They have their passwords and roles of that time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 256)))]
+    pub restored_users: Vec<String>,
+
     /// Names of the roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(max = 63)))]

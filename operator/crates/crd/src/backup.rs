@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CLUSTER_NAME_MAX, Condition, DurationText, Image, MemberIdText, PodTemplate, Store, Time,
+    CLUSTER_NAME_MAX, Condition, DurationText, Image, MemberIdText, PodTemplate, Store, Time, forms,
 };
 
 /// The cluster, and the place of its snapshot.
@@ -42,7 +42,8 @@ use crate::{
 )]
 pub struct QuorateBackupSpec {
     /// Name of the QuorateCluster, in the same namespace. It cannot be changed.
-    #[schemars(regex(pattern = CLUSTER_NAME_PATTERN), length(max = CLUSTER_NAME_MAX))]
+    #[schemars(length(max = CLUSTER_NAME_MAX))]
+    #[x_kube(validation = forms::cluster_name())]
     pub cluster_name: String,
 
     /// Where the snapshot is saved. It cannot be changed.
@@ -50,6 +51,7 @@ pub struct QuorateBackupSpec {
 
     /// Time from the creation of this object after which the backup fails, such as 1h.
     #[serde(default = "one_hour")]
+    #[schemars(schema_with = "forms::long_duration")]
     pub timeout: DurationText,
 
     /// Whether the snapshot is deleted with this object: Retain keeps it, Delete deletes it.
@@ -60,8 +62,6 @@ pub struct QuorateBackupSpec {
     #[serde(default)]
     pub pod_template: PodTemplate,
 }
-
-pub(crate) const CLUSTER_NAME_PATTERN: &str = "^[a-z]([a-z0-9-]*[a-z0-9])?$";
 
 pub(crate) fn one_hour() -> DurationText {
     DurationText::from("1h")
@@ -93,11 +93,15 @@ pub struct QuorateBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<BackupSource>,
 
+    /// The users and roles that the operator maintained at the start of the backup. A cluster that is restored from it deletes those that its spec does not list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accounts: Option<BackupAccounts>,
+
     /// The verified snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<Snapshot>,
 
-    /// Ready has the progress, the result or the error. Stalled is present if the backup has failed.
+    /// Ready has the progress, the result or the error. Stalled is present if the backup has failed, or the store has lost its snapshot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
@@ -119,6 +123,19 @@ pub enum BackupPhase {
     /// A phase of a later version.
     #[serde(other)]
     Unknown,
+}
+
+/// The users and roles in a snapshot that are from `spec.auth`.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupAccounts {
+    /// Names of the users, including those of the certificates for applications.
+    #[schemars(length(max = 512), inner(length(max = 1024)))]
+    pub users: Vec<String>,
+
+    /// Names of the roles.
+    #[schemars(length(max = 256), inner(length(max = 63)))]
+    pub roles: Vec<String>,
 }
 
 /// A cluster as the source of backups.
@@ -215,11 +232,22 @@ impl QuorateBackup {
         Some((&source.cluster_id.0, source.recoveries))
     }
 
+    /// The condition `Ready`.
+    pub fn ready(&self) -> Option<&Condition> {
+        let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
+        conditions.find(|one| one.type_ == crate::ConditionType::Ready.as_str())
+    }
+
     /// The progress, the result or the error.
     pub fn message(&self) -> &str {
-        let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
-        let ready = conditions.find(|one| one.type_ == crate::ConditionType::Ready.as_str());
-        ready.map_or("waiting for the operator", |ready| &ready.message)
+        self.ready()
+            .map_or("waiting for the operator", |ready| &ready.message)
+    }
+
+    /// Whether its schedule has found that the store lacks the snapshot.
+    pub fn is_lost(&self) -> bool {
+        self.ready()
+            .is_some_and(|ready| ready.reason == crate::Reason::SnapshotLost.as_str())
     }
 
     /// The name of the schedule that it belongs to.

@@ -235,8 +235,10 @@ names! {
         ArchiveBehind,
         /// Revisions are missing in the archive, and there is no later snapshot yet.
         ArchiveGap,
-        /// The store has lost the newest snapshot of a schedule, and there is no later one yet.
+        /// The store has lost the snapshot of a backup; for a schedule, its newest one.
         SnapshotLost,
+        /// A schedule cannot check whether the store has its snapshots, so it deletes none.
+        CheckFailed,
         /// A snapshot cannot be deleted.
         DeletionFailed,
         /// The times or the time zone of a schedule cannot be used.

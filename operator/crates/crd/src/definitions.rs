@@ -116,7 +116,7 @@ fn definition(crd: &CustomResourceDefinition) -> Value {
                 adapt_pod_types(schema, "");
                 // kstatus reports an object without a status as up to date.
                 let status = &mut schema["properties"]["status"];
-                if crd.spec.names.kind == "QuorateCluster" {
+                if crd.spec.names.kind != "QuorateMember" {
                     status["default"] = json!({"observedGeneration": 0});
                 }
             }

@@ -37,7 +37,9 @@ mod conditions;
 #[cfg(test)]
 mod definitions;
 mod extra_args;
+mod forms;
 mod member;
+mod restorable;
 mod schedule;
 #[cfg(test)]
 mod sentences;
@@ -50,7 +52,7 @@ pub use auth::{
     Access, Auth, AuthRole, AuthStatus, AuthUser, CLIENT_ROLE, OPERATOR_USER, Permission,
 };
 pub use backup::{
-    BackupPhase, BackupSource, DeletionPolicy, QuorateBackup, QuorateBackupSpec,
+    BackupAccounts, BackupPhase, BackupSource, DeletionPolicy, QuorateBackup, QuorateBackupSpec,
     QuorateBackupStatus, Snapshot,
 };
 pub use cluster::{
@@ -63,9 +65,10 @@ pub use extra_args::ExtraArg;
 pub use member::{
     MemberStorage, MemberTemplate, QuorateMember, QuorateMemberSpec, QuorateMemberStatus, Transport,
 };
+pub use restorable::{Reach, Restorable, RestorePoint};
 pub use schedule::{
     Archive, ArchiveStatus, BackupRetention, Gap, QuorateBackupSchedule, QuorateBackupScheduleSpec,
-    QuorateBackupScheduleStatus,
+    QuorateBackupScheduleStatus, StoreCheck,
 };
 pub use service::{ClientService, PeerService};
 pub use status::{

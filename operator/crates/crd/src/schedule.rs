@@ -5,10 +5,10 @@ use kube::{CustomResource, KubeSchema, ResourceExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::{CLUSTER_NAME_PATTERN, one_hour};
+use crate::backup::one_hour;
 use crate::{
     CLUSTER_NAME_MAX, Condition, DeletionPolicy, DurationText, PodTemplate, QuorateBackup,
-    QuorateBackupSpec, SCHEDULE_LABEL, Store, Time,
+    QuorateBackupSpec, SCHEDULE_LABEL, Store, Time, forms,
 };
 
 /// When and where a cluster is saved, and for how long.
@@ -40,19 +40,19 @@ use crate::{
 #[serde(rename_all = "camelCase")]
 pub struct QuorateBackupScheduleSpec {
     /// Name of the QuorateCluster, in the same namespace.
-    #[schemars(regex(pattern = CLUSTER_NAME_PATTERN), length(max = CLUSTER_NAME_MAX))]
+    #[schemars(length(max = CLUSTER_NAME_MAX))]
+    #[x_kube(validation = forms::cluster_name())]
     pub cluster_name: String,
 
-    /// Times of the backups: the five fields of cron, such as "0 */6 * * *", or @hourly, @daily, @weekly or @monthly. The first backup starts at once.
-    #[schemars(
-        regex(pattern = r"^(@(hourly|daily|weekly|monthly)|[!-~]+( +[!-~]+){4})$"),
-        length(max = 256)
-    )]
+    /// Times of the backups: the five fields of cron, such as "0 */6 * * *", or @hourly, @daily, @weekly, @monthly or @yearly. The first backup starts at once.
+    #[schemars(length(max = 256))]
+    #[x_kube(validation = forms::schedule())]
     pub schedule: String,
 
     /// Time zone of the schedule, such as Europe/Berlin. Default: UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^[a-zA-Z0-9/_+-]+$"), length(max = 64))]
+    #[schemars(length(max = 64))]
+    #[x_kube(validation = forms::time_zone())]
     pub time_zone: Option<String>,
 
     /// If true, no backups are created or deleted, and no revisions are archived.
@@ -62,7 +62,7 @@ pub struct QuorateBackupScheduleSpec {
     /// Where snapshots and revisions are saved.
     pub store: Store,
 
-    /// Which backups are deleted, with their data. Default: none. The newest completed backup is always kept.
+    /// Which backups are deleted, with their data. Default: none. The newest backup that the store has is always kept.
     #[serde(default)]
     pub retention: BackupRetention,
 
@@ -72,6 +72,7 @@ pub struct QuorateBackupScheduleSpec {
 
     /// Time after which a backup fails, and after which a missing one is overdue, such as 1h.
     #[serde(default = "one_hour")]
+    #[schemars(schema_with = "forms::long_duration")]
     pub timeout: DurationText,
 
     /// Additional settings of the Pods. A volume named scratch replaces the emptyDir that holds one copy of the database.
@@ -88,8 +89,9 @@ pub struct BackupRetention {
     #[schemars(range(min = 1, max = 10_000))]
     pub count: Option<i32>,
 
-    /// Maximum age of a backup, such as 168h.
+    /// Maximum age of a backup, such as 30d or 12h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "forms::long_duration")]
     pub max_age: Option<DurationText>,
 }
 
@@ -126,7 +128,7 @@ pub struct QuorateBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_schedule_time: Option<Time>,
 
-    /// Name of the newest completed QuorateBackup.
+    /// Name of the newest completed QuorateBackup whose snapshot is not lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub last_successful_backup: Option<String>,
@@ -139,11 +141,44 @@ pub struct QuorateBackupScheduleStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
 
+    /// The directory of that archive in the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub archive_directory: Option<String>,
+
+    /// The last check whether the store has the snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_check: Option<StoreCheck>,
+
+    /// When the last suspension of the schedule, or the last hibernation of its cluster, has ended. No backup is due earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resume_time: Option<Time>,
+
     /// Ready is false if the last backup has failed, one is overdue, the newest snapshot is lost, or the archive is behind or has a gap.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
+}
+
+/// A check whether a store has the snapshots of a schedule.
+#[derive(JsonSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StoreCheck {
+    /// When the check began.
+    pub time: Time,
+
+    /// Name of the newest QuorateBackup that was checked.
+    #[schemars(length(max = 253))]
+    pub backup: String,
+
+    /// Generation of the schedule at that time.
+    pub generation: i64,
+
+    /// Why the check has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub error: Option<String>,
 }
 
 /// The extent of an archive of revisions.
@@ -184,19 +219,23 @@ impl QuorateBackupSchedule {
     /// A backup with the settings of this schedule. It has no owner, so that it outlives the schedule.
     pub fn backup(&self, time: Timestamp) -> QuorateBackup {
         let name = format!("{}-{}", self.name_any(), time.strftime("%Y%m%d-%H%M%S"));
-        let spec = QuorateBackupSpec {
-            cluster_name: self.spec.cluster_name.clone(),
-            store: self.spec.store.clone(),
-            timeout: self.spec.timeout.clone(),
-            deletion_policy: DeletionPolicy::Retain,
-            pod_template: self.spec.pod_template.clone(),
-        };
-        let mut backup = QuorateBackup::new(&name, spec);
+        let mut backup = QuorateBackup::new(&name, self.backup_spec());
         backup.metadata.namespace = self.namespace();
         backup
             .labels_mut()
             .insert(SCHEDULE_LABEL.to_owned(), self.name_any());
         backup
+    }
+
+    /// The spec of its backups.
+    pub fn backup_spec(&self) -> QuorateBackupSpec {
+        QuorateBackupSpec {
+            cluster_name: self.spec.cluster_name.clone(),
+            store: self.spec.store.clone(),
+            timeout: self.spec.timeout.clone(),
+            deletion_policy: DeletionPolicy::Retain,
+            pod_template: self.spec.pod_template.clone(),
+        }
     }
 
     /// Whether an archiver should run.

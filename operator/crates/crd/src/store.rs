@@ -4,8 +4,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Names that are separated by slashes, without `.` and `..`.
-const PREFIX_PATTERN: &str = r"^[a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?$";
+use crate::forms;
 
 /// A place for backups: a bucket or a volume.
 #[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -26,7 +25,8 @@ pub struct Store {
 
     /// Prefix of all keys, such as production/etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = PREFIX_PATTERN), length(max = 256))]
+    #[schemars(length(max = 256))]
+    #[x_kube(validation = forms::prefix())]
     pub prefix: Option<String>,
 
     /// Secret whose entry `key` has at least 32 random bytes. If set, the data is encrypted before it leaves the Pod, and cannot be restored without the key.
@@ -38,9 +38,10 @@ pub struct Store {
 impl Store {
     /// The whole key of an object below the prefix.
     pub fn key(&self, relative: &str) -> String {
-        match &self.prefix {
-            Some(prefix) => format!("{}/{relative}", prefix.trim_end_matches('/')),
-            None => relative.to_owned(),
+        let relative = relative.trim_start_matches('/');
+        match self.prefix.as_deref().unwrap_or_default().trim_matches('/') {
+            "" => relative.to_owned(),
+            prefix => format!("{prefix}/{relative}"),
         }
     }
 
@@ -55,24 +56,24 @@ impl Store {
 }
 
 /// A bucket of Amazon S3 or of a compatible store.
-#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Bucket {
     /// Name of the bucket, which must exist.
-    #[schemars(regex(pattern = r"^[a-zA-Z0-9][a-zA-Z0-9._-]*$"), length(max = 255))]
+    #[schemars(length(max = 255))]
+    #[x_kube(validation = forms::bucket())]
     pub bucket: String,
 
-    /// URL of the store, without the bucket. Default: Amazon S3.
+    /// URL of the store, without the bucket. Without a scheme, https is used. Default: Amazon S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(
-        regex(pattern = r"^https?://[\]\[a-zA-Z0-9._:/-]+$"),
-        length(max = 512)
-    )]
+    #[schemars(length(max = 512))]
+    #[x_kube(validation = forms::endpoint())]
     pub endpoint: Option<String>,
 
     /// Region of the bucket. Default: the Pod's variable AWS_REGION, or us-east-1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^[a-zA-Z0-9_-]+$"), length(max = 63))]
+    #[schemars(length(max = 63))]
+    #[x_kube(validation = forms::region())]
     pub region: Option<String>,
 
     /// If true, the bucket is in the path of URLs, otherwise in the host name. Default: true if endpoint is set or the bucket's name has a dot.
@@ -88,6 +89,19 @@ pub struct Bucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret_name: Option<String>,
+}
+
+impl Bucket {
+    /// The endpoint with a scheme.
+    pub fn endpoint_url(&self) -> Option<String> {
+        let endpoint = self.endpoint.as_ref()?;
+        let scheme = if endpoint.contains("://") {
+            ""
+        } else {
+            "https://"
+        };
+        Some(format!("{scheme}{endpoint}"))
+    }
 }
 
 /// A volume for backups.
@@ -127,7 +141,8 @@ pub struct RestoreFrom {
 
     /// Checksum of that object, as printed by sha256sum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^[0-9a-fA-F]{64}$"), length(max = 64))]
+    #[schemars(length(max = 256))]
+    #[x_kube(validation = forms::sha256())]
     pub sha256: Option<String>,
 
     /// Applies the archived revisions after the snapshot, up to and including this one.

@@ -68,6 +68,8 @@ impl DurationText {
             rest = &rest[digits..];
             let (unit, ms) = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)]
                 .into_iter()
+                // Only the fields of backups allow these.
+                .chain([("d", 86_400_000), ("w", 604_800_000)])
                 .find(|(unit, _)| rest.starts_with(unit))
                 .ok_or_else(wrong)?;
             rest = &rest[unit.len()..];
@@ -266,13 +268,14 @@ mod tests {
         assert_eq!(ms("10m"), Ok(600_000));
         assert_eq!(ms("1h30m1s5ms"), Ok(5_401_005));
         assert_eq!(ms("0s"), Ok(0));
+        assert_eq!(ms("1w2d3h"), ms("219h"));
         for wrong in [
             "",
             "5",
             "s",
             "1.5s",
             "-1s",
-            "1d",
+            "1y",
             "1sm",
             "99999999999999999999h",
             "9999999999999999h",

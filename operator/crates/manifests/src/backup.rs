@@ -3,6 +3,9 @@
 //! The Pods do not have the cluster's label, because Services, the disruption budget and the rule
 //! for the peer port select it.
 
+mod check;
+mod inherited;
+
 use std::collections::BTreeMap;
 
 use crd::{
@@ -18,6 +21,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
+pub use self::check::{CHECKED_MAX, check_pod, checked_keys};
 use crate::names::{MANAGED_BY, METRICS_PORT, REVISION_LABEL, TLS_PATH, operator_secret_name};
 use crate::pod::{SAFE_TO_EVICT, image_name, of_user, resources, some};
 use crate::security::{container_security, pod_security};
@@ -49,6 +53,7 @@ pub enum Task {
     Save,
     Delete,
     Archive,
+    Check,
 }
 
 impl Task {
@@ -62,6 +67,7 @@ impl Task {
             Self::Save => "save",
             Self::Delete => "delete",
             Self::Archive => "archive",
+            Self::Check => "check",
         }
     }
 }
@@ -73,8 +79,8 @@ pub struct Restore {
     /// With the prefix.
     pub key: String,
     pub sha256: String,
-    /// Variables of the backup, such as a region or a proxy.
-    pub env: Vec<EnvVar>,
+    /// That of the backup, for its variables and volumes, such as a proxy or a token.
+    pub pod_template: PodTemplate,
     pub service_account_name: Option<String>,
 }
 
@@ -243,7 +249,7 @@ pub fn add_restore(
     command
         .arguments
         .extend(member.args.into_iter().flatten().filter(is_shared));
-    command.env.clone_from(&restore.env);
+    command.env.clone_from(&restore.pod_template.env);
     command.use_store(&restore.store, true);
     command.flag("snapshot", &restore.key);
     command.flag("sha256", &restore.sha256);
@@ -253,7 +259,7 @@ pub fn add_restore(
     let has_auth = cluster.spec.auth.enabled;
     command.optional_flag("root-user", has_auth.then_some(OPERATOR_USER));
     command.switch("reject-auth", !has_auth);
-    let container = Container {
+    let mut container = Container {
         image: member.image,
         image_pull_policy: member.image_pull_policy,
         resources: member.resources,
@@ -264,8 +270,8 @@ pub fn add_restore(
             &member.volume_mounts.unwrap_or_default(),
         )
     };
+    inherited::add_volumes(spec, &mut container, command.volumes, &restore.pod_template);
     spec.init_containers.get_or_insert_default().push(container);
-    spec.volumes.get_or_insert_default().extend(command.volumes);
     if restore.service_account_name.is_some() {
         spec.service_account_name
             .clone_from(&restore.service_account_name);
@@ -274,6 +280,14 @@ pub fn add_restore(
 
 /// With a part of the UID, so that a later backup of the same name gets its own snapshot.
 fn snapshot_name(backup: &QuorateBackup) -> String {
+    // An object that was restored has another UID than the one that saved its snapshot.
+    let saved = backup.recorded_snapshot().and_then(|snapshot| {
+        let file = snapshot.key.rsplit_once('/')?.1;
+        Some(file.rsplit_once(".db.")?.0.rsplit_once('.')?.0)
+    });
+    if let Some(name) = saved {
+        return name.to_owned();
+    }
     format!(
         "{}-{:.8}",
         backup.name_any(),
@@ -398,7 +412,7 @@ impl Command {
         }
         let Some(s3) = &store.s3 else { return };
         self.flag("store", format!("s3://{}", s3.bucket));
-        self.optional_flag("s3-endpoint", s3.endpoint.as_ref());
+        self.optional_flag("s3-endpoint", s3.endpoint_url());
         self.optional_flag("s3-region", s3.region.as_ref());
         // The certificate of Amazon S3 does not cover a host name with more dots.
         let needs_path = s3.endpoint.is_some() || s3.bucket.contains('.');
@@ -439,7 +453,10 @@ impl Command {
         settings: &Settings,
     ) -> Pod {
         let name = task.pod_name(owner);
-        self.flag("directory", &source.directory);
+        self.optional_flag(
+            "directory",
+            (task != Task::Check).then_some(&source.directory),
+        );
         self.listen(&owner.namespace().unwrap_or_default(), &name, settings);
         let container = Container {
             image: Some(image_name(&source.image, &source.version, settings)),

@@ -1,0 +1,45 @@
+//! The completed backups that the retention of a schedule deletes.
+
+use std::collections::HashSet;
+
+use crd::{BackupRetention, QuorateBackup};
+use k8s_openapi::jiff::Timestamp;
+
+use super::has_passed;
+
+/// A completed backup.
+pub(super) struct Completed<'a> {
+    pub(super) backup: &'a QuorateBackup,
+    pub(super) taken: Timestamp,
+    pub(super) is_lost: bool,
+}
+
+/// The backups that are beyond the limits at `now`. Both lists have the newest first.
+///
+/// A lost backup does not count and replaces no other. It is deleted like a good one in its place.
+pub(super) fn expired<'a>(
+    retention: &BackupRetention,
+    backups: impl Iterator<Item = Completed<'a>>,
+    has_archive: bool,
+    now: Timestamp,
+) -> Vec<&'a QuorateBackup> {
+    let (mut expired, mut histories) = (Vec::new(), HashSet::new());
+    let (mut newer, mut successor) = (0, now);
+    for one in backups {
+        // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
+        // Neither must a recovered one: the writes that it has lost may be in the old archive.
+        let is_replaced = histories.contains(&one.backup.history());
+        // With an archive, a backup is needed for all times until the next one.
+        let covers_until = if has_archive { successor } else { one.taken };
+        let mut ages = retention.max_age.iter();
+        let is_old = ages.any(|age| has_passed(age, covers_until, now));
+        if is_replaced && (is_old || retention.count.is_some_and(|count| newer >= count)) {
+            expired.push(one.backup);
+        }
+        if !one.is_lost {
+            histories.insert(one.backup.history());
+            (newer, successor) = (newer + 1, one.taken);
+        }
+    }
+    expired
+}
