@@ -1,19 +1,35 @@
 //! `kubectl quorate restore`: creates a new cluster from a backup. It changes no existing cluster.
 
-use std::collections::BTreeMap;
+mod select;
+mod spec;
+
+use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
-use crd::{ConditionType, QuorateBackup, QuorateBackupSchedule, RestoreFrom, Restored, Snapshot};
+use crd::{
+    AuthStatus, ConditionType, QuorateBackup, Reach, Restorable, RestoreFrom, RestorePoint,
+    Restored,
+};
 use k8s_openapi::jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use self::select::{Request, select};
 use crate::backup::{BACKUPS, SCHEDULES, follow, name_of};
 use crate::flags::KubectlFlags;
-use crate::kubectl::{CLUSTERS, Kubectl};
+use crate::kubectl::Kubectl;
 use crate::print;
 use crate::words::{age, or_dash, quorum};
+
+/// The time between two reads of a schedule whose archive does not have the revision yet.
+const ARCHIVE_POLL: Duration = Duration::from_secs(2);
+
+/// The start of the error of `quorate-backup` for a point after the end of the archive, and how long
+/// a running archiver may need to get there.
+const ARCHIVE_ENDS: &str = "the archive ends at";
+const ARCHIVE_DELAY_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("source").required(true))]
@@ -51,12 +67,9 @@ pub(crate) struct Flags {
 /// `kubectl quorate restore NAME`
 pub(crate) fn command(flags: &Flags) -> Result<()> {
     let (kubectl, name) = (Kubectl::with(flags.kubectl.given()), &flags.name);
-    let backups: Vec<QuorateBackup> = match &flags.backup {
-        Some(backup) => vec![kubectl.get(&[BACKUPS, backup])?],
-        None => kubectl.list(BACKUPS, false)?,
-    };
-    let backup = select(flags, &backups, &kubectl.list(SCHEDULES, false)?)?;
-    let mut spec = spec_of(&kubectl, flags, &backup.spec.cluster_name)?;
+    let backup = find_backup(&kubectl, flags)?;
+    let source = &backup.spec.cluster_name;
+    let mut spec = spec::of(&kubectl, flags.filename.as_deref(), source, name)?;
     spec["bootstrap"] = json!({"restoreFrom": RestoreFrom {
         backup_name: backup.metadata.name.clone(),
         revision: flags.revision,
@@ -75,11 +88,19 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     }
     print(&kubectl.create(&cluster)?)?;
     print(&format!("restoring from {}\n", name_of(&backup.metadata)))?;
+    let too_late_since = Cell::new(None);
     follow(flags.wait_timeout, || {
         let status = kubectl.cluster(name)?.status.unwrap_or_default();
         if crd::is_true(&status.conditions, ConditionType::Ready) {
             let numbers = or_dash(status.quorum.as_ref().map(quorum));
             let restored = status.restored.as_ref().map(describe).unwrap_or_default();
+            if let Some(warning) = status
+                .auth
+                .as_ref()
+                .and_then(AuthStatus::restored_users_warning)
+            {
+                eprintln!("Warning: {warning}");
+            }
             return Ok(ControlFlow::Break(format!(
                 "{restored}{name} is ready: {numbers}"
             )));
@@ -89,7 +110,16 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             .iter()
             .map(|one| one.message.as_str())
             .collect();
-        Ok(ControlFlow::Continue(messages.join("; ")))
+        let state = messages.join("; ");
+        if state.contains(ARCHIVE_ENDS) && !state.contains("idle time") {
+            let since = too_late_since.get().unwrap_or_else(Instant::now);
+            too_late_since.set(Some(since));
+            ensure!(
+                since.elapsed() < ARCHIVE_DELAY_MAX,
+                "{state}\nDelete QuorateCluster {name}, and restore an earlier point"
+            );
+        }
+        Ok(ControlFlow::Continue(state))
     })
 }
 
@@ -101,137 +131,35 @@ fn describe(restored: &Restored) -> String {
     }
 }
 
-/// The newest completed backup from before the target.
-fn select<'a>(
-    flags: &Flags,
-    backups: &'a [QuorateBackup],
-    schedules: &[QuorateBackupSchedule],
-) -> Result<&'a QuorateBackup> {
-    let needs_archive = flags.revision.is_some() || flags.time.is_some() || flags.latest;
-    // A schedule that was deleted may have had one.
-    let has_archive = |backup: &QuorateBackup| {
-        let mut own = schedules.iter().filter(|schedule| schedule.has(backup));
-        backup.schedule().is_some()
-            && own.all(|schedule| {
-                schedule
-                    .status
-                    .iter()
-                    .any(|status| status.archive.is_some())
-            })
+/// Waits for the status of a running archive if only that can show whether a revision exists.
+fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
+    let point = (flags.revision.map(RestorePoint::Revision))
+        .or(flags.time.map(RestorePoint::Time))
+        .or(flags.latest.then_some(RestorePoint::Latest));
+    let request = Request {
+        backup: flags.backup.as_deref(),
+        point,
+        time: Timestamp::now(),
     };
-    let is_suitable = |(backup, snapshot): &(&QuorateBackup, &Snapshot)| {
-        flags.from.iter().all(|from| *from == backup.spec.cluster_name)
-            && (!needs_archive || has_archive(backup))
-            && flags.revision.is_none_or(|revision| snapshot.revision <= revision)
-            // The status has whole seconds.
-            && flags.time.is_none_or(|time| snapshot.time.0.as_second() < time.as_second())
+    let cluster = match request.backup {
+        Some(name) => {
+            kubectl
+                .get::<QuorateBackup>(&[BACKUPS, name])?
+                .spec
+                .cluster_name
+        }
+        None => flags.from.clone().unwrap_or_default(),
     };
-    let completed = backups
-        .iter()
-        .filter_map(|backup| Some((backup, backup.snapshot()?)));
-    let archived_until = |backup: &QuorateBackup| {
-        let schedule = schedules
-            .iter()
-            .find(|schedule| flags.latest && schedule.has(backup))?;
-        Some(schedule.status.as_ref()?.archive.as_ref()?.time.0)
-    };
-    let mut suitable: Vec<_> = completed.filter(is_suitable).collect();
-    suitable.sort_by_key(|(backup, snapshot)| {
-        (archived_until(backup), snapshot.time.0, snapshot.revision)
-    });
-    // The newest cluster of this name may have been created empty after an accident, and a recovered
-    // one may have other data at the same revision.
-    let mut histories = BTreeMap::new();
-    for (backup, snapshot) in &suitable {
-        let (name, revision, time) = (
-            name_of(&backup.metadata),
-            snapshot.revision,
-            snapshot.time.0,
+    // An archive is pending only while its status is recent and yet older than the request.
+    loop {
+        let (backups, schedules) = (
+            kubectl.list(BACKUPS, false)?,
+            kubectl.list(SCHEDULES, false)?,
         );
-        histories.insert(
-            backup.history(),
-            format!("\n  {name}: revision {revision} at {time}"),
-        );
-    }
-    ensure!(
-        histories.len() <= 1 || flags.time.is_some(),
-        "found backups of several histories, because the cluster was created again or its quorum was recovered; select one with --backup:{}",
-        histories.into_values().collect::<String>()
-    );
-    let newest = suitable.pop();
-    newest.map(|(backup, _)| backup).context(match needs_archive {
-        true => "found no completed backup from before that point, of a schedule with an archive; see `kubectl get quoratebackups`",
-        false => "found no completed backup; see `kubectl get quoratebackups`",
-    })
-}
-
-/// The spec for the new cluster. It is never guessed, because that could lose TLS or a network policy.
-fn spec_of(kubectl: &Kubectl, flags: &Flags, source: &str) -> Result<Value> {
-    let text = match &flags.filename {
-        Some(file) => kubectl.output(&[
-            "create",
-            "--dry-run=client",
-            "--output=json",
-            "--filename",
-            file,
-        ])?,
-        None => kubectl.output(&[
-            "get",
-            "--ignore-not-found",
-            "--output=json",
-            CLUSTERS,
-            source,
-        ])?,
-    };
-    ensure!(
-        !text.is_empty(),
-        "QuorateCluster {source} does not exist; pass its manifest with --filename"
-    );
-    let object: Value = serde_json::from_str(&text).unwrap_or_default();
-    let spec = object["spec"]
-        .as_object()
-        .filter(|_| object["kind"] == "QuorateCluster");
-    let mut spec = spec
-        .context("expected exactly one QuorateCluster in the file")?
-        .clone();
-    // The old cluster may have been stopped because of the accident.
-    spec.retain(|field, value| field != "paused" && (field != "replicas" || *value != 0));
-    Ok(spec.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Parser)]
-    struct Command {
-        #[command(flatten)]
-        flags: Flags,
-    }
-
-    #[test]
-    fn a_revision_that_exists_before_and_after_a_recovery_is_rejected() {
-        let backups = [("before", 0, 800), ("after", 1, 850)].map(|(name, recoveries, revision)| {
-            let backup = json!({
-                "metadata": {"name": name, "labels": {crd::SCHEDULE_LABEL: "s"}},
-                "spec": {"clusterName": "a", "store": {}},
-                "status": {
-                    "source": {"clusterID": "7", "recoveries": recoveries, "version": "", "directory": ""},
-                    "snapshot": {"key": "", "sizeBytes": 1, "sha256": "", "databaseBytes": 1,
-                        "revision": revision, "hash": 1, "storageVersion": "", "time": "2027-01-10T00:00:00Z"},
-                },
-            });
-            serde_json::from_value::<QuorateBackup>(backup).unwrap()
-        });
-        let selected = |revision| {
-            let command =
-                Command::parse_from(["restore", "new", "--from=a", "--revision", revision]);
-            select(&command.flags, &backups, &[]).map(|backup| name_of(&backup.metadata))
-        };
-        assert_eq!(selected("820").unwrap(), "before");
-        let error = selected("900").unwrap_err().to_string();
-        assert!(error.contains("before: revision 800"), "{error}");
+        let all = Restorable::all(&cluster, &backups, &schedules, Timestamp::now());
+        match select(&request, &all)? {
+            (_, Reach::Pending) => std::thread::sleep(ARCHIVE_POLL),
+            (one, _) => return Ok(one.backup.clone()),
+        }
     }
 }
