@@ -74,7 +74,13 @@ fn the_commands_of_the_gitops_page_work() {
     cluster.until_ready(1, STEP);
     operator.kill();
     cluster.kubectl(&["delete", "qc", "orders", "--wait=false"]);
+    let backup = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackup",
+        "metadata": {"name": "held", "namespace": n, "finalizers": [crd::BACKUP_FINALIZER]},
+        "spec": {"clusterName": "orders", "store": {"volume": {"claimName": "backups"}}}});
+    world.apply(&backup).expect("the backup is valid");
+    cluster.kubectl(&["delete", "qb", "held", "--wait=false"]);
     page.run("A deletion without an operator");
+    assert!(cluster.list("quoratebackups").is_empty());
     cluster.until("the deletion", STEP, |object| {
         object.is_null() && cluster.list("pods").is_empty()
     });

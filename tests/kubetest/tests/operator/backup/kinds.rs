@@ -1,5 +1,7 @@
 //! `QuorateBackup`, `QuorateBackupSchedule` and `restoreFrom` with the operator.
 
+mod accidents;
+
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
@@ -168,7 +170,10 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
             .flag("--cert", &file("tls.crt"))
             .flag("--key", &file("tls.key"))
     };
-    scene.apply(CLUSTER, "q", secure.clone());
+    // The new cluster has the spec of a time after the backup, when this user was removed.
+    let former =
+        json!({"auth": {"users": [{"name": "bob", "roles": ["old"]}], "roles": [{"name": "old"}]}});
+    scene.apply(CLUSTER, "q", with(secure.clone(), &former));
     let restored = with(secure, &restore_from(json!({"backupName": "one"})));
     scene.apply(CLUSTER, "new", with(restored, &json!({"replicas": 3})));
     scene.until(CLUSTER, "new", "there is no QuorateBackup one");
@@ -212,7 +217,12 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
     );
     let new = etcdctl(&scene, "new-2");
     assert_contains(&new.ok(&["get", "a"]), "saved");
-    assert_contains(&new.ok(&["user", "list"]), "alice");
+    let users = new.ok(&["user", "list"]);
+    assert!(users.contains("alice") && !users.contains("bob"), "{users}");
+    assert!(!new.ok(&["role", "list"]).contains("old"));
+    let reported = &scene.status(CLUSTER, "new")["auth"]["restoredUsers"];
+    assert_eq!(*reported, json!(["alice"]));
+    scene.until_warning(CLUSTER, "UsersRestored");
     let first = scene
         .cluster
         .kubectl(&["get", "pod", "new-0", "--output=json"]);
