@@ -21,6 +21,7 @@ use serde::Deserialize;
 
 use super::task::{self, posting};
 use super::{Backups, State, backup};
+use crate::unreadable;
 
 /// Annotation on the Pod: the `status.lastCheck` that its success causes.
 const ANNOTATION: &str = "quorate.dev/check";
@@ -155,7 +156,7 @@ async fn mark_all(
 ) -> kube::Result<()> {
     // The cache may lack a backup.
     let own = ListParams::default().labels(&format!("{SCHEDULE_LABEL}={}", schedule.name_any()));
-    let backups = shared.api::<QuorateBackup>(schedule).list(&own).await?;
+    let backups = unreadable::list(shared.api::<QuorateBackup>(schedule), &own).await?;
     for backup in backups.iter().filter(|backup| schedule.has(backup)) {
         let key = backup.snapshot().map(|snapshot| snapshot.key.as_str());
         if let Some(is_stored) = key.and_then(|key| found.get(key))

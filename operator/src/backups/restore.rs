@@ -10,6 +10,8 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::Restore;
 
+use crate::unreadable;
+
 /// The default of `--quota-backend-bytes`.
 const QUOTA_BYTES: i64 = 2 << 30;
 
@@ -65,10 +67,13 @@ pub(crate) async fn find(
             ListParams::default(),
         );
         let schedules = Api::<QuorateBackupSchedule>::namespaced(client.clone(), &namespace);
-        let (backups, schedules) = futures::try_join!(backups.list(&all), schedules.list(&all))
-            .map_err(|error| crate::execute::answer(&error))?;
+        let (backups, schedules) = futures::try_join!(
+            unreadable::list(backups, &all),
+            unreadable::list(schedules, &all)
+        )
+        .map_err(|error| crate::execute::answer(&error))?;
         let (of, now) = (&backup.spec.cluster_name, Timestamp::now());
-        let all = Restorable::all(of, &backups.items, &schedules.items, now);
+        let all = Restorable::all(of, &backups, &schedules, now);
         check_point(&all, name, point, requested)?;
     }
     let of_backup = backup.spec.pod_template.service_account_name.clone();

@@ -6,10 +6,13 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
-use crate::{ArchiveStatus, AuthStatus, QuorateBackup, QuorateBackupSchedule, Snapshot};
+use crate::{ArchiveStatus, AuthStatus, QuorateBackup, QuorateBackupSchedule, Reason, Snapshot};
 
 /// The status of a running archiver is newer than this, also if the clocks differ a little.
 const STATUS_LAG: SignedDuration = SignedDuration::from_secs(60);
+
+/// In a bucket with versioning, the archive of an idle cluster is extended less often.
+const IDLE_LAG: SignedDuration = SignedDuration::from_mins(10);
 
 /// A description has this many directories, those with the newest backups.
 const DESCRIBED_MAX: usize = 4;
@@ -50,8 +53,13 @@ pub struct Restorable<'a> {
     newest: &'a Snapshot,
 }
 
-fn directory(backup: &QuorateBackup) -> Option<&str> {
+fn base(backup: &QuorateBackup) -> Option<&str> {
     Some(&backup.source()?.directory)
+}
+
+/// The directory of the snapshot and its archive. After a rollback, it is below the base.
+fn directory(backup: &QuorateBackup) -> Option<&str> {
+    Some(backup.snapshot()?.key.rsplit_once("/snapshots/")?.0)
 }
 
 impl<'a> Restorable<'a> {
@@ -74,13 +82,18 @@ impl<'a> Restorable<'a> {
             let schedule = schedules.iter().find(|schedule| schedule.has(backup));
             let status = schedule.and_then(|schedule| schedule.status.as_ref());
             let reported = status.and_then(|status| status.archive.as_ref());
-            // An older operator has not recorded the directory.
             let archived = status.and_then(|status| status.archive_directory.as_deref());
-            let archived = archived.or_else(|| {
-                let mut all = completed.iter();
-                directory(all.find(|(one, _)| one.schedule() == backup.schedule())?.0)
+            // An older operator has not recorded the directory.
+            let last = completed.iter().find(|(one, _)| {
+                one.schedule() == backup.schedule() && (archived.is_none() || archived == base(one))
             });
-            let archive = reported.filter(|_| archived == directory(backup));
+            let is_last = last.is_some_and(|(last, _)| directory(last) == directory(backup));
+            let archive = reported.filter(|_| is_last);
+            let is_ready = status.is_some_and(|status| {
+                let mut conditions = status.conditions.iter();
+                conditions.any(|one| one.reason == Reason::BackupCompleted.as_str())
+            });
+            let lag_max = if is_ready { IDLE_LAG } else { STATUS_LAG };
             let mut all = completed.iter();
             let newest = all.find(|(one, _)| directory(one) == directory(backup));
             Self {
@@ -90,7 +103,7 @@ impl<'a> Restorable<'a> {
                     && (schedule.is_none() || reported.is_some()),
                 archive,
                 is_live: schedule.is_some_and(QuorateBackupSchedule::archives)
-                    && archive.is_some_and(|one| now.duration_since(one.time.0) < STATUS_LAG),
+                    && archive.is_some_and(|one| now.duration_since(one.time.0) < lag_max),
                 newest: newest.map_or(snapshot, |(_, newest)| newest),
             }
         };

@@ -111,6 +111,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             .map(|one| one.message.as_str())
             .collect();
         let state = messages.join("; ");
+        // The archiver of an idle cluster may extend its archive only after minutes.
         if state.contains(ARCHIVE_ENDS) && !state.contains("idle time") {
             let since = too_late_since.get().unwrap_or_else(Instant::now);
             too_late_since.set(Some(since));
@@ -150,7 +151,7 @@ fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
         }
         None => flags.from.clone().unwrap_or_default(),
     };
-    // An archive is pending only while its status is recent and yet older than the request.
+    let since = Instant::now();
     loop {
         let (backups, schedules) = (
             kubectl.list(BACKUPS, false)?,
@@ -158,7 +159,9 @@ fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
         );
         let all = Restorable::all(&cluster, &backups, &schedules, Timestamp::now());
         match select(&request, &all)? {
-            (_, Reach::Pending) => std::thread::sleep(ARCHIVE_POLL),
+            (_, Reach::Pending) if since.elapsed() < ARCHIVE_DELAY_MAX => {
+                std::thread::sleep(ARCHIVE_POLL)
+            }
             (one, _) => return Ok(one.backup.clone()),
         }
     }
