@@ -228,12 +228,19 @@ fn port(
     let common_names = flags.allowed_common_names.map(|flag| given.list(flag));
     let common_names = common_names.unwrap_or_default();
     let hostnames = given.list(flags.allowed_hostnames);
+    let lists = flags.allowed_common_names.into_iter();
+    for flag in lists.chain([flags.allowed_hostnames]) {
+        if given.is_set(flag) && given.list(flag).is_empty() {
+            warn.push(format!("--{flag} is empty, and so does not restrict names"));
+        }
+    }
     let allowed_names = match (common_names.is_empty(), hostnames.is_empty()) {
         (true, true) => AllowedNames::All,
         (false, true) => AllowedNames::CommonNames(common_names),
         (true, false) => AllowedNames::Hostnames(hostnames),
         (false, false) => anyhow::bail!(
-            "AllowedCNs and AllowedHostnames are mutually exclusive (cns={common_names:?}, hostnames={hostnames:?}): set only one of --peer-cert-allowed-cn and --peer-cert-allowed-hostname"
+            "AllowedCNs and AllowedHostnames are mutually exclusive (cns={common_names:?}, hostnames={hostnames:?}): set only one of them for the {} port",
+            flags.port
         ),
     };
     let file = |flag| Some(given.text(flag)).filter(|path| !path.is_empty());
@@ -250,8 +257,9 @@ fn port(
         && !settings.client_cert_auth
         && settings.trusted_ca_file.is_none()
     {
-        let needs_clients = [flags.crl, flags.allowed_hostnames];
-        let unused = needs_clients.iter().filter(|flag| file(flag).is_some());
+        let needs_clients = [flags.crl, flags.allowed_hostnames].into_iter();
+        let needs_clients = needs_clients.chain(flags.allowed_common_names);
+        let unused = needs_clients.filter(|flag| file(flag).is_some());
         warn.extend(unused.map(|flag| {
             format!(
                 "--{flag} does not restrict clients without --{}",
