@@ -5,6 +5,7 @@ mod auth;
 mod clock;
 mod cluster;
 mod command_line;
+mod configuration;
 mod connections;
 mod cost;
 mod documented;
