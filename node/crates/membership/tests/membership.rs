@@ -144,6 +144,33 @@ fn conf_changes_are_validated_with_the_rules_of_etcd() {
 }
 
 #[test]
+fn the_last_voter_cannot_be_removed() {
+    let mut database = database();
+    let mut membership = cluster(&mut database);
+    let removal = |id| change(&Proposal::Remove(MemberId(id)));
+    for id in [2, 3] {
+        assert_eq!(membership.validate(&removal(id)), Ok(()));
+        membership.apply(&removal(id), &mut database.writer);
+    }
+    assert_eq!(membership.validate(&removal(1)), Err(Error::LastVoter));
+    assert_eq!(membership.validate(&removal(4)), Ok(()));
+}
+
+#[test]
+fn a_joining_member_accepts_the_learners_that_its_cluster_has_listed() {
+    let mut database = database();
+    let learners = [member(2, "http://b:1", true), member(3, "http://c:1", true)];
+    let mut membership = Membership::of_remote(0xc1, learners.to_vec());
+    for learner in learners {
+        let addition = change(&Proposal::AddLearner(learner));
+        assert_eq!(membership.validate(&addition), Ok(()));
+        membership.apply(&addition, &mut database.writer);
+    }
+    let other = change(&Proposal::AddLearner(member(4, "http://d:1", true)));
+    assert_eq!(membership.validate(&other), Err(Error::TooManyLearners));
+}
+
+#[test]
 fn the_learner_limit_of_the_leader_applies_on_all_members() {
     let mut database = database();
     cluster(&mut database);
