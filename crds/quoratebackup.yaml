@@ -3210,7 +3210,7 @@ spec:
                     format: int64
                     type: integer
                   hash:
-                    description: Hash of the keys at that revision, which was equal on the member and in the restored database.
+                    description: Hash of the keys at that revision in the restored database, as HashKV computes it.
                     format: int64
                     type: integer
                   key:
@@ -3241,6 +3241,10 @@ spec:
                     default: ''
                     description: s3://BUCKET/KEY or pvc://CLAIM/KEY.
                     maxLength: 2048
+                    type: string
+                  verification:
+                    description: 'Checksum: the downloaded snapshot had the member''s checksum, and valid pages and records. HashKV: it also had the member''s hash of the keys, which a compaction during the backup can make unavailable. Default: HashKV.'
+                    maxLength: 64
                     type: string
                 required:
                 - databaseBytes

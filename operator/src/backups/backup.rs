@@ -221,7 +221,11 @@ fn completed(backup: &QuorateBackup, manifest: &str, status: &mut QuorateBackupS
 }
 
 fn saved(snapshot: &Snapshot) -> State {
-    let message = format!("saved and verified revision {}", snapshot.revision);
+    let limit = match snapshot.verification.as_deref() {
+        Some("Checksum") => " by its checksum; the member no longer had a hash of that revision",
+        _ => "",
+    };
+    let message = format!("saved and verified revision {}{limit}", snapshot.revision);
     State::new(Reason::BackupCompleted, message)
 }
 

@@ -221,10 +221,17 @@ impl<'a> Observed<'a> {
         let archive = archiver.and_then(|archiver| archiver.archive.as_ref());
         let first = archive.map_or(0, |archive| archive.start_revision);
         self.lost().is_none()
+            && !self.is_rolled_back()
             && self.current().any(|backup| {
                 let mut snapshot = backup.snapshot().into_iter();
                 !self.is_lost(backup) && snapshot.any(|snapshot| snapshot.revision >= first)
             })
+    }
+
+    /// Whether the archiver has begun a history after the newest backup.
+    fn is_rolled_back(&self) -> bool {
+        let newest = self.current().next().zip(self.archiver);
+        newest.is_some_and(|(newest, archiver)| newest.rollbacks() < archiver.history)
     }
 
     fn is_current(&self, backup: &QuorateBackup) -> bool {
@@ -436,6 +443,12 @@ impl<'a> Observed<'a> {
         if archiver.lag_seconds > Some(LAG_S_MAX) {
             let message = format!("the archive ends at {:.0}: {message}", archive.time.0);
             return Some(State::new(Reason::ArchiveBehind, message));
+        }
+        if self.is_rolled_back() {
+            return Some(State::new(
+                Reason::ArchiveGap,
+                "the cluster has lost archived revisions, as in a rollback of its volumes; the last backup from before that is kept with its archive, and later revisions can be restored after the next backup",
+            ));
         }
         let gap = archive.last_gap.as_ref().filter(|_| !self.has_base())?;
         Some(State::new(

@@ -1,7 +1,5 @@
 //! The completed backups that the retention of a schedule deletes.
 
-use std::collections::HashSet;
-
 use crd::{BackupRetention, QuorateBackup};
 use k8s_openapi::jiff::Timestamp;
 
@@ -23,12 +21,12 @@ pub(super) fn expired<'a>(
     has_archive: bool,
     now: Timestamp,
 ) -> Vec<&'a QuorateBackup> {
-    let (mut expired, mut histories) = (Vec::new(), HashSet::new());
+    let (mut expired, mut next_good) = (Vec::new(), None::<&QuorateBackup>);
     let (mut newer, mut successor) = (0, now);
     for one in backups {
         // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
         // Neither must a recovered one: the writes that it has lost may be in the old archive.
-        let is_replaced = histories.contains(&one.backup.history());
+        let is_replaced = next_good.is_some_and(|next| continues(next, one.backup));
         // With an archive, a backup is needed for all times until the next one.
         let covers_until = if has_archive { successor } else { one.taken };
         let mut ages = retention.max_age.iter();
@@ -37,9 +35,16 @@ pub(super) fn expired<'a>(
             expired.push(one.backup);
         }
         if !one.is_lost {
-            histories.insert(one.backup.history());
+            next_good = Some(one.backup);
             (newer, successor) = (newer + 1, one.taken);
         }
     }
     expired
+}
+
+/// Only neighbors are compared, because the count of recoveries starts again if a status is lost.
+/// A lower revision shows a rollback that an older `quorate-backup` has not noticed.
+fn continues(next: &QuorateBackup, earlier: &QuorateBackup) -> bool {
+    let revision = |backup: &QuorateBackup| backup.snapshot().map(|snapshot| snapshot.revision);
+    next.history() == earlier.history() && revision(next) >= revision(earlier)
 }

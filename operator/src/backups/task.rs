@@ -65,6 +65,9 @@ pub(crate) struct Progress {
     pub(super) archive: Option<ArchiveStatus>,
     pub(super) lag_seconds: Option<u64>,
     pub(super) audit: Option<Audit>,
+    /// The number of rollbacks that the archiver has found in its directory.
+    #[serde(default)]
+    pub(super) history: u32,
 }
 
 /// The archiver's last check of the snapshots in its directory.

@@ -189,8 +189,13 @@ pub struct Snapshot {
     /// Revision of the snapshot.
     pub revision: i64,
 
-    /// Hash of the keys at that revision, which was equal on the member and in the restored database.
+    /// Hash of the keys at that revision in the restored database, as HashKV computes it.
     pub hash: i64,
+
+    /// Checksum: the downloaded snapshot had the member's checksum, and valid pages and records. HashKV: it also had the member's hash of the keys, which a compaction during the backup can make unavailable. Default: HashKV.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub verification: Option<String>,
 
     /// Version of etcd whose format the database has.
     #[schemars(length(max = 64))]
@@ -225,11 +230,22 @@ impl QuorateBackup {
         self.status.as_ref()?.source.as_ref()
     }
 
-    /// The cluster ID and the number of recoveries. A recovery may reuse revisions, so only those of
-    /// one history are comparable.
-    pub fn history(&self) -> Option<(&str, i32)> {
+    /// The cluster ID, and the numbers of recoveries and of rollbacks. Both may reuse revisions, so
+    /// only those of one history are comparable.
+    pub fn history(&self) -> Option<(&str, i32, u32)> {
         let source = self.source()?;
-        Some((&source.cluster_id.0, source.recoveries))
+        Some((&source.cluster_id.0, source.recoveries, self.rollbacks()))
+    }
+
+    /// The rollbacks that `quorate-backup` had found in the directory before this snapshot.
+    pub fn rollbacks(&self) -> u32 {
+        let number = || -> Option<u32> {
+            let key = &self.recorded_snapshot()?.key;
+            let rest = key.strip_prefix(self.source()?.directory.as_str())?;
+            let (number, _) = rest.strip_prefix("/history-")?.split_once('/')?;
+            number.parse().ok()
+        };
+        number().unwrap_or(0)
     }
 
     /// The condition `Ready`.

@@ -489,3 +489,44 @@ fn a_hibernation_stops_the_schedule_and_its_end_causes_no_warning() {
         );
     }
 }
+
+/// A completed backup with this key and revision.
+fn saved_as(time: &str, key: &str, revision: i64) -> QuorateBackup {
+    let mut backup = backup(&format!("{time} Completed").as_str());
+    let snapshot = backup.status.as_mut().unwrap().snapshot.as_mut().unwrap();
+    (snapshot.key, snapshot.revision) = (key.to_owned(), revision);
+    backup
+}
+
+#[test]
+fn retention_keeps_the_last_backup_before_a_rollback_or_a_lost_status() {
+    let schedule = hourly(json!({"retention": {"count": 1}}));
+    for later in [
+        vec![saved_as("02:00", "d/history-1/snapshots/a", 9)],
+        vec![saved_as("02:00", "d/snapshots/a", 4)],
+        vec![
+            backup(&"01:30 Completed recovered"),
+            backup(&"02:00 Completed"),
+        ],
+    ] {
+        let earlier = ["00:00 Completed", "01:00 Completed"];
+        let backups: Vec<_> = earlier.iter().map(backup).chain(later).collect();
+        let found = plan_of(&schedule, &backups, Value::Null, "02:01");
+        assert_eq!(found, "BackupCompleted -00:00");
+    }
+}
+
+#[test]
+fn a_rollback_is_reported_and_gets_a_backup() {
+    let archiver = json!({"message": "", "lagSeconds": 0, "history": 1,
+        "archive": {"startRevision": 1, "revision": 9, "time": at("00:30")}});
+    for (key, expected) in [
+        ("d/snapshots/a", "ArchiveGap create"),
+        ("d/history-1/snapshots/a", "BackupCompleted"),
+        ("d/history-2/snapshots/a", "BackupCompleted"),
+    ] {
+        let backups = [saved_as("00:10", key, 5)];
+        let found = plan_of(&hourly(json!({})), &backups, archiver.clone(), "00:30");
+        assert_eq!(found, expected, "{key}");
+    }
+}

@@ -204,6 +204,7 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
             .len()
     );
     assert_eq!(status["source"]["clusterID"], old_id);
+    assert_eq!(snapshot["verification"], "HashKV");
     scene.until_gone("pods", "one-save");
 
     scene.apply(CLUSTER, "open", restore_from(json!({"backupName": "one"})));
