@@ -411,18 +411,18 @@ spec:
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
-                    - message: membership.operationTimeout must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                    - message: membership.operationTimeout must be whole numbers with the units ms, s, m, h, d or w, such as 10m or 1d
                       reason: FieldValueInvalid
-                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h|d|w))+$')
                   replaceFailedAfter:
                     default: 10m
                     description: Time after which a failed member is replaced, such as 10m. 0s disables automatic replacement.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
-                    - message: membership.replaceFailedAfter must be whole numbers with the units ms, s, m or h, such as 500ms or 1m30s
+                    - message: membership.replaceFailedAfter must be whole numbers with the units ms, s, m, h, d or w, such as 10m or 1d
                       reason: FieldValueInvalid
-                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h))+$')
+                      rule: self.matches(r'^([0-9]{1,9}(ms|s|m|h|d|w))+$')
                 type: object
                 x-kubernetes-validations:
                 - message: 'membership.domain cannot be changed: it is part of the members'' addresses'

@@ -6,6 +6,8 @@
 use serde_json::{Value, json};
 
 const DURATION: &str = "whole numbers with the units ms, s, m or h, such as 500ms or 1m30s";
+/// For fields that no rule passes to CEL's `duration()`, which has no days.
+const LONG_DURATION: &str = "whole numbers with the units ms, s, m, h, d or w, such as 10m or 1d";
 const BYTES: &str =
     "a number of bytes with k, M, G, T, Ki, Mi, Gi or Ti and without B, such as 8Gi or 1.5Gi";
 
@@ -37,8 +39,8 @@ const FIELDS: [(&str, &str); 15] = [
         "options.advertisedClientAddresses",
         "HOST:PORT in lower case and without a scheme, such as {member}.store.example:2379",
     ),
-    ("membership.operationTimeout", DURATION),
-    ("membership.replaceFailedAfter", DURATION),
+    ("membership.operationTimeout", LONG_DURATION),
+    ("membership.replaceFailedAfter", LONG_DURATION),
     (
         "membership.domain",
         "a DNS name in lower case, without a dot at either end, such as cluster.local",
@@ -61,6 +63,10 @@ pub(crate) fn replace_patterns(spec: &mut Value) {
             .as_ref()
             .and_then(Value::as_str)
             .expect("the field has a pattern");
+        let pattern = match expected {
+            LONG_DURATION => pattern.replace("|h)", "|h|d|w)"),
+            _ => pattern.to_owned(),
+        };
         let number = if field["type"].is_null() {
             "type(self) == int || "
         } else {

@@ -182,7 +182,7 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
         ),
         (
             "membership.operationTimeout must be",
-            json!("1h"),
+            json!("1d"),
             json!("1 h"),
         ),
         (
