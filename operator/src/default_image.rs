@@ -24,7 +24,7 @@ pub(crate) fn record(pod: &mut Pod, settings: &Settings) {
         .insert(ANNOTATION.to_owned(), repository);
 }
 
-/// For a Pod whose object names no repository: whether it cannot start, and the flag has changed.
+/// Whether the Pod cannot start, and the flag has changed since its creation.
 pub(crate) fn needs_new_one(pod: &Pod, settings: &Settings) -> bool {
     let current = &settings.image_repository;
     let has_changed = match pod.annotations().get(ANNOTATION) {

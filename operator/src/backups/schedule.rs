@@ -156,6 +156,7 @@ async fn run_archiver(
                 == Some(&archive_revision(schedule, source, *tls))
                 && pod.metadata.deletion_timestamp.is_none()
                 && !is_given_up_by_its_node(&pod)
+                && !crate::default_image::needs_new_one(&pod, &shared.context.settings)
                 && !task::has_failed(&pod) =>
         {
             shared.describe(&pod).await

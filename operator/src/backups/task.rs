@@ -105,7 +105,8 @@ impl Backups {
         build: impl FnOnce(&Settings) -> Pod,
     ) -> kube::Result<()> {
         let (context, namespace) = (&self.context, owner.namespace().unwrap_or_default());
-        let pod = build(&settings_in(&context.client, &namespace, &context.settings).await?);
+        let mut pod = build(&settings_in(&context.client, &namespace, &context.settings).await?);
+        crate::default_image::record(&mut pod, &context.settings);
         self.api::<Pod>(owner)
             .create(&posting(), &pod)
             .await

@@ -26,11 +26,11 @@ fn healthy_operations_cause_no_warning() {
     cluster.until_ready(1, STEP);
     let old = pod_uid(&cluster);
     cluster.kubectl(&["delete", "pod", "q-0"]);
-    cluster.until("a new Pod", STEP, |object| {
+    cluster.until("a new Pod", STEP, |_| {
         let uid = pod_uid(&cluster);
-        !uid.is_null() && uid != old && object["status"]["readyReplicas"] == 1
+        !uid.is_null() && uid != old
     });
-    cluster.until_ready(1, STEP);
+    // The first change has to wait for that member.
     let mut changes = vec![(json!({"replicas": 3}), 3)];
     if whole() {
         changes.push((json!({"options": {"logLevel": "warn"}}), 3));
