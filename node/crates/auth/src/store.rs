@@ -105,7 +105,8 @@ impl Auth {
     }
 
     /// Replaces everything by the content of another database, after this member has received a
-    /// snapshot. If users or roles have changed, all clients have to log in again.
+    /// snapshot. The tokens of users that were deleted or have a new password end, as they
+    /// did on the members that applied these changes.
     ///
     /// # Errors
     /// Those of [`load`](Auth::load); nothing has changed then.
@@ -113,10 +114,14 @@ impl Auth {
         let new = load(view)?;
         let mut state = self.state.write();
         self.enabled.store(new.enabled, Ordering::Release);
-        if new.revision != state.revision {
-            // Users may have been deleted or may have new passwords.
-            self.tokens.clear();
-        }
+        // A hash has a random salt, so it also differs for a user that was deleted and added again.
+        self.tokens.retain_users(|name| {
+            let [before, after] = [&*state, &new].map(|state| state.users.get(name));
+            new.enabled
+                && before
+                    .zip(after)
+                    .is_some_and(|(before, after)| before.record.password == after.record.password)
+        });
         *state = new;
         Ok(())
     }

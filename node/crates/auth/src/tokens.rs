@@ -66,7 +66,11 @@ impl Tokens {
     }
 
     pub(crate) fn remove_user(&self, user: &str) {
-        self.0.lock().tokens.retain(|_, token| token.user != user);
+        self.retain_users(|name| name != user);
+    }
+
+    pub(crate) fn retain_users(&self, keep: impl Fn(&str) -> bool) {
+        self.0.lock().tokens.retain(|_, token| keep(&token.user));
     }
 
     pub(crate) fn clear(&self) {

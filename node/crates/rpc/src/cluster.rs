@@ -52,6 +52,7 @@ pub(crate) fn expected(metadata: &HeaderMap) -> Result<Option<Digest>, Status> {
 /// `Cluster.MemberAdd`
 pub(crate) async fn add(
     router: Arc<Router>,
+    credentials: Credentials,
     request: pb::MemberAddRequest,
     expected: Option<Digest>,
     promote_when_ready: bool,
@@ -60,7 +61,13 @@ pub(crate) async fn add(
     let (member, raft_client) = (router.member.clone(), router.raft_client.clone());
     // In a task, so that the learner is also promoted if the client disconnects meanwhile.
     let adding = tokio::spawn(async move {
-        let add = member.member_add(&raft_client, urls, request.is_learner, expected);
+        let add = member.member_add(
+            &raft_client,
+            urls,
+            request.is_learner,
+            expected,
+            &credentials,
+        );
         let (added, members) = add.await?;
         if promote_when_ready && added.is_learner {
             member.promote_when_ready(&raft_client, added.id);
@@ -83,12 +90,13 @@ pub(crate) async fn add(
 /// `Cluster.MemberRemove`
 pub(crate) async fn remove(
     router: Arc<Router>,
+    credentials: Credentials,
     request: pb::MemberRemoveRequest,
     expected: Option<Digest>,
 ) -> Result<pb::MemberRemoveResponse, Status> {
     let members = router
         .member
-        .member_remove(&router.raft_client, request.id, expected)
+        .member_remove(&router.raft_client, request.id, expected, &credentials)
         .await?;
     Ok(pb::MemberRemoveResponse {
         header: Some(router.header(0)),
@@ -100,6 +108,7 @@ pub(crate) async fn remove(
 /// rejects them.
 pub(crate) async fn update(
     router: Arc<Router>,
+    credentials: Credentials,
     request: pb::MemberUpdateRequest,
     expected: Option<Digest>,
 ) -> Result<pb::MemberUpdateResponse, Status> {
@@ -117,7 +126,13 @@ pub(crate) async fn update(
     membership::parse_urls(&request.peer_urls).map_err(|_| api::Error::MemberBadUrls)?;
     let members = router
         .member
-        .member_update(&router.raft_client, request.id, request.peer_urls, expected)
+        .member_update(
+            &router.raft_client,
+            request.id,
+            request.peer_urls,
+            expected,
+            &credentials,
+        )
         .await?;
     Ok(pb::MemberUpdateResponse {
         header: Some(router.header(0)),
@@ -138,7 +153,7 @@ pub(crate) async fn promote(
             &router.raft_client,
             request.id,
             expected,
-            credentials.token(),
+            Some(&credentials),
         )
         .await?;
     Ok(pb::MemberPromoteResponse {
@@ -147,14 +162,15 @@ pub(crate) async fn promote(
     })
 }
 
-/// `Cluster.MemberList`: linearizable only on request. Also returns the digest of the listed
-/// members.
+/// `Cluster.MemberList`: linearizable only on request, by the read before its permission check.
+/// Also returns the digest of the listed members.
 pub(crate) async fn list(
     router: Arc<Router>,
     request: pb::MemberListRequest,
 ) -> Result<(pb::MemberListResponse, HeaderName, HeaderValue), Status> {
-    if request.linearizable {
-        router.raft_client.linearizable_read().await?;
+    if !request.linearizable && router.is_joining() {
+        let reason = "this member has not received the users and roles of its cluster yet; ask another member";
+        return Err(api::Error::Unhealthy.with_reason(reason).into());
     }
     let cluster = router.member.state.get().cluster.get();
     let members: Vec<Member> = cluster.members().cloned().collect();

@@ -258,10 +258,12 @@ async fn health_failure(router: &Router, serializable: bool, excluded: &[&str]) 
     None
 }
 
-/// A member is healthy only once the cluster version is decided, so that requests which need it,
-/// such as the check before a downgrade, succeed after the first successful health check.
+/// A member is healthy only once it serves clients and the cluster version is decided, so that
+/// requests which need it, such as the check before a downgrade, succeed after the first successful
+/// health check.
 async fn linearizable_read(router: &Router) -> Result<(), api::Error> {
     read(router, false).await?;
+    router.member.wait_published().await?;
     router.member.wait_version_decided().await
 }
 

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::{PermissionCheck, check};
-use auth::Identity;
 use bytes::Bytes;
 use http::Response;
 use mvcc::{MeteredView, Mvcc, RangeCursor, ReadView};
@@ -67,12 +66,11 @@ async fn read_range_from(
     }
     let member = &router.member;
     let identity = match credentials {
-        None => Identity::default(),
+        None => None,
         Some(credentials) => {
             let permits = |check: &PermissionCheck<'_>| check.range(request);
-            member
-                .permit_read(&router.raft_client, credentials, permits)
-                .await?
+            let permitted = member.permit_read(&router.raft_client, credentials, permits);
+            Some(permitted.await?)
         }
     };
     let state = member.state.get();
@@ -88,7 +86,9 @@ async fn read_range_from(
     };
     member.stats.count_range(result.is_ok(), began.elapsed());
     let response = result.map_err(|error| server::from_mvcc(&error))?;
-    member.confirm_read(&identity)?;
+    if let Some(identity) = &identity {
+        member.confirm_read(identity)?;
+    }
     Ok(response)
 }
 
@@ -221,12 +221,16 @@ pub(crate) async fn txn(
             .permit_read(&router.raft_client, &credentials, permits)
             .await?;
         let mvcc = member.state.get().mvcc.clone();
+        // An empty transaction needs no user, also while authentication is enabled.
+        let reads_keys = check::operations(&request) > 0;
         let result = read_only_txn(mvcc, request, visited_keys).await?;
         let (took, stats) = (began.elapsed(), &member.stats);
         stats.count_request("ReadonlyTxn", result.is_ok(), took);
         member.note_read("read-only txn ", took);
         let mut response = result.map_err(|error| server::from_mvcc(&error))?;
-        member.confirm_read(&identity)?;
+        if reads_keys {
+            member.confirm_read(&identity)?;
+        }
         router.fill(&mut response.header);
         return Ok(response);
     }
@@ -385,6 +389,7 @@ pub(crate) async fn range_stream(
     // The first chunk is read before the headers are sent, so that an invalid revision fails the
     // whole call, as in etcd.
     let first = next_chunk(&router, &mut cursor)?;
+    member.confirm_read(&identity)?;
     let (sender, response) = Sender::new(STREAM_CHUNKS_WAITING);
     tokio::spawn(async move {
         let sent = send_chunks(&router, cursor, first, &sender).await;

@@ -1,6 +1,7 @@
 //! Lease: grants and their keep-alives (etcd `v3rpc/lease.go`).
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::PermissionCheck;
@@ -165,6 +166,12 @@ async fn renew_all(
                 return Err(status);
             }
         };
+        if member.progress.leader() == 0 {
+            // For the error `no leader`, at which clients with `hasleader` give their leases up.
+            let deadline = Instant::now() + member.config.request_timeout();
+            member.wait_leader(deadline).await?;
+        }
+        member.catch_up(raft_client).await?;
         // As in etcd, the header is taken before the renewal.
         let header = router.header(member.state.get().mvcc.revision());
         let id = request.id;

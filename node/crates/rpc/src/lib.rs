@@ -12,6 +12,7 @@
 //! only `grpc` does the framing.
 #![forbid(unsafe_code)]
 
+mod admission;
 mod auth;
 mod cluster;
 mod coalesce;
@@ -26,8 +27,10 @@ mod maintenance;
 mod memory;
 mod request_stats;
 mod router;
+mod rules;
 mod serve;
 mod stats;
+mod unconfirmed;
 mod unread;
 mod watch;
 

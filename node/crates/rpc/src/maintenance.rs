@@ -1,7 +1,6 @@
 //! The Maintenance and Health services (etcd `v3rpc/maintenance.go`, `v3rpc/health.go`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::health::HealthCheckResponse;
@@ -13,7 +12,8 @@ use server::loops::snapshots::Pinned;
 use sha2::{Digest as _, Sha256};
 
 use crate::grpc::{Messages, ReplyBody, Sender, Status};
-use crate::router::{Call, Needs, Router};
+use crate::router::{Call, Router};
+use crate::rules::{Basis, Needs};
 
 /// Bytes of the file in one message of a snapshot (etcd `snapshotSendBufferSize`); `etcdutl
 /// snapshot restore` expects a multiple of 512.
@@ -25,21 +25,12 @@ const SNAPSHOT_READ_BYTES: usize = 8 * SNAPSHOT_CHUNK_BYTES;
 /// Messages that are queued for the client; the file is read only as fast as the client reads.
 const SNAPSHOT_CHUNKS_WAITING: usize = 16;
 
-/// How long a status request waits for the data of a joining member. etcd answers only when it has
-/// them, because its clients rely on the revision. A longer wait would hide a member that receives a
-/// large database, or none, from `quorate explain` and from the operator.
-const STATUS_WAIT_FOR_DATA: Duration = Duration::from_secs(1);
-
 /// `Maintenance.Status`
 pub(crate) async fn status(
     router: Arc<Router>,
     _: pb::StatusRequest,
 ) -> Result<pb::StatusResponse, Status> {
     let member = &router.member;
-    if !member.lifecycle.is_published() && router.has_no_data() {
-        // After the time limit, the answer has the current state.
-        let _ = tokio::time::timeout(STATUS_WAIT_FOR_DATA, member.wait_published()).await;
-    }
     let state = member.state.get();
     let cluster = state.cluster.get();
     let leader = member.progress.leader();
@@ -187,10 +178,13 @@ pub(crate) async fn snapshot(
     let _: (pb::SnapshotRequest, _) = messages.only().await?;
     // A learner serves this stream, but no other.
     router.admit(&call, true)?;
-    router.permit(&call.credentials, Needs::Root).await?;
+    let needs = Needs::Root(Basis::Own);
+    router.permit(&call.credentials, needs).await?;
     let (sender, response) = Sender::new(SNAPSHOT_CHUNKS_WAITING);
     let version = router.member.snapshot_version().await?;
     let source = router.member.snapshot().await?;
+    // The snapshot may have changes of users and roles that came after the first check.
+    router.permit(&call.credentials, needs).await?;
     // A long stream keeps its pages of the database, but no thread between two reads.
     tokio::spawn(async move {
         let began = std::time::Instant::now();
@@ -271,13 +265,12 @@ fn read_and_hash(
 
 /// `grpc.health.v1.Health/Check`
 pub(crate) async fn health_check(
-    router: Arc<Router>,
+    _: Arc<Router>,
     request: api::health::HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
     if !request.service.is_empty() {
         return Err(Status::new(api::Code::NotFound, "unknown service"));
     }
-    router.member.wait_published().await?;
     Ok(HealthCheckResponse {
         status: ServingStatus::Serving as i32,
     })

@@ -19,16 +19,10 @@ use tls::Remote;
 
 use crate::grpc::{self, Messages, ReplyBody, Status};
 use crate::headers::{self, ContentType};
+use crate::rules::Rules;
 use crate::serve::Serves;
 use crate::stats::{self, Method};
 use crate::{auth, cluster, health, kv, lease, maintenance, request_stats, watch};
-
-/// Services that read the key space.
-const READS: [&str; 3] = [
-    "etcdserverpb.KV",
-    "etcdserverpb.Watch",
-    "etcdserverpb.Lease",
-];
 
 /// Bytes of a message in addition to the largest raft request (etcd `grpcOverheadBytes`).
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -77,8 +71,8 @@ pub struct Router {
 pub struct Connection {
     pub remote: Remote,
     pub is_tls: bool,
-    /// The common name of the client's certificate, which was verified. `None` without
-    /// `--client-cert-auth`.
+    /// The common name of the client's certificate, which was verified; empty if it has none. `None`
+    /// without `--client-cert-auth`.
     pub common_name: Option<Arc<str>>,
 }
 
@@ -142,7 +136,7 @@ struct Arrived<'a> {
 
 /// The metadata of a call.
 #[derive(Debug, Clone, Default)]
-pub struct Call {
+pub(crate) struct Call {
     /// `hasleader: true`: the call fails when there is no leader.
     pub require_leader: bool,
     /// The user who calls.
@@ -266,10 +260,9 @@ impl Router {
         let (service, method) =
             headers::names(path).ok_or_else(|| headers::malformed_path(path))?;
         let router = self;
-        if !router.member.lifecycle.is_published()
-            && (call.require_leader || READS.contains(&service) && router.has_no_data())
-        {
-            router.member.wait_published().await?;
+        if !router.member.lifecycle.is_published() {
+            // Boxed, so that the tasks of all later calls stay small.
+            Box::pin(router.wait_for_start(&call, service, method)).await?;
         }
         let arrived = Arrived {
             call,
@@ -326,18 +319,24 @@ impl Router {
                 "MemberAdd" => {
                     let expected = cluster::expected(headers)?;
                     let promote = cluster::promote_when_ready(headers);
-                    let add = |router, request| cluster::add(router, request, expected, promote);
-                    router.unary(arrived, add).await
+                    let add = |router, credentials, request| {
+                        cluster::add(router, credentials, request, expected, promote)
+                    };
+                    router.unary_as(arrived, add).await
                 }
                 "MemberRemove" => {
                     let expected = cluster::expected(headers)?;
-                    let remove = |router, request| cluster::remove(router, request, expected);
-                    router.unary(arrived, remove).await
+                    let remove = |router, credentials, request| {
+                        cluster::remove(router, credentials, request, expected)
+                    };
+                    router.unary_as(arrived, remove).await
                 }
                 "MemberUpdate" => {
                     let expected = cluster::expected(headers)?;
-                    let update = |router, request| cluster::update(router, request, expected);
-                    router.unary(arrived, update).await
+                    let update = |router, credentials, request| {
+                        cluster::update(router, credentials, request, expected)
+                    };
+                    router.unary_as(arrived, update).await
                 }
                 "MemberPromote" => {
                     let expected = cluster::expected(headers)?;
@@ -472,36 +471,6 @@ impl Router {
         response
     }
 
-    /// Whether this member has joined a cluster and has not received its data yet: the key space is
-    /// empty or as old as the first entries of the log. After a restart it has its previous data.
-    pub(crate) fn has_no_data(&self) -> bool {
-        let cluster = self.member.state.get().cluster.get();
-        let member = cluster.member(cluster.local_id());
-        // The name may come from `--initial-cluster`; the client URLs only come from the log.
-        member.is_none_or(|member| member.client_urls.is_empty())
-    }
-
-    /// The checks of etcd's interceptors.
-    pub fn admit(&self, call: &Call, learner_may: bool) -> Result<(), api::Error> {
-        if !learner_may && self.member.state.get().is_learner() {
-            return Err(api::Error::NotSupportedForLearner);
-        }
-        if call.require_leader && self.member.progress.leader() == 0 {
-            return Err(api::Error::NoLeader);
-        }
-        Ok(())
-    }
-
-    /// Checks what the method needs while authentication is enabled.
-    pub async fn permit(&self, credentials: &Credentials, needs: Needs) -> Result<(), api::Error> {
-        let (member, raft_client) = (&self.member, &self.raft_client);
-        match needs {
-            Needs::Nothing | Needs::Keys => Ok(()),
-            Needs::User => member.require_user(raft_client, credentials).await,
-            Needs::Root => member.require_root(raft_client, credentials).await,
-        }
-    }
-
     /// A response header at the given revision.
     pub fn header(&self, revision: i64) -> pb::ResponseHeader {
         pb::ResponseHeader {
@@ -545,147 +514,6 @@ fn read_metadata(headers: &HeaderMap, connection: &Connection) -> Result<Call, S
         require_leader,
         credentials: Credentials::new(headers, connection.common_name.clone()),
     })
-}
-
-/// The permission that a request needs while authentication is enabled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needs {
-    /// Not even a user.
-    Nothing,
-    /// Any user.
-    User,
-    /// A user with the role `root`.
-    Root,
-    /// Permissions that the handler and the applier check, because they depend on the content of the
-    /// request and on the state.
-    Keys,
-}
-
-/// The rules for a request, by its type. There is no default, so that no method is open by mistake.
-pub(crate) trait Rules {
-    /// The permission that this request needs.
-    fn needs(&self) -> Needs;
-
-    /// Whether a learner answers this request (etcd `isRPCSupportedForLearner`): true for `Status`
-    /// and for serializable ranges.
-    fn served_by_learner(&self) -> bool {
-        false
-    }
-
-    /// Limits the lists in a request, whose items need much more memory when they are decoded.
-    fn check_encoded(_: &Bytes, _: &Config) -> Result<(), Status> {
-        Ok(())
-    }
-}
-
-impl Rules for pb::TxnRequest {
-    fn needs(&self) -> Needs {
-        Needs::Keys
-    }
-
-    fn check_encoded(request: &Bytes, config: &Config) -> Result<(), Status> {
-        kv::check_encoded_txn(request, config.max_txn_ops)
-    }
-}
-
-impl Rules for pb::MemberAddRequest {
-    fn needs(&self) -> Needs {
-        Needs::Root
-    }
-
-    fn check_encoded(request: &Bytes, _: &Config) -> Result<(), Status> {
-        cluster::check_encoded_urls(request)
-    }
-}
-
-impl Rules for pb::MemberUpdateRequest {
-    fn needs(&self) -> Needs {
-        Needs::Root
-    }
-
-    fn check_encoded(request: &Bytes, _: &Config) -> Result<(), Status> {
-        cluster::check_encoded_urls(request)
-    }
-}
-
-impl Rules for pb::RangeRequest {
-    fn needs(&self) -> Needs {
-        Needs::Keys
-    }
-
-    fn served_by_learner(&self) -> bool {
-        self.serializable
-    }
-}
-
-impl Rules for pb::StatusRequest {
-    fn needs(&self) -> Needs {
-        Needs::User
-    }
-
-    fn served_by_learner(&self) -> bool {
-        true
-    }
-}
-
-impl Rules for pb::AlarmRequest {
-    fn needs(&self) -> Needs {
-        match self.action() {
-            pb::alarm_request::AlarmAction::Get => Needs::User,
-            _ => Needs::Root,
-        }
-    }
-}
-
-macro_rules! rules {
-    ($($needs:ident: $($message:ty),* ;)*) => {$($(
-        impl Rules for $message {
-            fn needs(&self) -> Needs {
-                Needs::$needs
-            }
-        }
-    )*)*};
-}
-
-rules! {
-    Nothing:
-        pb::AuthStatusRequest,
-        pb::AuthenticateRequest,
-        api::health::HealthCheckRequest,
-        api::health::HealthListRequest;
-    User:
-        pb::LeaseGrantRequest,
-        pb::LeaseRevokeRequest,
-        pb::LeaseTimeToLiveRequest,
-        pb::LeaseLeasesRequest,
-        pb::MemberListRequest;
-    Root:
-        pb::CompactionRequest,
-        pb::MemberRemoveRequest,
-        pb::MemberPromoteRequest,
-        pb::DefragmentRequest,
-        pb::HashRequest,
-        pb::HashKvRequest,
-        pb::MoveLeaderRequest,
-        pb::DowngradeRequest;
-    Keys:
-        pb::PutRequest,
-        pb::DeleteRangeRequest,
-        pb::AuthEnableRequest,
-        pb::AuthDisableRequest,
-        pb::AuthUserAddRequest,
-        pb::AuthUserGetRequest,
-        pb::AuthUserListRequest,
-        pb::AuthUserDeleteRequest,
-        pb::AuthUserChangePasswordRequest,
-        pb::AuthUserGrantRoleRequest,
-        pb::AuthUserRevokeRoleRequest,
-        pb::AuthRoleAddRequest,
-        pb::AuthRoleGetRequest,
-        pb::AuthRoleListRequest,
-        pb::AuthRoleDeleteRequest,
-        pb::AuthRoleGrantPermissionRequest,
-        pb::AuthRoleRevokePermissionRequest;
 }
 
 #[cfg(test)]

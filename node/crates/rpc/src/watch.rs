@@ -20,6 +20,7 @@ use crate::grpc::{Messages, ReplyBody, Sender, Status};
 use crate::limits::Limit;
 use crate::memory;
 use crate::router::{Call, Router};
+use crate::unconfirmed::{AuthVersion, Unconfirmed};
 
 /// Encoded responses between the stream's queue and the socket.
 const RESPONSES_WAITING: usize = 16;
@@ -56,9 +57,12 @@ async fn serve(
     });
     let capacity = Notify::new();
     let mut stopping = router.member.lifecycle.stopping();
+    let credentials = &call.credentials;
+    let unconfirmed = Unconfirmed::new(router, credentials);
     tokio::select! {
-        result = read_requests(router, &call.credentials, &stream, messages, &capacity) => result,
-        result = send_responses(router, &stream, &wake, &capacity, sender) => result,
+        result = read_requests(router, credentials, &unconfirmed, &stream, messages, &capacity) => result,
+        result = send_responses(router, &unconfirmed, &stream, &wake, &capacity, sender) => result,
+        status = unconfirmed.confirm() => Err(status),
         status = leader_lost(router), if call.require_leader => Err(status),
         () = sender.closed() => Ok(()),
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
@@ -69,6 +73,7 @@ async fn serve(
 async fn read_requests(
     router: &Router,
     credentials: &Credentials,
+    unconfirmed: &Unconfirmed<'_>,
     stream: &WatchStream,
     mut messages: Messages,
     capacity: &Notify,
@@ -92,7 +97,7 @@ async fn read_requests(
         };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                match permit(router, credentials, &create).await {
+                match permit(router, credentials, unconfirmed, &create).await {
                     Ok(()) => create_within_limit(stream, &create),
                     Err(error) => stream.refuse(&error.status_text()),
                 }
@@ -115,11 +120,12 @@ fn create_within_limit(stream: &WatchStream, create: &pb::WatchCreateRequest) {
     ));
 }
 
-/// Checks the permission to read the keys of a watch. It is checked once: as in etcd, a watch
-/// continues if the permission is revoked later.
+/// Checks the permission to read the keys of a watch. As in etcd, a watch continues if the
+/// permission is revoked later.
 async fn permit(
     router: &Router,
     credentials: &Credentials,
+    unconfirmed: &Unconfirmed<'_>,
     create: &pb::WatchCreateRequest,
 ) -> Result<(), api::Error> {
     if create.start_revision < 0 {
@@ -134,14 +140,17 @@ async fn permit(
         ..Default::default()
     };
     let (member, raft_client) = (&router.member, &router.raft_client);
+    let version = AuthVersion::of(router);
     member
         .permit_read(raft_client, credentials, |check| check.range(&range))
-        .await
-        .map(drop)
+        .await?;
+    unconfirmed.add(&range, version);
+    Ok(())
 }
 
 async fn send_responses(
     router: &Router,
+    unconfirmed: &Unconfirmed<'_>,
     stream: &WatchStream,
     wake: &Notify,
     capacity: &Notify,
@@ -159,6 +168,7 @@ async fn send_responses(
             continue;
         };
         capacity.notify_one();
+        unconfirmed.check()?;
         let may_fragment = response.may_fragment();
         let message = response
             .into_message(stream.mvcc())

@@ -313,6 +313,7 @@ pub fn start(
         wal_metrics,
         password_hashing: PasswordHashing::default(),
         verified_tokens: VerifiedTokens::default(),
+        caught_up_with: 0.into(),
     });
     assert!(
         weak_member.set(Arc::downgrade(&member)).is_ok(),

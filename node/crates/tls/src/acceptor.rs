@@ -206,8 +206,7 @@ impl Acceptor {
         {
             check_address(&certificate, remote).await?;
         }
-        let name = Some(certificate.common_name());
-        let name = name.filter(|name| settings.client_cert_auth && !name.is_empty());
+        let name = settings.client_cert_auth.then(|| certificate.common_name());
         Ok((stream, name.map(Arc::from)))
     }
 }

@@ -66,7 +66,8 @@ struct Logged {
 #[derive(Debug)]
 pub struct Opened<S> {
     pub stream: Stream<S>,
-    /// The common name of the verified client certificate, if `client_cert_auth` is set.
+    /// The common name of the verified client certificate, if `client_cert_auth` is set. It is
+    /// empty if the certificate has none.
     pub common_name: Option<Arc<str>>,
 }
 

@@ -40,6 +40,16 @@ pub(crate) async fn all(
         .collect();
     named.truncate(ENDPOINTS_MAX);
     polled.extend(round(&named, security, timeout).await);
+    let listed: Vec<u64> = answers(&polled)
+        .filter(|answer| !answer.members.is_empty())
+        .map(|answer| answer.cluster)
+        .collect();
+    for one in &mut polled {
+        if matches!(&one.answer, Ok(answer) if !listed.contains(&answer.cluster)) {
+            let text = "it is a learner or is still joining, and returns no member list; add the endpoint of a voter";
+            one.answer = Err(text.to_owned());
+        }
+    }
     polled
 }
 
@@ -103,7 +113,8 @@ async fn calls(endpoint: &str, security: &Security) -> Result<Answer, Error> {
         connection.unary::<pb::StatusResponse>("/etcdserverpb.Maintenance/Status", &status),
         second.unary::<pb::MemberListResponse>("/etcdserverpb.Cluster/MemberList", &list)
     );
-    let (status, list) = (status?, list?);
+    // Learners and joining members return only their status.
+    let (status, list) = (status?, list.unwrap_or_default());
     let header = status.header.unwrap_or_default();
     Ok(Answer {
         cluster: header.cluster_id,

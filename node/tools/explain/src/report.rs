@@ -201,6 +201,7 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
 fn lists(answers: &[(&str, &Answer)], leaders: Option<&Answer>) -> Vec<(Vec<u64>, Vec<Listed>)> {
     let mut lists: Vec<(Vec<u64>, Vec<Listed>)> = Vec::new();
     let mut order: Vec<&Answer> = answers.iter().map(|(_, answer)| *answer).collect();
+    order.retain(|answer| !answer.members.is_empty());
     let leads = |answer: &Answer| leaders.is_some_and(|leader| leader.member == answer.member);
     order.sort_by_key(|answer| {
         (

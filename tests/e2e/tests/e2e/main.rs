@@ -20,6 +20,7 @@ mod load;
 mod logs;
 mod membership;
 mod metrics;
+mod permissions;
 mod procedures;
 mod recover;
 mod slow_disk;

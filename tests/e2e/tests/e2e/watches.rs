@@ -213,7 +213,7 @@ fn grant(endpoints: &[String], count: usize) -> Vec<i64> {
     })
 }
 
-fn channel(endpoint: &str) -> Channel {
+pub(crate) fn channel(endpoint: &str) -> Channel {
     let _inside = runtime().enter();
     Endpoint::from_shared(format!("http://{endpoint}"))
         .expect("the endpoint is valid")

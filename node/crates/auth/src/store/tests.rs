@@ -241,3 +241,39 @@ fn the_database_has_the_same_content_as_the_memory() {
         }
     }
 }
+
+#[test]
+fn a_received_snapshot_ends_only_the_tokens_that_its_changes_have_ended() {
+    let (_backend, mut writer, _committer) = database();
+    let leader = enabled(&mut writer);
+    leader.user_add(&add("bob"), &mut writer).expect("a user");
+    let follower = Auth::load(&writer.view(), config()).expect("a valid store");
+    let tokens = [(1, ROOT), (2, "alice"), (3, "bob")].map(|(index, name)| {
+        let login = pb::InternalAuthenticateRequest {
+            name: name.to_owned(),
+            simple_token: LETTERS.to_owned(),
+            ..Default::default()
+        };
+        follower
+            .login(&login, index, Duration::ZERO)
+            .expect("a login")
+    });
+    let valid_after_snapshot = |writer: &mut Writer| {
+        follower.reload(&writer.view()).expect("a valid store");
+        let is_valid = |token: &String| follower.token_user(token, Duration::ZERO).is_some();
+        tokens.each_ref().map(is_valid)
+    };
+    leader.role_add("other", &mut writer).expect("a role");
+    assert_eq!(valid_after_snapshot(&mut writer), [true; 3]);
+    for name in ["alice", "bob"] {
+        leader.user_delete(name, &mut writer).expect("a user");
+    }
+    let again = pb::AuthUserAddRequest {
+        hashed_password: BASE64.encode("another hash"),
+        ..add("bob")
+    };
+    leader.user_add(&again, &mut writer).expect("a user");
+    assert_eq!(valid_after_snapshot(&mut writer), [true, false, false]);
+    leader.disable(&mut writer);
+    assert_eq!(valid_after_snapshot(&mut writer), [false; 3]);
+}

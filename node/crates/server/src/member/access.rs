@@ -11,6 +11,7 @@ use auth::Identity;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use platform::{RealRng, Rng as _};
+use raftpb::MemberId;
 use tokio::sync::Semaphore;
 
 use crate::config::AuthToken;
@@ -33,7 +34,8 @@ const VERIFIED_TOKENS_MAX: usize = 10_000;
 pub struct Credentials {
     /// The token of a login.
     token: Option<HeaderValue>,
-    /// The common name of the client's certificate, which was verified.
+    /// The common name of the client's certificate, which was verified. If it is empty, the client
+    /// has logged in, but has no permissions.
     common_name: Option<Arc<str>>,
 }
 
@@ -44,6 +46,8 @@ impl Credentials {
         let token = headers
             .get("token")
             .or_else(|| headers.get(http::header::AUTHORIZATION));
+        // A gateway marks the calls that it forwards, and its certificate is not that of their user.
+        let common_name = common_name.filter(|_| !headers.contains_key("grpcgateway-accept"));
         Credentials {
             token: token.cloned().map(|mut token| {
                 token.set_sensitive(true);
@@ -234,6 +238,36 @@ impl Member {
         self.state.get().auth.check(&identity).root()
     }
 
+    /// Like [`require_root`](Member::require_root), with current users and roles, before a membership
+    /// change goes to `leader`. A leader does not wait for a quorum: if it was replaced, it cannot
+    /// commit the change.
+    pub(crate) async fn require_root_at(
+        &self,
+        raft_client: &RaftClient,
+        leader: MemberId,
+        credentials: &Credentials,
+    ) -> Result<(), api::Error> {
+        match leader == self.id {
+            true => self.wait_applied(raft_client).await?,
+            false => raft_client.linearizable_read().await?,
+        }
+        self.require_root(raft_client, credentials).await
+    }
+
+    /// Waits until this member has caught up with its present leader once. Users and roles may have
+    /// changed while it had another one, or none.
+    ///
+    /// # Errors
+    /// There is no quorum.
+    pub async fn catch_up(&self, raft_client: &RaftClient) -> Result<(), api::Error> {
+        let (leader, leaders) = (self.progress.leader(), self.progress.leader_changes());
+        if leader == 0 || self.caught_up_with.load(Ordering::Acquire) < leaders {
+            raft_client.linearizable_read().await?;
+            self.caught_up_with.fetch_max(leaders, Ordering::Release);
+        }
+        Ok(())
+    }
+
     /// Like [`require_root`](Member::require_root), before a password is hashed for a request that the
     /// applier would reject: hashes are expensive. This member may not have applied the latest change
     /// of roles, so it checks again after that.
@@ -286,10 +320,16 @@ impl Member {
     /// # Errors
     /// They have; the client logs in again and repeats the request.
     pub fn confirm_read(&self, identity: &Identity) -> Result<(), api::Error> {
-        if identity.revision != 0 && identity.revision != self.state.get().auth.revision() {
-            return Err(api::Error::AuthOldRevision);
+        let auth = &self.state.get().auth;
+        let has_changed = match identity.revision {
+            // Only while authentication is disabled can a client read without a user.
+            0 => auth.is_enabled(),
+            revision => revision != auth.revision(),
+        };
+        match has_changed {
+            true => Err(api::Error::AuthOldRevision),
+            false => Ok(()),
         }
-        Ok(())
     }
 
     /// Sends a client's request through raft, together with its user. The applier decides whether it

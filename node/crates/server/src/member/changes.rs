@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
+use crate::member::access::Credentials;
 use crate::peers::Program;
 use crate::reconfig_check::digest::Digest;
 
@@ -62,6 +63,7 @@ impl Member {
         peer_urls: Vec<String>,
         is_learner: bool,
         expected: Option<Digest>,
+        caller: &Credentials,
     ) -> Result<(MemberInfo, Vec<MemberInfo>), api::Error> {
         let unix_seconds = self.clock.unix().as_secs() as i64;
         let member = membership::new_member(peer_urls, is_learner, unix_seconds);
@@ -70,7 +72,9 @@ impl Member {
         } else {
             Change::Add(member.clone())
         };
-        let members = self.change(raft_client, &change, expected, None).await?;
+        let members = self
+            .change(raft_client, &change, expected, Some(caller))
+            .await?;
         Ok((member, members))
     }
 
@@ -80,8 +84,10 @@ impl Member {
         raft_client: &RaftClient,
         id: u64,
         expected: Option<Digest>,
+        caller: &Credentials,
     ) -> Result<Vec<MemberInfo>, api::Error> {
-        self.change(raft_client, &Change::Remove(MemberId(id)), expected, None)
+        let change = Change::Remove(MemberId(id));
+        self.change(raft_client, &change, expected, Some(caller))
             .await
     }
 
@@ -92,23 +98,25 @@ impl Member {
         id: u64,
         peer_urls: Vec<String>,
         expected: Option<Digest>,
+        caller: &Credentials,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         let id = MemberId(id);
         let change = Change::Update { id, peer_urls };
-        self.change(raft_client, &change, expected, None).await
+        self.change(raft_client, &change, expected, Some(caller))
+            .await
     }
 
-    /// Makes a learner a voter. Returns all members. `token` is the client's: an etcd leader checks
-    /// the permission itself.
+    /// Makes a learner a voter. Returns all members. Without a `caller`, the permission was
+    /// checked when the learner was added.
     pub async fn member_promote(
         &self,
         raft_client: &RaftClient,
         id: u64,
         expected: Option<Digest>,
-        token: Option<&str>,
+        caller: Option<&Credentials>,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         let change = Change::Promote(MemberId(id));
-        self.change(raft_client, &change, expected, token).await
+        self.change(raft_client, &change, expected, caller).await
     }
 
     /// Promotes a learner as soon as that is possible. This member does not store the request:
@@ -179,7 +187,7 @@ impl Member {
         raft_client: &RaftClient,
         change: &Change,
         expected: Option<Digest>,
-        token: Option<&str>,
+        caller: Option<&Credentials>,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         if change.id() == MemberId(0) {
             return Err(api::Error::MemberNotFound);
@@ -190,11 +198,16 @@ impl Member {
         let began = Instant::now();
         let deadline = began + self.config.request_timeout();
         let mut asked_etcd = false;
+        // An etcd leader checks the permission for a promotion itself.
+        let token = caller.and_then(Credentials::token);
         loop {
             let leader = self
                 .wait_leader(deadline)
                 .await
                 .map_err(|_| self.timeout_reason(began))?;
+            if let Some(caller) = caller {
+                self.require_root_at(raft_client, leader, caller).await?;
+            }
             let result = if leader == self.id {
                 self.change_here(raft_client, change, expected).await
             } else {

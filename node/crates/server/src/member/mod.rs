@@ -10,7 +10,7 @@ pub mod removed_member;
 mod timeout_reason;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -57,6 +57,8 @@ pub struct Member {
     pub quota: Quota,
     pub(crate) password_hashing: PasswordHashing,
     pub(crate) verified_tokens: VerifiedTokens,
+    /// The number of leader changes before the last [`Member::catch_up`].
+    pub(crate) caught_up_with: AtomicU64,
 }
 
 /// Whether a proposal was applied, with any result.

@@ -87,7 +87,7 @@ impl RaftProgress {
 
     /// The ID of the leader; 0 if there is none.
     pub fn leader(&self) -> u64 {
-        self.leader.load(Ordering::Relaxed)
+        self.leader.load(Ordering::Acquire)
     }
 
     /// Whether this member is the leader.
@@ -195,7 +195,12 @@ impl RaftProgress {
     /// Called by the raft loop when the term, the role or the leader has changed.
     pub(crate) fn set_soft_state(&self, soft: SoftState) {
         let leader = soft.leader.map_or(0, |id| id.0);
-        let before = self.leader.swap(leader, Ordering::Relaxed);
+        let before = self.leader();
+        // Counted first: `Member::catch_up` must not see a new leader with the old count.
+        if before != leader && leader != 0 {
+            self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+        self.leader.store(leader, Ordering::Release);
         self.term.store(soft.term, Ordering::Relaxed);
         self.is_leader
             .store(soft.role == Role::Leader, Ordering::Relaxed);
@@ -206,7 +211,6 @@ impl RaftProgress {
                 if leader == self.id.0 {
                     *self.elected.lock() = Some(Instant::now());
                 }
-                self.leader_changes.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(
                     leader = format!("{leader:x}"),
                     term = soft.term,

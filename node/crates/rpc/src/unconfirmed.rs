@@ -1,0 +1,149 @@
+//! Watches whose permission was checked against users and roles that may be old.
+//!
+//! A watch is created without a quorum and checked once, as in etcd. A member that is cut off or
+//! behind would therefore accept it under revoked permissions, and send it all later changes. So a
+//! new watch is unconfirmed until a linearizable read has shown that the member was up to date. If
+//! the member applies a change of users or roles before, the watch is checked again before its next
+//! response. No watch waits for this.
+
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use apply::PermissionCheck;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use server::member::access::Credentials;
+use tokio::sync::Notify;
+
+use crate::grpc::Status;
+use crate::router::Router;
+
+/// Memory of the ranges in a batch. Beyond it they are replaced by the range of all keys, so that
+/// the stream may end although its watches are still permitted.
+const BATCH_BYTES_MAX: usize = 64 * 1024;
+
+/// The pause after a read has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Grows with every change of users, roles or authentication: enabling it is the only one that
+/// keeps the revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct AuthVersion {
+    revision: u64,
+    is_enabled: bool,
+}
+
+impl AuthVersion {
+    pub(crate) fn of(router: &Router) -> Self {
+        let auth = &router.member.state.get().auth;
+        Self {
+            revision: auth.revision(),
+            is_enabled: auth.is_enabled(),
+        }
+    }
+}
+
+/// The unconfirmed watches of one stream.
+pub(crate) struct Unconfirmed<'a> {
+    router: &'a Router,
+    credentials: &'a Credentials,
+    batches: Mutex<Batches>,
+    added: Notify,
+}
+
+#[derive(Default)]
+struct Batches {
+    /// Created before the read that is in progress.
+    reading: Option<Batch>,
+    /// Created since.
+    next: Option<Batch>,
+}
+
+struct Batch {
+    /// No watch of the batch was checked against an earlier version.
+    checked: AuthVersion,
+    ranges: Vec<pb::RangeRequest>,
+    bytes: usize,
+}
+
+impl<'a> Unconfirmed<'a> {
+    pub(crate) fn new(router: &'a Router, credentials: &'a Credentials) -> Self {
+        Self {
+            router,
+            credentials,
+            batches: Mutex::default(),
+            added: Notify::new(),
+        }
+    }
+
+    /// Adds the range of a watch, with the version from before its permission check.
+    pub(crate) fn add(&self, range: &pb::RangeRequest, checked: AuthVersion) {
+        // Copied, because the request shares its buffer with others.
+        let copy = |key: &[u8], end: &[u8]| pb::RangeRequest {
+            key: Bytes::copy_from_slice(key),
+            range_end: Bytes::copy_from_slice(end),
+            ..Default::default()
+        };
+        let mut batches = self.batches.lock();
+        let batch = batches.next.get_or_insert(Batch {
+            checked,
+            ranges: Vec::new(),
+            bytes: 0,
+        });
+        // `check` may have advanced the version of the batch during the check of this watch.
+        batch.checked = batch.checked.min(checked);
+        batch.bytes += size_of_val(range) + range.key.len() + range.range_end.len();
+        match batch.bytes <= BATCH_BYTES_MAX {
+            true => batch.ranges.push(copy(&range.key, &range.range_end)),
+            false => batch.ranges = vec![copy(&[0], &[0])],
+        }
+        self.added.notify_one();
+    }
+
+    /// Checks the unconfirmed watches again if users or roles have changed.
+    ///
+    /// # Errors
+    /// One is not permitted any more. Clients retry the code, and then get the result for each watch.
+    pub(crate) fn check(&self) -> Result<(), Status> {
+        let Batches { reading, next } = &mut *self.batches.lock();
+        for batch in reading.iter_mut().chain(next) {
+            let version = AuthVersion::of(self.router);
+            let permits = |check: &PermissionCheck<'_>| {
+                batch.ranges.iter().try_for_each(|range| check.range(range))
+            };
+            if version != batch.checked
+                && !self.router.member.is_permitted(self.credentials, permits)
+            {
+                return Err(Status::new(
+                    api::Code::Unavailable,
+                    "quorate: users or roles had changed before this member checked the permission of a watch; create the watches again",
+                ));
+            }
+            batch.checked = version;
+        }
+        Ok(())
+    }
+
+    /// Confirms watches as they are added. Returns only with the error of [`Unconfirmed::check`].
+    pub(crate) async fn confirm(&self) -> Status {
+        let mut leadership = self.router.member.progress.leadership();
+        loop {
+            self.added.notified().await;
+            {
+                let mut batches = self.batches.lock();
+                batches.reading = batches.next.take();
+            }
+            loop {
+                let _ = leadership.wait_for(|soft| soft.leader.is_some()).await;
+                if self.router.raft_client.linearizable_read().await.is_ok() {
+                    break;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            if let Err(status) = self.check() {
+                return status;
+            }
+            self.batches.lock().reading = None;
+        }
+    }
+}
