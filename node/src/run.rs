@@ -17,7 +17,6 @@ use server::start::{Running, Surroundings};
 use tls::Listener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::ports::{Protection, bind};
@@ -140,7 +139,6 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
         return Err(error);
     }
 
-    let (stop_serving, stopping) = watch::channel(false);
     let mut servers = Vec::new();
     for index in 0..serving {
         let listeners = bound
@@ -148,13 +146,7 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
             .map(|(serves, listener)| Ok((*serves, listener.try_clone()?)))
             .collect::<std::io::Result<Vec<_>>>()
             .context("a listener's descriptor cannot be duplicated")?;
-        servers.push(serve(
-            &config,
-            &running,
-            index,
-            listeners,
-            stopping.clone(),
-        )?);
+        servers.push(serve(&config, &running, index, listeners)?);
     }
     drop(bound);
 
@@ -162,7 +154,6 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
     let reason = peers_runtime.block_on(until_stopped(&running, &config, &mut signals));
     tracing::info!("stopping: no new connections, open requests are finished");
     peers_runtime.block_on(running.transfer_leadership());
-    stop_serving.send_replace(true);
     if let Err(reason) = &reason {
         running.member.lifecycle.fatal(format!("{reason:#}"));
     } else {
@@ -363,7 +354,6 @@ fn serve(
     running: &Running,
     index: u8,
     listeners: Vec<(Serves, Listener)>,
-    stopping: watch::Receiver<bool>,
 ) -> Result<std::thread::JoinHandle<()>> {
     let member = running.member.clone();
     let raft_client = member.raft_clients.all()[usize::from(index)].clone();
@@ -395,7 +385,6 @@ fn serve(
                         config.clone(),
                         serves,
                         connections.clone(),
-                        stopping.clone(),
                         DRAIN,
                     ))
                 })

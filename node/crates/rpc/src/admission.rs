@@ -23,6 +23,9 @@ const DIAGNOSIS: [(&str, &str); 2] = [
 /// none, from `quorate explain` and from the operator.
 const DIAGNOSIS_WAIT_FOR_DATA: Duration = Duration::from_secs(1);
 
+/// An election, with one repetition, ends within this many election timeouts.
+const ELECTION_TIMEOUTS: u32 = 2;
+
 impl Router {
     /// Delays a call to a member that has not published itself yet.
     pub(crate) async fn wait_for_start(
@@ -68,9 +71,36 @@ impl Router {
             return Err(api::Error::NotSupportedForLearner);
         }
         if call.require_leader && self.member.progress.leader() == 0 {
-            return Err(api::Error::NoLeader);
+            return Err(self.no_leader());
         }
         Ok(())
+    }
+
+    /// [`Router::admit`] for a stream that lasts. With `hasleader` it waits for an election that is in
+    /// progress: the clients of a leader that has stopped arrive just then.
+    pub(crate) async fn admit_stream(&self, call: &Call) -> Result<(), api::Error> {
+        let member = &self.member;
+        if call.require_leader
+            && member.progress.leader() == 0
+            && let Some(lost) = member.progress.leader_lost_at()
+        {
+            let deadline = lost + ELECTION_TIMEOUTS * member.config.election_timeout();
+            // Boxed, so that the tasks of other calls stay small.
+            let _ = Box::pin(member.wait_leader(deadline)).await;
+        }
+        self.admit(call, false)
+    }
+
+    /// The error for a call that needs a leader. At `no leader`, Go clients end their watches and
+    /// leases, so a member that leaves the cluster sends them to another one instead.
+    pub(crate) fn no_leader(&self) -> api::Error {
+        let member = &self.member;
+        match member.lifecycle.is_leaving()
+            || member.state.get().cluster.get().is_removed(member.id)
+        {
+            true => api::Error::Stopped,
+            false => api::Error::NoLeader,
+        }
     }
 
     /// Checks what the method needs while authentication is enabled.

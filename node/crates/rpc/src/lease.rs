@@ -125,12 +125,12 @@ pub(crate) async fn leases(
 
 /// `Lease.LeaseKeepAlive`: one response for each request, in order; the TTL of an unknown lease is
 /// 0.
-pub(crate) fn keep_alive(
+pub(crate) async fn keep_alive(
     router: Arc<Router>,
     call: Call,
     mut messages: Messages,
 ) -> Result<Response<ReplyBody>, Status> {
-    router.admit(&call, false)?;
+    router.admit_stream(&call).await?;
     let (sender, response) = Sender::new(KEEP_ALIVES_WAITING);
     tokio::spawn(async move {
         let mut stopping = router.member.lifecycle.stopping();
@@ -169,7 +169,8 @@ async fn renew_all(
         if member.progress.leader() == 0 {
             // For the error `no leader`, at which clients with `hasleader` give their leases up.
             let deadline = Instant::now() + member.config.request_timeout();
-            member.wait_leader(deadline).await?;
+            let leader = member.wait_leader(deadline).await;
+            leader.map_err(|_| router.no_leader())?;
         }
         member.catch_up(raft_client).await?;
         // As in etcd, the header is taken before the renewal.

@@ -287,14 +287,16 @@ impl Router {
                 _ => return Err(Status::unknown_method(service, method)),
             },
             ("etcdserverpb.Watch", "Watch") => {
-                watch::watch(router, arrived.call, arrived.messages)?
+                watch::watch(router, arrived.call, arrived.messages).await?
             }
             ("etcdserverpb.Lease", method) => match method {
                 "LeaseGrant" => router.unary(arrived, lease::grant).await,
                 "LeaseRevoke" => router.unary_as(arrived, lease::revoke).await,
                 "LeaseTimeToLive" => router.unary_as(arrived, lease::time_to_live).await,
                 "LeaseLeases" => router.unary_as(arrived, lease::leases).await,
-                "LeaseKeepAlive" => lease::keep_alive(router, arrived.call, arrived.messages)?,
+                "LeaseKeepAlive" => {
+                    lease::keep_alive(router, arrived.call, arrived.messages).await?
+                }
                 _ => return Err(Status::unknown_method(service, method)),
             },
             // Boxed, so that the tasks of the requests above stay small.

@@ -93,17 +93,20 @@ pub enum Serves {
     Metrics,
 }
 
-/// Serves `listener` on the current runtime until `stop` is true. Then it accepts no new
+/// Serves `listener` on the current runtime until the member stops. Then it accepts no new
 /// connections, sends GOAWAY on the open ones, and waits up to `grace` for their calls.
+///
+/// Streams end at the same signal. GOAWAY must precede their end: a client would otherwise open them
+/// again on the same connection instead of at another member.
 pub async fn serve(
     listener: tls::Listener,
     router: Arc<Router>,
     serves: Serves,
     settings: Connections,
-    mut stop: watch::Receiver<bool>,
     grace: Duration,
 ) -> std::io::Result<()> {
     let listener = listener.serve()?;
+    let mut stop = router.member.lifecycle.stopping();
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -186,12 +189,7 @@ pub async fn serve(
             let connection = builder.serve_connection(stream, service);
             tokio::pin!(connection);
             let result = tokio::select! {
-                result = connection.as_mut() => result,
-                () = open.must_close() => {
-                    connection.as_mut().graceful_shutdown();
-                    let _ = tokio::time::timeout(GOAWAY, connection.as_mut()).await;
-                    return;
-                }
+                biased;
                 () = stopped(&mut stop) => {
                     connection.as_mut().graceful_shutdown();
                     let answered = async {
@@ -203,6 +201,12 @@ pub async fn serve(
                         () = answered => return,
                     }
                 }
+                () = open.must_close() => {
+                    connection.as_mut().graceful_shutdown();
+                    let _ = tokio::time::timeout(GOAWAY, connection.as_mut()).await;
+                    return;
+                }
+                result = connection.as_mut() => result,
             };
             match result {
                 Err(error) if is_over_limit(error.as_ref()) => {
@@ -234,7 +238,7 @@ fn is_over_limit(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-/// Returns when `stop` is true or its sender is dropped.
-async fn stopped(stop: &mut watch::Receiver<bool>) {
-    let _ = stop.wait_for(|stop| *stop).await;
+/// Returns when the member stops.
+async fn stopped(stop: &mut watch::Receiver<Option<String>>) {
+    let _ = stop.wait_for(Option::is_some).await;
 }

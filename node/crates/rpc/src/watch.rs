@@ -30,12 +30,12 @@ const RESPONSES_WAITING: usize = 16;
 const ANSWERS_WAITING_MAX: usize = 16;
 
 /// `Watch.Watch`
-pub(crate) fn watch(
+pub(crate) async fn watch(
     router: Arc<Router>,
     call: Call,
     messages: Messages,
 ) -> Result<Response<ReplyBody>, Status> {
-    router.admit(&call, false)?;
+    router.admit_stream(&call).await?;
     let (sender, response) = Sender::new(RESPONSES_WAITING);
     tokio::spawn(async move {
         let result = serve(&router, call, messages, &sender).await;
@@ -99,6 +99,10 @@ async fn read_requests(
             Some(RequestUnion::CreateRequest(create)) => {
                 match permit(router, credentials, unconfirmed, &create).await {
                     Ok(()) => create_within_limit(stream, &create),
+                    // Clients retry a stream that ends, but not a watch that is cancelled.
+                    Err(error) if error.code() == api::Code::Unavailable => {
+                        return Err(error.into());
+                    }
                     Err(error) => stream.refuse(&error.status_text()),
                 }
             }
@@ -205,7 +209,7 @@ pub(crate) async fn leader_lost(router: &Router) -> Status {
         }
         let found = leadership.wait_for(|soft| soft.leader.is_some());
         if tokio::time::timeout(time_limit, found).await.is_err() {
-            return api::Error::NoLeader.into();
+            return router.no_leader().into();
         }
     }
 }

@@ -5,6 +5,7 @@
 //! reset for a call that the server has not seen yet.
 
 mod limits;
+mod stopping;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -31,6 +32,7 @@ const TTL: i64 = 300;
 
 const OVER_LIMIT: &str = "quorate_client_connections_over_limit_total";
 
+const SIGTERM: i32 = 15;
 const SIGSTOP: i32 = 19;
 const SIGCONT: i32 = 18;
 

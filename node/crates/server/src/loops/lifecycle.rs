@@ -93,6 +93,11 @@ impl Lifecycle {
         self.removal_known.subscribe()
     }
 
+    /// Whether this member stops, or will because a peer has applied its removal.
+    pub fn is_leaving(&self) -> bool {
+        self.stopping.borrow().is_some() || !self.removal_known.borrow().is_empty()
+    }
+
     /// Stops the member because of an error.
     pub fn fatal(&self, reason: String) {
         if self.stop_for(reason.clone()) {

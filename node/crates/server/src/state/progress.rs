@@ -50,6 +50,7 @@ pub struct RaftProgress {
     status: RwLock<Arc<Status>>,
     leadership: watch::Sender<SoftState>,
     elected: Mutex<Option<Instant>>,
+    leader_lost: Mutex<Option<Instant>>,
 }
 
 impl RaftProgress {
@@ -77,6 +78,7 @@ impl RaftProgress {
                 term,
             }),
             elected: Mutex::new(None),
+            leader_lost: Mutex::new(None),
         }
     }
 
@@ -109,6 +111,11 @@ impl RaftProgress {
     /// When this member last became the leader.
     pub(crate) fn elected_at(&self) -> Option<Instant> {
         *self.elected.lock()
+    }
+
+    /// When this member last lost its leader.
+    pub fn leader_lost_at(&self) -> Option<Instant> {
+        *self.leader_lost.lock()
     }
 
     /// How often this member has seen a new leader.
@@ -199,6 +206,8 @@ impl RaftProgress {
         // Counted first: `Member::catch_up` must not see a new leader with the old count.
         if before != leader && leader != 0 {
             self.leader_changes.fetch_add(1, Ordering::Relaxed);
+        } else if before != leader {
+            *self.leader_lost.lock() = Some(Instant::now());
         }
         self.leader.store(leader, Ordering::Release);
         self.term.store(soft.term, Ordering::Relaxed);

@@ -1,0 +1,122 @@
+//! The streams of a member that is removed or stopped continue on another member.
+
+use std::process::{Child, Command, Stdio};
+
+use testkit::tool;
+
+use super::*;
+use crate::membership::id_of;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// `etcdctl watch` with all endpoints, until it is dropped.
+struct Watcher {
+    process: Child,
+    output: std::path::PathBuf,
+}
+
+impl Watcher {
+    fn start(cluster: &Cluster, number: usize) -> Watcher {
+        let output = cluster.dir().join(format!("watcher{number}"));
+        let file = std::fs::File::create(&output).expect("the directory is writable");
+        let mut endpoints = cluster.endpoints();
+        endpoints.rotate_left(number % cluster.members.len());
+        let process = Command::new(tool("etcdctl").expect("etcdctl was found before"))
+            .args(["--endpoints", &endpoints.join(","), "watch", "--rev=1", "k"])
+            .args(number.is_multiple_of(2).then_some("--user=root:root"))
+            .stdin(Stdio::null())
+            .stdout(file.try_clone().expect("a descriptor"))
+            .stderr(file)
+            .spawn();
+        let process = process.expect("etcdctl starts");
+        Watcher { process, output }
+    }
+
+    fn wait_for(&mut self, value: &str) {
+        eventually(value, TIMEOUT, || {
+            let ended = self.process.try_wait().expect("a child process");
+            let text = std::fs::read_to_string(&self.output).expect("the file exists");
+            assert!(ended.is_none(), "etcdctl has ended: {text}");
+            text.contains(value).then_some(()).ok_or(text)
+        });
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
+    let spec = Spec::of(Kind::Quorate, 5).flag("--strict-reconfig-check=false");
+    let Some(mut cluster) = Cluster::start(&spec.flag("--unsafe-no-fsync")) else {
+        return report_skipped_test("resumed_watches", "etcdctl is missing; run `make tools`");
+    };
+    let put = |cluster: &Cluster, value: &str| {
+        let running = cluster.members.iter().find(|member| member.is_running());
+        let etcdctl = running.expect("a member runs").etcdctl();
+        eventually("a put", TIMEOUT, || {
+            let output = etcdctl.run(&["--command-timeout=2s", "put", "k", value]);
+            output
+                .status
+                .success()
+                .then_some(())
+                .ok_or(format!("{output:?}"))
+        });
+    };
+    let mut watchers: Vec<Watcher> = Vec::new();
+    let mut last = "first";
+    put(&cluster, last);
+    for step in ["removed leader", "removed follower", "stopped leader"] {
+        let leader = cluster.leader();
+        let mut running = (0..5).filter(|index| cluster.members[*index].is_running());
+        let follower = running.find(|index| *index != leader).expect("a follower");
+        let (leaving, other) = match step.ends_with("leader") {
+            true => (leader, follower),
+            false => (follower, leader),
+        };
+        let endpoint = cluster.members[leaving].endpoint();
+        // A client chooses its member itself.
+        eventually("watches on the member", TIMEOUT, || {
+            let mut watcher = Watcher::start(&cluster, watchers.len());
+            watcher.wait_for(last);
+            watchers.push(watcher);
+            let count =
+                metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_watcher_total");
+            (count >= 2.0)
+                .then_some(())
+                .ok_or(format!("{count} watches"))
+        });
+        let mut connection = Connection::open(&endpoint, 1 << 20);
+        connection.send(
+            Burst::default()
+                .call(1, WATCH)
+                .message(1, &watch_of("other")),
+        );
+        connection.messages::<pb::WatchResponse>(1, 1);
+        let renewal = pb::LeaseKeepAliveRequest { id: 1 };
+        connection.send(Burst::default().call(3, KEEP_ALIVE).message(3, &renewal));
+        connection.messages::<pb::LeaseKeepAliveResponse>(3, 1);
+
+        if step.starts_with("removed") {
+            let etcdctl = cluster.members[other].etcdctl();
+            let id = id_of(&etcdctl, &cluster.members[leaving].peer_url);
+            etcdctl.ok(&["--command-timeout=30s", "member", "remove", &id]);
+        } else {
+            cluster.members[leaving].signal(SIGTERM);
+        }
+        let mut kinds = std::iter::repeat_with(|| connection.next().kind);
+        let first = kinds.find(|kind| [GOAWAY, HEADERS, RST_STREAM].contains(kind));
+        assert_eq!(first, Some(GOAWAY), "{step}: a stream ended before GOAWAY");
+        drop(connection);
+        cluster.members[leaving].terminate();
+        put(&cluster, step);
+        last = step;
+        for watcher in &mut watchers {
+            watcher.wait_for(step);
+        }
+    }
+}
