@@ -36,8 +36,9 @@ const LISTS_PER_LEVEL: usize = 3;
 /// allows; this is that number for the default.
 pub(crate) const TXN_RANGES_MAX: usize = 384;
 
-/// Keys that all ranges of a transaction may visit together, which takes about a second. A single
-/// range may be larger: a client can also read it with a range request.
+/// Keys that all ranges of a transaction may visit together in the applier, which takes about a
+/// second. A single range may be larger. A read-only transaction has no limit: it runs on another
+/// thread, like the range requests that a client could send in its place.
 pub(crate) const TXN_VISITED_KEYS_MAX: usize = 1_000_000;
 
 /// Validates a range request.
@@ -210,9 +211,9 @@ pub fn check_visited_keys(view: &dyn ReadView, request: &TxnRequest) -> Result<u
         }
         waiting.extend(nested(txn));
     }
-    if ranges > 1 && keys > TXN_VISITED_KEYS_MAX {
+    if ranges > 1 && keys > TXN_VISITED_KEYS_MAX && !crate::is_read_only(request) {
         return Err(Error::TooManyOps.with_reason(format!(
-            "the {ranges} ranges that the transaction compares or reads have {keys} keys; at most {TXN_VISITED_KEYS_MAX} are accepted; split it, or use smaller ranges"
+            "the {ranges} ranges that the transaction compares or reads have {keys} keys; at most {TXN_VISITED_KEYS_MAX} are accepted; read them in a transaction without writes, or use smaller ranges"
         )));
     }
     Ok(keys)
@@ -240,6 +241,8 @@ fn ranges_of(txn: &TxnRequest) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
                 || !mvcc::is_default_order(range)
                 || mvcc::has_revision_filters(range);
             let limit = match usize::try_from(range.limit) {
+                // The index has the number.
+                _ if range.count_only && !reads_all => 0,
                 Ok(limit) if limit > 0 && !reads_all => limit,
                 _ => usize::MAX,
             };

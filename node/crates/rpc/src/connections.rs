@@ -14,7 +14,14 @@ use parking_lot::Mutex;
 use tls::{Aborted, Endpoint};
 use tokio::sync::Notify;
 
+use crate::grpc::Status;
+use crate::limits::Limit;
 use crate::serve::Serves;
+
+/// A request with larger headers is rejected. They stay in memory until the call ends, so grpc-go's
+/// default of 16 MiB would allow a client to use up the memory. The largest header of a real client
+/// is a token of some KiB.
+const HEADERS_BYTES_MAX: usize = 32 * 1024;
 
 /// File descriptors for the member's own files and the connections that it opens; the number is etcd's.
 const RESERVED_FILES: usize = 150;
@@ -112,16 +119,29 @@ fn calls(activity: &Arc<Activity>) -> usize {
     waiting + Arc::strong_count(&activity.streams) - 1
 }
 
-/// Records the size of a request's headers. As in HTTP/2, each counts 32 bytes more than its text.
-pub(crate) fn record_headers(headers: &http::HeaderMap) {
-    let sizes = headers
-        .iter()
-        .map(|(name, value)| name.as_str().len() + value.len() + 32);
-    let bytes = sizes.sum();
+/// Checks and records the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
+/// its text.
+pub(crate) fn check_headers<B>(request: &http::Request<B>) -> Result<(), Status> {
+    let headers = request.headers().iter();
+    let sizes = headers.map(|(name, value)| name.as_str().len() + value.len() + 32);
+    let bytes: usize = sizes.sum();
+    let uri = request.uri();
+    let target = uri
+        .path_and_query()
+        .map_or(0, |target| target.as_str().len());
+    let all = bytes + target + uri.authority().map_or(0, |host| host.as_str().len());
+    if all > HEADERS_BYTES_MAX {
+        Limit::Headers.count();
+        let text = format!(
+            "quorate: the headers (metadata) of the request have {all} bytes, at most {HEADERS_BYTES_MAX} are accepted: send less metadata, or a shorter token"
+        );
+        return Err(Status::new(api::Code::ResourceExhausted, text));
+    }
     // Only a write makes the runtimes contend for the value.
     if bytes > LARGEST_HEADERS.load(Ordering::Relaxed) {
         LARGEST_HEADERS.fetch_max(bytes, Ordering::Relaxed);
     }
+    Ok(())
 }
 
 /// An open connection; the value is dropped with it.

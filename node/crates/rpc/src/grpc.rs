@@ -14,7 +14,6 @@ mod messages;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -28,9 +27,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Sleep;
 
 use crate::connections::Activity;
-use crate::memory::{self, Admission, Held};
+use crate::memory::{self, Admission, Backlog, Held};
 use crate::stats;
-use crate::unread;
+use crate::unread::{self, Recipient};
 
 pub(crate) use messages::{Messages, undecodable};
 
@@ -45,8 +44,9 @@ const ENCODE_INLINE_BYTES_MAX: usize = 1 << 20;
 /// a millisecond.
 const COMPRESS_INLINE_BYTES_MAX: usize = 32 * 1024;
 
-/// How often a stream that has to wait checks whether its client has received something.
-const UNREAD_POLL: Duration = Duration::from_millis(250);
+/// How often a stream whose client receives nothing checks whether other clients have released
+/// memory.
+const UNREAD_POLL: Duration = Duration::from_secs(1);
 
 /// The status of a failed call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +78,17 @@ impl Status {
     /// grpc-go's error for an unknown service.
     pub fn unknown_service(service: &str) -> Self {
         Self::new(Code::Unimplemented, format!("unknown service {service}"))
+    }
+
+    /// The error for a write that has had its effect, if its response fails with this one.
+    pub(crate) fn after_write(self) -> Self {
+        // The advice after the cause is for requests without an effect.
+        let cause = self.message.trim_start_matches(api::QUORATE_PREFIX);
+        let cause = cause.trim_end_matches(memory::TRY_AGAIN);
+        let text = format!(
+            "quorate: the request was applied, but its response cannot be sent; do not repeat it, and request fewer keys or previous values in a write: {cause}"
+        );
+        Self::new(self.code, text)
     }
 
     fn write_to(&self, headers: &mut HeaderMap) {
@@ -154,6 +165,7 @@ pub enum ReplyBody {
         compressing: Option<JoinHandle<Bytes>>,
         /// See [`ReplyBody::belongs_to`].
         mark: Option<Arc<()>>,
+        recipient: Recipient,
         /// From `grpc-timeout`.
         deadline: Option<Pin<Box<Sleep>>>,
     },
@@ -171,11 +183,16 @@ impl ReplyBody {
     /// Marks the connection as used until the client has received a stream or a large response.
     pub fn belongs_to(&mut self, connection: &Arc<Activity>) {
         match self {
-            Self::Stream { mark, .. } => *mark = Some(connection.stream()),
+            Self::Stream {
+                mark, recipient, ..
+            } => {
+                *mark = Some(connection.stream());
+                recipient.set(connection);
+            }
             Self::Unary {
                 data: Some(data), ..
             } if data.len() > memory::SMALL_BYTES_MAX => {
-                *data = unread::until_received(std::mem::take(data), connection);
+                *data = unread::until_received(std::mem::take(data), Recipient::of(connection));
             }
             _ => {}
         }
@@ -205,7 +222,7 @@ impl http_body::Body for ReplyBody {
                 gzip,
                 compressing,
                 deadline,
-                mark: _,
+                ..
             } => {
                 let late = deadline
                     .as_mut()
@@ -301,15 +318,15 @@ fn encode(message: &impl Message, length: usize, held: Held) -> Bytes {
 /// ends with the error that the member has stopped.
 pub(crate) struct Sender {
     queue: mpsc::Sender<Outgoing>,
-    /// Bytes that the client has not received yet.
-    unsent: Arc<AtomicUsize>,
+    backlog: Arc<Backlog>,
+    recipient: Recipient,
 }
 
 impl Sender {
     /// Creates a stream that queues at most this number of messages, and its response.
     pub(crate) fn new(messages_max: usize) -> (Self, Response<ReplyBody>) {
         let (queue, receiver) = mpsc::channel(messages_max);
-        let unsent = Arc::default();
+        let recipient = Recipient::default();
         let response = with_grpc_headers(ReplyBody::Stream {
             first: None,
             receiver,
@@ -317,9 +334,15 @@ impl Sender {
             gzip: false,
             compressing: None,
             mark: None,
+            recipient: recipient.clone(),
             deadline: None,
         });
-        (Self { queue, unsent }, response)
+        let sender = Self {
+            queue,
+            backlog: Arc::default(),
+            recipient,
+        };
+        (sender, response)
     }
 
     /// Queues a message. Returns false if the stream has ended.
@@ -329,20 +352,27 @@ impl Sender {
     pub(crate) async fn message(&self, message: &impl Message) -> bool {
         let length = message.encoded_len();
         loop {
-            match memory::admit(self.unsent.load(Ordering::Relaxed), length) {
+            match memory::admit(self.backlog.bytes(), length) {
                 Admission::Now => break,
-                Admission::Later => tokio::select! {
-                    () = tokio::time::sleep(UNREAD_POLL) => {}
-                    () = self.closed() => return false,
-                },
+                Admission::Later => {
+                    unread::close_connections();
+                    tokio::select! {
+                        () = self.backlog.shrunk() => {}
+                        () = tokio::time::sleep(UNREAD_POLL) => {}
+                        () = self.closed() => return false,
+                    }
+                }
                 Admission::Never(status) => {
                     self.end(Err(status)).await;
                     return false;
                 }
             }
         }
-        let held = Held::in_stream(length, self.unsent.clone());
-        let data = encode(message, length, held);
+        let held = Held::in_stream(length, self.backlog.clone());
+        let mut data = encode(message, length, held);
+        if self.backlog.bytes() > memory::UNSENT_BYTES_MAX {
+            data = unread::until_received(data, self.recipient.clone());
+        }
         self.queue.send(Outgoing::Message(data)).await.is_ok()
     }
 
@@ -360,9 +390,13 @@ impl Sender {
 /// The response of a unary call.
 pub(crate) async fn unary_response(
     result: Result<impl Message + 'static, Status>,
+    is_write: bool,
 ) -> Response<ReplyBody> {
     let data = match result {
-        Ok(message) => encode_response(message).await,
+        Ok(message) => match encode_response(message).await {
+            Err(status) if is_write => Err(status.after_write()),
+            data => data,
+        },
         Err(status) => Err(status),
     };
     match data {

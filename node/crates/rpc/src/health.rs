@@ -326,7 +326,7 @@ fn plain(status: StatusCode, body: String) -> Response<ReplyBody> {
 }
 
 /// Go's `http.Error`: the text, a newline, and `nosniff`.
-fn error(status: StatusCode, text: &str) -> Response<ReplyBody> {
+pub(crate) fn error(status: StatusCode, text: &str) -> Response<ReplyBody> {
     let mut response = plain(status, format!("{text}\n"));
     response
         .headers_mut()

@@ -242,10 +242,13 @@ pub(crate) async fn txn(
         .member
         .propose_as(&router.raft_client, &credentials, raft)
         .await
-        .inspect_err(|error| {
-            if *error == api::Error::ResponseTooLarge {
+        .map_err(|error| match error {
+            api::Error::ResponseTooLarge => {
                 Limit::TxnResults.count();
+                let text = "the results of its ranges are too large";
+                Status::new(error.code(), text).after_write()
             }
+            error => error.into(),
         })? {
         apply::Response::Txn(mut response) => {
             router.fill(&mut response.header);

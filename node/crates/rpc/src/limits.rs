@@ -13,16 +13,18 @@ pub(crate) enum Limit {
     ArrivalTime,
     PeerUrls,
     Watchers,
+    Headers,
 }
 
 /// The values of the label `limit`, in the order of [`Limit`].
-const LABELS: [&str; 6] = [
+const LABELS: [&str; 7] = [
     "txn_size",
     "txn_keys",
     "txn_results",
     "arrival_time",
     "peer_urls",
     "watchers",
+    "headers",
 ];
 
 static EXCEEDED: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];

@@ -11,8 +11,8 @@
 //! | three quarters | reads and unary responses fail with `ResourceExhausted` |
 //! | all of it | requests that are still arriving fail with `ResourceExhausted` |
 //!
-//! So clients that do not read cannot prevent others from writing. After each failure the connections
-//! of clients that have not received their responses for long are closed ([`unread`]).
+//! So clients that do not read cannot prevent others from writing. After each failure, and while a
+//! stream waits, the connections of clients that have not received their responses for long are closed ([`unread`]).
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -21,6 +21,7 @@ use std::sync::{Arc, Weak};
 use api::Code;
 use bytes::Bytes;
 use metrics::Text;
+use tokio::sync::Notify;
 
 use crate::grpc::Status;
 use crate::unread;
@@ -44,13 +45,16 @@ const RESPONSE_SHARE: usize = 8;
 
 /// While clients hold much, a stream may have this many bytes that its client has not received. A
 /// client that reads its streams has hardly any.
-const UNSENT_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const UNSENT_BYTES_MAX: usize = 64 * 1024;
 
 /// gRPC's own limit of a message, which is also etcd's.
 const GRPC_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Reads count their results in steps of this size.
 const READ_STEP_BYTES: usize = 64 * 1024;
+
+/// The end of the error for memory that other clients hold.
+pub(crate) const TRY_AGAIN: &str = ": try again later";
 
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(PROCESS_BYTES_DEFAULT);
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -87,12 +91,37 @@ fn response_bytes_max() -> usize {
     (PROCESS_BYTES.load(Ordering::Relaxed) / RESPONSE_SHARE).min(GRPC_MESSAGE_BYTES_MAX)
 }
 
+/// The messages of a stream that its client has not received yet.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    bytes: AtomicUsize,
+    shrunk: Notify,
+}
+
+impl Backlog {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns when the backlog has fallen to [`UNSENT_BYTES_MAX`] since the last call.
+    pub(crate) async fn shrunk(&self) {
+        self.shrunk.notified().await;
+    }
+
+    fn release(&self, bytes: usize) {
+        let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if before > UNSENT_BYTES_MAX && before - bytes <= UNSENT_BYTES_MAX {
+            self.shrunk.notify_one();
+        }
+    }
+}
+
 /// Bytes that a client makes this process hold, until this value is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     bytes: usize,
-    /// The unsent bytes of a stream, which include these.
-    stream: Option<Arc<AtomicUsize>>,
+    /// The backlog that includes these bytes.
+    stream: Option<Arc<Backlog>>,
 }
 
 impl Held {
@@ -114,10 +143,10 @@ impl Held {
     }
 
     /// Counts a message of a stream that [`admit`] has admitted.
-    pub(crate) fn in_stream(bytes: usize, unsent: Arc<AtomicUsize>) -> Self {
-        unsent.fetch_add(bytes, Ordering::Relaxed);
+    pub(crate) fn in_stream(bytes: usize, backlog: Arc<Backlog>) -> Self {
+        backlog.bytes.fetch_add(bytes, Ordering::Relaxed);
         let mut held = Self::without_limit(bytes);
-        held.stream = Some(unsent);
+        held.stream = Some(backlog);
         held
     }
 
@@ -132,7 +161,15 @@ impl Held {
 
     /// Counts `bytes` in total for a request that is arriving.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Status> {
-        self.grow_up_to(clients_bytes_max(), bytes)
+        let max = clients_bytes_max();
+        if bytes > max {
+            REFUSED.fetch_add(1, Ordering::Relaxed);
+            let text = format!(
+                "quorate: the request needs more than the {max} bytes of memory that all clients together may hold: send a smaller one, or give the member more memory"
+            );
+            return Err(Status::new(Code::ResourceExhausted, text));
+        }
+        self.grow_up_to(max, bytes)
     }
 
     fn grow_up_to(&mut self, max: usize, bytes: usize) -> Result<(), Status> {
@@ -169,8 +206,8 @@ impl Drop for Held {
         if self.bytes > 0 {
             HELD.fetch_sub(self.bytes, Ordering::Relaxed);
         }
-        if let Some(unsent) = &self.stream {
-            unsent.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(backlog) = &self.stream {
+            backlog.release(self.bytes);
         }
     }
 }
@@ -180,7 +217,7 @@ fn exhausted(held: usize) -> Status {
     unread::close_connections();
     let max = clients_bytes_max();
     let text = format!(
-        "quorate: clients hold {held} bytes of unfinished requests and unread responses, at most {max} are allowed: try again later"
+        "quorate: clients hold {held} bytes of unfinished requests and unread responses, at most {max} are allowed{TRY_AGAIN}"
     );
     Status::new(Code::ResourceExhausted, text)
 }
@@ -309,11 +346,11 @@ mod tests {
         let error = request.grow_to(max).expect_err("no memory is left");
         assert!(error.message.contains("at most 536870912"), "{error:?}");
         // Streams continue, unless their clients do not read them.
-        let unsent = Arc::new(AtomicUsize::new(0));
+        let unsent = Arc::<Backlog>::default();
         let message = Held::in_stream(UNSENT_BYTES_MAX + 1, unsent.clone());
         let is_now = |unsent, length| admit(unsent, length) == Admission::Now;
         assert!(is_now(0, max) && is_now(UNSENT_BYTES_MAX, max));
-        let unread = unsent.load(Ordering::Relaxed);
+        let unread = unsent.bytes();
         assert_eq!(admit(unread, 1), Admission::Later);
         let much = Held::without_limit(max);
         assert!(is_now(0, 100));
@@ -321,7 +358,7 @@ mod tests {
         assert!(matches!(admit(unread, 1), Admission::Never(_)));
         drop((request, message, much));
         assert!(is_now(unread, max));
-        assert_eq!(unsent.load(Ordering::Relaxed), 0);
+        assert_eq!(unsent.bytes(), 0);
 
         let bytes = response.attach_to(Bytes::from_static(b"response"));
         let part = bytes.slice(2..4);

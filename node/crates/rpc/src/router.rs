@@ -22,7 +22,7 @@ use crate::headers::{self, ContentType};
 use crate::rules::Rules;
 use crate::serve::Serves;
 use crate::stats::{self, Method};
-use crate::{auth, cluster, health, kv, lease, maintenance, request_stats, watch};
+use crate::{auth, cluster, connections, health, kv, lease, maintenance, request_stats, watch};
 
 /// Bytes of a message in addition to the largest raft request (etcd `grpcOverheadBytes`).
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
@@ -151,6 +151,12 @@ impl Router {
         connection: &Connection,
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, Infallible> {
+        if let Err(status) = connections::check_headers(&request) {
+            return Ok(match headers::content_type(request.headers()) {
+                ContentType::Grpc(_) => grpc::error_response(&status),
+                _ => health::error(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, &status.message),
+            });
+        }
         // Boxed, so that the tasks of gRPC calls stay small.
         let answer_http = |request| Box::pin(health::answer(&self, serves, connection, request));
         let content_type = match (serves, headers::content_type(request.headers())) {
@@ -425,7 +431,8 @@ impl Router {
         if let Err(error) = admitted.await {
             return grpc::error_response(&error.into());
         }
-        grpc::unary_response(handler(self, request).await).await
+        let is_write = request.is_write();
+        grpc::unary_response(handler(self, request).await, is_write).await
     }
 
     /// As [`Router::unary`], for a handler that needs the user of the call.

@@ -47,6 +47,11 @@ pub(crate) trait Rules {
         false
     }
 
+    /// Whether the request has an effect, and a response that can be too large to be sent.
+    fn is_write(&self) -> bool {
+        false
+    }
+
     /// Limits the lists in a request, whose items need much more memory when they are decoded.
     fn check_encoded(_: &Bytes, _: &Config) -> Result<(), Status> {
         Ok(())
@@ -62,6 +67,10 @@ impl Rules for pb::TxnRequest {
         Needs::Keys
     }
 
+    fn is_write(&self) -> bool {
+        !apply::is_read_only(self)
+    }
+
     fn check_encoded(request: &Bytes, config: &Config) -> Result<(), Status> {
         kv::check_encoded_txn(request, config.max_txn_ops)
     }
@@ -72,6 +81,10 @@ impl Rules for pb::MemberAddRequest {
         MEMBERSHIP_CHANGE
     }
 
+    fn is_write(&self) -> bool {
+        true
+    }
+
     fn check_encoded(request: &Bytes, _: &Config) -> Result<(), Status> {
         cluster::check_encoded_urls(request)
     }
@@ -80,6 +93,10 @@ impl Rules for pb::MemberAddRequest {
 impl Rules for pb::MemberUpdateRequest {
     fn needs(&self) -> Needs {
         MEMBERSHIP_CHANGE
+    }
+
+    fn is_write(&self) -> bool {
+        true
     }
 
     fn check_encoded(request: &Bytes, _: &Config) -> Result<(), Status> {
@@ -123,19 +140,38 @@ impl Rules for pb::AlarmRequest {
             _ => Needs::Root(Basis::Current),
         }
     }
+
+    fn is_write(&self) -> bool {
+        self.action() != pb::alarm_request::AlarmAction::Get
+    }
 }
 
 macro_rules! rules {
-    ($($needs:expr => $($message:ty),* ;)*) => {$($(
+    (is_write: $is_write:literal; $($needs:expr => $($message:ty),* ;)*) => {$($(
         impl Rules for $message {
             fn needs(&self) -> Needs {
                 $needs
+            }
+
+            fn is_write(&self) -> bool {
+                $is_write
             }
         }
     )*)*};
 }
 
 rules! {
+    is_write: true;
+    MEMBERSHIP_CHANGE =>
+        pb::MemberRemoveRequest,
+        pb::MemberPromoteRequest;
+    Needs::Keys =>
+        pb::PutRequest,
+        pb::DeleteRangeRequest;
+}
+
+rules! {
+    is_write: false;
     Needs::Nothing =>
         pb::AuthStatusRequest,
         pb::AuthenticateRequest,
@@ -157,12 +193,7 @@ rules! {
     Needs::Root(Basis::Current) =>
         pb::CompactionRequest,
         pb::DowngradeRequest;
-    MEMBERSHIP_CHANGE =>
-        pb::MemberRemoveRequest,
-        pb::MemberPromoteRequest;
     Needs::Keys =>
-        pb::PutRequest,
-        pb::DeleteRangeRequest,
         pb::AuthEnableRequest,
         pb::AuthDisableRequest,
         pb::AuthUserAddRequest,

@@ -48,10 +48,9 @@ const RESET_AFTER_CLOSE_MAX: usize = 100_000;
 /// Unsent response bytes of a stream.
 const SEND_BUFFER_BYTES_MAX: usize = 512 * 1024;
 
-/// A call with a larger header list is rejected. The headers stay in memory until the call ends, so
-/// grpc-go's default of 16 MiB would allow a client to use up the memory. The largest header of a
-/// real client is a token of some KiB.
-const HEADER_LIST_BYTES_MAX: u32 = 32 * 1024;
+/// `h2` rejects a larger header list with the HTTP status 431, which gRPC clients report without a
+/// cause. So this is well above the limit of [`connections::check_headers`], which names it.
+const HEADER_LIST_BYTES_MAX: u32 = 512 * 1024;
 
 /// Concurrent calls of a connection if `--max-concurrent-streams` has its default, which means no
 /// limit. Each takes some KiB. A client with more calls starts them when earlier ones end; that is
@@ -172,7 +171,6 @@ pub async fn serve(
                 common_name: opened.common_name,
             });
             let service = hyper::service::service_fn(|request: http::Request<_>| {
- connections::record_headers(request.headers());
                 let (router, client) = (router.clone(), client.clone());
                 let activity = open.activity();
                 // hyper and tokio move the future several times before they poll it, and it has the

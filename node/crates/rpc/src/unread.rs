@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -27,11 +27,25 @@ static WAITING: Mutex<Waiting> = Mutex::new(Waiting {
 
 struct Waiting {
     next: u64,
-    responses: BTreeMap<u64, (Instant, Weak<Activity>)>,
+    responses: BTreeMap<u64, (Instant, Recipient)>,
+}
+
+/// The connection of a response. A stream may queue messages before it is known.
+#[derive(Debug, Clone, Default)]
+pub struct Recipient(Arc<OnceLock<Weak<Activity>>>);
+
+impl Recipient {
+    pub(crate) fn of(connection: &Arc<Activity>) -> Self {
+        Self(Arc::new(Arc::downgrade(connection).into()))
+    }
+
+    pub(crate) fn set(&self, connection: &Arc<Activity>) {
+        let _ = self.0.set(Arc::downgrade(connection));
+    }
 }
 
 /// Returns the same bytes, which count as unread until the last reference to them is dropped.
-pub(crate) fn until_received(response: Bytes, connection: &Arc<Activity>) -> Bytes {
+pub(crate) fn until_received(response: Bytes, recipient: Recipient) -> Bytes {
     struct Unread(Bytes, u64);
     impl AsRef<[u8]> for Unread {
         fn as_ref(&self) -> &[u8] {
@@ -46,7 +60,7 @@ pub(crate) fn until_received(response: Bytes, connection: &Arc<Activity>) -> Byt
     let mut waiting = WAITING.lock();
     let number = waiting.next;
     waiting.next += 1;
-    let entry = (Instant::now(), Arc::downgrade(connection));
+    let entry = (Instant::now(), recipient);
     waiting.responses.insert(number, entry);
     drop(waiting);
     Bytes::from_owner(Unread(response, number))
@@ -63,7 +77,7 @@ fn close_older_than(age: Duration) {
         .responses
         .values()
         .take_while(|(since, _)| since.elapsed() >= age)
-        .map(|(_, connection)| connection.clone())
+        .filter_map(|(_, recipient)| recipient.0.get().cloned())
         .collect();
     let connections = old.iter().filter_map(Weak::upgrade);
     let closed = connections.filter(|connection| connection.close()).count();
@@ -92,8 +106,8 @@ mod tests {
     #[test]
     fn only_connections_with_old_unread_responses_are_closed() {
         let (reads, waits) = (Arc::default(), Arc::<Activity>::default());
-        let received = until_received(Bytes::from_static(b"1"), &reads);
-        let unread = until_received(Bytes::from_static(b"2"), &waits);
+        let received = until_received(Bytes::from_static(b"1"), Recipient::of(&reads));
+        let unread = until_received(Bytes::from_static(b"2"), Recipient::of(&waits));
         assert_eq!(&unread[..], b"2");
         drop(received);
         close_older_than(Duration::from_secs(3600));

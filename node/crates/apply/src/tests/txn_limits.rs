@@ -145,6 +145,20 @@ fn the_keys_that_a_transaction_visits_are_limited() {
     assert_eq!(check(compares(1)), Ok(TXN_VISITED_KEYS_MAX / 2 + 1));
     let error = check(nested(3, compares(2))).expect_err("too many keys");
     assert_eq!(error.without_reason(), &api::Error::TooManyOps);
+    assert_eq!(
+        check(compares(2)),
+        Ok(TXN_VISITED_KEYS_MAX + 2),
+        "read-only"
+    );
+    let mut counts = with_put("k");
+    let count = op(Request::RequestRange(pb::RangeRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        count_only: true,
+        ..pb::RangeRequest::default()
+    }));
+    counts.success.extend(vec![count; 127]);
+    assert_eq!(check(counts), Ok(0));
     // A limit is considered, except for reads that ignore it.
     let limited = |revision| pb::TxnRequest {
         success: vec![
@@ -160,7 +174,7 @@ fn the_keys_that_a_transaction_visits_are_limited() {
         ..pb::TxnRequest::default()
     };
     assert_eq!(check(limited(0)), Ok(90));
-    assert!(check(limited(1)).is_err());
+    assert_eq!(check(limited(1)), Ok(9 * (TXN_VISITED_KEYS_MAX / 2 + 1)));
 }
 
 /// Counts without a limit.

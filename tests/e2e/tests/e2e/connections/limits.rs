@@ -327,11 +327,23 @@ fn only_a_user_who_may_read_keys_gets_their_number() {
         ..Default::default()
     };
     let ranges = vec![op(Request::RequestRange(all)); 128];
-    let txn = pb::TxnRequest {
+    let mut txn = pb::TxnRequest {
         success: ranges.clone(),
         failure: ranges,
         ..Default::default()
     };
+    // The limit is for the applier: confd reads many prefixes in one transaction.
+    let mut counts = txn.clone();
+    for op in &mut counts.success {
+        if let Some(Request::RequestRange(range)) = &mut op.request {
+            range.count_only = true;
+        }
+    }
+    assert_eq!(
+        status(&call(&endpoint, TXN, &[], framed(&counts))),
+        Some("0")
+    );
+    txn.success[0] = op(Request::RequestPut(put("a", "")));
     let error = || call(&endpoint, TXN, &[], framed(&txn)).headers.join("\n");
     assert!(error().contains("too many operations"));
     assert_eq!(requests_over_limit(&endpoint, "txn_keys"), 1.0);
@@ -589,9 +601,9 @@ fn the_limits_of_a_connection_are_announced() {
     let Some(default) = limits(&[]) else {
         return report_skipped_test("settings", MISSING);
     };
-    assert_eq!(default, [Some(10_000), Some(32 * 1024)]);
+    assert_eq!(default, [Some(10_000), Some(512 * 1024)]);
     let configured = limits(&["--max-concurrent-streams=20000"]);
-    assert_eq!(configured, Some([Some(20_000), Some(32 * 1024)]));
+    assert_eq!(configured, Some([Some(20_000), Some(512 * 1024)]));
 }
 
 /// Watches that nobody reads hold a limited amount of memory, and other watches get every event.
@@ -659,4 +671,130 @@ fn metrics_show_how_close_clients_are_to_the_limits_of_calls_and_headers() {
     );
     connection.messages::<pb::WatchResponse>(7, 1);
     assert!(metric("quorate_client_largest_headers_bytes") > 5000.0);
+}
+
+#[test]
+fn the_error_for_large_headers_names_them() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("large headers", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let with = |kib: usize| {
+        let value = vec![b'v'; kib * 1024];
+        call(&endpoint, PUT, &[("x", &value)], framed(&put("k", "v")))
+    };
+    assert_eq!(status(&with(31)), Some("0"));
+    for kib in [40, 400] {
+        let response = with(kib);
+        assert_eq!(status(&response), Some("8"), "{response:?}");
+        let text = response.headers.concat();
+        assert!(
+            text.contains("headers (metadata) of the request have"),
+            "{text}"
+        );
+    }
+    let header = format!("Host: {endpoint}\r\nX: {}", "v".repeat(40 * 1024));
+    let response = http1_with(&endpoint, "GET", "/health", &header, &[]);
+    assert!(response.starts_with("HTTP/1.1 431"), "{response}");
+    assert!(response.contains("at most 32768"), "{response}");
+    assert_eq!(requests_over_limit(&endpoint, "headers"), 3.0);
+}
+
+#[test]
+fn the_error_for_the_response_of_a_write_states_that_it_was_applied() {
+    let Some(cluster) = small_member() else {
+        return report_skipped_test("applied", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let error = |path, message| {
+        let response = call(&endpoint, path, &[], message);
+        assert_eq!(status(&response), Some("8"), "{:?}", response.headers);
+        response.headers.concat()
+    };
+    for number in 0..18 {
+        let put = put(&format!("large{number:02}"), vec![number; 1 << 20]);
+        assert_eq!(status(&call(&endpoint, PUT, &[], framed(&put))), Some("0"));
+    }
+    let range = op(Request::RequestRange(pb::RangeRequest {
+        key: "l".into(),
+        range_end: "m".into(),
+        ..Default::default()
+    }));
+    let txn = |success| {
+        framed(&pb::TxnRequest {
+            success,
+            ..Default::default()
+        })
+    };
+    assert!(!error(TXN, txn(vec![range.clone()])).contains("applied"));
+    // Above the limit of a response, and above that of the applier.
+    for (ranges, key) in [(1, "a"), (8, "b")] {
+        let ops = [
+            vec![range.clone(); ranges],
+            vec![op(Request::RequestPut(put(key, "v")))],
+        ];
+        let text = error(TXN, txn(ops.concat()));
+        assert!(text.contains("the request was applied"), "{text}");
+    }
+    let delete = pb::DeleteRangeRequest {
+        key: "l".into(),
+        range_end: "m".into(),
+        prev_kv: true,
+    };
+    let text = error("/etcdserverpb.KV/DeleteRange", framed(&delete));
+    assert!(text.contains("the request was applied"), "{text}");
+    let keys = cluster
+        .etcdctl()
+        .ok(&["get", "", "--prefix", "--keys-only"]);
+    assert_eq!(keys.split_whitespace().collect::<String>(), "ab");
+}
+
+/// Clients that are paused hold so much memory that streams with a backlog have to wait.
+#[test]
+fn paused_watchers_do_not_slow_other_streams_down_and_are_closed() {
+    const VALUES: usize = 12;
+    let Some(cluster) = small_member() else {
+        return report_skipped_test("paused", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let paused = [(); 3].map(|()| {
+        let mut connection = Connection::open(&endpoint, 65_535);
+        connection.send(Burst::default().call(1, WATCH).message(1, &watch_of("k")));
+        connection.messages::<pb::WatchResponse>(1, 1);
+        connection
+    });
+    for _ in 0..VALUES {
+        let response = call(&endpoint, PUT, &[], framed(&put("k", vec![7; 1_000_000])));
+        assert_eq!(status(&response), Some("0"), "{response:?}");
+    }
+    let wait_for_held = |is_reached: fn(f64) -> bool| {
+        eventually("the held memory", Duration::from_secs(90), || {
+            let held = metric(&endpoint, HELD);
+            is_reached(held)
+                .then_some(())
+                .ok_or(format!("{held} bytes"))
+        });
+    };
+    wait_for_held(|held| held > f64::from(16 << 20));
+
+    // A pause of 250 ms for each 96 KiB would take half a minute.
+    let began = std::time::Instant::now();
+    let snapshot = framed(&pb::SnapshotRequest {});
+    let response = call(
+        &endpoint,
+        "/etcdserverpb.Maintenance/Snapshot",
+        &[],
+        snapshot,
+    );
+    assert_eq!(status(&response), Some("0"));
+    assert!(
+        began.elapsed() < Duration::from_secs(15),
+        "{:?}",
+        began.elapsed()
+    );
+
+    wait_for_held(|held| held < f64::from(16 << 20));
+    let closed = metric(&endpoint, "quorate_client_connections_closed_unread_total");
+    assert!((1.0..=3.0).contains(&closed), "{closed} connections");
+    drop(paused);
 }
