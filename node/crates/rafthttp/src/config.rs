@@ -141,8 +141,7 @@ pub struct Limits {
     pub message_bytes_max: usize,
     /// Memory of the pipeline POSTs that are being received at a time, over all connections: anyone
     /// who reaches the peer port can send them. The next one is answered with 503, and its sender
-    /// retries. Twice the largest proposal that raft accepts from a peer; a larger message is only
-    /// received on a stream, which this member dials itself.
+    /// retries. A larger message is only received on a stream, which this member dials itself.
     pub posts_bytes_max: usize,
     /// The message before a database (metadata and the membership blob). etcd: 64 MiB.
     pub snapshot_message_bytes_max: usize,

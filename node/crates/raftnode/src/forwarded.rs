@@ -11,8 +11,10 @@ use std::collections::VecDeque;
 
 use raftpb::Message;
 
-use crate::PROPOSAL_BYTES_MAX;
 use crate::admit::Refusal;
+
+/// Memory of the queue. One proposal always fits, however large.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// Memory used by a message in addition to its entries.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
@@ -25,10 +27,10 @@ pub(crate) struct Forwarded {
 }
 
 impl Forwarded {
-    /// Queues a proposal, unless [`PROPOSAL_BYTES_MAX`] bytes are already queued.
+    /// Queues a proposal, unless [`QUEUE_BYTES_MAX`] bytes are already queued.
     pub(crate) fn hold(&mut self, message: Message, now: u64) -> Result<(), Refusal> {
         let bytes = bytes(&message);
-        if self.bytes + bytes > PROPOSAL_BYTES_MAX {
+        if !self.is_empty() && self.bytes + bytes > QUEUE_BYTES_MAX {
             return Err(Refusal::NotNow(
                 "there is no leader, and too many proposals wait for one",
             ));

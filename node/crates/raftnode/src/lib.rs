@@ -102,9 +102,9 @@ pub const UNAPPLIED_BYTES_MAX: u64 = UNCOMMITTED_BYTES_MAX;
 pub const FOLLOWER_UNAPPLIED_BYTES_MAX: u64 = 64 << 20;
 
 /// Size limit of a proposal, or of a forwarded batch. A client's request is limited earlier
-/// (`--max-request-bytes`, 1.5 MiB by default); this limit bounds the memory that a peer can make
-/// this member use.
-pub(crate) const PROPOSAL_BYTES_MAX: usize = 64 << 20;
+/// (`--max-request-bytes`, 1.5 MiB by default), by a flag that may differ between members. An entry
+/// must fit into a message of the peer protocol, which has at most 512 MiB.
+pub const PROPOSAL_BYTES_MAX: usize = 500 << 20;
 
 /// The reason why a member cannot start.
 #[derive(Debug, thiserror::Error)]

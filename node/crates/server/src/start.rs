@@ -107,6 +107,7 @@ pub fn start(
     } = surroundings;
     log_cluster(&applier.cluster().get(), source);
     warn_of_quota(&config);
+    warn_of_request_size(&config);
     let last_snapshot = recovered.snapshot_index;
     let was_removed = recovered.removed;
     // The previous process may have ended before the snapshot that a downgrade needs.
@@ -374,6 +375,17 @@ fn warn_of_quota(config: &Config) {
             quota_size_bytes = bytes,
             quota_maximum_size_bytes = BYTES_RECOMMENDED_MAX,
             "quota exceeds the maximum value"
+        );
+    }
+}
+
+/// Logs a size limit of requests that the peer protocol does not allow.
+fn warn_of_request_size(config: &Config) {
+    if config.max_request_bytes > raftnode::PROPOSAL_BYTES_MAX {
+        tracing::warn!(
+            max_request_bytes = config.max_request_bytes,
+            write_bytes_max = raftnode::PROPOSAL_BYTES_MAX,
+            "--max-request-bytes is larger than a write can be, because it must fit into one message to a peer; larger writes fail with `request is too large`"
         );
     }
 }

@@ -33,7 +33,7 @@ use crate::state::progress::RaftProgress;
 /// number of requests that one raft client accepts; further proposals are dropped.
 const HELD_PROPOSALS_MAX: usize = 100_000;
 
-/// The limit of all their bytes, since proposals may be large.
+/// The limit of all their bytes, since proposals may be large. One always fits.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// If the applier's queue was full, the loop tries again after this time.
@@ -100,7 +100,9 @@ impl Held {
                 change.context.len()
             }
         };
-        if self.proposals.len() >= HELD_PROPOSALS_MAX || self.bytes + bytes > HELD_BYTES_MAX {
+        let is_full =
+            self.proposals.len() >= HELD_PROPOSALS_MAX || self.bytes + bytes > HELD_BYTES_MAX;
+        if is_full && !self.proposals.is_empty() {
             return false;
         }
         self.bytes += bytes;

@@ -798,3 +798,36 @@ fn paused_watchers_do_not_slow_other_streams_down_and_are_closed() {
     assert!((1.0..=3.0).contains(&closed), "{closed} connections");
     drop(paused);
 }
+
+/// The leader has the default limit, which only applies to its own clients.
+#[test]
+fn a_write_may_be_as_large_as_the_flag_of_its_member_allows() {
+    const VALUE_BYTES: usize = 70_000_000;
+    let spec = Spec::of(Kind::Quorate, 2).flag("--unsafe-no-fsync");
+    let Some(mut cluster) = Cluster::prepare(&spec) else {
+        return report_skipped_test("large write", MISSING);
+    };
+    cluster.members[1]
+        .flags
+        .push("--max-request-bytes=1000000000".to_owned());
+    cluster.start_all();
+    let [leader, follower] = [0, 1].map(|index| cluster.members[index].etcdctl());
+    if cluster.leader() == 1 {
+        let id = crate::membership::id_of(&leader, &cluster.members[0].peer_url);
+        follower.ok(&["move-leader", &id]);
+    }
+    let log = cluster.members[1].log_text();
+    assert!(log.contains("--max-request-bytes is larger than"), "{log}");
+    let mut kv = client(&cluster.endpoints()[1..]);
+    let written = runtime().block_on(kv.put(put("large", vec![7; VALUE_BYTES])));
+    written.expect("the flag allows it");
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    let range = pb::RangeRequest {
+        key: "large".into(),
+        ..Default::default()
+    };
+    let read = runtime().block_on(client(&cluster.endpoints()[..1]).range(range));
+    let read = read.expect("the value can be read").into_inner();
+    assert_eq!(read.kvs[0].value.len(), VALUE_BYTES);
+}
