@@ -60,7 +60,9 @@ impl Router {
             return false;
         }
         let cluster = self.member.state.get().cluster.get();
-        self.member.progress.leader() != 0
+        // The members of a new cluster apply their first entries without a leader.
+        self.member.progress.applied() == 0
+            || self.member.progress.leader() != 0
             || cluster.member(cluster.local_id()).is_none()
             || cluster.members().any(|other| !other.client_urls.is_empty())
     }
