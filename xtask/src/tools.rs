@@ -226,6 +226,32 @@ const TOOLSETS: &[Toolset] = &[
             version: Some(("--version", "etcd Version: 3.6.16")),
         }],
     },
+    // Debian 13's etcd. It does not store the promotion of a learner in its database.
+    Toolset {
+        name: "etcd-3.5.16",
+        module: "tests/tools/etcd-3.5.16",
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "etcd-3.5.16",
+            package: "go.etcd.io/etcd/server/v3",
+            kind: Kind::Main,
+            version: Some(("--version", "etcd Version: 3.5.16")),
+        }],
+    },
+    // A late 3.5, which stores promotions.
+    Toolset {
+        name: "etcd-3.5.35",
+        module: "tests/tools/etcd-3.5.35",
+        sources: &[],
+        link_flags: "-s -w",
+        programs: &[Program {
+            name: "etcd-3.5.35",
+            package: "go.etcd.io/etcd/server/v3",
+            kind: Kind::Main,
+            version: Some(("--version", "etcd Version: 3.5.35")),
+        }],
+    },
     Toolset {
         name: "kube",
         module: KUBE_MODULE,
