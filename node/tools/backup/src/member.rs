@@ -99,7 +99,7 @@ impl Member {
     pub(crate) fn state_at(&self, revision: i64) -> Result<Option<State>> {
         let mut connection = self.connection.clone();
         State::read(|key, limit| {
-            let request = RangeRequest {
+            let mut request = RangeRequest {
                 key,
                 range_end: "\0".into(),
                 limit,
@@ -108,11 +108,19 @@ impl Member {
                 ..RangeRequest::default()
             };
             let call = async {
-                match connection.unary::<RangeResponse>(RANGE, &request).await {
-                    Err(client::Error::Status { text, .. }) if text.contains("compacted") => {
-                        Ok(None)
+                loop {
+                    match connection.unary::<RangeResponse>(RANGE, &request).await {
+                        Err(client::Error::Status { text, .. }) if text.contains("compacted") => {
+                            return Ok(None);
+                        }
+                        // Large values follow small ones, and the member limits its responses.
+                        Err(client::Error::Status { code, .. })
+                            if code == api::Code::ResourceExhausted as u32 && request.limit > 1 =>
+                        {
+                            request.limit /= 2;
+                        }
+                        result => return result.map(|response| Some(response.kvs)),
                     }
-                    result => result.map(|response| Some(response.kvs)),
                 }
             };
             self.while_alive(STREAM_TIMEOUT, call)

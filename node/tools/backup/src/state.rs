@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 4 << 20;
 /// The limit of the first page, since values may have megabytes.
 const PAGE_KEYS_FIRST: usize = 8;
 /// Bounds a page in which large values follow small ones.
-const PAGE_KEYS_MAX: usize = 512;
+const PAGE_KEYS_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub(crate) struct State {

@@ -458,3 +458,22 @@ fn a_point_outside_the_archive_is_explained_with_the_range() {
         );
     }
 }
+
+#[test]
+fn the_archiver_reads_large_values_after_small_ones_from_a_member_with_little_memory() {
+    let Some(mut tool) = Tool::start("large_values_after_small_ones", Kind::Quorate) else {
+        return;
+    };
+    tool.data
+        .write((0..120).map(|number| put(&format!("a{number}"), "", 0)));
+    for number in 0..12 {
+        tool.data.put(&format!("b{number}"), &"x".repeat(1 << 20));
+    }
+    // A response may have an eighth of it.
+    tool.cluster.members[0]
+        .env
+        .push(("GOMEMLIMIT".to_owned(), "64MiB".into()));
+    tool.with_volume(|_| {});
+    let _archiver = tool.archiver();
+    assert_eq!(tool.until_archived()["revision"], 14);
+}
