@@ -82,7 +82,7 @@ test-kube: need-rust need-go
 	@$(KUBE_CLUSTER) test --kubeconfig $(KUBECONFIG) $(if $(REGISTRY),--registry $(REGISTRY)) $(ARGS)
 else
 test-kube: kube-tools kube-images
-	@cargo xtask more operator
+	@cargo xtask more operator upgrade
 	@$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
 	@$(KUBE_CLUSTER) test --store etcd --plain $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv6,ipv4 install helm_test three_members reach_every_family $(ARGS)

@@ -31,6 +31,7 @@ mod more;
 mod moto;
 mod paths;
 mod prometheus;
+mod releases;
 mod runner;
 mod speed;
 mod steps;
@@ -84,7 +85,8 @@ cargo xtask COMMAND
 
   tools [NAME..]  build etcd and its tools, kube-apiserver, kube-controller-manager, kubectl and helm into the
                   user's cache and link them in target/tools (= make tools). Names: etcd, benchmark, history,
-                  etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns
+                  etcd-common, kube, helm, kubeload; built only if named: kube-node, containerd, coredns,
+                  release-5da4480, release-6400519
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
   check           cargo fmt --check, clippy without warnings, tidy

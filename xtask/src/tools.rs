@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Result, gofail, moto, paths, prometheus, steps};
+use crate::{Result, gofail, moto, paths, prometheus, releases, steps};
 
 /// Programs of one Go module that are built together.
 struct Toolset {
@@ -418,12 +418,13 @@ enum Kind {
     Failpoints,
 }
 
-/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`].
+/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`] and the releases.
 pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let names: Vec<&str> = TOOLSETS
         .iter()
         .map(|set| set.name)
         .chain([prometheus::NAME, moto::NAME])
+        .chain(releases::NAMES)
         .collect();
     if let Some(unknown) = chosen.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!(
@@ -435,7 +436,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let wanted: Vec<&str> = match chosen {
         [] => names
             .into_iter()
-            .filter(|name| !NODE.contains(name))
+            .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
@@ -456,12 +457,16 @@ pub(crate) fn ensure(wanted: &[&str]) -> BTreeMap<&'static str, String> {
     let go = go_version();
     let unpacked = wanted.contains(&prometheus::NAME).then(prometheus::ensure);
     let installed = wanted.contains(&moto::NAME).then(moto::ensure);
+    let released = releases::NAMES
+        .into_iter()
+        .filter(|name| wanted.contains(name));
     TOOLSETS
         .iter()
         .filter(|set| wanted.contains(&set.name))
         .filter_map(|set| Some((set.name, ensure_one(set, &go).err()?)))
         .chain(unpacked.and_then(|result| Some((prometheus::NAME, result.err()?))))
         .chain(installed.and_then(|result| Some((moto::NAME, result.err()?))))
+        .chain(released.filter_map(|name| Some((name, releases::ensure(name).err()?))))
         .collect()
 }
 

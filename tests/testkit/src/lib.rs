@@ -8,9 +8,11 @@
 pub mod cluster;
 pub mod pki;
 pub mod ports;
+pub mod released;
 pub mod tools;
 pub mod wait;
 
 pub use cluster::{Cluster, Kind, Member, Spec, launch};
+pub use released::Release;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};
 pub use wait::eventually;

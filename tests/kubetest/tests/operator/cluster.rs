@@ -57,7 +57,8 @@ impl Cluster {
         Self::planned_in(world, Ns::new(world, word))
     }
 
-    fn planned_in(world: &'static World, ns: Ns) -> Self {
+    /// The same in this namespace.
+    pub(crate) fn planned_in(world: &'static World, ns: Ns) -> Self {
         Self {
             ns,
             name: "q".to_owned(),

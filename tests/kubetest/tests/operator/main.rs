@@ -49,6 +49,7 @@ mod operator;
 mod pages;
 mod plugin;
 mod prometheus;
+mod released;
 mod rng;
 mod specs;
 mod stale_reads;

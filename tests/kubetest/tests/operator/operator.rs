@@ -40,6 +40,8 @@ pub(crate) struct Options {
     pub default_log_level: bool,
     /// The namespace and name of another ServiceAccount, such as that of a Helm release.
     pub account: Option<(String, String)>,
+    /// Another program than that of this build.
+    pub program: Option<PathBuf>,
 }
 
 impl Options {
@@ -272,7 +274,7 @@ fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options)
             .append(true)
             .open(log)
             .expect("the test directory is writable");
-        kill_with_thread(&mut Command::new(program()))
+        kill_with_thread(&mut Command::new(options.program.unwrap_or_else(program)))
             .arg(format!("--namespace={}", options.namespace))
             .arg("--member-host-template={loopback}")
             .arg("--metrics-bind-address=127.0.0.1:0")

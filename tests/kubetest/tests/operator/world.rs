@@ -249,6 +249,11 @@ impl Ns {
         {
             name.push('x');
         }
+        Self::named(world, name)
+    }
+
+    /// Creates a namespace with exactly this name.
+    pub(crate) fn named(world: &'static World, name: String) -> Self {
         let object = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
         let namespaces = Api::<Namespace>::all(world.client.clone());
         world

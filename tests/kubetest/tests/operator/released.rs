@@ -1,0 +1,6 @@
+//! What released versions have created keeps working: their objects, their running clusters, and
+//! their public interface.
+
+mod interface;
+mod objects;
+mod upgrade;

@@ -1,0 +1,132 @@
+//! The operator and then the members are upgraded while clients write.
+//!
+//! With `QUORATE_UPGRADE=released` the old programs are those of the latest release, which take
+//! minutes to build. Otherwise they are those of this build, which tests only the procedure.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use testkit::Release;
+
+use crate::cluster::{Cluster, STEP, spec};
+use crate::operator::{Operator, Options};
+use crate::tls::{etcdctl, pod_uids, tls_of};
+use crate::world::{World, world};
+use crate::writer::Writer;
+
+const IMAGE: &str = "registry.invalid/upgraded";
+
+fn old_program(name: &str) -> Option<PathBuf> {
+    let is_released = std::env::var("QUORATE_UPGRADE").is_ok_and(|value| value == "released");
+    is_released.then(|| Release::LATEST.program(name))
+}
+
+#[test]
+fn an_upgrade_under_load_loses_no_write() {
+    let Some(world) = world("an_upgrade_under_load_loses_no_write") else {
+        return;
+    };
+    let cluster = Cluster::planned(world, "upgrade");
+    let old = start(world, &cluster, spec(3));
+    let writer = Writer::start(world, &cluster);
+    writer.until_more_writes(50);
+    upgrade(world, &cluster, old);
+    writer.until_more_writes(50);
+    let (_, voters) = writer.check(world, &cluster);
+    assert_eq!(voters, [3]);
+}
+
+#[test]
+fn certificates_and_users_work_throughout_an_upgrade() {
+    let Some(world) = world("certificates_and_users_work_throughout_an_upgrade") else {
+        return;
+    };
+    let cluster = Cluster::planned(world, "upgrade-tls");
+    let mut wanted = spec(if old_program("quorate").is_some() {
+        3
+    } else {
+        1
+    });
+    wanted["membership"]["acceptOutage"] = json!(wanted["replicas"] == 1);
+    wanted["tls"] = tls_of(&cluster, &json!({}));
+    wanted["auth"] = json!({"enabled": true, "users": [{"name": "shop", "roles": ["shop"]}],
+        "roles": [{"name": "shop", "permissions": [{"prefix": "/", "access": "ReadWrite"}]}]});
+    let old = start(world, &cluster, wanted);
+    // It keeps the files that the old operator has issued.
+    let client = etcdctl(&cluster, &manifests::user_secret_name("q", "shop"));
+    let done = AtomicBool::new(false);
+    let acknowledged = std::thread::scope(|scope| {
+        let writes = scope.spawn(|| {
+            let keys = (0..).map(|number| format!("/{number}"));
+            let keys = keys.take_while(|_| !done.load(Ordering::Relaxed));
+            let put = |key: &String| {
+                std::thread::sleep(Duration::from_millis(200));
+                client.run(&["put", key, ""]).status.success()
+            };
+            keys.filter(put).collect::<Vec<_>>()
+        });
+        let _also_after_a_panic = SetOnDrop(&done);
+        upgrade(world, &cluster, old);
+        done.store(true, Ordering::Relaxed);
+        writes.join().unwrap()
+    });
+    assert!(!acknowledged.is_empty());
+    let stored = client.ok(&["get", "/", "--prefix", "--keys-only"]);
+    for key in acknowledged {
+        assert!(stored.lines().any(|line| line == key), "{key} is lost");
+    }
+    assert!(!client.run(&["put", "other", ""]).status.success());
+}
+
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Creates the cluster with the old programs, and returns the old operator.
+fn start(world: &World, cluster: &Cluster, mut wanted: Value) -> Operator {
+    let member = old_program("quorate").unwrap_or_else(testkit::quorate);
+    world.kubelet.add_image(&format!("{IMAGE}:0.1.0"), member);
+    world
+        .kubelet
+        .add_image(&format!("{IMAGE}:0.2.0"), testkit::quorate());
+    (wanted["version"], wanted["image"]) = (json!("0.1.0"), json!({"repository": IMAGE}));
+    wanted["membership"]["replaceFailedAfter"] = json!("10m");
+    cluster.apply(&wanted);
+    let program = old_program("quorate-operator");
+    let operator = Operator::start(
+        world,
+        &Options {
+            program,
+            ..Options::of(&cluster.ns.name)
+        },
+    );
+    cluster.until_ready(wanted["replicas"].as_u64().unwrap() as u32, STEP * 3);
+    operator
+}
+
+fn upgrade(world: &World, cluster: &Cluster, old: Operator) {
+    let (pods, members, before) = (pod_uids(cluster), cluster.members(), cluster.status());
+    let voters = members.len() as u32;
+    drop(old);
+    let operator = Operator::start(world, &Options::of(&cluster.ns.name));
+    cluster.patch(&json!({"membership": {"replaceFailedAfter": "11m"}}));
+    cluster.until_ready(voters, STEP);
+    assert_eq!(pod_uids(cluster), pods, "a new operator restarts no member");
+    cluster.patch(&json!({"version": "0.2.0"}));
+    let after = cluster.until_ready(voters, STEP * 3);
+    assert_eq!(after["status"]["clusterID"], before["clusterID"]);
+    assert_eq!(cluster.members(), members);
+    for pod in cluster.list("pods") {
+        assert_eq!(
+            pod["spec"]["containers"][0]["image"],
+            format!("{IMAGE}:0.2.0")
+        );
+    }
+    operator.assert_permissions_suffice();
+}

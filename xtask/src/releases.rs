@@ -1,0 +1,98 @@
+//! Released commits: their programs, and the check of the list of the public interface.
+//!
+//! The test of an upgrade and the recording of fixtures need the programs. A release is built from this repository's history, once per user. `target/tools/release-COMMIT`
+//! links to its source tree, whose directory `bin` has the programs.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::{Result, paths, steps, tools};
+
+/// The names of the releases as toolsets, oldest first.
+pub(crate) const NAMES: [&str; 2] = ["release-5da4480", "release-6400519"];
+
+/// The first release lacks the last one.
+const PROGRAMS: [&str; 3] = ["quorate", "quorate-operator", "quorate-backup"];
+
+const INTERFACE: &str = "tests/released/interface.txt";
+
+/// The names that a commit has added to the list of the public interface, and that are no longer in
+/// it.
+pub(crate) fn removed_lines() -> Result<Vec<String>> {
+    let listed = fs::read_to_string(paths::workspace().join(INTERFACE))
+        .map_err(|error| format!("cannot read {INTERFACE}: {error}"))?;
+    let listed: BTreeSet<&str> = listed.lines().collect();
+    let mut git = Command::new("git");
+    git.current_dir(paths::workspace()).args([
+        "log",
+        "--patch",
+        "--no-color",
+        "--format=",
+        "--",
+        INTERFACE,
+    ]);
+    let history = steps::output(&mut git)?;
+    let added = history.lines().filter_map(|line| line.strip_prefix('+'));
+    let removed = added.filter(|name| !name.starts_with("++ ") && !listed.contains(name));
+    let problem = |name| format!("{INTERFACE} may only grow; list `{name}` again");
+    Ok(removed.map(problem).collect())
+}
+
+/// Builds a release if necessary, and links it in `target/tools`.
+pub(crate) fn ensure(name: &str) -> Result<()> {
+    let tree = paths::cache()?.join("tools").join(name);
+    if !tree.join("bin").is_dir() {
+        build(name.trim_start_matches("release-"), &tree)?;
+    }
+    tools::link(&tree, &paths::tools_dir().join(name))
+}
+
+fn build(commit: &str, tree: &Path) -> Result<()> {
+    let failed = |error| format!("cannot write to {}: {error}", tree.display());
+    let (archive, target, bin) = (
+        tree.join("source.tar"),
+        tree.join("target"),
+        tree.join("bin.unfinished"),
+    );
+    fs::create_dir_all(&bin).map_err(failed)?;
+    let mut git = Command::new("git");
+    git.current_dir(paths::workspace())
+        .args(["archive", commit, "--output"]);
+    steps::output(git.arg(&archive)).map_err(|error| {
+        format!("{error}; the clone must contain commit {commit}: git fetch --unshallow")
+    })?;
+    steps::output(
+        Command::new("tar")
+            .current_dir(tree)
+            .arg("-xf")
+            .arg(&archive),
+    )?;
+    let mut cargo = steps::cargo(&["build", "--bins", "--target-dir"]);
+    cargo
+        .arg(&target)
+        .current_dir(tree)
+        .env("QUORATE_COMMIT", commit);
+    // The tests of a release measure no speed, and optimisation takes most of the time of a build.
+    for table in ["profile.dev", r#"profile.dev.package."*""#] {
+        for setting in ["opt-level=0", "debug=false", "incremental=false"] {
+            cargo.arg(format!("--config={table}.{setting}"));
+        }
+    }
+    let packages = fs::read_to_string(tree.join("Cargo.lock")).map_err(failed)?;
+    let mut programs = PROGRAMS.to_vec();
+    programs.retain(|program| packages.contains(&format!("name = \"{program}\"")));
+    cargo.args(
+        programs
+            .iter()
+            .map(|program| format!("--package={program}")),
+    );
+    steps::step(&format!("build {commit}"), &mut cargo)?;
+    for program in programs {
+        fs::rename(target.join("debug").join(program), bin.join(program)).map_err(failed)?;
+    }
+    fs::remove_dir_all(target).map_err(failed)?;
+    fs::remove_file(archive).map_err(failed)?;
+    fs::rename(bin, tree.join("bin")).map_err(failed)
+}
