@@ -185,6 +185,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &["api", "cli", "client", "crd", "explain", "manifests"],
     ),
     // tests
+    normal("fuzz", &["platform"]),
     normal("testkit", &["membership"]),
     normal(
         "sim",

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
-use crate::{Result, speed, steps, suites, tools};
+use crate::{Result, releases, speed, steps, suites, tools};
 
 struct LongSuite {
     name: &'static str,
@@ -32,7 +32,7 @@ struct LongSuite {
     rounds: u64,
     /// Timeout of a test: three times what the longest one needs on the reference machine.
     test_max_s: u64,
-    /// Takes more than half an hour, and therefore does not run with a budget.
+    /// Takes too long to run or to build, and therefore does not run with a budget.
     only_without_budget: bool,
     /// Needs the programs of [`build::with_failpoints`].
     failpoints: bool,
@@ -84,6 +84,43 @@ const LONG_SUITES: &[LongSuite] = &[
         at_once: 2,
         rounds: 5,
         test_max_s: 300,
+        only_without_budget: false,
+        failpoints: false,
+    },
+    // One minute for each of the fuzz targets, with new seeds.
+    LongSuite {
+        name: "fuzz",
+        packages: &[
+            "backend",
+            "dns",
+            "e2e",
+            "quorate-backup",
+            "rafthttp",
+            "snap",
+            "wal",
+            "x509",
+        ],
+        only: &["fuzz::"],
+        seeds: Seeds::Usual { most: 20_000 },
+        cases: 0,
+        environment: &[("QUORATE_FUZZ_S", "60")],
+        at_once: 7,
+        rounds: 1,
+        test_max_s: 300,
+        only_without_budget: false,
+        failpoints: false,
+    },
+    // Longer walks of administrators' procedures, with four versions of etcd and with Quorate.
+    LongSuite {
+        name: "procedures",
+        packages: &["e2e"],
+        only: &["procedures::walk"],
+        seeds: Seeds::Count(2),
+        cases: 0,
+        environment: &[("QUORATE_PROCEDURE_STEPS", "12")],
+        at_once: 2,
+        rounds: 10,
+        test_max_s: 400,
         only_without_budget: false,
         failpoints: false,
     },
@@ -213,6 +250,34 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
+    // Every flag with extreme values, and every form of a configuration file, on etcd and on Quorate.
+    LongSuite {
+        name: "configuration",
+        packages: &["e2e"],
+        only: &["configuration::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_CONFIGURATION", "all")],
+        at_once: 2,
+        rounds: 1,
+        test_max_s: 2_700,
+        only_without_budget: true,
+        failpoints: false,
+    },
+    // The operator and the members of the latest release are upgraded under load.
+    LongSuite {
+        name: UPGRADE,
+        packages: &["kubetest"],
+        only: &["released::upgrade"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_UPGRADE", "released")],
+        at_once: 2,
+        rounds: 1,
+        test_max_s: 600,
+        only_without_budget: true,
+        failpoints: false,
+    },
     // Half an hour without a quorum, in which the operator must change nothing.
     LongSuite {
         name: "operator-quiet",
@@ -279,6 +344,9 @@ const LONG_SUITES: &[LongSuite] = &[
     },
 ];
 
+/// The suite that needs the programs of the latest release.
+const UPGRADE: &str = "upgrade";
+
 /// No round starts if less than this is left of the budget.
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
 
@@ -291,6 +359,10 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
             suite.failpoints == failpoints && !(suite.only_without_budget && budget.is_some())
         })
     };
+    if budget.is_none() && order(0, &chosen).iter().any(|suite| suite.name == UPGRADE) {
+        let [.., latest] = releases::NAMES;
+        releases::ensure(latest)?;
+    }
     let built = needs(false).then(everything).transpose()?;
     let with_failpoints = needs(true).then(with_failpoints).transpose()?;
     let start = Instant::now();

@@ -6,6 +6,9 @@
 //! come from the C library's resolver.
 #![forbid(unsafe_code)]
 
+#[cfg(test)]
+mod fuzz;
+
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;

@@ -38,6 +38,8 @@ mod deadline;
 mod dial;
 mod duplicate_member;
 mod error;
+#[cfg(test)]
+mod fuzz;
 mod leases;
 mod listener;
 mod message_size;

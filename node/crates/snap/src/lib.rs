@@ -30,6 +30,8 @@
 
 mod database;
 #[cfg(test)]
+mod fuzz;
+#[cfg(test)]
 mod tests;
 
 pub use database::DatabaseReceiver;

@@ -39,6 +39,8 @@
 
 mod decode;
 mod error;
+#[cfg(test)]
+mod fuzz;
 mod index;
 mod names;
 mod open;

@@ -24,6 +24,8 @@ mod database;
 mod delete;
 mod download;
 mod encryption;
+#[cfg(test)]
+mod fuzz;
 mod head;
 mod history;
 mod layout;

@@ -200,7 +200,7 @@ fn a_consistent_index_that_was_damaged_while_running_fails_the_commit() {
 }
 
 /// Reads and writes the database, ignoring the results.
-fn use_everything(mut store: Store, rng: &mut SeededRng) {
+pub(super) fn use_everything(mut store: Store, rng: &mut SeededRng) {
     let view = store.backend.view();
     for bucket in Bucket::ALL {
         let _ = view.scan(bucket, &[], None, &mut |_, _| ControlFlow::Continue(()));

@@ -8,6 +8,7 @@ mod crash;
 mod damage;
 mod defragment;
 mod etcd;
+mod fuzz;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
