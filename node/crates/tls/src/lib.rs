@@ -21,6 +21,7 @@ mod connector;
 mod error;
 mod files;
 mod handshakes;
+pub mod in_memory;
 mod key;
 mod lookups;
 mod port;
