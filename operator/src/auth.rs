@@ -23,11 +23,13 @@ use std::time::{Duration, Instant};
 
 use crd::{AuthStatus, OPERATOR_USER, QuorateCluster};
 use kube::ResourceExt as _;
+use kube::runtime::events::EventType;
 
 use self::changes::{Accounts, Change, ROOT};
 use self::client::Client;
 use self::passwords::random_password;
-use crate::certificates::{lifetime_s, read_interval};
+use crate::certificates::{Trigger, read_interval};
+use crate::events::ClusterEvent;
 use crate::members;
 use crate::reconcile::{Error, Reconciler, api_error, within};
 use crate::reconciliation::Reconciliation;
@@ -38,6 +40,11 @@ const WORK_MAX: Duration = Duration::from_secs(5);
 /// Pause after a failure, in which membership changes are not delayed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
+/// A request fails when its member restarts or loses the leadership. So failures are reported only when
+/// this many attempts in a row have failed, and for this long.
+const FAILURES_MIN: u32 = 3;
+const FAILING_MIN: Duration = Duration::from_secs(15);
+
 /// The state of a cluster's users between two reconciles.
 #[derive(Default)]
 pub(crate) struct AuthCache {
@@ -45,8 +52,12 @@ pub(crate) struct AuthCache {
     /// Passwords that the store is known to have, by user; `None` for a random one. Each verification
     /// takes 50 ms of a member's CPU time.
     verified: BTreeMap<String, Option<String>>,
-    /// The error of the last attempt, and when the next one is due.
-    problem: Option<(String, Instant)>,
+    /// When the next attempt is due, after one that was not complete.
+    paused_until: Option<Instant>,
+    /// What the status reports of that attempt.
+    problem: Option<String>,
+    /// How many attempts in a row have failed, and when the first one did.
+    failures: Option<(u32, Instant)>,
 }
 
 /// The result of the last attempt that reached its end.
@@ -54,6 +65,7 @@ struct Applied {
     /// see [`Client::status`]
     store: (bool, u64),
     desired: Accounts,
+    trigger: Trigger,
     /// when the Secrets are read again
     until: Instant,
 }
@@ -88,7 +100,7 @@ impl Reconciler<'_> {
         if !self.context.leadership.may_act() {
             return Err(Error::NotLeading);
         }
-        let until_ms = current.observed.now_ms + 1000 * lifetime_s(&cluster.spec.tls);
+        let until_ms = current.observed.now_ms + 1000 * manifests::certificate_lifetime_s(cluster);
         let recorded = self.auth_record(cluster).await?;
         let recorded = changes::record_before(recorded, &cluster.spec.auth, &client_user, until_ms);
         if old != Some(&recorded) {
@@ -100,21 +112,27 @@ impl Reconciler<'_> {
             .context
             .with_cache(&self.key, |cache| std::mem::take(&mut cache.auth));
         let mut new = Some(recorded.clone());
-        cache.problem.take_if(|(_, due)| *due <= Instant::now());
-        if cache.problem.is_none() {
+        cache.paused_until.take_if(|due| *due <= Instant::now());
+        if cache.paused_until.is_none() {
+            cache.problem = None;
             let work = self.apply_auth(current, &client, desired, &recorded, &mut cache);
             match tokio::time::timeout(WORK_MAX, work).await {
-                Ok(Ok(status)) => new = status,
+                Ok(Ok(status)) => (new, cache.failures) = (status, None),
                 Ok(Err(error)) => {
+                    tracing::info!(cluster = %self.key, %error, "users and roles are applied later");
                     cache.verified.clear();
-                    cache.report(match error {
+                    let text = match error {
                         Error::Auth(text) => text,
                         error => error.to_string(),
-                    });
+                    };
+                    cache.fail(text, Instant::now());
                 }
-                Err(_) => cache.report(format!(
-                    "users and roles were not applied within {WORK_MAX:?}; the operator continues"
-                )),
+                Err(_) => cache.fail(
+                    format!(
+                        "users and roles were not applied within {WORK_MAX:?}; the operator continues"
+                    ),
+                    Instant::now(),
+                ),
             }
         }
         let problem = cache.problem.clone();
@@ -123,7 +141,7 @@ impl Reconciler<'_> {
             self.report_restored_users(current, new.as_ref()).await;
             return self.write_auth_status(current, new).await;
         }
-        problem.map_or(Ok(false), |(text, _)| Err(Error::Auth(text)))
+        problem.map_or(Ok(false), |text| Err(Error::Auth(text)))
     }
 
     /// The URL of the leader and the user of the certificate for applications. `None` without a leader,
@@ -176,12 +194,10 @@ impl Reconciler<'_> {
         }
 
         let mut problems = Vec::new();
-        if current.objects.lacks_certificates && cluster.is_auth_pending() {
-            problems.push("not all certificates are issued yet".to_owned());
-        }
-        let passwords = self.read_passwords(cluster, &mut problems).await?;
         let spec = &cluster.spec.auth;
         let mut new = changes::record_after(recorded, spec);
+        let (passwords, warnings) = self.read_passwords(cluster, &mut problems).await?;
+        new.warnings = warnings;
         let now_ms = if spec.is_used() {
             current.observed.now_ms
         } else {
@@ -220,16 +236,22 @@ impl Reconciler<'_> {
         }
 
         let mut until = Instant::now();
-        if problems.is_empty() {
+        // The status reports the reason for a missing certificate.
+        let lacks_certificates = current.objects.lacks_certificates && cluster.is_auth_pending();
+        if problems.is_empty() && !lacks_certificates {
             new.observed_generation = cluster.metadata.generation;
-            until += read_interval(&cluster.spec.tls);
+            let named = spec.users.iter().map(|user| &user.password_secret_name);
+            let named = named.chain([&spec.root_password_secret_name]).flatten();
+            until += read_interval(cluster, named.count());
         } else {
-            cache.report(problems.join("; "));
+            cache.paused_until = Some(until + RETRY_INTERVAL);
+            cache.problem = (!problems.is_empty()).then(|| problems.join("; "));
         }
         let store = client.status().await?;
         cache.applied = Some(Applied {
             store,
             desired,
+            trigger: Trigger::of(cluster),
             until,
         });
         new.enabled = store.0;
@@ -285,20 +307,41 @@ impl Reconciler<'_> {
         let mut new = old.clone();
         new.auth = auth;
         let write = self.write_status(&current.objects, &old, &new, true);
+        if within("writing the status", write).await?.is_some() {
+            let known = old.auth.unwrap_or_default().warnings;
+            let warnings = new.auth.unwrap_or_default().warnings.into_iter();
+            for note in warnings.filter(|note| !known.contains(note)) {
+                let event = ClusterEvent {
+                    kind: EventType::Warning,
+                    reason: "PasswordHasWhitespace".to_owned(),
+                    note,
+                    action: "Reconcile".to_owned(),
+                };
+                self.publish(&current.objects, event).await;
+            }
+        }
         // After a conflict the object has changed, too.
-        within("writing the status", write).await.map(|_| true)
+        Ok(true)
     }
 }
 
 impl AuthCache {
-    fn report(&mut self, problem: String) {
-        self.problem = Some((problem, Instant::now() + RETRY_INTERVAL));
+    /// Records an attempt that has failed.
+    fn fail(&mut self, error: String, now: Instant) {
+        let (count, since) = self.failures.get_or_insert((0, now));
+        *count = count.saturating_add(1);
+        let lasts = *count >= FAILURES_MIN && now >= *since + FAILING_MIN;
+        self.problem = lasts.then_some(error);
+        self.paused_until = Some(now + RETRY_INTERVAL);
     }
 }
 
 impl Applied {
     fn is_current(&self, cluster: &QuorateCluster, desired: &Accounts) -> bool {
-        !cluster.is_auth_pending() && self.desired == *desired && Instant::now() < self.until
+        !cluster.is_auth_pending()
+            && self.desired == *desired
+            && self.trigger == Trigger::of(cluster)
+            && Instant::now() < self.until
     }
 }
 
@@ -348,4 +391,55 @@ async fn update_passwords(
         verified.insert(user, Some(password));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use crate::fixtures::{Fixture, api_server, context, reconciler};
+
+    use super::*;
+
+    /// The leader has answered the poll, and stops before the next request.
+    #[tokio::test]
+    async fn only_a_lasting_failure_to_reach_the_leader_is_reported() {
+        let context = context(api_server(|_| None).0);
+        let reconciler = reconciler(&context);
+        let mut fixture = Fixture::settled();
+        let cluster = Arc::make_mut(&mut fixture.objects.cluster);
+        cluster.spec.tls.enabled = true;
+        cluster.spec.auth.enabled = true;
+        let certificates = reconciler.ensure_certificates(&fixture.objects, true);
+        certificates.await.expect("the Secrets are written");
+
+        let stopped = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut responses = fixture.responses();
+        responses.leader_url = Some(format!("http://{}", stopped.local_addr().expect("bound")));
+        drop(stopped);
+        let mut current = fixture.plan(responses, crate::reconcile::now_ms());
+        let (objects, tls) = (&mut current.objects, crd::Transport::Tls);
+        objects.pods = Some(Vec::new());
+        Arc::make_mut(&mut objects.members[0])
+            .spec
+            .template
+            .transport = tls;
+        let status = Arc::make_mut(&mut objects.cluster).status.as_mut();
+        let status = status.expect("a status");
+        status.target.get_or_insert_default().template.transport = tls;
+        let auth = json!({"enabledBySpec": true, "clientUser": "a-client"});
+        status.auth = serde_json::from_value(auth).expect("a status");
+
+        for attempt in 1..=FAILURES_MIN {
+            let done = reconciler.ensure_auth(&current).await;
+            assert_eq!(done.is_err(), attempt == FAILURES_MIN, "{done:?}");
+            context.with_cache(&reconciler.key, |cache| {
+                let (_, since) = cache.auth.failures.as_mut().expect("an attempt was made");
+                *since -= FAILING_MIN;
+                cache.auth.paused_until = None;
+            });
+        }
+    }
 }

@@ -96,6 +96,7 @@ pub(crate) fn new_events(
             action: "Reconcile".to_owned(),
         });
     }
+    events.extend(crate::certificates::authority_event(old, new));
     let ready =
         |status: &QuorateClusterStatus| crd::is_true(&status.conditions, ConditionType::Ready);
     if ready(new) && !ready(old) {

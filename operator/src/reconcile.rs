@@ -103,6 +103,9 @@ pub(crate) enum Error {
     /// a certificate that a user must correct, or one that cannot be issued
     #[error("certificates: {0}")]
     Certificates(String),
+    /// cert-manager has had too little time for this to be a problem
+    #[error("certificates: {0}")]
+    CertificatesPending(String),
     #[error("auth: {0}")]
     Auth(String),
     #[error(transparent)]
@@ -408,7 +411,7 @@ impl Reconciler<'_> {
         let context = self.context;
         let (objects, plan) = (&current.objects, &current.plan);
         let refused = match &services {
-            Ok(()) | Err(Error::DeletedCluster) => None,
+            Ok(()) | Err(Error::DeletedCluster | Error::CertificatesPending(_)) => None,
             Err(error) => Some(Refused {
                 needs_user: matches!(error, Error::NameConflict(_) | Error::Certificates(_)),
                 stalls: matches!(
@@ -422,6 +425,7 @@ impl Reconciler<'_> {
         let old = objects.cluster.status.clone().unwrap_or_default();
         let template = &context.settings.member_host;
         let mut new = status::cluster_status(current, refused.as_ref(), template);
+        new.tls = self.tls_status();
         // Without Services the members would not find each other, and without certificates they would
         // not start. If these only differ from what they should be, the action is executed.
         let lacks_certificates = objects.needs_certificates() && !self.has_certificates();
@@ -466,7 +470,9 @@ impl Reconciler<'_> {
         let next = match stopped {
             Some(Error::DeletedCluster) => Ok(Action::requeue(WAITING)),
             // A user or cert-manager is about to create it.
-            Some(Error::Certificates(_)) => Ok(Action::requeue(CERTIFICATES_AGAIN)),
+            Some(Error::Certificates(_) | Error::CertificatesPending(_)) => {
+                Ok(Action::requeue(CERTIFICATES_AGAIN))
+            }
             Some(error) => Err(error),
             None => {
                 let recorded = recorded.then_some(&version);

@@ -167,7 +167,7 @@ pub(crate) const CRATES: &[Crate] = &[
     pure("crd", &[]),
     pure("planner", &["quorum"]),
     pure("manifests", &["crd"]),
-    normal("certificates", &[]),
+    normal("certificates", &["tls"]),
     normal(
         "quorate-operator",
         &[
@@ -178,6 +178,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "metrics",
             "planner",
             "quorum",
+            "tls",
         ],
     ),
     normal(

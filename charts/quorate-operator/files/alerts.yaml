@@ -201,7 +201,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate was not renewed.
-          description: 'The certificate in the Secret {{ $labels.namespace }}/{{ $labels.secret }} expires in {{ $value | humanizeDuration }}. Renew its source, and check that {{ $labels.cluster }} is not paused.'
+          description: 'The certificate in the Secret {{ $labels.namespace }}/{{ $labels.secret }} expires in {{ $value | humanizeDuration }}. Renew its source, and check that {{ $labels.cluster }} is not paused. If its status.tls has a date, restart its clients before it.'
       # Without the reason, so that a change of it does not restart the time.
       - alert: QuorateBackupFailing
         expr: max without (reason) (quorate_operator_backup_schedule_failing{OPERATOR}) == 1

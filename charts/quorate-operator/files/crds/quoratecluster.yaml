@@ -139,15 +139,14 @@ spec:
                     minLength: 1
                     type: string
                   users:
-                    description: Users. Each gets a certificate in the Secret NAME-user-USER, unless the certificates are from Secrets of yours. A user that is removed from this list is deleted.
+                    description: Users. Each gets a certificate in the Secret NAME-user-USER, unless the certificates are from Secrets of yours; there USER is in lower case, and has - in place of _ . @ and :. A user that is removed from this list is deleted.
                     items:
                       description: A user of the store.
                       properties:
                         name:
-                          description: Name of the user, and common name of its certificate.
+                          description: Name of the user, such as app_user, and common name of its certificate.
                           maxLength: 63
                           minLength: 1
-                          pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
                           type: string
                         passwordSecretName:
                           description: Secret of yours with a password in the key password. Without it, the user cannot log in with a password.
@@ -169,11 +168,18 @@ spec:
                       - message: the operator maintains the users root and quorate-operator; choose another name, and give it the role root if it needs all rights
                         reason: FieldValueForbidden
                         rule: '!(self.name in [''root'', ''quorate-operator''])'
+                      - message: the name of a user must consist of letters, digits and - _ . @ :, and begin and end with a letter or digit, such as app_user
+                        reason: FieldValueInvalid
+                        rule: self.name.matches('^[A-Za-z0-9]([A-Za-z0-9_.@:-]*[A-Za-z0-9])?$')
                     maxItems: 32
                     type: array
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: the names of two users must differ in more than case and punctuation, because app_user and App-User would both get the Secret NAME-user-app-user
+                      reason: FieldValueInvalid
+                      rule: self.all(a, self.exists_one(b, a.name.lowerAscii().replace('_', '-').replace('.', '-').replace('@', '-').replace(':', '-') == b.name.lowerAscii().replace('_', '-').replace('.', '-').replace('@', '-').replace(':', '-')))
                 type: object
               bootstrap:
                 default:
@@ -3857,10 +3863,19 @@ spec:
                     type: string
                   duration:
                     default: 2160h
-                    description: 'Lifetime of certificates, such as 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests.'
+                    description: 'Lifetime of certificates, such as 90d or 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests. With issuerRef, the operator requests at least 1h, the minimum of cert-manager.'
                     maxLength: 32
-                    pattern: ^([0-9]{1,9}(ms|s|m|h))+$
                     type: string
+                    x-kubernetes-validations:
+                    - message: tls.duration must be a number of days, or whole numbers with h, m or s, such as 90d or 1h30m
+                      reason: FieldValueInvalid
+                      rule: self.matches('^[1-9][0-9]{0,8}d$') || self.matches('^([0-9]{1,9}(ms|s|m|h))+$')
+                    - message: tls.duration must be at least 1m
+                      reason: FieldValueInvalid
+                      rule: '!self.matches(''^([0-9]{1,9}(ms|s|m|h))+$'') || duration(self) >= duration(''1m'')'
+                    - message: tls.duration must be at most 200 years; certificates are renewed without a restart, so a value such as 90d is enough
+                      reason: FieldValueInvalid
+                      rule: 'self.matches(''^[1-9][0-9]{0,8}d$'') ? int(self.replace(''d'', '''')) <= 73000 : !self.matches(''^([0-9]{1,9}(ms|s|m|h))+$'') || duration(self) <= duration(''1752000h'')'
                   enabled:
                     default: false
                     description: If true, all connections to the ports for clients and members use TLS, and both sides need a certificate. The status has the name of a Secret with the certificate for clients.
@@ -3869,10 +3884,13 @@ spec:
                     description: Additional DNS names and IP addresses by which clients reach the members, such as those of a load balancer. The names of the Services and of the Pods are always in the certificate.
                     items:
                       maxLength: 253
-                      pattern: ^([*][.])?[a-zA-Z0-9:]([a-zA-Z0-9.:-]*[a-zA-Z0-9:])?$
                       type: string
                     maxItems: 64
                     type: array
+                    x-kubernetes-validations:
+                    - message: tls.extraNames must be DNS names or IP addresses without a scheme, a path or brackets, such as etcd.example.com, *.example.com, 192.0.2.1 or 2001:db8::1
+                      reason: FieldValueInvalid
+                      rule: self.all(one, one.matches('^([*][.])?[a-zA-Z0-9:_]([a-zA-Z0-9.:_-]*[a-zA-Z0-9.:_])?$'))
                   issuerRef:
                     description: Issuer of cert-manager that issues the certificates, instead of the operator.
                     properties:
@@ -3908,9 +3926,6 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: tls.duration must be at least 1m
-                  reason: FieldValueInvalid
-                  rule: duration(self.duration) >= duration('1m')
                 - message: tls.serverSecretName and tls.clientSecretName must be set together
                   reason: FieldValueInvalid
                   rule: has(self.serverSecretName) == has(self.clientSecretName)
@@ -4020,6 +4035,13 @@ spec:
                       maxLength: 63
                       type: string
                     maxItems: 256
+                    type: array
+                  warnings:
+                    description: Passwords that were applied, but are probably not as intended.
+                    items:
+                      maxLength: 1024
+                      type: string
+                    maxItems: 64
                     type: array
                 type: object
               blocked:
@@ -7539,6 +7561,27 @@ spec:
                     default: ''
                     description: Version of every member.
                     maxLength: 64
+                    type: string
+                type: object
+              tls:
+                description: A change of the certificate authority, and when clients need a restart. Not set if there is none.
+                properties:
+                  authorityChangedAt:
+                    description: Clients that start after this time have the new authority, and a certificate of it.
+                    format: date-time
+                    type: string
+                  message:
+                    default: ''
+                    description: What to do, for people.
+                    maxLength: 1024
+                    type: string
+                  oldAuthorityTrustedUntil:
+                    description: Until this time the members accept certificates of the old authority.
+                    format: date-time
+                    type: string
+                  restartClientsBy:
+                    description: Clients that started earlier, and read ca.crt only at their start, cannot connect after this time. Restart them before it.
+                    format: date-time
                     type: string
                 type: object
               version:

@@ -3,12 +3,15 @@
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyUsagePurpose,
+    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyUsagePurpose,
 };
 
-use crate::parsed::{Parsed, key_der};
+use crate::authority::cross_certificates;
+use crate::parsed::{Parsed, key_der, to_pem};
 use crate::{Error, KeyPair};
+
+/// The begin of the year 9999, the last one that a certificate can name.
+const TIME_MAX_S: u64 = 253_370_764_800;
 
 /// Clocks of other machines may be this far behind. Short lifetimes allow only a part of it.
 const CLOCK_SKEW_MAX_S: u64 = 300;
@@ -28,60 +31,49 @@ pub struct Subject {
     pub names: Vec<String>,
 }
 
-fn failed(error: rcgen::Error) -> Error {
+pub(crate) fn failed(error: rcgen::Error) -> Error {
     Error::Issue(error.to_string())
 }
 
-fn common_name(name: &str) -> DistinguishedName {
+pub(crate) fn common_name(name: &str) -> DistinguishedName {
     let mut subject = DistinguishedName::new();
     subject.push(DnType::CommonName, name);
     subject
 }
 
-fn limit(params: &mut CertificateParams, period: Period) {
-    let time = |seconds: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+pub(crate) fn limit(params: &mut CertificateParams, period: Period) {
+    let time = |seconds: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.min(TIME_MAX_S));
     let skew = CLOCK_SKEW_MAX_S.min(period.lifetime_s / 20);
     params.not_before = time(period.now_s.saturating_sub(skew)).into();
     params.not_after = time(period.now_s.saturating_add(period.lifetime_s)).into();
 }
 
-fn encoded(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> KeyPair {
+pub(crate) fn encoded(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> KeyPair {
     KeyPair {
         certificate: pem::encode(&pem::Pem::new("CERTIFICATE", certificate.der().to_vec())),
         key: pem::encode(&pem::Pem::new("PRIVATE KEY", key.serialized_der())),
     }
 }
 
-/// Creates a self-signed certificate authority. Its name must differ from that of its predecessor:
-/// the name tells which of them has issued a certificate.
-///
-/// # Errors
-/// The name or the period cannot be written into a certificate.
-pub fn new_authority(name: &str, period: Period) -> Result<KeyPair, Error> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = common_name(name);
-    // It issues no further authorities.
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    limit(&mut params, period);
-    let key = rcgen::KeyPair::generate().map_err(failed)?;
-    let certificate = params.self_signed(&key).map_err(failed)?;
-    Ok(encoded(&certificate, &key))
+pub(crate) fn private_key(pair: &KeyPair) -> Result<rcgen::KeyPair, Error> {
+    rcgen::KeyPair::try_from(key_der(&pair.key)?.as_slice()).map_err(failed)
 }
 
-/// Issues a certificate. It expires no later than its authority.
+/// An authority of this crate in the form in which it signs.
+pub(crate) fn signer(authority: &KeyPair) -> Result<Issuer<'static, rcgen::KeyPair>, Error> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = common_name(&Parsed::first(&authority.certificate)?.common_name());
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    Ok(Issuer::new(params, private_key(authority)?))
+}
+
+/// Issues a certificate. It expires no later than its authority. That of a server is followed by the
+/// cross certificates of the authority.
 ///
 /// # Errors
 /// The authority or a name is invalid.
 pub fn issue(authority: &KeyPair, subject: &Subject, period: Period) -> Result<KeyPair, Error> {
     let issuer = Parsed::first(&authority.certificate)?;
-    let key = key_der(&authority.key)?;
-    let key = rcgen::KeyPair::try_from(key.as_slice()).map_err(failed)?;
-    let mut params = CertificateParams::default();
-    params.distinguished_name = common_name(&issuer.common_name());
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let authority = Issuer::new(params, key);
-
     let mut params = CertificateParams::new(subject.names.clone()).map_err(failed)?;
     params.distinguished_name = common_name(&subject.common_name);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -102,6 +94,10 @@ pub fn issue(authority: &KeyPair, subject: &Subject, period: Period) -> Result<K
         },
     );
     let key = rcgen::KeyPair::generate().map_err(failed)?;
-    let certificate = params.signed_by(&key, &authority).map_err(failed)?;
-    Ok(encoded(&certificate, &key))
+    let certificate = params.signed_by(&key, &signer(authority)?);
+    let mut pair = encoded(&certificate.map_err(failed)?, &key);
+    if !subject.names.is_empty() {
+        pair.certificate += &to_pem(&cross_certificates(authority, period.now_s));
+    }
+    Ok(pair)
 }

@@ -7,9 +7,9 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
 
-use crate::{Error, KeyPair};
+use crate::Error;
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
@@ -74,6 +74,26 @@ impl Parsed {
         until.to_unix_duration().as_secs()
     }
 
+    pub(crate) fn is_valid(&self, now_s: u64) -> bool {
+        (self.since_s()..=self.until_s()).contains(&now_s)
+    }
+
+    /// The error for a time at which it is not valid. `kind` is its place in the chain.
+    pub(crate) fn invalid(&self, kind: &str) -> Error {
+        let validity = &self.0.tbs_certificate.validity;
+        Error::Validity {
+            which: format!("the {kind} {:?}", self.common_name()),
+            since: validity.not_before.to_string(),
+            until: validity.not_after.to_string(),
+        }
+    }
+
+    /// Whether this authority may sign another one.
+    pub(crate) fn permits_intermediates(&self) -> bool {
+        let constraints = self.0.tbs_certificate.get::<BasicConstraints>();
+        matches!(constraints, Ok(Some((_, one))) if one.ca && one.path_len_constraint.is_none())
+    }
+
     /// Whether two thirds of its lifetime are over.
     pub(crate) fn is_due(&self, now_s: u64) -> bool {
         let (from, until) = (self.since_s(), self.until_s());
@@ -101,11 +121,6 @@ impl Parsed {
         };
         names.into_iter().flatten().filter_map(text).collect()
     }
-
-    fn public_key(&self) -> Option<&[u8]> {
-        let key = &self.0.tbs_certificate.subject_public_key_info;
-        key.subject_public_key.as_bytes()
-    }
 }
 
 /// The common name of the first certificate of a PEM text; empty if it has none.
@@ -124,37 +139,13 @@ pub fn valid_since_s(certificate: &str) -> Result<u64, Error> {
     Ok(Parsed::first(certificate)?.since_s())
 }
 
-/// When the first certificate of a PEM text expires.
+/// The first certificate of a PEM text, in PEM.
 ///
 /// # Errors
 /// It is no certificate.
-pub fn valid_until_s(certificate: &str) -> Result<u64, Error> {
-    Ok(Parsed::first(certificate)?.until_s())
-}
-
-/// Whether two thirds of a certificate's lifetime are over, so that it has to be renewed.
-///
-/// # Errors
-/// It is no certificate.
-pub fn is_due(certificate: &str, now_s: u64) -> Result<bool, Error> {
-    Ok(Parsed::first(certificate)?.is_due(now_s))
-}
-
-/// Checks that a user's certificate and key can be read, and belong together if the key has a type
-/// that this crate can read. The members check the other types.
-///
-/// # Errors
-/// What is wrong.
-pub fn check_pair(pair: &KeyPair) -> Result<(), Error> {
-    let certificate = Parsed::first(&pair.certificate)?;
-    let key = key_der(&pair.key)?;
-    let Ok(key) = rcgen::KeyPair::try_from(key.as_slice()) else {
-        return Ok(());
-    };
-    match certificate.public_key() == Some(key.public_key_raw()) {
-        true => Ok(()),
-        false => Err(Error::OtherKey),
-    }
+pub fn first_certificate(text: &str) -> Result<String, Error> {
+    let all = certificates(text)?;
+    Ok(to_pem([all.first().ok_or(Error::NoCertificate)?]))
 }
 
 /// Checks that a certificate may authenticate a client, and with `is_member` also a server: members
@@ -162,7 +153,7 @@ pub fn check_pair(pair: &KeyPair) -> Result<(), Error> {
 ///
 /// # Errors
 /// The usage that it lacks.
-pub fn check_usage(certificate: &str, is_member: bool) -> Result<(), Error> {
+pub(crate) fn check_usage(certificate: &str, is_member: bool) -> Result<(), Error> {
     let Parsed(certificate) = Parsed::first(certificate)?;
     let usages = certificate.tbs_certificate.get::<ExtendedKeyUsage>();
     match usages.map_err(|error| Error::Malformed(error.to_string()))? {
@@ -178,8 +169,9 @@ pub fn check_usage(certificate: &str, is_member: bool) -> Result<(), Error> {
 ///
 /// # Errors
 /// It is no certificate.
-pub fn missing_names(certificate: &str, needed: &[String]) -> Result<Vec<String>, Error> {
+pub(crate) fn missing_names(certificate: &str, needed: &[String]) -> Result<Vec<String>, Error> {
     let names = Parsed::first(certificate)?.names();
+    let names: BTreeSet<_> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
     let covered = |name: &str| {
         let wildcard = name.split_once('.').map(|(_, rest)| format!("*.{rest}"));
         names.contains(name) || wildcard.is_some_and(|wildcard| names.contains(&wildcard))

@@ -4,23 +4,33 @@
 //! three steps, because the parties read a changed Secret at different times:
 //!
 //! ```text
-//!              trusted      certificate of
-//!              old          old
-//! 1            old, new     old              until everybody trusts the new authority
-//! 2            old, new     new              until the last certificate of the old one has expired
-//! 3            new          new
+//!     trusted    certificates of
+//!     old        old
+//! 1   old, new   old               until every Pod has the new files
+//! 2   old, new   new               until the last certificate of the old one has expired
+//! 3   new        new
 //! ```
+//!
+//! Running clients never read the new authority. The members therefore take step 2 only with a
+//! certificate that these clients accept too, as one with a cross certificate. Otherwise they keep
+//! theirs until shortly before it expires, or until a user confirms that the clients were restarted.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use crate::check::{check_authorities, leads_to, parse, roots};
 use crate::parsed::{Parsed, certificates, same, to_pem};
-use crate::{Error, KeyPair, Period, Subject, issue};
+use crate::{Error, KeyPair, Period, Subject, check, first_certificate, issue, usable_until_s};
 
-/// Time in which every member and client reads a changed Secret. The kubelet updates the files of a
-/// Pod within two minutes, and members read them for their next connection. Short lifetimes, as in
-/// tests, leave less time.
+/// Time in which every Pod gets a changed Secret. The kubelet updates the files of a Pod within two
+/// minutes, and members read them for their next connection. Short lifetimes, as in tests, leave less
+/// time.
 const SPREAD_MAX_S: u64 = 600;
+
+/// A certificate that members keep for old clients is replaced when a sixth of its lifetime is left,
+/// within these limits: more than the time between two reconciles, and enough to repair an operator.
+const MARGIN_MIN_S: u64 = 20;
+const MARGIN_MAX_S: u64 = 7 * 24 * 3600;
 
 /// The content of a Secret with a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +40,10 @@ pub struct Content {
     pub pair: KeyPair,
     /// When the last authority was added; 0 if there has been no other.
     pub extended_s: u64,
+    /// When authorities that the source no longer has are removed; 0: one lifetime after step 1.
+    pub trusted_until_s: u64,
+    /// Replaced authorities that running clients may have, and with which they accept `pair`.
+    pub former_authorities: String,
 }
 
 /// Where a certificate comes from.
@@ -52,17 +66,220 @@ pub struct Source<'a> {
     pub leaf: Leaf<'a>,
     /// The lifetime of certificates.
     pub lifetime_s: u64,
+    /// The names without which members do not work.
+    pub required_names: &'a [String],
+    /// The certificates that are in the Secrets of clients now.
+    pub client_certificates: &'a [&'a str],
+    /// A user has confirmed that no client started before this time; 0 if not.
+    pub clients_restarted_s: u64,
+}
+
+/// The next content of the members' Secret, which may be the current one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Next {
+    pub content: Content,
+    pub rollover: Option<Rollover>,
+}
+
+/// What a change of the authority means for clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rollover {
+    /// Clients that start from this time on have the new authority, and a certificate of it.
+    pub complete_s: u64,
+    /// From this time on, the other clients do not accept the members' certificate.
+    pub restart_by_s: Option<u64>,
+    /// Whether the members keep a certificate of the old authority until then.
+    pub keeps_certificate: bool,
+    /// Until when members accept certificates of the old authority.
+    pub trusted_until_s: Option<u64>,
+}
+
+/// The next content of the members' Secret.
+///
+/// # Errors
+/// The source is invalid. Then the current content stays.
+pub fn next_content(
+    current: Option<&Content>,
+    source: &Source<'_>,
+    now_s: u64,
+) -> Result<Next, Error> {
+    let wanted = distinct(certificates(source.authorities)?);
+    let wanted_pem = to_pem(&wanted);
+    check_authorities(&wanted_pem)?;
+    let new_pair = || source.pair(&wanted_pem, source.required_names, now_s);
+    let Some(current) = current else {
+        let content = Content {
+            pair: new_pair()?,
+            authorities: wanted_pem,
+            extended_s: 0,
+            trusted_until_s: 0,
+            former_authorities: String::new(),
+        };
+        let rollover = None;
+        return Ok(Next { content, rollover });
+    };
+    let mut next = current.clone();
+    let mut old = extend(&mut next, &wanted, source, now_s);
+    let complete_s = source.spread_until_s(&next) + source.spread_s();
+    let has_old_clients =
+        next.extended_s > 0 && !(complete_s..=now_s).contains(&source.clients_restarted_s);
+    let former = certificates(&next.former_authorities).unwrap_or_default();
+    let former = distinct([former, old.clone()].concat());
+
+    let mut kept_until_s = None;
+    if check(&next.pair, &next.authorities, source.required_names, now_s).is_err() {
+        next.pair = new_pair()?;
+    } else if !source.has(&next.pair, now_s)? {
+        let pair = new_pair()?;
+        let accepted = roots(&next.pair.certificate, former.iter().chain(&wanted), now_s);
+        if has_old_clients && roots(&pair.certificate, &accepted, now_s) != accepted {
+            let until_s = last_moment_s(&next)?.max(source.spread_until_s(&next));
+            kept_until_s = (now_s < until_s).then_some(until_s);
+        }
+        if kept_until_s.is_none() && now_s >= source.spread_until_s(&next) {
+            next.pair = pair;
+        }
+    }
+
+    if !old.is_empty() {
+        let soon_s = now_s + source.spread_s();
+        if !has_old_clients && source.trusted_until_s(&next) > soon_s {
+            next.trusted_until_s = soon_s;
+        }
+        // Members get their new certificate at different times.
+        if next.pair != current.pair && source.trusted_until_s(&next) < soon_s {
+            next.trusted_until_s = soon_s;
+        }
+        if now_s >= source.trusted_until_s(&next) {
+            let in_use = source.client_certificates.iter().copied();
+            let in_use = in_use.chain([next.pair.certificate.as_str()]);
+            let in_use = in_use.filter(|chain| !leads_to(chain, &wanted_pem, now_s));
+            let needed: Vec<_> = in_use.flat_map(|chain| roots(chain, &old, now_s)).collect();
+            if old.iter().any(|one| !needed.contains(one)) {
+                old.retain(|one| needed.contains(one));
+                next.authorities = to_pem(wanted.iter().chain(&old));
+            }
+        }
+    }
+
+    let former = former.iter();
+    let former = former.filter(|one| has_old_clients && !wanted.contains(one));
+    next.former_authorities = to_pem(&roots(&next.pair.certificate, former, now_s));
+    let restart_by_s = kept_until_s.or_else(|| former_until_s(&next, now_s));
+    let trusted_until_s = (!old.is_empty()).then(|| {
+        let replaced_s = kept_until_s.map_or(0, |until_s| until_s + source.spread_s());
+        source.trusted_until_s(&next).max(replaced_s)
+    });
+    let rollover = restart_by_s.or(trusted_until_s).map(|_| Rollover {
+        complete_s,
+        restart_by_s,
+        keeps_certificate: kept_until_s.is_some(),
+        trusted_until_s,
+    });
+    let content = next;
+    Ok(Next { content, rollover })
+}
+
+/// The next content of a client's Secret. It trusts the same authorities as `server`, the next content
+/// of the members' Secret, and uses a new one when all members trust it.
+///
+/// # Errors
+/// The source is invalid.
+pub fn next_client_content(
+    current: Option<&KeyPair>,
+    server: &Content,
+    source: &Source<'_>,
+    now_s: u64,
+) -> Result<Content, Error> {
+    let usable = current.filter(|pair| check(pair, &server.authorities, &[], now_s).is_ok());
+    let pair = match usable {
+        Some(pair) if now_s < source.spread_until_s(server) || source.has(pair, now_s)? => {
+            pair.clone()
+        }
+        _ => source.pair(&server.authorities, &[], now_s)?,
+    };
+    Ok(server.for_client(pair))
+}
+
+impl Content {
+    /// The content of a client's Secret with this certificate and the same authorities.
+    pub fn for_client(&self, pair: KeyPair) -> Content {
+        Content {
+            authorities: self.authorities.clone(),
+            pair,
+            extended_s: self.extended_s,
+            trusted_until_s: 0,
+            former_authorities: String::new(),
+        }
+    }
+}
+
+/// Step 1: adds the wanted authorities. Returns the others that are trusted.
+fn extend(
+    content: &mut Content,
+    wanted: &[Vec<u8>],
+    source: &Source<'_>,
+    now_s: u64,
+) -> Vec<Vec<u8>> {
+    let mut trusted = certificates(&content.authorities).unwrap_or_default();
+    let is_damaged = check_authorities(&content.authorities).is_err();
+    if is_damaged {
+        trusted.retain(|one| check_authorities(&to_pem([one])).is_ok());
+    }
+    let is_extended = wanted.iter().any(|one| !trusted.contains(one));
+    trusted.retain(|one| !wanted.contains(one));
+    if is_extended || is_damaged {
+        content.authorities = to_pem(wanted.iter().chain(&trusted));
+    }
+    // A time in the future would delay every renewal.
+    if is_extended || content.extended_s > now_s + source.spread_s() {
+        content.extended_s = now_s;
+        let in_use = source.client_certificates.iter();
+        let in_use = in_use.flat_map(|chain| Parsed::first(chain).map(|one| one.until_s()));
+        let issued_s = source
+            .spread_until_s(content)
+            .saturating_add(source.lifetime_s);
+        content.trusted_until_s = in_use.fold(issued_s.max(content.trusted_until_s), u64::max);
+    }
+    trusted
+}
+
+/// When members must give up the certificate that they keep for old clients.
+fn last_moment_s(content: &Content) -> Result<u64, Error> {
+    let chain = &content.pair.certificate;
+    let until_s = usable_until_s(chain, &content.authorities)?;
+    let lifetime_s = until_s.saturating_sub(Parsed::first(chain)?.since_s());
+    Ok(until_s.saturating_sub((lifetime_s / 6).clamp(MARGIN_MIN_S, MARGIN_MAX_S)))
+}
+
+/// When the first of the former authorities expires, or an intermediate certificate that leads to them.
+fn former_until_s(content: &Content, now_s: u64) -> Option<u64> {
+    let former = parse(&content.former_authorities);
+    let until_s = former.iter().map(Parsed::until_s).min()?;
+    let chain = parse(&content.pair.certificate);
+    let intermediates = chain.iter().skip(1).filter(|one| one.is_valid(now_s));
+    Some(intermediates.map(Parsed::until_s).fold(until_s, u64::min))
+}
+
+/// Each given certificate comes with its authority.
+fn distinct(mut authorities: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    let mut seen = BTreeSet::new();
+    authorities.retain(|one| seen.insert(one.clone()));
+    authorities
 }
 
 impl Source<'_> {
-    fn pair(&self, now_s: u64) -> Result<KeyPair, Error> {
+    /// A certificate from this source that members with these authorities accept.
+    fn pair(&self, authorities: &str, names: &[String], now_s: u64) -> Result<KeyPair, Error> {
         let lifetime_s = self.lifetime_s;
-        match self.leaf {
-            Leaf::Given(pair) => Ok(pair.clone()),
+        let pair = match self.leaf {
+            Leaf::Given(pair) => pair.clone(),
             Leaf::Issued { authority, subject } => {
-                issue(authority, subject, Period { now_s, lifetime_s })
+                issue(authority, subject, Period { now_s, lifetime_s })?
             }
-        }
+        };
+        check(&pair, authorities, names, now_s)?;
+        Ok(pair)
     }
 
     /// Whether a certificate in use need not be replaced.
@@ -79,7 +296,8 @@ impl Source<'_> {
             Ok(address) => address.to_string(),
             Err(_) => name.clone(),
         };
-        Ok(used.is_issued_by(&Parsed::first(&authority.certificate)?)
+        let authority = first_certificate(&authority.certificate)?;
+        Ok(leads_to(&pair.certificate, &authority, now_s)
             && !used.is_due(now_s)
             && used.common_name() == subject.common_name
             && used.names() == subject.names.iter().map(canonical).collect())
@@ -88,264 +306,23 @@ impl Source<'_> {
     fn spread_s(&self) -> u64 {
         SPREAD_MAX_S.min(self.lifetime_s / 10)
     }
-}
 
-/// The next content of a Secret, or `None` if it need not change now.
-///
-/// # Errors
-/// The source is invalid. Then the current content stays.
-pub fn next_content(
-    current: Option<&Content>,
-    source: &Source<'_>,
-    now_s: u64,
-) -> Result<Option<Content>, Error> {
-    let mut wanted = certificates(source.authorities)?;
-    // Each given certificate comes with its authority.
-    let mut seen = BTreeSet::new();
-    wanted.retain(|one| seen.insert(one.clone()));
-    if wanted.is_empty() {
-        return Err(Error::NoCertificate);
+    /// When every Pod has the authorities of a Secret.
+    fn spread_until_s(&self, content: &Content) -> u64 {
+        match content.extended_s {
+            0 => 0,
+            extended_s => extended_s.saturating_add(self.spread_s()),
+        }
     }
-    // Nobody can use an expired certificate, so there is nothing to preserve.
-    let usable = current.filter(|current| {
-        Parsed::first(&current.pair.certificate).is_ok_and(|one| one.until_s() > now_s)
-    });
-    let Some(current) = usable else {
-        return Ok(Some(Content {
-            authorities: to_pem(&wanted),
-            pair: source.pair(now_s)?,
-            extended_s: 0,
-        }));
-    };
-    let trusted = certificates(&current.authorities).unwrap_or_default();
-    if wanted.iter().any(|one| !trusted.contains(one)) {
-        let old = trusted.iter().filter(|one| !wanted.contains(one));
-        return Ok(Some(Content {
-            authorities: to_pem(wanted.iter().chain(old)),
-            extended_s: now_s,
-            ..current.clone()
-        }));
-    }
-    let everybody_trusts_it_s = match current.extended_s {
-        0 => 0,
-        extended_s => extended_s + source.spread_s(),
-    };
-    if now_s < everybody_trusts_it_s {
-        return Ok(None);
-    }
-    if !source.has(&current.pair, now_s)? {
-        return Ok(Some(Content {
-            pair: source.pair(now_s)?,
-            ..current.clone()
-        }));
-    }
-    if trusted.len() > wanted.len() && now_s >= everybody_trusts_it_s + source.lifetime_s {
-        return Ok(Some(Content {
-            authorities: to_pem(&wanted),
-            ..current.clone()
-        }));
-    }
-    Ok(None)
-}
 
-/// The next content of a client's Secret. It trusts the same authorities as `server`, the next content
-/// of the members' Secret, and uses a new one at the same time.
-///
-/// # Errors
-/// The source is invalid.
-pub fn next_client_content(
-    current: Option<&KeyPair>,
-    server: &Content,
-    source: &Source<'_>,
-    now_s: u64,
-) -> Result<Content, Error> {
-    let with = |pair: KeyPair| Content {
-        pair,
-        ..server.clone()
-    };
-    let Some(current) = current.cloned().map(with) else {
-        return Ok(with(source.pair(now_s)?));
-    };
-    let next = next_content(Some(&current), source, now_s)?;
-    Ok(with(next.unwrap_or(current).pair))
+    fn trusted_until_s(&self, content: &Content) -> u64 {
+        match (content.trusted_until_s, self.spread_until_s(content)) {
+            (0, 0) => 0,
+            (0, spread_until_s) => spread_until_s.saturating_add(self.lifetime_s),
+            (until_s, _) => until_s,
+        }
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{missing_names, new_authority, valid_until_s};
-
-    const DAY: u64 = 24 * 3600;
-    const LIFETIME: u64 = 90 * DAY;
-    const START: u64 = 1_800_000_000;
-
-    fn authority(name: &str) -> KeyPair {
-        let period = Period {
-            now_s: START,
-            lifetime_s: 3600 * DAY,
-        };
-        new_authority(name, period).expect("an authority")
-    }
-
-    fn subject(names: &[&str]) -> Subject {
-        Subject {
-            common_name: "orders".to_owned(),
-            names: names.iter().map(|name| (*name).to_owned()).collect(),
-        }
-    }
-
-    fn issued<'a>(authority: &'a KeyPair, subject: &'a Subject) -> Source<'a> {
-        Source {
-            authorities: &authority.certificate,
-            leaf: Leaf::Issued { authority, subject },
-            lifetime_s: LIFETIME,
-        }
-    }
-
-    fn issuer_is(content: &Content, authority: &KeyPair) -> bool {
-        let read = |pair: &KeyPair| Parsed::first(&pair.certificate).expect("a certificate");
-        read(&content.pair).is_issued_by(&read(authority))
-    }
-
-    fn authorities(content: &Content) -> usize {
-        certificates(&content.authorities)
-            .expect("certificates")
-            .len()
-    }
-
-    #[test]
-    fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
-        let (ca, subject) = (
-            authority("a"),
-            subject(&["a.example", "10.0.0.7", "FD00:0::7"]),
-        );
-        let source = issued(&ca, &subject);
-        let next = |content: Option<&Content>, at| next_content(content, &source, at);
-        let first = next(None, START).expect("valid").expect("a certificate");
-        let until = valid_until_s(&first.pair.certificate).expect("a certificate");
-        assert_eq!(until, START + LIFETIME);
-        assert_eq!(next(Some(&first), START + 59 * DAY), Ok(None));
-        let renewed = next(Some(&first), START + 60 * DAY);
-        let renewed = renewed.expect("valid").expect("a new certificate");
-        assert_eq!(renewed.authorities, first.authorities);
-        assert_ne!(renewed.pair, first.pair);
-        assert_eq!(next(Some(&renewed), START + 61 * DAY), Ok(None));
-    }
-
-    #[test]
-    fn changed_names_need_a_new_certificate() {
-        let ca = authority("a");
-        let (old, new) = (subject(&["a.example"]), subject(&["b.example"]));
-        let first = next_content(None, &issued(&ca, &old), START);
-        let first = first.expect("valid").expect("a certificate");
-        let second = next_content(Some(&first), &issued(&ca, &new), START + 1);
-        let second = second.expect("valid").expect("a new certificate");
-        let missing = missing_names(&second.pair.certificate, &new.names);
-        assert_eq!(missing, Ok(Vec::new()));
-    }
-
-    #[test]
-    fn a_new_authority_is_trusted_before_it_is_used_and_the_old_one_as_long_as_it_is() {
-        let (old, new) = (authority("a 1"), authority("a 2"));
-        let subject = subject(&["a.example"]);
-        let first = next_content(None, &issued(&old, &subject), START);
-        let first = first.expect("valid").expect("a certificate");
-        let source = issued(&new, &subject);
-        let next = |content: &Content, at| next_content(Some(content), &source, at);
-
-        let changed = START + DAY;
-        let both = next(&first, changed).expect("valid").expect("a change");
-        assert_eq!((authorities(&both), &both.pair), (2, &first.pair));
-        assert_eq!(next(&both, changed + SPREAD_MAX_S - 1), Ok(None));
-        let replaced = next(&both, changed + SPREAD_MAX_S);
-        let replaced = replaced.expect("valid").expect("a change");
-        assert!(issuer_is(&replaced, &new) && authorities(&replaced) == 2);
-
-        // A renewal in between does not extend the trust in the old authority.
-        let renewed = next(&replaced, changed + 70 * DAY);
-        let renewed = renewed.expect("valid").expect("a change");
-        assert_eq!(authorities(&renewed), 2);
-        let end = changed + SPREAD_MAX_S + LIFETIME;
-        assert_eq!(next(&renewed, end - 1), Ok(None));
-        let last = next(&renewed, end).expect("valid").expect("a change");
-        assert_eq!(authorities(&last), 1);
-        assert!(issuer_is(&last, &new));
-    }
-
-    /// cert-manager replaces the certificates of a cluster one after the other.
-    #[test]
-    fn an_old_authority_is_removed_also_if_the_new_one_is_listed_twice() {
-        let (old, new) = (authority("a 1"), authority("a 2"));
-        let subject = subject(&["a.example"]);
-        let mut source = issued(&new, &subject);
-        let both = [&*old.certificate, &*new.certificate].concat();
-        source.authorities = &both;
-        let first = next_content(None, &source, START).expect("valid");
-        let twice = new.certificate.repeat(2);
-        source.authorities = &twice;
-        let next = next_content(first.as_ref(), &source, START + 1);
-        assert_eq!(authorities(&next.expect("valid").expect("a change")), 1);
-    }
-
-    #[test]
-    fn clients_change_their_authority_together_with_the_members() {
-        let (old, new) = (authority("a 1"), authority("a 2"));
-        let subject = subject(&[]);
-        let first = next_content(None, &issued(&old, &subject), START);
-        let first = first.expect("valid").expect("a certificate");
-        let source = issued(&new, &subject);
-        let server = next_content(Some(&first), &source, START);
-        let server = server.expect("valid").expect("a change");
-        let client = |pair, at| next_client_content(pair, &server, &source, at).expect("valid");
-        assert_eq!(client(Some(&first.pair), START), server);
-        assert!(issuer_is(
-            &client(Some(&first.pair), START + SPREAD_MAX_S),
-            &new
-        ));
-        // A new client must accept the members' old certificate.
-        assert_eq!(authorities(&client(None, START)), 2);
-    }
-
-    #[test]
-    fn an_expired_certificate_is_replaced_at_once() {
-        let (old, new) = (authority("a 1"), authority("a 2"));
-        let subject = subject(&["a.example"]);
-        let first = next_content(None, &issued(&old, &subject), START);
-        let first = first.expect("valid").expect("a certificate");
-        let late = START + LIFETIME;
-        let next = next_content(Some(&first), &issued(&new, &subject), late);
-        let next = next.expect("valid").expect("a change");
-        assert!(issuer_is(&next, &new) && authorities(&next) == 1);
-    }
-
-    #[test]
-    fn a_given_certificate_is_used_as_it_is() {
-        let (ca, subject) = (authority("a"), subject(&["*.a.example"]));
-        let period = Period {
-            now_s: START,
-            lifetime_s: 3650 * DAY,
-        };
-        let pair = issue(&ca, &subject, period).expect("a certificate");
-        let source = Source {
-            authorities: &ca.certificate,
-            leaf: Leaf::Given(&pair),
-            lifetime_s: LIFETIME,
-        };
-        let first = next_content(None, &source, START);
-        let first = first.expect("valid").expect("the first content");
-        assert_eq!(first.pair, pair);
-        assert_eq!(next_content(Some(&first), &source, START + 1), Ok(None));
-        // It does not outlive its authority.
-        let until = valid_until_s(&pair.certificate).expect("a certificate");
-        assert_eq!(until, START + 3600 * DAY);
-        let needed = ["b.a.example", "a.example", "c.b.a.example"].map(str::to_owned);
-        let missing = missing_names(&pair.certificate, &needed).expect("a certificate");
-        assert_eq!(missing, ["a.example", "c.b.a.example"]);
-        assert_eq!(crate::check_pair(&pair), Ok(()));
-        let mixed = KeyPair {
-            key: ca.key.clone(),
-            ..pair
-        };
-        assert_eq!(crate::check_pair(&mixed), Err(Error::OtherKey));
-    }
-}
+mod tests;

@@ -15,6 +15,10 @@ pub const OPERATOR_USER: &str = "quorate-operator";
 /// The role of the certificate in the Secret `<cluster>-client`.
 pub const CLIENT_ROLE: &str = "quorate-client";
 
+/// In CEL, what `manifests::user_secret_name` does to the name of a user.
+const IN_SECRET_NAME: &str =
+    ".lowerAscii().replace('_', '-').replace('.', '-').replace('@', '-').replace(':', '-')";
+
 /// Users, roles and authentication; it requires TLS. Users and roles that were never listed here are not changed.
 #[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,10 +32,13 @@ pub struct Auth {
     #[schemars(length(min = 1, max = 253))]
     pub root_password_secret_name: Option<String>,
 
-    /// Users. Each gets a certificate in the Secret NAME-user-USER, unless the certificates are from Secrets of yours. A user that is removed from this list is deleted.
+    /// Users. Each gets a certificate in the Secret NAME-user-USER, unless the certificates are from Secrets of yours; there USER is in lower case, and has - in place of _ . @ and :. A user that is removed from this list is deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    #[x_kube(validation = Rule::new(format!("self.all(a, self.exists_one(b, a.name{IN_SECRET_NAME} == b.name{IN_SECRET_NAME}))"))
+        .message("the names of two users must differ in more than case and punctuation, because app_user and App-User would both get the Secret NAME-user-app-user")
+        .reason(Reason::FieldValueInvalid))]
     pub users: Vec<AuthUser>,
 
     /// Roles. A role that is removed from this list is deleted. The certificate in the Secret NAME-client has the role quorate-client, which may read and write all keys unless it is listed here.
@@ -54,14 +61,14 @@ impl Auth {
 #[x_kube(
     validation = Rule::new("!(self.name in ['root', 'quorate-operator'])")
         .message("the operator maintains the users root and quorate-operator; choose another name, and give it the role root if it needs all rights")
-        .reason(Reason::FieldValueForbidden)
+        .reason(Reason::FieldValueForbidden),
+    validation = Rule::new("self.name.matches('^[A-Za-z0-9]([A-Za-z0-9_.@:-]*[A-Za-z0-9])?$')")
+        .message("the name of a user must consist of letters, digits and - _ . @ :, and begin and end with a letter or digit, such as app_user")
+        .reason(Reason::FieldValueInvalid)
 )]
 pub struct AuthUser {
-    /// Name of the user, and common name of its certificate.
-    #[schemars(
-        regex(pattern = r"^[a-z0-9]([a-z0-9-]*[a-z0-9])?$"),
-        length(min = 1, max = 63)
-    )]
+    /// Name of the user, such as app_user, and common name of its certificate.
+    #[schemars(length(min = 1, max = 63))]
     pub name: String,
 
     /// Names of its roles. The role root permits everything, including compaction, snapshots and membership changes.
@@ -186,4 +193,9 @@ pub struct AuthStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256), inner(length(max = 63)))]
     pub roles: Vec<String>,
+
+    /// Passwords that were applied, but are probably not as intended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(max = 1024)))]
+    pub warnings: Vec<String>,
 }

@@ -630,9 +630,6 @@ pub struct PodTemplate {
 #[derive(KubeSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("duration(self.duration) >= duration('1m')")
-        .message("tls.duration must be at least 1m")
-        .reason(Reason::FieldValueInvalid),
     validation = Rule::new("has(self.serverSecretName) == has(self.clientSecretName)")
         .message("tls.serverSecretName and tls.clientSecretName must be set together")
         .reason(Reason::FieldValueInvalid),
@@ -652,19 +649,16 @@ pub struct Tls {
     #[serde(default)]
     pub allow_plaintext: bool,
 
-    /// Lifetime of certificates, such as 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests.
-    #[serde(default = "ninety_days")]
-    pub duration: DurationText,
+    /// Lifetime of certificates, such as 90d or 2160h. They are renewed after two thirds of it, without a restart. Use at least 30m: with less, a kubelet may update the mounted files too late, and new connections fail. Shorter values are for tests. With issuerRef, the operator requests at least 1h, the minimum of cert-manager.
+    #[serde(default)]
+    pub duration: crate::LifetimeText,
 
     /// Additional DNS names and IP addresses by which clients reach the members, such as those of a load balancer. The names of the Services and of the Pods are always in the certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(
-        length(max = 64),
-        inner(
-            length(max = 253),
-            regex(pattern = r"^([*][.])?[a-zA-Z0-9:]([a-zA-Z0-9.:-]*[a-zA-Z0-9:])?$")
-        )
-    )]
+    #[schemars(length(max = 64), inner(length(max = 253)))]
+    #[x_kube(validation = Rule::new("self.all(one, one.matches('^([*][.])?[a-zA-Z0-9:_]([a-zA-Z0-9.:_-]*[a-zA-Z0-9.:_])?$'))")
+        .message("tls.extraNames must be DNS names or IP addresses without a scheme, a path or brackets, such as etcd.example.com, *.example.com, 192.0.2.1 or 2001:db8::1")
+        .reason(Reason::FieldValueInvalid))]
     pub extra_names: Vec<String>,
 
     /// Issuer of cert-manager that issues the certificates, instead of the operator.
@@ -719,7 +713,7 @@ impl Default for Tls {
         Self {
             enabled: false,
             allow_plaintext: false,
-            duration: ninety_days(),
+            duration: crate::LifetimeText::default(),
             extra_names: Vec::new(),
             issuer_ref: None,
             server_secret_name: None,
@@ -727,10 +721,6 @@ impl Default for Tls {
             operator_secret_name: None,
         }
     }
-}
-
-fn ninety_days() -> DurationText {
-    DurationText::from("2160h")
 }
 
 /// Protection of the port on which the members communicate. Without TLS, every client that can connect to it can change the data.

@@ -46,6 +46,7 @@ mod sentences;
 mod service;
 mod status;
 mod store;
+mod tls;
 mod values;
 
 pub use auth::{
@@ -76,6 +77,7 @@ pub use status::{
     Recovery, Replacement, Restored, Role, Target, Waiting,
 };
 pub use store::{Bucket, RestoreFrom, Store, StoreVolume};
+pub use tls::{CLIENTS_RESTARTED_ANNOTATION, LifetimeText, TlsStatus};
 pub use values::{DurationText, Error, MemberIdText, QuantityText, RetentionText};
 
 pub use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};

@@ -70,6 +70,10 @@ pub struct QuorateClusterStatus {
     #[schemars(length(max = 63))]
     pub client_secret_name: Option<String>,
 
+    /// A change of the certificate authority, and when clients need a restart. Not set if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<crate::TlsStatus>,
+
     /// The users and roles that the operator maintains. Not set without spec.auth.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthStatus>,

@@ -52,7 +52,9 @@ pub use names::*;
 pub use network_policy::network_policy;
 pub use pod::{Begin, Settings, pod};
 pub use revision::{revision, template};
-pub use secrets::{certificate, client_url, password_secret, secret, server_names};
+pub use secrets::{
+    certificate, certificate_lifetime_s, client_url, password_secret, secret, server_names,
+};
 pub use security::PodUser;
 pub use services::{client_service, peer_service};
 pub use volume::{volume_claim, volume_claim_annotations};

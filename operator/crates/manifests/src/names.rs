@@ -128,6 +128,7 @@ pub fn operator_secret_name(cluster: &str) -> String {
 
 /// The Secret with the certificate of a user in `spec.auth.users`.
 pub fn user_secret_name(cluster: &str, user: &str) -> String {
+    let user = user.to_ascii_lowercase().replace(['_', '.', '@', ':'], "-");
     format!("{cluster}-user-{user}")
 }
 

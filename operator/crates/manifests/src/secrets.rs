@@ -1,6 +1,7 @@
 //! The Secrets of a cluster with TLS, and the names in its certificates.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use crd::{IssuerRef, QuorateCluster};
 use k8s_openapi::ByteString;
@@ -17,6 +18,18 @@ use crate::owner::owned_by_cluster;
 
 /// The DNS domain of most Kubernetes clusters, for clients that use the whole name of a Service.
 const DEFAULT_DOMAIN: &str = "cluster.local";
+
+/// The webhook of cert-manager rejects a shorter `duration`.
+const CERT_MANAGER_LIFETIME_MIN_S: u64 = 3600;
+
+/// The lifetime of the certificates that the operator issues or requests.
+pub fn certificate_lifetime_s(cluster: &QuorateCluster) -> u64 {
+    let tls = &cluster.spec.tls;
+    match tls.issuer_ref {
+        Some(_) => tls.duration.as_s().max(CERT_MANAGER_LIFETIME_MIN_S),
+        None => tls.duration.as_s(),
+    }
+}
 
 /// A Secret with a certificate. Its type requires the keys `tls.crt` and `tls.key`.
 pub fn secret(
@@ -62,9 +75,11 @@ pub fn certificate(
     names: &[String],
     issuer: &IssuerRef,
 ) -> Value {
-    // The last label of a DNS name has a letter.
-    let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let is_address = |name: &&String| name.contains(':') || name.chars().all(is_number);
+    let is_address = |name: &&String| name.parse::<IpAddr>().is_ok();
+    let duration = match certificate_lifetime_s(cluster) {
+        seconds if seconds.is_multiple_of(3600) => format!("{}h", seconds / 3600),
+        seconds => format!("{seconds}s"),
+    };
     let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(is_address);
     let usages: &[&str] = match names.is_empty() {
         true => &["digital signature", "client auth"],
@@ -85,7 +100,7 @@ pub fn certificate(
             "commonName": common_name,
             "dnsNames": names,
             "ipAddresses": addresses,
-            "duration": cluster.spec.tls.duration,
+            "duration": duration,
             "privateKey": {"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
             "usages": usages,
             "issuerRef": issuer,
@@ -141,17 +156,25 @@ pub fn server_names(cluster: &QuorateCluster) -> (Vec<String>, Vec<String>) {
         let (host, _) = address.rsplit_once(':')?;
         Some(host.trim_matches(['[', ']']).replace("{member}", "*"))
     });
-    for extra in cluster
+    let extra = cluster
         .spec
         .tls
         .extra_names
         .iter()
-        .cloned()
-        .chain(advertised)
-    {
+        .map(|name| host_of(name));
+    for extra in extra.chain(advertised) {
         if !required.contains(&extra) && !others.contains(&extra) {
             others.push(extra);
         }
     }
     (required, others)
+}
+
+/// A name without the port and the final dot, which clients do not look for in a certificate.
+fn host_of(name: &str) -> String {
+    let host = match name.split_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => name,
+    };
+    host.trim_end_matches('.').to_owned()
 }

@@ -210,6 +210,12 @@ fn a_certificate_has_the_names_of_services_and_pods() {
     let (required, _) = server_names(&cluster);
     let whole = "*.orders-peers.shop.svc.example.org".to_owned();
     assert!(required.contains(&whole), "{required:?}");
+    // Clients look for a name without its port and its final dot.
+    let extra = ["a.example.", "b_c.example:2379", "fd00::1", "::1"];
+    cluster.spec.tls.extra_names = extra.map(str::to_owned).into();
+    let (_, others) = server_names(&cluster);
+    let expected = ["a.example", "b_c.example", "fd00::1", "::1"];
+    assert_eq!(others[others.len() - 4..], expected);
 }
 
 /// The scheduler must ignore the member that is replaced. Otherwise it could place the new member

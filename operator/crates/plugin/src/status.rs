@@ -368,6 +368,12 @@ fn reasons(status: &QuorateClusterStatus, rows: &[Row], now: Timestamp) -> Strin
             waiting.message
         );
     }
+    if let Some(tls) = &status.tls {
+        let _ = writeln!(lines, "    AuthorityChanged: {}", tls.message);
+    }
+    for warning in status.auth.iter().flat_map(|auth| &auth.warnings) {
+        let _ = writeln!(lines, "    PasswordHasWhitespace: {warning}");
+    }
     if !lines.is_empty() {
         let _ = write!(text, "  waiting and notes\n{lines}");
     }

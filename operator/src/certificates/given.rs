@@ -1,0 +1,61 @@
+//! Reads and checks the certificates that the operator has not issued.
+
+use ::certificates::{KeyPair, check, common_name, read_authorities};
+use crd::{OPERATOR_USER, QuorateCluster};
+
+use super::cert_manager::not_issued;
+use super::secrets::{AUTHORITIES, CERTIFICATE, KEY, invalid, pair, text};
+use super::update::DesiredSecret;
+use crate::reconcile::{Error, Reconciler};
+
+/// A certificate of a user or of cert-manager.
+pub(super) struct Given {
+    pub pair: KeyPair,
+    /// Empty, or in a form that members can load.
+    pub authorities: String,
+}
+
+impl Reconciler<'_> {
+    /// Reads the Secret `origin`. The chain of a client is not verified here, because its authority may
+    /// be in another Secret.
+    pub(super) async fn read_given(
+        &self,
+        cluster: &QuorateCluster,
+        wanted: &DesiredSecret,
+        origin: &str,
+        is_applied: bool,
+        now_s: u64,
+    ) -> Result<Given, Error> {
+        let mut request = None;
+        if let Some(issuer) = &cluster.spec.tls.issuer_ref {
+            let wanted = (wanted.name.as_str(), &wanted.subject);
+            let requested = self.request_certificate(cluster, issuer, wanted, is_applied);
+            request = Some(requested.await?);
+        }
+        let object = self.read_given_secret(origin).await?;
+        let object = object.as_ref();
+        if let (None, Some(request)) = (object, &request) {
+            return Err(not_issued(request));
+        }
+        let (Some(pair), Some(authorities)) = (pair(object), text(object, AUTHORITIES)) else {
+            return Err(Error::Certificates(format!(
+                "there is no Secret {origin} with the keys {AUTHORITIES}, {CERTIFICATE} and {KEY} in PEM; add what is missing, or correct spec.tls"
+            )));
+        };
+        let authorities = read_authorities(&authorities);
+        let authorities = authorities.map_err(invalid(&format!("{origin}, {AUTHORITIES}")))?;
+        let is_member = !wanted.subject.names.is_empty();
+        if is_member {
+            let (required, _) = manifests::server_names(cluster);
+            check(&pair, &authorities, &required, now_s).map_err(invalid(origin))?;
+        }
+        let uses_auth = cluster.spec.auth.is_used() || cluster.auth_status().is_some();
+        let user = common_name(&pair.certificate).map_err(invalid(origin))?;
+        if uses_auth && wanted.subject.common_name == OPERATOR_USER && user != OPERATOR_USER {
+            return Err(Error::Certificates(format!(
+                "the operator's certificate in Secret {origin} has the common name {user:?}; with auth, issue one for {OPERATOR_USER}"
+            )));
+        }
+        Ok(Given { pair, authorities })
+    }
+}
