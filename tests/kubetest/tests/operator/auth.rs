@@ -32,6 +32,11 @@ fn set_password(cluster: &Cluster, name: &str, password: &str) {
     cluster.world().apply(&secret).expect("a valid Secret");
 }
 
+/// On busy cores, the hash of a password takes longer than the two seconds that etcdctl waits.
+fn for_logins(cluster: &Cluster) -> Etcdctl {
+    etcdctl(cluster, "q-client").flag("--dial-timeout", "30s")
+}
+
 #[track_caller]
 fn assert_fails(etcdctl: &Etcdctl, words: &[&str], reason: &str) {
     let output = etcdctl.run(words);
@@ -70,10 +75,7 @@ fn users_roles_and_passwords_follow_the_spec() {
     set_password(&cluster, "shop", "first");
     cluster.until_ready(1, STEP);
 
-    let (client, shop) = (
-        etcdctl(&cluster, "q-client"),
-        etcdctl(&cluster, "q-user-shop"),
-    );
+    let (client, shop) = (for_logins(&cluster), etcdctl(&cluster, "q-user-shop"));
     client.ok(&["put", "/prices/tea", "3"]);
     assert_fails(&client, &["user", "list"], "permission denied");
     shop.ok(&["put", "/orders/1", "tea"]);
@@ -83,7 +85,7 @@ fn users_roles_and_passwords_follow_the_spec() {
 
     // Changes by hand: two users that the spec does not list, and two changes that it contradicts.
     let login = format!("root:{}", secret(&cluster, "q-root", "password"));
-    let root = etcdctl(&cluster, "q-client").flag("--user", &login);
+    let root = for_logins(&cluster).flag("--user", &login);
     root.ok(&["user", "add", "by-hand", "--no-password"]);
     root.ok(&["user", "add", "listed-later:old"]);
     root.ok(&["user", "grant-role", "shop", "root"]);
@@ -137,6 +139,35 @@ fn users_roles_and_passwords_follow_the_spec() {
     assert_eq!(cluster.status()["auth"], Value::Null);
     cluster.etcdctl().ok(&["get", "/orders/1"]);
     operator.assert_permissions_suffice();
+}
+
+#[test]
+fn a_password_with_a_line_break_is_reported_and_its_correction_is_applied() {
+    let test = "a_password_with_a_line_break_is_reported_and_its_correction_is_applied";
+    let Some(world) = world(test) else { return };
+    let user = json!({"name": "App_user", "roles": ["root"], "passwordSecretName": "app"});
+    let cluster = create(
+        world,
+        "password",
+        &json!({"enabled": true, "users": [user]}),
+    );
+    set_password(&cluster, "app", "secret\n");
+    let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
+    let object = cluster.until_ready(1, STEP * 2);
+    let warnings = object["status"]["auth"]["warnings"].to_string();
+    let expected = "App_user in Secret app ends with a line break";
+    assert!(warnings.contains(expected), "{warnings}");
+    cluster.until_event("PasswordHasWhitespace");
+    etcdctl(&cluster, "q-user-app-user").ok(&["user", "list"]);
+    // As an application that gets it from the Secret.
+    let client = for_logins(&cluster);
+    client.ok(&["--user", "App_user:secret\n", "user", "list"]);
+
+    set_password(&cluster, "app", "secret");
+    cluster.until("the corrected password", STEP, |object| {
+        object["status"]["auth"]["warnings"].is_null()
+    });
+    client.ok(&["--user", "App_user:secret", "user", "list"]);
 }
 
 /// The operator's certificate permits a promotion, and that of applications does not.

@@ -244,6 +244,22 @@ fn creation_rules() -> Vec<CreationRule> {
             ],
         },
         CreationRule {
+            text: "the name of a user must consist of letters, digits and",
+            accepted: ["app_user", "App.User", "me@example.com", "system:apiserver"]
+                .map(|name| auth(json!({"users": [{"name": name}]})))
+                .into(),
+            rejected: ["a b", "a/b", "_a", "a-", "ä"]
+                .map(|name| auth(json!({"users": [{"name": name}]})))
+                .into(),
+        },
+        CreationRule {
+            text: "the names of two users must differ in more than case and punctuation",
+            accepted: vec![auth(json!({"users": (0..32)
+                .map(|number| json!({"name": format!("{}{number:02}", "A_.@:".repeat(12))}))
+                .collect::<Vec<_>>()}))],
+            rejected: vec![auth(json!({"users": [{"name": "a_b"}, {"name": "A-b"}]}))],
+        },
+        CreationRule {
             text: "the role root is built in",
             accepted: vec![auth(json!({"roles": [{"name": "quorate-client"}]}))],
             rejected: vec![auth(json!({"roles": [{"name": "root"}]}))],
@@ -273,6 +289,24 @@ fn creation_rules() -> Vec<CreationRule> {
             rejected: vec![spec("tls", json!({"duration": "59s"}))],
         },
         CreationRule {
+            text: "tls.duration must be at most 200 years",
+            accepted: ["1752000h", "73000d"]
+                .map(|text| spec("tls", json!({"duration": text})))
+                .into(),
+            rejected: ["2000000h", "73001d", "999999999h"]
+                .map(|text| spec("tls", json!({"duration": text})))
+                .into(),
+        },
+        CreationRule {
+            text: "tls.duration must be a number of days",
+            accepted: ["90d", "2160h0m0s"]
+                .map(|text| spec("tls", json!({"duration": text})))
+                .into(),
+            rejected: ["90", "3 months", "-1h", "0d", ""]
+                .map(|text| spec("tls", json!({"duration": text})))
+                .into(),
+        },
+        CreationRule {
             text: "tls.serverSecretName and tls.clientSecretName must be set together",
             accepted: vec![spec(
                 "tls",
@@ -289,9 +323,14 @@ fn creation_rules() -> Vec<CreationRule> {
             )],
         },
         CreationRule {
-            text: "spec.tls.extraNames",
-            accepted: vec![spec("tls", json!({"extraNames": ["*.a.example", "::1"]}))],
-            rejected: vec![spec("tls", json!({"extraNames": ["a b"]}))],
+            text: "tls.extraNames must be DNS names or IP addresses",
+            accepted: vec![spec(
+                "tls",
+                json!({"extraNames": ["*.a.example", "::1", "a_b.example."]}),
+            )],
+            rejected: ["a b", "https://a.example", "10.0.0.0/8", "[::1]"]
+                .map(|name| spec("tls", json!({"extraNames": [name]})))
+                .into(),
         },
         CreationRule {
             text: "options.autoCompaction.retention must be a duration",

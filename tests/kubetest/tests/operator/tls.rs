@@ -1,8 +1,12 @@
 //! TLS on a running cluster: switched on, renewed, with another authority, and switched off, while a
 //! client writes.
 
+mod authorities;
+mod deletion;
+mod go_client;
 mod page;
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,6 +20,7 @@ use manifests::HostTemplate;
 use serde_json::{Value, json};
 use testkit::eventually;
 
+use self::go_client::GoClient;
 use crate::cluster::{Cluster, STEP, spec};
 use crate::fake_kubelet::{Kubelet, write_secret};
 use crate::operator::{Operator, Options};
@@ -38,10 +43,17 @@ const WRITES_PER_CONNECTION: u64 = 50;
 /// gRPC's UNAVAILABLE, with which a member responds during an election.
 const UNAVAILABLE: u32 = 14;
 
-/// An application: it mounts the client Secret, and connects with or without TLS.
+/// The copy of `ca.crt` that the application makes when it begins to use TLS, because real clients read
+/// their authorities once.
+const AUTHORITIES_AT_START: &str = "ca-at-start.crt";
+
+/// An application: it mounts the client Secret, and writes with or without TLS. With TLS, a Go client
+/// watches one of its keys.
 struct Application {
     /// The files of the client Secret.
     dir: PathBuf,
+    addresses: Vec<String>,
+    go_client: RefCell<Option<GoClient>>,
     stop: Arc<AtomicBool>,
     uses_tls: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -81,22 +93,28 @@ impl From<client::Error> for Failure {
 
 impl Application {
     fn start(world: &'static World, cluster: &Cluster, uses_tls: bool) -> Self {
+        cluster.until_endpoints();
         let namespace = cluster.ns.name.clone();
         let dir = world.dir().join(format!("application-{namespace}"));
         let stop = Arc::new(AtomicBool::new(false));
-        let uses_tls = Arc::new(AtomicBool::new(uses_tls));
+        let (starts_with_tls, uses_tls) = (uses_tls, Arc::new(AtomicBool::new(uses_tls)));
         let (written, results) = (Arc::default(), Arc::default());
         let secrets = Api::namespaced(world.client.clone(), &namespace);
         let name = manifests::client_secret_name(&cluster.name);
         let mount = mount(secrets, name, dir.clone(), Arc::clone(&stop));
-        let application = Self {
+        let mut application = Self {
             dir: dir.clone(),
+            addresses: world.kubelet.ready_addresses(&namespace),
+            go_client: RefCell::default(),
             stop: Arc::clone(&stop),
             uses_tls: Arc::clone(&uses_tls),
             written: Arc::clone(&written),
-            tasks: Vec::new(),
+            tasks: vec![world.handle().spawn(mount)],
             results: Arc::clone(&results),
         };
+        if starts_with_tls {
+            application.restart();
+        }
         let write = async move {
             let mut client = Client {
                 kubelet: world.kubelet.clone(),
@@ -124,15 +142,32 @@ impl Application {
                 tokio::time::sleep(PAUSE).await;
             }
         };
-        let tasks = vec![world.handle().spawn(mount), world.handle().spawn(write)];
-        Self {
-            tasks,
-            ..application
+        application.tasks.push(world.handle().spawn(write));
+        application
+    }
+
+    /// Reads the authorities, as a new process does.
+    fn restart(&self) {
+        let mut go_client = self.go_client.borrow_mut();
+        *go_client = None;
+        *go_client = Some(GoClient::start(&self.addresses, &self.dir, "key-0"));
+        let new = self.dir.join("ca.new");
+        std::fs::copy(self.dir.join("ca.crt"), &new).expect("the Secret is mounted");
+        std::fs::rename(new, self.dir.join(AUTHORITIES_AT_START)).expect("it is writable");
+    }
+
+    fn until_go_client_receives(&self, step: &str) {
+        if let Some(client) = &*self.go_client.borrow() {
+            client.until_next_event(step);
         }
     }
 
     /// Waits for writes on a connection that was opened after this call began.
     fn use_tls(&self, uses_tls: bool) {
+        match uses_tls {
+            true => self.restart(),
+            false => drop(self.go_client.take()),
+        }
         self.uses_tls.store(uses_tls, Ordering::Relaxed);
         self.until_more_writes();
     }
@@ -152,6 +187,7 @@ impl Application {
     /// Reports and checks the writes since the last call. Returns why some were sent again.
     fn check(&self, step: &str) -> Vec<Failure> {
         self.until_more_writes();
+        self.until_go_client_receives(step);
         let results = std::mem::take(&mut *self.results.lock().expect("the mutex is not poisoned"));
         let written = self.written.load(Ordering::Relaxed);
         eprintln!(
@@ -260,7 +296,8 @@ impl Client {
         // The certificate and the key have to be of the same version of the Secret.
         let dir = self.dir.join("..data").canonicalize().unwrap_or_default();
         let file = |name: &str| Some(dir.join(name)).filter(|_| uses_tls);
-        let (ca, cert, key) = (file("ca.crt"), file("tls.crt"), file("tls.key"));
+        let ca = uses_tls.then(|| self.dir.join(AUTHORITIES_AT_START));
+        let (cert, key) = (file("tls.crt"), file("tls.key"));
         let security = Security::new(ca, cert, key, false);
         let security = security.map_err(|error| Failure::Rejected(error.to_string()))?;
         let endpoint = security.endpoint(&format!("{address}:2379"));
@@ -349,19 +386,15 @@ pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
         .flag("--key", &key)
 }
 
-#[test]
-fn members_and_operator_use_the_certificates_of_the_user() {
-    let Some(world) = world("members_and_operator_use_the_certificates_of_the_user") else {
-        return;
-    };
-    let cluster = Cluster::planned(world, "tls-own");
-    let (namespace, dir) = (&cluster.ns.name, tempfile::tempdir().unwrap());
-    let authority = testkit::pki::Authority::new(dir.path(), "company");
-    let addresses = &tls_of(&cluster, &json!({}))["extraNames"];
+/// Writes the Secrets `server`, `shop` and `quorate-operator` with certificates of a new authority.
+fn give_certificates(cluster: &Cluster, authority: &str) {
+    let (namespace, dir) = (&cluster.ns.name, tempfile::tempdir().expect("a directory"));
+    let authority = testkit::pki::Authority::new(dir.path(), authority);
+    let addresses = &tls_of(cluster, &json!({}))["extraNames"];
     let names = ["q", "q-peers", "*.q-peers"].map(|name| format!("{name}.{namespace}.svc"));
     let addresses = addresses
         .as_array()
-        .unwrap()
+        .expect("a list")
         .iter()
         .filter_map(|one| one.as_str());
     let of_members: Vec<&str> = addresses.chain(names.iter().map(String::as_str)).collect();
@@ -375,20 +408,28 @@ fn members_and_operator_use_the_certificates_of_the_user() {
             hosts,
             ..Default::default()
         });
-        let [ca, cert, key] = [
-            ("ca.crt", authority.cert()),
-            ("tls.crt", files.cert()),
-            ("tls.key", files.key()),
-        ]
-        .map(|(key, file)| format!("--from-file={key}={file}"));
-        cluster.kubectl(&["create", "secret", "generic", name, &ca, &cert, &key]);
+        let read = |path: &str| std::fs::read_to_string(path).expect("it was written");
+        let data = json!({"ca.crt": read(authority.cert()), "tls.crt": read(files.cert()),
+            "tls.key": read(files.key())});
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "stringData": data,
+            "metadata": {"name": name, "namespace": namespace}});
+        cluster.world().apply(&secret).expect("a valid Secret");
     }
+}
+
+#[test]
+fn members_and_operator_use_the_certificates_of_the_user() {
+    let Some(world) = world("members_and_operator_use_the_certificates_of_the_user") else {
+        return;
+    };
+    let cluster = Cluster::planned(world, "tls-own");
+    give_certificates(&cluster, "company");
     let mut spec = spec(3);
     spec["auth"] = json!({"enabled": true});
     spec["tls"] = json!({"enabled": true, "serverSecretName": "server", "clientSecretName": "shop",
         "operatorSecretName": "quorate-operator"});
     cluster.apply(&spec);
-    let operator = Operator::start(world, &Options::of(namespace));
+    let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(3, STEP * 2);
     let shop = etcdctl(&cluster, "shop");
     shop.ok(&["put", "key", "value"]);

@@ -5,9 +5,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 use testkit::{eventually, report_skipped_test, tool};
 
-use super::{
-    Application, etcdctl, pod_uids, secret, tls_of, until_renewed, until_secret, until_transport,
-};
+use super::{Application, etcdctl, pod_uids, secret, tls_of, until_secret, until_transport};
 use crate::cluster::{Cluster, STEP};
 use crate::control::{program, run};
 use crate::operator::{Operator, Options};
@@ -61,7 +59,7 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let _cert_manager = CertManager::start(world, &cluster.ns.name);
     let mut page = Page::open(world, &cluster.ns.name, "tls.md");
-    // A new authority is used after 12 seconds, and certificates are renewed after 80.
+    // A new authority is used after 12 seconds, and the operator renews certificates after 80.
     let tls = tls_of(&cluster, &json!({"duration": "2m"}));
     page.replace("tls:\n    enabled: true", &format!("tls: {tls}"));
     let replicas = if whole() { 3 } else { 1 };
@@ -77,30 +75,58 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
     assert_eq!(users, "orders-client\nquorate-operator\nroot\nshop\n");
 
     let pods = pod_uids(&cluster);
+    let stolen = etcdctl(&cluster, "orders-client");
+    let authority = secret(&cluster, "orders-client", "ca.crt");
+    page.run("After a theft");
+    until_secret(&cluster, "orders-client", "ca.crt", |new| {
+        !new.contains(&authority)
+    });
+    eventually("the end of the old authority", STEP, || {
+        let words = [
+            "--insecure-skip-tls-verify",
+            "--command-timeout=1s",
+            "get",
+            "a",
+        ];
+        let is_rejected = !stolen.run(&words).status.success();
+        is_rejected.then_some(()).ok_or("it is accepted".to_owned())
+    });
+
     let application = Application::start(world, &cluster, true);
     application.check("before");
     let authority = secret(&cluster, "orders-server", "ca.crt");
-    page.run("Renew certificates");
+    page.run("Replace the authority");
     until_secret(&cluster, "orders-server", "ca.crt", |new| new != authority);
     page.run("cert-manager");
-    for name in [
-        "orders-server",
-        "orders-operator",
-        "orders-client",
-        "orders-user-shop",
-    ] {
+    let until_copied = |name: &str| {
         let issued = format!("{name}-issued");
         cluster.kubectl(&["wait", "--for=create", "--timeout=1m", "secret", &issued]);
         until_secret(&cluster, name, "tls.crt", |copy| {
             copy == secret(&cluster, &issued, "tls.crt")
         });
+    };
+    for name in ["orders-operator", "orders-client", "orders-user-shop"] {
+        until_copied(name);
     }
     etcdctl(&cluster, "orders-user-shop").ok(&["put", "/orders/2", "coffee"]);
     application.check_certificates(&cluster, "change to cert-manager");
-    if whole() {
-        until_renewed(&cluster);
-        application.check_certificates(&cluster, "renewal by cert-manager");
-    }
+    application.restart();
+    let message = page.run("Restart the clients");
+    assert!(message.contains("restart clients that read"), "{message}");
+    page.run("Restart the clients");
+    until_copied("orders-server");
+    application.check_certificates(&cluster, "restarted clients");
+
+    // A deleted Certificate is requested again, and here also issued again.
+    let old = secret(&cluster, "orders-client", "tls.crt");
+    cluster.kubectl(&[
+        "delete",
+        "certificate/orders-client",
+        "secret/orders-client-issued",
+    ]);
+    cluster.kubectl(&["annotate", "--overwrite", "qc/orders", "reload=now"]);
+    until_secret(&cluster, "orders-client", "tls.crt", |new| new != old);
+    application.check_certificates(&cluster, "renewal by cert-manager");
     application.end(world);
     assert_eq!(pod_uids(&cluster), pods, "no Pod was restarted");
 
