@@ -106,6 +106,8 @@ fn keys_are_read_in_every_format() {
     for (method, private, public) in [
         ("RS256", "rsa.pem", "rsa-pub.pem"),
         ("RS256", "rsa-pkcs8.pem", "rsa-pub-pkcs1.pem"),
+        ("RS256", "rsa-2047.pem", "rsa-2047-pub.pem"),
+        ("PS256", "rsa-2047.pem", "rsa-2047-pub.pem"),
         ("RS512", "rsa-2560.pem", "rsa-2560-pub.pem"),
         ("PS384", "rsa-2560.pem", "rsa-2560-pub.pem"),
         ("PS256", "rsa.pem", "rsa-cert.pem"),

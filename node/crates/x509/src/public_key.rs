@@ -10,6 +10,8 @@ use crate::der::{self, Der, INTEGER, Identifier, NULL, constructed};
 use crate::ecdsa::Curve;
 
 /// The supported lengths of RSA keys. Go also accepts shorter ones, from 1024 bits.
+///
+/// A length is rounded up to whole bytes: some programs generate 2047 bits when asked for 2048.
 pub const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
 pub(crate) const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
@@ -109,11 +111,13 @@ impl PublicKey {
     pub fn check_supported(&self) -> Result<(), Error> {
         match (self, self.rsa_bits()) {
             (PublicKey::Other(kind), _) => Err(unsupported(kind)),
-            (_, Some(bits)) if !RSA_BITS.contains(&bits) => Err(Error::new(format!(
-                "the RSA key has {bits} bits, and {} to {} are supported: create a certificate with such a key, or with an ECDSA key",
-                RSA_BITS.start(),
-                RSA_BITS.end()
-            ))),
+            (_, Some(bits)) if !RSA_BITS.contains(&bits.next_multiple_of(8)) => {
+                Err(Error::new(format!(
+                    "the RSA key has {bits} bits, and {} to {} are supported: create a certificate with such a key, or with an ECDSA key",
+                    RSA_BITS.start(),
+                    RSA_BITS.end()
+                )))
+            }
             (PublicKey::Rsa { exponent, .. }, _)
                 if der::to_u64(exponent).is_none_or(|exponent| exponent >= 1 << 31) =>
             {
