@@ -120,7 +120,11 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         );
     }
 
-    let advertise_peer_urls = advertised(given, "initial-advertise-peer-urls", &peer_listeners)?;
+    let advertise_peer_urls = urls(given, "initial-advertise-peer-urls")?;
+    let advertise_peer_urls = match is_listed(given, &advertise_peer_urls) {
+        true => advertise_peer_urls,
+        false => advertised(given, "initial-advertise-peer-urls", &peer_listeners)?,
+    };
     let advertise_client_urls = advertised(given, "advertise-client-urls", &client_listeners)?;
     for url in &advertise_peer_urls {
         ensure!(
@@ -561,6 +565,13 @@ fn initial_cluster(text: &str) -> Result<Vec<(String, String)>> {
     Ok(members)
 }
 
+/// Whether `--initial-cluster` has this member at one of these URLs. It could not start with others.
+fn is_listed(given: &Given, urls: &[String]) -> bool {
+    let members = initial_cluster(given.text("initial-cluster")).unwrap_or_default();
+    let mut members = members.iter();
+    members.any(|(name, url)| name == given.text("name") && urls.contains(url))
+}
+
 /// The URLs to advertise. As in etcd, a member that listens on `0.0.0.0` replaces the default by the
 /// address of the host's default route.
 fn advertised(given: &Given, flag: &'static str, listeners: &[Listen]) -> Result<Vec<String>> {
@@ -778,6 +789,17 @@ mod tests {
             Address::Tcp("127.0.0.1:2379".parse().unwrap())
         );
         assert_eq!(config.member.quota_bytes, Some(2 << 30));
+    }
+
+    #[test]
+    fn a_default_peer_url_that_the_initial_cluster_lists_is_kept() {
+        for name in ["default", "a"] {
+            let line = format!(
+                "--name={name} --listen-peer-urls=http://0.0.0.0:2380 --initial-cluster={name}=http://localhost:2380"
+            );
+            let member = config(&line).unwrap().member;
+            assert_eq!(member.advertise_peer_urls, ["http://localhost:2380"]);
+        }
     }
 
     #[test]
