@@ -166,7 +166,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<i64, api::Error> {
         let mut last = api::Error::NoLeader;
-        for url in self.urls(leader) {
+        for (url, deadline) in turns(&self.urls(leader), Instant::now(), deadline) {
             match self.peer_client(deadline).lease_renew(&url, lease).await {
                 Ok(ttl) => return Ok(ttl),
                 Err(error) => last = lease_error(&error),
@@ -186,7 +186,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
         let mut last = api::Error::NoLeader;
-        for url in self.urls(leader) {
+        for (url, deadline) in turns(&self.urls(leader), Instant::now(), deadline) {
             match self
                 .peer_client(deadline)
                 .lease_time_to_live(&url, request.id, request.keys)
@@ -212,14 +212,11 @@ impl Peers {
 
     /// The program that a member runs; `None` if it does not respond.
     pub async fn program(&self, id: MemberId, deadline: Instant) -> Option<Program> {
-        match self.peer_client(deadline).version(&self.urls(id)).await {
-            Ok(versions) if versions.quorate.is_some() => Some(Program::Quorate),
-            Ok(_) => Some(Program::Etcd),
-            Err(error) => {
-                tracing::debug!(%error, member = %id, "requesting the program of a member failed");
-                None
-            }
-        }
+        let versions = self.versions(&self.urls(id), deadline).await?;
+        Some(match versions.quorate {
+            Some(_) => Program::Quorate,
+            None => Program::Etcd,
+        })
     }
 
     /// Sends a membership change to a leader that runs Quorate. After `NotLeader` the change has
@@ -295,10 +292,10 @@ impl Peers {
         let mut last = rafthttp::Error::NoUrl {
             what: "the hash request",
         };
-        for url in urls {
+        for (url, deadline) in turns(urls, Instant::now(), deadline) {
             match self
                 .peer_client(deadline)
-                .hash_kv(url, self.cluster_id, revision)
+                .hash_kv(&url, self.cluster_id, revision)
                 .await
             {
                 Ok(hash) => return Ok(hash),
@@ -310,7 +307,7 @@ impl Peers {
 
     /// Requests the member list of a member of this cluster.
     pub(crate) async fn members(&self, id: MemberId, deadline: Instant) -> Option<Vec<MemberInfo>> {
-        for url in self.urls(id) {
+        for (url, deadline) in turns(&self.urls(id), Instant::now(), deadline) {
             if let Ok((body, cluster)) = self.peer_client(deadline).members(&url).await
                 && cluster == self.cluster_id
             {
@@ -331,14 +328,25 @@ impl Peers {
 
     /// Requests `/version` from a member.
     pub async fn versions(&self, urls: &[String], deadline: Instant) -> Option<Versions> {
-        match self.peer_client(deadline).version(urls).await {
-            Ok(versions) => Some(versions),
-            Err(error) => {
-                tracing::debug!(%error, "requesting the version of a member failed");
-                None
+        for (url, deadline) in turns(urls, Instant::now(), deadline) {
+            match self.peer_client(deadline).version(&[url]).await {
+                Ok(versions) => return Some(versions),
+                Err(error) => tracing::debug!(%error, "requesting the version of a member failed"),
             }
         }
+        None
     }
+}
+
+/// Gives each URL of a member its own deadline, so that a silent one leaves time for the next. Not for
+/// changes of the membership, which must not be sent again after a timeout.
+fn turns(urls: &[String], now: Instant, deadline: Instant) -> Vec<(String, Instant)> {
+    let count = u32::try_from(urls.len().max(1)).unwrap_or(u32::MAX);
+    let share = deadline.saturating_duration_since(now) / count;
+    let turns = urls.iter().zip(1_u32..);
+    turns
+        .map(|(url, turn)| (url.clone(), now + share * turn))
+        .collect()
 }
 
 fn lease_error(error: &rafthttp::Error) -> api::Error {
@@ -346,5 +354,25 @@ fn lease_error(error: &rafthttp::Error) -> api::Error {
         rafthttp::Error::Status { status: 404, .. } => api::Error::LeaseNotFound,
         rafthttp::Error::Timeout { .. } => api::Error::Timeout,
         other => api::Error::Other(other.to_string().into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_url_leaves_time_for_the_next() {
+        let now = Instant::now();
+        let after = |seconds| now + Duration::from_secs(seconds);
+        let deadlines = |count: usize| -> Vec<Instant> {
+            let turns = turns(&vec![String::new(); count], now, after(6));
+            turns.into_iter().map(|(_, deadline)| deadline).collect()
+        };
+        assert!(deadlines(0).is_empty());
+        assert_eq!(deadlines(1), [after(6)]);
+        assert_eq!(deadlines(3), [after(2), after(4), after(6)]);
     }
 }
