@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{BufRead as _, BufReader, Read as _};
-use std::process::{Child, Command, Stdio};
+use std::io::{BufRead as _, BufReader, Read};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use crd::{QuorateClusterStatus, QuorateMemberStatus};
@@ -22,6 +23,9 @@ pub(crate) const MEMBERS: &str = "quoratemembers.quorate.dev";
 
 /// Timeout of `kubectl port-forward`.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How often a kubectl with a timeout is checked for its exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// kubectl exited with an error and printed a message.
 #[derive(Debug)]
@@ -62,15 +66,12 @@ impl Kubectl {
     /// # Errors
     /// kubectl cannot be run, or it fails: then the error contains [`KubectlError`].
     pub(crate) fn output(&self, words: &[&str]) -> Result<String> {
-        let output = self.command(words).output().context(CANNOT_RUN)?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        Err(KubectlError {
-            code: code_of(output.status.code()),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        }
-        .into())
+        text_of(&self.command(words).output().context(CANNOT_RUN)?)
+    }
+
+    /// As [`Kubectl::output`], but ends kubectl after the timeout.
+    pub(crate) fn output_within(&self, words: &[&str], timeout: Duration) -> Result<String> {
+        run_within(self.command(words), timeout)
     }
 
     /// Creates an object, and returns the output of kubectl.
@@ -201,6 +202,52 @@ impl Kubectl {
 
 const CANNOT_RUN: &str = "cannot run kubectl, which must be on PATH";
 
+fn run_within(mut command: Command, timeout: Duration) -> Result<String> {
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().context(CANNOT_RUN)?;
+    let (stdout, stderr) = (read_all(child.stdout.take()), read_all(child.stderr.take()));
+    let started = Instant::now();
+    let status = loop {
+        if let Some(status) = child.try_wait()? {
+            break status;
+        }
+        if started.elapsed() >= timeout {
+            // It may have exited just now.
+            let _ = child.kill();
+            let _ = child.wait();
+            bail!("kubectl did not finish within {timeout:?}");
+        }
+        std::thread::sleep(EXIT_POLL_INTERVAL);
+    };
+    text_of(&Output {
+        status,
+        stdout: stdout.join().unwrap_or_default(),
+        stderr: stderr.join().unwrap_or_default(),
+    })
+}
+
+/// Reads in a thread, because a full pipe would stop kubectl.
+fn read_all(pipe: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
+    std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        if let Some(mut pipe) = pipe {
+            let _ = pipe.read_to_end(&mut bytes);
+        }
+        bytes
+    })
+}
+
+fn text_of(output: &Output) -> Result<String> {
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    Err(KubectlError {
+        code: code_of(output.status.code()),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+    }
+    .into())
+}
+
 fn code_of(code: Option<i32>) -> u8 {
     code.and_then(|code| u8::try_from(code).ok())
         .filter(|code| *code > 0)
@@ -311,6 +358,21 @@ mod tests {
         let line = "Forwarding from 127.0.0.1:40123 -> 2379";
         assert_eq!(endpoint_in(line).as_deref(), Some("127.0.0.1:40123"));
         assert_eq!(endpoint_in("Handling connection for 40123"), None);
+    }
+
+    #[test]
+    fn a_command_is_ended_only_after_its_timeout() {
+        let run = |script: &str, timeout_ms| {
+            let mut command = Command::new("sh");
+            command.args(["-c", script]);
+            run_within(command, Duration::from_millis(timeout_ms))
+        };
+        let error = run("exec sleep 600", 50).unwrap_err();
+        assert_eq!(error.to_string(), "kubectl did not finish within 50ms");
+        let error = run("echo no >&2; exit 3", 600_000).unwrap_err();
+        assert_eq!(error.to_string(), "no\n");
+        let text = run("head -c 200000 /dev/zero", 600_000).unwrap();
+        assert_eq!(text.len(), 200_000);
     }
 
     #[test]

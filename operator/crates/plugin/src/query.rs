@@ -14,6 +14,12 @@ use crate::print;
 /// Default timeout for one member.
 const TIMEOUT_MS: u64 = 2000;
 
+/// The time for `kubectl exec` to reach a Pod. It waits without end on a node that hangs.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// In addition, `quorate explain` gets this many timeouts of a member, for its rounds of requests.
+const ROUNDS_MAX: u32 = 10;
+
 /// `kubectl quorate explain NAME`
 pub(crate) fn explain(flags: &Explain) -> Result<()> {
     let (timeout, json) = (flags.timeout, flags.output.is_json());
@@ -47,6 +53,7 @@ fn run_in_pod(
         ("key", "tls.key"),
     ]
     .map(|(flag, file)| format!("--{flag}={}/{file}", manifests::TLS_PATH));
+    let pod_timeout = EXEC_TIMEOUT + Duration::from_millis(timeout_ms) * ROUNDS_MAX;
     let mut failures = Vec::new();
     for pod in healthiest_first(cluster, members) {
         let timeout = format!("--timeout={timeout_ms}");
@@ -63,7 +70,7 @@ fn run_in_pod(
         if json {
             words.push("--json");
         }
-        match kubectl.output(&words) {
+        match kubectl.output_within(&words, pod_timeout) {
             Ok(text) => return Ok(text),
             Err(error) => failures.push(format!("  {pod}: {}", format!("{error:#}").trim())),
         }
