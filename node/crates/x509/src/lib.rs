@@ -20,6 +20,8 @@ mod crl;
 mod der;
 mod ecdsa;
 mod extensions;
+#[cfg(test)]
+mod fuzz;
 mod names;
 mod pem;
 mod policies;
