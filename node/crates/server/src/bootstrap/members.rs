@@ -36,8 +36,12 @@ pub(super) fn of_received(
     Ok(reconciled)
 }
 
-/// Logs the corrections and writes them, so that snapshots and backups have them too.
-pub(super) fn store(reconciled: &Reconciled, writer: &mut Writer) -> Result<(), membership::Error> {
+/// Logs the corrections and writes them, so that snapshots and backups have them too. Returns
+/// whether the database has changed.
+pub(super) fn store(
+    reconciled: &Reconciled,
+    writer: &mut Writer,
+) -> Result<bool, membership::Error> {
     for correction in &reconciled.corrections {
         tracing::warn!(correction, "corrected the members of the database");
     }
@@ -46,9 +50,10 @@ pub(super) fn store(reconciled: &Reconciled, writer: &mut Writer) -> Result<(), 
             "the v2 store has keys: they are not served, and the next snapshot drops them. To keep them, stop this member and export them with etcd 3.5 (--enable-v2)"
         );
     }
-    if reconciled.membership.save_differences(writer)? {
+    let changed = reconciled.membership.save_differences(writer)?;
+    if changed {
         writer.end_local();
         writer.backend().request_commit();
     }
-    Ok(())
+    Ok(changed)
 }

@@ -46,7 +46,7 @@ pub(super) fn restart(
     wal.set_unsafe_no_fsync(config.unsafe_no_fsync);
     let id = MemberId(on_disk.metadata.node_id);
     let cluster_id = on_disk.metadata.cluster_id;
-    let (backend, mut writer, committer) = open_backend(disk, config)?;
+    let (backend, mut writer, mut committer) = open_backend(disk, config)?;
     membership::store::check_schema(&backend.view())?;
     let applied = backend.committed_index();
     if applied < last.index {
@@ -115,7 +115,11 @@ pub(super) fn restart(
             db: config.database_path(),
         });
     }
-    members::store(&reconciled, &mut writer)?;
+    if members::store(&reconciled, &mut writer)? {
+        // A snapshot may be due at once. It takes its members from the last commit, and replaces
+        // the entries from which the corrections come.
+        committer.commit()?;
+    }
     let membership = reconciled.membership;
     if config.force_new_cluster {
         force_new_cluster::new_cluster(
@@ -218,9 +222,11 @@ mod tests {
     use super::*;
     use crate::bootstrap::dirs::CreatedDirs;
     use crate::bootstrap::testing::{
-        config, new_member, received_database, restart, save_snapshot, seed,
+        config, metadata, new_member, received_database, restart, save_snapshot, seed,
     };
     use crate::bootstrap::{Start, bootstrap};
+    use crate::loops::snapshots::of_committed;
+    use backend::{Backend, Bucket};
     use platform::MemDisk;
     use wal::Metadata;
 
@@ -256,6 +262,36 @@ mod tests {
         let bootstrapped = bootstrap(&disk, &config, Start::Restart).expect("a start");
         assert!(bootstrapped.recovered.entries.is_empty());
         assert_eq!(bootstrapped.recovered.hard_state, HardState::default());
+    }
+
+    #[test]
+    fn a_snapshot_right_after_the_start_has_the_corrected_members() {
+        let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+        let mut bootstrapped = new_member(&disk);
+        let path = bootstrapped.snapshotter.database_path(50);
+        received_database(&disk, &path, 50);
+        save_snapshot(&mut bootstrapped, 50);
+        drop(bootstrapped);
+        {
+            let (_backend, mut writer, mut committer) =
+                Backend::open(disk.clone(), &path, backend::Options::default())
+                    .expect("a database");
+            for member in seed(&config()).members() {
+                let learner = membership::Member {
+                    is_learner: true,
+                    ..member.clone()
+                };
+                let key = member.id.to_string();
+                writer.put(Bucket::Members, key.as_bytes(), learner.to_json().into());
+            }
+            writer.end_local();
+            committer.commit().expect("a commit");
+        }
+
+        let started = restart(&disk).expect("a start");
+        let database = started.applier.backend().snapshot();
+        let snapshot = of_committed(&database, started.cluster_id, started.id).expect("members");
+        assert_eq!(snapshot.metadata, Some(metadata(50)));
     }
 
     fn assert_database_behind(disk: &Arc<dyn Disk>) {
