@@ -117,10 +117,13 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     }
     let creates = observed.active().is_none() && (next <= now || observed.needs_extra_backup());
     let (expired, needs_check) = observed.expired();
+    // A check waits for the new backup, unless backups follow each other without a pause.
+    let ended = observed.completed().next().and_then(QuorateBackup::ready);
+    let has_overrun = ended.is_some_and(|ended| ended.last_transition_time.0 >= next);
     Plan {
         creates,
         expired,
-        checks: if creates {
+        checks: if creates && !has_overrun {
             Vec::new()
         } else {
             observed.checks(needs_check)

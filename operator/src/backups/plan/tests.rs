@@ -433,6 +433,23 @@ fn the_retention_waits_for_a_check_that_began_after_the_expiry() {
 }
 
 #[test]
+fn backups_without_a_pause_do_not_stop_the_retention() {
+    let mut backups = ["00:00 Completed", "01:00 Completed"].map(|text| backup(&text));
+    let status = backups[1].status.as_mut().unwrap();
+    status.conditions[0].last_transition_time = crd::Time(at("01:07"));
+    let spec = json!({"schedule": "*/5 * * * *", "retention": {"count": 1}});
+    let schedule = with_status(hourly(spec), json!({}));
+    let found = plan_of(&schedule, &backups, Value::Null, "01:07");
+    assert_eq!(found, "BackupCompleted create check");
+
+    let check = json!({"lastCheck": {"time": at("01:07"), "backup": "01:00", "generation": 1}});
+    let backups = ["00:00 Completed", "01:00 Completed", "01:07 Running"];
+    let schedule = with_status(schedule, check);
+    let found = planned(&schedule, &backups, Value::Null, "01:08");
+    assert_eq!(found, "BackupCompleted -00:00");
+}
+
+#[test]
 fn the_store_is_checked_every_hour() {
     let check = json!({"lastCheck": {"time": at("00:01"), "backup": "00:00", "generation": 1}});
     let schedule = with_status(hourly(json!({"schedule": "@daily"})), check);
