@@ -247,9 +247,9 @@ impl Member {
         leader: MemberId,
         credentials: &Credentials,
     ) -> Result<(), api::Error> {
-        match leader == self.id {
-            true => self.wait_applied(raft_client).await?,
-            false => raft_client.linearizable_read().await?,
+        // Not `wait_applied`, whose time limit is much shorter than that of the change.
+        if leader != self.id || self.progress.applied() < self.progress.committed() {
+            raft_client.linearizable_read().await?;
         }
         self.require_root(raft_client, credentials).await
     }
