@@ -72,13 +72,17 @@ pub(crate) fn close_connections() {
 }
 
 fn close_older_than(age: Duration) {
-    let old: Vec<Weak<Activity>> = WAITING
-        .lock()
-        .responses
-        .values()
-        .take_while(|(since, _)| since.elapsed() >= age)
-        .filter_map(|(_, recipient)| recipient.0.get().cloned())
-        .collect();
+    let mut old: Vec<Weak<Activity>> = Vec::new();
+    let mut waiting = WAITING.lock();
+    // Removed, because every waiting stream calls this, and each would visit the responses of all.
+    while let Some(oldest) = waiting.responses.first_entry() {
+        if oldest.get().0.elapsed() < age {
+            break;
+        }
+        let (_, recipient) = oldest.remove();
+        old.extend(recipient.0.get().cloned());
+    }
+    drop(waiting);
     let connections = old.iter().filter_map(Weak::upgrade);
     let closed = connections.filter(|connection| connection.close()).count();
     if closed > 0 {
@@ -110,11 +114,12 @@ mod tests {
         let unread = until_received(Bytes::from_static(b"2"), Recipient::of(&waits));
         assert_eq!(&unread[..], b"2");
         drop(received);
+        assert_eq!(WAITING.lock().responses.len(), 1);
         close_older_than(Duration::from_secs(3600));
         assert!(!waits.is_closing());
         close_older_than(Duration::ZERO);
         assert!(waits.is_closing() && !reads.is_closing());
+        assert!(WAITING.lock().responses.is_empty(), "visited only once");
         drop(unread);
-        assert!(WAITING.lock().responses.is_empty());
     }
 }
