@@ -7,7 +7,7 @@ use std::fmt::Debug;
 
 use crd::{
     BACKUP_FINALIZER, CLUSTER_FINALIZER, ConditionStatus, ConditionType, MEMBER_FINALIZER,
-    QuorateCluster, QuorateMember, Time,
+    QuorateCluster, QuorateMember, Reason, Time,
 };
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::jiff::Timestamp;
@@ -144,10 +144,20 @@ async fn release<K: Kind>(
         && spec["deletionProtection"] != true
         && spec["paused"] != true;
     let terminating = &context.caches.terminating;
-    if !is_deleted && !terminating.contains(&context.client, &namespace).await? {
-        return Ok(false);
-    }
     let is_cluster = K::kind(&()) == QuorateCluster::kind(&());
+    if !terminating.contains(&context.client, &namespace).await? {
+        if !is_deleted {
+            return Ok(false);
+        }
+        let keeps_claims = is_cluster && spec["storage"]["retention"] != "Delete";
+        if keeps_claims && has_deleted_claim(context, &namespace, &object.name_any()) {
+            let note = "volume claims are being deleted, and would lose their data with the Pods; take a \
+                        snapshot, then set spec.storage.retention to Delete";
+            let reason = Reason::DataLossRefused.as_str();
+            publish(context, object, reason, note.to_owned()).await;
+            return Ok(false);
+        }
+    }
     if is_cluster {
         for member in held_members(context, &namespace, &object.name_any()) {
             remove_finalizers(context, member.as_ref()).await?;
@@ -162,6 +172,16 @@ async fn release<K: Kind>(
         publish(context, object, "CleanupSkipped", note).await;
     }
     Ok(true)
+}
+
+/// Only its Pod keeps such a claim. Without a plan, it is unknown whether the others have the data.
+fn has_deleted_claim(context: &Context, namespace: &str, cluster: &str) -> bool {
+    context.caches.claims.state().iter().any(|claim| {
+        let label = claim.labels().get(manifests::CLUSTER_LABEL);
+        claim.metadata.namespace.as_deref() == Some(namespace)
+            && label.is_some_and(|name| name == cluster)
+            && claim.metadata.deletion_timestamp.is_some()
+    })
 }
 
 fn held_members(
@@ -276,11 +296,21 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+    use kube::runtime::{reflector, watcher};
+
     use super::*;
     use crate::fixtures::{Fixture, Request, api_server, context};
 
     /// The changes that the report of a panic makes, if the API server has the cluster with this patch.
     async fn changes(change: impl FnOnce(&mut Value)) -> Vec<Request> {
+        changes_with(None, change).await
+    }
+
+    async fn changes_with(
+        claim: Option<PersistentVolumeClaim>,
+        change: impl FnOnce(&mut Value),
+    ) -> Vec<Request> {
         let cluster = Arc::unwrap_or_clone(Fixture::settled().objects.cluster);
         let mut stored = json!(cluster);
         change(&mut stored);
@@ -291,7 +321,13 @@ mod tests {
             fault: Some(Fault::Panic("overflow".to_owned())),
             retry_after: Duration::ZERO,
         };
-        failure(&context(client), &cluster, &panic).await;
+        let (claims, mut writer) = reflector::store::<PersistentVolumeClaim>();
+        if let Some(claim) = claim {
+            writer.apply_watcher_event(&watcher::Event::Apply(claim));
+        }
+        let mut context = context(client);
+        context.caches.claims = claims;
+        failure(&context, &cluster, &panic).await;
         requests.take().split_off(1)
     }
 
@@ -332,6 +368,30 @@ mod tests {
             assert_eq!(lines(&requests), [first, "POST events"]);
             let is_released = requests[0].body["metadata"]["finalizers"] == json!([]);
             assert_eq!(is_released, flag == "none");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cluster_is_not_released_while_only_its_pods_keep_its_claims() {
+        let deleted = "2027-01-01T00:00:00Z";
+        for (cluster, since, retention, is_released) in [
+            ("a", Some(deleted), "Retain", false),
+            ("a", Some(deleted), "Delete", true),
+            ("a", None, "Retain", true),
+            ("b", Some(deleted), "Retain", true),
+        ] {
+            let claim = json!({"metadata": {
+                "namespace": "n", "name": "data", "deletionTimestamp": since,
+                "labels": {manifests::CLUSTER_LABEL: cluster},
+            }});
+            let claim = serde_json::from_value(claim).expect("a claim");
+            let requests = changes_with(Some(claim), |stored| {
+                stored["metadata"]["deletionTimestamp"] = json!(deleted);
+                stored["spec"]["storage"]["retention"] = json!(retention);
+            });
+            let lines = lines(&requests.await);
+            let is_patched = lines.iter().any(|line| line == "PATCH quorateclusters/a");
+            assert_eq!(is_patched, is_released, "{cluster} {retention}: {lines:?}");
         }
     }
 
