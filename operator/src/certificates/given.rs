@@ -2,6 +2,7 @@
 
 use ::certificates::{KeyPair, check, common_name, read_authorities};
 use crd::{OPERATOR_USER, QuorateCluster};
+use kube::api::DynamicObject;
 
 use super::cert_manager::not_issued;
 use super::secrets::{AUTHORITIES, CERTIFICATE, KEY, invalid, pair, text};
@@ -17,24 +18,18 @@ pub(super) struct Given {
 
 impl Reconciler<'_> {
     /// Reads the Secret `origin`. The chain of a client is not verified here, because its authority may
-    /// be in another Secret.
+    /// be in another Secret. `request` is the Certificate for which cert-manager writes it.
     pub(super) async fn read_given(
         &self,
         cluster: &QuorateCluster,
         wanted: &DesiredSecret,
         origin: &str,
-        is_applied: bool,
+        request: Option<&DynamicObject>,
         now_s: u64,
     ) -> Result<Given, Error> {
-        let mut request = None;
-        if let Some(issuer) = &cluster.spec.tls.issuer_ref {
-            let wanted = (wanted.name.as_str(), &wanted.subject);
-            let requested = self.request_certificate(cluster, issuer, wanted, is_applied);
-            request = Some(requested.await?);
-        }
         let object = self.read_given_secret(origin).await?;
         let object = object.as_ref();
-        if let (None, Some(request)) = (object, &request) {
+        if let (None, Some(request)) = (object, request) {
             return Err(not_issued(request));
         }
         let (Some(pair), Some(authorities)) = (pair(object), text(object, AUTHORITIES)) else {

@@ -16,6 +16,9 @@ use crate::reconcile::{AT_REST, now_ms};
 
 type Secrets = Arc<Mutex<BTreeMap<String, Value>>>;
 
+/// The entry of [`Secrets`] that is the response to each change of a Certificate.
+const REJECTION: &str = "the rejection";
+
 /// An API server that stores Secrets, and a cluster with TLS.
 fn start(tls: Value) -> (Context, Requests, Secrets, Fixture) {
     let secrets = Secrets::default();
@@ -23,6 +26,9 @@ fn start(tls: Value) -> (Context, Requests, Secrets, Fixture) {
         let secrets = Arc::clone(&secrets);
         move |request| {
             let line = request.line();
+            if line.starts_with("PATCH certificates/") {
+                return secrets.lock().get(REJECTION).cloned();
+            }
             let name = line.split_once(" secrets/")?.1.to_owned();
             let mut secrets = secrets.lock();
             if request.method != http::Method::GET {
@@ -307,6 +313,25 @@ async fn certificates_are_requested_from_cert_manager() {
         let done = ensure_after(&context, &fixture, AT_REST).await;
         done.expect("valid certificates");
         assert_eq!(applied().len(), 3);
+    }
+}
+
+/// Somebody else has edited the Certificates, so each apply is a conflict.
+#[tokio::test]
+async fn renewals_are_copied_while_the_certificates_cannot_be_applied() {
+    let tls = json!({"enabled": true, "issuerRef": {"name": "shop-ca"}});
+    let (context, _, secrets, fixture) = start(tls);
+    let conflict = json!({"kind": "Status", "status": "Failure", "code": 409,
+        "reason": "Conflict", "message": "conflict with kubectl-edit"});
+    secrets.lock().insert(REJECTION.to_owned(), conflict);
+    let authority = new_authority("shop-ca", an_hour()).expect("an authority");
+    give(&secrets, &authority, "a-operator-issued", &[]);
+    give(&secrets, &authority, "a-client-issued", &[]);
+    for _ in 0..2 {
+        let issued = give(&secrets, &authority, "a-server-issued", &MEMBER_NAMES);
+        let error = ensure(&context, &fixture).await.expect_err("a conflict");
+        assert!(error.contains("cannot apply a Certificate"), "{error}");
+        assert_eq!(value(&secrets, "a-server", KEY), issued.key);
     }
 }
 

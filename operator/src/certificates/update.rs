@@ -58,7 +58,17 @@ impl Reconciler<'_> {
             let Some(origin) = &wanted.origin else {
                 continue;
             };
-            let read = self.read_given(cluster, wanted, origin, is_applied, now_s);
+            let mut request = None;
+            if let Some(issuer) = &cluster.spec.tls.issuer_ref {
+                let wanted = (wanted.name.as_str(), &wanted.subject);
+                let requested = self.request_certificate(cluster, issuer, wanted, is_applied);
+                match requested.await {
+                    Ok(certificate) => request = Some(certificate),
+                    // cert-manager still renews a Certificate that cannot be applied.
+                    Err(error) => result = result.and(Err(error)),
+                }
+            }
+            let read = self.read_given(cluster, wanted, origin, request.as_ref(), now_s);
             match read.await {
                 Ok(read) => {
                     authorities.extend([read.authorities.trim_end(), "\n"]);
