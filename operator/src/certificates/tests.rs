@@ -264,6 +264,33 @@ async fn certificates_of_a_user_are_checked_and_copied() {
     assert_eq!(value(&secrets, "a-client", KEY), renewed.key);
 }
 
+/// Applications may have certificates of any authority in the `ca.crt` of the clients' Secret.
+#[tokio::test]
+async fn authorities_stay_trusted_while_their_secret_is_missing() {
+    let tls = json!({"enabled": true, "serverSecretName": "mine", "clientSecretName": "app"});
+    let (context, _, secrets, fixture) = start(tls);
+    let [own, other] =
+        ["own", "other"].map(|name| new_authority(name, an_hour()).expect("an authority"));
+    give(&secrets, &own, "mine", &MEMBER_NAMES);
+    give(&secrets, &own, "app", &[]);
+    let mut app = secrets.lock()["app"].clone();
+    app["data"][AUTHORITIES] = base64(&other.certificate);
+    secrets.lock().insert("app".to_owned(), app);
+    ensure(&context, &fixture).await.expect("valid");
+    let trusted = value(&secrets, "a-server", AUTHORITIES);
+    assert!(trusted.contains(other.certificate.trim()));
+
+    secrets.lock().remove("app");
+    ensure(&context, &fixture).await.expect_err("no Secret");
+    assert_eq!(value(&secrets, "a-server", AUTHORITIES), trusted);
+    assert_eq!(reconciler(&context).tls_status(), None);
+
+    // A Secret without the authority ends the trust in it.
+    give(&secrets, &own, "app", &[]);
+    ensure(&context, &fixture).await.expect("valid");
+    assert_eq!(value(&secrets, "a-server", AUTHORITIES), own.certificate);
+}
+
 /// The members run without TLS until the certificates are valid.
 #[tokio::test]
 async fn a_running_cluster_does_not_change_while_its_certificates_are_missing() {

@@ -88,6 +88,9 @@ impl Reconciler<'_> {
         let (required_names, _) = manifests::server_names(cluster);
         let in_use = clients.iter().flat_map(|(_, stored)| &stored.content);
         let in_use: Vec<&str> = in_use.map(|one| one.pair.certificate.as_str()).collect();
+        let is_unread =
+            |one: &DesiredSecret| one.origin.is_some() && !given.contains_key(&one.name);
+        let is_partial = of_clients.iter().any(is_unread);
         let mut sources = BTreeMap::new();
         for wanted in std::iter::once(&of_members).chain(&of_clients) {
             let subject = &wanted.subject;
@@ -98,6 +101,7 @@ impl Reconciler<'_> {
             };
             let source = Source {
                 authorities: &authorities,
+                is_partial,
                 leaf,
                 lifetime_s: cluster.spec.tls.duration.as_s(),
                 required_names: &required_names,

@@ -63,6 +63,8 @@ pub enum Leaf<'a> {
 pub struct Source<'a> {
     /// The authorities of members and clients.
     pub authorities: &'a str,
+    /// Some of them could not be read, so none may be removed.
+    pub is_partial: bool,
     pub leaf: Leaf<'a>,
     /// The lifetime of certificates.
     pub lifetime_s: u64,
@@ -150,7 +152,7 @@ pub fn next_content(
         if next.pair != current.pair && source.trusted_until_s(&next) < soon_s {
             next.trusted_until_s = soon_s;
         }
-        if now_s >= source.trusted_until_s(&next) {
+        if !source.is_partial && now_s >= source.trusted_until_s(&next) {
             let in_use = source.client_certificates.iter().copied();
             let in_use = in_use.chain([next.pair.certificate.as_str()]);
             let in_use = in_use.filter(|chain| !leads_to(chain, &wanted_pem, now_s));
@@ -170,6 +172,7 @@ pub fn next_content(
         let replaced_s = kept_until_s.map_or(0, |until_s| until_s + source.spread_s());
         source.trusted_until_s(&next).max(replaced_s)
     });
+    let trusted_until_s = trusted_until_s.filter(|until_s| !source.is_partial || *until_s > now_s);
     let rollover = restart_by_s.or(trusted_until_s).map(|_| Rollover {
         complete_s,
         restart_by_s,

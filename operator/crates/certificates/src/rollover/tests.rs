@@ -112,6 +112,7 @@ impl Cluster {
         let in_use: Vec<&str> = pair.iter().map(|pair| &*pair.certificate).collect();
         let mut source = Source {
             authorities,
+            is_partial: false,
             leaf,
             lifetime_s: self.lifetime_s,
             required_names: &self.subject.names[..1],
