@@ -411,11 +411,7 @@ impl World {
             self.log_in();
         }
         self.wait_for_log_of(&self.cluster.members[SUBJECT]);
-        // Saves the time of an election. The command fails if this member does not lead.
-        let subject = self.cluster.members[SUBJECT]
-            .etcdctl()
-            .flag("--user", "root:root");
-        subject.run(&["move-leader", &format!("{:x}", self.targets.member)]);
+        self.let_first_member_lead();
         self.network.cut_off(&self.cluster.members[SUBJECT], id);
         if self.change == Change::EnableAuth {
             self.run("auth enable");
@@ -425,6 +421,26 @@ impl World {
         }
         let revision = self.run(&write)["header"]["revision"].as_i64();
         self.targets.revision = revision.expect("a revision");
+    }
+
+    /// Saves the time of an election. Also, a follower of etcd forwards a promotion without the user
+    /// of a certificate, and never answers it.
+    fn let_first_member_lead(&self) {
+        let target = format!("{:x}", self.targets.member);
+        eventually("the first member as leader", TIMEOUT, || {
+            let status = &self.run("endpoint status")[0]["Status"];
+            if status["leader"] == self.targets.member {
+                return Ok(());
+            }
+            for member in &self.cluster.members[1..3] {
+                // Only the leader accepts it.
+                let etcdctl = member.etcdctl().flag("--user", "root:root");
+                if etcdctl.run(&["move-leader", &target]).status.success() {
+                    break;
+                }
+            }
+            Err(status.to_string())
+        });
     }
 
     /// Replaces the callers that have the token of a login.
@@ -498,6 +514,7 @@ impl World {
         // etcd drops a membership change while another one is in progress.
         let (mut known, mut time_limit) = (Verdicts::new(), AFTER_HEALING);
         eventually("a verdict for each call", TIMEOUT, || {
+            self.let_first_member_lead();
             let (verdicts, tasks) = self.begin(index, std::mem::take(&mut known));
             join(tasks, time_limit);
             time_limit *= 2;
