@@ -9,6 +9,7 @@ mod calls;
 mod network;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -16,7 +17,7 @@ use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::lease_client::LeaseClient;
 use testkit::pki::{Authority, Request};
 use testkit::{Cluster, Etcdctl, Kind, Member, Spec, eventually, ports, report_skipped_test};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::calls::{Caller, Client, LEASE, SECRET, Targets, Verdict, methods};
@@ -29,6 +30,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long calls may still end after a member serves again. A proposal that was lost never does.
 const AFTER_HEALING: Duration = Duration::from_secs(1);
+
+/// Calls that a connected member has not answered within this time are repeated.
+const ROUND: Duration = Duration::from_secs(8);
 
 const FLAGS: [&str; 4] = [
     // Hundreds of calls at once must not cause an election.
@@ -472,16 +476,22 @@ impl World {
     }
 
     /// Begins all calls that are `Unanswered` in `known` or not in it. They end when the tasks are
-    /// dropped.
-    fn begin(&self, index: usize, known: Verdicts) -> (watch::Receiver<Verdicts>, JoinSet<()>) {
+    /// dropped. Calls of the service `Cluster` run at most `changes_max` at a time.
+    fn begin(
+        &self,
+        index: usize,
+        known: Verdicts,
+        changes_max: usize,
+    ) -> (watch::Receiver<Verdicts>, JoinSet<()>) {
         let (verdicts, receiver) = watch::channel(known);
         let endpoints = [
             self.cluster.members[index].endpoint(),
             self.secure[index].clone(),
         ];
         let mut tasks = JoinSet::new();
+        let changes = Arc::new(Semaphore::new(changes_max));
         for caller in &self.callers {
-            let connection = std::sync::Arc::new(OnceCell::new());
+            let connection = Arc::new(OnceCell::new());
             for method in methods(&self.targets) {
                 let call = (method.name, caller.name);
                 let is_known = verdicts
@@ -494,7 +504,12 @@ impl World {
                 verdicts.send_modify(|all| _ = all.insert(call, Verdict::Unanswered));
                 let (verdicts, connection) = (verdicts.clone(), connection.clone());
                 let (caller, [plain, secure]) = (caller.clone(), endpoints.clone());
+                let changes = changes.clone();
                 let task = async move {
+                    let _permit = match method.name.starts_with("Member") {
+                        true => changes.acquire().await.ok(),
+                        false => None,
+                    };
                     let client =
                         connection.get_or_init(|| Client::connect(caller, &plain, &secure));
                     if let Some(client) = client.await.clone()
@@ -511,13 +526,12 @@ impl World {
 
     /// The verdicts of a member that is connected.
     fn settled(&self, index: usize) -> Verdicts {
-        // etcd drops a membership change while another one is in progress.
-        let (mut known, mut time_limit) = (Verdicts::new(), AFTER_HEALING);
+        let mut known = Verdicts::new();
         eventually("a verdict for each call", TIMEOUT, || {
             self.let_first_member_lead();
-            let (verdicts, tasks) = self.begin(index, std::mem::take(&mut known));
-            join(tasks, time_limit);
-            time_limit *= 2;
+            // etcd never answers a membership change that arrives during another one.
+            let (verdicts, tasks) = self.begin(index, std::mem::take(&mut known), 1);
+            join(tasks, ROUND);
             known = verdicts.borrow().clone();
             unanswered(&known, |_| true)
         });
@@ -526,7 +540,7 @@ impl World {
 
     /// The verdicts of a member that is cut off until it has answered these methods.
     fn across_healing(&self, index: usize, answered: &BTreeSet<String>) -> Verdicts {
-        let (verdicts, tasks) = self.begin(index, Verdicts::new());
+        let (verdicts, tasks) = self.begin(index, Verdicts::new(), Semaphore::MAX_PERMITS);
         eventually("the answers without a quorum", TIMEOUT, || {
             unanswered(&verdicts.borrow(), |(method, _)| answered.contains(method))
         });
