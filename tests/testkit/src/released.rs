@@ -51,7 +51,13 @@ impl Release {
         let archive = self.file(name, "tar.gz");
         let parent = archive.parent().expect("a file has a directory");
         std::fs::create_dir_all(parent).expect("the workspace is writable");
-        let flags = ["--sparse", "--sort=name", "--owner=0", "--group=0"];
+        let flags = [
+            "--sparse",
+            "--hole-detection=raw",
+            "--sort=name",
+            "--owner=0",
+            "--group=0",
+        ];
         tar(&archive, dir, &[&flags[..], &["--create", "."]].concat());
         let text = format!("{description:#}\n");
         std::fs::write(self.file(name, "json"), text).expect("the workspace is writable");

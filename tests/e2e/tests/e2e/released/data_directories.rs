@@ -107,7 +107,9 @@ fn record(release: Release) {
         [(0, 2), (1, 2), (2, 3)].map(|(number, size)| member(number, size, dir.path()));
     for member in &mut members {
         member.launcher = release.launcher();
-        member.flags.push("--bcrypt-cost=4".to_owned());
+        if release != Release::FIRST {
+            member.flags.push("--bcrypt-cost=4".to_owned());
+        }
     }
     members[..2].iter_mut().for_each(Member::spawn);
     members[..2].iter_mut().for_each(Member::wait_ready);
