@@ -189,7 +189,11 @@ fn observe(kind: Kind, change: Change) -> Option<Situations> {
     let cut_off = world.across_healing(SUBJECT, &documented(OWN_STATE));
 
     world.cut_off_and_change(subject);
-    world.cluster.members[SUBJECT].terminate();
+    match kind {
+        // It would wait for a request timeout on each of its ports.
+        Kind::Etcd => world.cluster.members[SUBJECT].kill(),
+        Kind::Quorate => _ = world.cluster.members[SUBJECT].terminate(),
+    }
     world.spawn(SUBJECT);
     let restarted = world.across_healing(SUBJECT, &ours(documented(STARTING)));
 
