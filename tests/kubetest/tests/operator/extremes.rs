@@ -1,6 +1,8 @@
 //! Objects with extreme values that the API server accepts: the operator continues with the others, and
 //! each can be deleted.
 
+mod generated;
+
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::core::Request;
 use serde_json::{Value, json};
