@@ -78,7 +78,10 @@ pub(crate) async fn release_members(context: &Context, namespace: &str, cluster:
     let work = async {
         let clusters =
             Api::<Lenient<QuorateCluster>>::namespaced(context.client.clone(), namespace);
-        let exists = clusters.get_opt(cluster).await?.is_some();
+        // `spec.clusterName` is any text, and becomes a part of the request's path.
+        let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        let may_exist = !cluster.is_empty() && cluster.chars().all(is_name);
+        let exists = may_exist && clusters.get_opt(cluster).await?.is_some();
         for member in &members {
             if !exists || unreadable::check(member.as_ref()).is_err() {
                 remove_finalizers(context, member.as_ref()).await?;
