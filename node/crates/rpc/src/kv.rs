@@ -222,13 +222,13 @@ pub(crate) async fn txn(
             .await?;
         let mvcc = member.state.get().mvcc.clone();
         // An empty transaction needs no user, also while authentication is enabled.
-        let reads_keys = check::operations(&request) > 0;
+        let has_or_needs_user = identity.revision != 0 || check::operations(&request) > 0;
         let result = read_only_txn(mvcc, request, visited_keys).await?;
         let (took, stats) = (began.elapsed(), &member.stats);
         stats.count_request("ReadonlyTxn", result.is_ok(), took);
         member.note_read("read-only txn ", took);
         let mut response = result.map_err(|error| server::from_mvcc(&error))?;
-        if reads_keys {
+        if has_or_needs_user {
             member.confirm_read(&identity)?;
         }
         router.fill(&mut response.header);
