@@ -393,6 +393,31 @@ fn creation_rules() -> Vec<CreationRule> {
             rejected: vec![restore_by_key(json!({"revision": 1, "latest": true}))],
         },
         CreationRule {
+            text: "expected the 64 hexadecimal digits",
+            accepted: vec![restore_by_key(json!({}))],
+            rejected: vec![restore_by_key(json!({"sha256": "abc"}))],
+        },
+        CreationRule {
+            text: "expected names that are separated",
+            accepted: vec![restore_by_key(json!({"store": {"prefix": "/a/b"}}))],
+            rejected: vec![restore_by_key(json!({"store": {"prefix": "a//b"}}))],
+        },
+        CreationRule {
+            text: "expected only the name of the bucket",
+            accepted: vec![restore_by_key(json!({"store": {"s3": {"bucket": "a.b"}}}))],
+            rejected: vec![restore_by_key(json!({"store": {"s3": {"bucket": "s3://b"}}}))],
+        },
+        CreationRule {
+            text: "expected the URL of the store",
+            accepted: vec![restore_by_key(json!({"store": {"s3": {"endpoint": "minio:9000"}}}))],
+            rejected: vec![restore_by_key(json!({"store": {"s3": {"endpoint": "s3://b"}}}))],
+        },
+        CreationRule {
+            text: "expected the name of a region",
+            accepted: vec![restore_by_key(json!({"store": {"s3": {"region": "eu-1"}}}))],
+            rejected: vec![restore_by_key(json!({"store": {"s3": {"region": "eu 1"}}}))],
+        },
+        CreationRule {
             text: "set either store.s3",
             accepted: vec![restore_by_key(json!({}))],
             rejected: vec![restore_by_key(json!({"store": {"s3": null}}))],
