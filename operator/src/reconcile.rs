@@ -497,7 +497,10 @@ impl Reconciler<'_> {
             let idle =
                 plan.waiting.iter().all(WaitingOn::is_note) && plan.summary.operation.is_none();
             let idle = idle && !status::waits_only_for_auth(current);
-            return Ok(Action::requeue(if idle { AT_REST } else { WAITING }));
+            // With short lifetimes, a step in the change of an authority could miss the expiry.
+            let renewal = crate::certificates::read_interval(&current.objects.cluster, 0);
+            let at_rest = renewal.clamp(WAITING, AT_REST);
+            return Ok(Action::requeue(if idle { at_rest } else { WAITING }));
         };
         if let Some(version) = recorded {
             tracing::info!(cluster = %self.key, act = %action, "recorded");
