@@ -193,7 +193,7 @@ fn a_failing_operator_fires_alerts_and_hibernation_fires_none() {
     prometheus.assert_fires(&["QuorateBackupFailing"], || {
         let schedule = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateBackupSchedule",
             "metadata": {"name": "daily", "namespace": cluster.ns.name},
-            "spec": {"clusterName": "q", "schedule": "@daily", "timeout": "1s", "store": {"s3": {"bucket": "b"}}}});
+            "spec": {"clusterName": "q", "schedule": "@daily", "timeZone": "Mars/Olympus", "store": {"s3": {"bucket": "b"}}}});
         world.apply(&schedule).expect("the schedule is valid");
     });
     prometheus.assert_fires(&["QuorateClusterStalled", "QuorateOperatorErrors"], || {

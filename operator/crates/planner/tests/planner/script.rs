@@ -153,6 +153,7 @@ fn the_documentation_explains_the_planners_reasons() {
     let page = include_str!("../../../../../docs/operations.md");
     let source = include_str!("../../src/waiting.rs");
     let (_, table) = page.split_once("## When it waits").unwrap();
+    let (table, _) = table.split_once("\n## ").unwrap();
     let rows = table.lines().filter_map(|line| line.strip_prefix("| `"));
     let reasons: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();
     assert!(reasons.len() >= 10, "{reasons:?}");

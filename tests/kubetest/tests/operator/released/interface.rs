@@ -188,7 +188,9 @@ fn add_source(found: &mut Names) {
             found.extend(
                 after("\"quorate_operator_").map(|name| format!("metric quorate_operator_{name}")),
             );
-            let variables = after("env::var(\"").chain(after("env::var_os(\""));
+            let variables = after("env::var(\"")
+                .chain(after("env::var_os(\""))
+                .chain(after(" variable(\""));
             found.extend(variables.map(|name| format!("variable {name}")));
         }
     }
