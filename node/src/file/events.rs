@@ -7,7 +7,7 @@ use std::ffi::CStr;
 use std::mem::MaybeUninit;
 
 use anyhow::{Error, anyhow};
-use unsafe_libyaml as sys;
+use unsafe_libyaml as unsafe_yaml;
 
 /// Levels of lists and mappings; settings have four. A deeper file is rejected, because the parser's
 /// time grows with the square of the depth.
@@ -42,24 +42,24 @@ pub(super) enum Kind {
 pub(super) fn parse(bytes: &[u8]) -> Vec<Result<Event, Error>> {
     let mut events = Vec::new();
     let mut depth = 0_usize;
-    let mut parser = MaybeUninit::<sys::yaml_parser_t>::uninit();
+    let mut parser = MaybeUninit::<unsafe_yaml::yaml_parser_t>::uninit();
     let parser = parser.as_mut_ptr();
     // SAFETY: the parser is initialized first and deleted last. It does not move in between, and
     // `bytes` outlives it. An event is read only after a successful call, and then deleted.
     unsafe {
-        if sys::yaml_parser_initialize(parser).fail {
+        if unsafe_yaml::yaml_parser_initialize(parser).fail {
             return vec![Err(anyhow!("no memory for the parser"))];
         }
-        sys::yaml_parser_set_input_string(parser, bytes.as_ptr(), bytes.len() as u64);
+        unsafe_yaml::yaml_parser_set_input_string(parser, bytes.as_ptr(), bytes.len() as u64);
         while depth <= DEPTH_MAX {
-            let mut raw = MaybeUninit::<sys::yaml_event_t>::uninit();
-            if sys::yaml_parser_parse(parser, raw.as_mut_ptr()).fail {
+            let mut raw = MaybeUninit::<unsafe_yaml::yaml_event_t>::uninit();
+            if unsafe_yaml::yaml_parser_parse(parser, raw.as_mut_ptr()).fail {
                 events.push(Err(problem(&*parser)));
                 break;
             }
-            let is_last = raw.assume_init_ref().type_ == sys::YAML_STREAM_END_EVENT;
+            let is_last = raw.assume_init_ref().type_ == unsafe_yaml::YAML_STREAM_END_EVENT;
             let event = convert(raw.assume_init_ref());
-            sys::yaml_event_delete(raw.as_mut_ptr());
+            unsafe_yaml::yaml_event_delete(raw.as_mut_ptr());
             match event.as_ref().map(|event| &event.kind) {
                 Some(Kind::List | Kind::Mapping) => depth += 1,
                 Some(Kind::End) => depth = depth.saturating_sub(1),
@@ -68,7 +68,7 @@ pub(super) fn parse(bytes: &[u8]) -> Vec<Result<Event, Error>> {
             }
             events.extend(event.map(Ok));
         }
-        sys::yaml_parser_delete(parser);
+        unsafe_yaml::yaml_parser_delete(parser);
     }
     if depth > DEPTH_MAX {
         events.push(Err(anyhow!("it has more than {DEPTH_MAX} levels")));
@@ -81,26 +81,32 @@ pub(super) fn parse(bytes: &[u8]) -> Vec<Result<Event, Error>> {
 /// # Safety
 /// The parser has returned the event, and it is not deleted.
 #[expect(unsafe_code, reason = "an event is a union with pointers")]
-unsafe fn convert(event: &sys::yaml_event_t) -> Option<Event> {
+unsafe fn convert(event: &unsafe_yaml::yaml_event_t) -> Option<Event> {
     let data = &event.data;
     // SAFETY: the type selects the field of the union, whose strings belong to the event.
     let (kind, anchor) = unsafe {
         match event.type_ {
-            sys::YAML_ALIAS_EVENT => (Kind::Alias(string(data.alias.anchor)?), None),
-            sys::YAML_SCALAR_EVENT => {
+            unsafe_yaml::YAML_ALIAS_EVENT => (Kind::Alias(string(data.alias.anchor)?), None),
+            unsafe_yaml::YAML_SCALAR_EVENT => {
                 let scalar = &data.scalar;
                 let text = std::slice::from_raw_parts(scalar.value, scalar.length as usize);
                 let kind = Kind::Scalar {
                     text: String::from_utf8_lossy(text).into_owned(),
                     tag: string(scalar.tag),
-                    is_plain: scalar.style == sys::YAML_PLAIN_SCALAR_STYLE,
+                    is_plain: scalar.style == unsafe_yaml::YAML_PLAIN_SCALAR_STYLE,
                 };
                 (kind, string(scalar.anchor))
             }
-            sys::YAML_SEQUENCE_START_EVENT => (Kind::List, string(data.sequence_start.anchor)),
-            sys::YAML_MAPPING_START_EVENT => (Kind::Mapping, string(data.mapping_start.anchor)),
-            sys::YAML_SEQUENCE_END_EVENT | sys::YAML_MAPPING_END_EVENT => (Kind::End, None),
-            sys::YAML_DOCUMENT_END_EVENT => (Kind::DocumentEnd, None),
+            unsafe_yaml::YAML_SEQUENCE_START_EVENT => {
+                (Kind::List, string(data.sequence_start.anchor))
+            }
+            unsafe_yaml::YAML_MAPPING_START_EVENT => {
+                (Kind::Mapping, string(data.mapping_start.anchor))
+            }
+            unsafe_yaml::YAML_SEQUENCE_END_EVENT | unsafe_yaml::YAML_MAPPING_END_EVENT => {
+                (Kind::End, None)
+            }
+            unsafe_yaml::YAML_DOCUMENT_END_EVENT => (Kind::DocumentEnd, None),
             _ => return None,
         }
     };
@@ -109,10 +115,10 @@ unsafe fn convert(event: &sys::yaml_event_t) -> Option<Event> {
 }
 
 #[expect(unsafe_code, reason = "the message is a C string")]
-fn problem(parser: &sys::yaml_parser_t) -> Error {
+fn problem(parser: &unsafe_yaml::yaml_parser_t) -> Error {
     // SAFETY: the parser's message is null or a static C string.
     let problem = unsafe { string(parser.problem.cast()) }.unwrap_or_default();
-    if parser.error == sys::YAML_READER_ERROR {
+    if parser.error == unsafe_yaml::YAML_READER_ERROR {
         let offset = parser.problem_offset;
         return anyhow!("byte {offset}: {problem}; save the file as UTF-8");
     }

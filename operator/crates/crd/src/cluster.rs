@@ -627,7 +627,7 @@ pub struct PodTemplate {
 }
 
 /// TLS for the connections of clients and members, which then need a certificate. By default, the operator creates a certificate authority and renews all certificates. The port for metrics and probes does not use TLS.
-#[derive(KubeSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(KubeSchema, Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new("has(self.serverSecretName) == has(self.clientSecretName)")
@@ -706,21 +706,6 @@ fn issuer() -> String {
 
 fn cert_manager() -> String {
     "cert-manager.io".to_owned()
-}
-
-impl Default for Tls {
-    fn default() -> Self {
-        Self {
-            enabled: false,
-            allow_plaintext: false,
-            duration: crate::LifetimeText::default(),
-            extra_names: Vec::new(),
-            issuer_ref: None,
-            server_secret_name: None,
-            client_secret_name: None,
-            operator_secret_name: None,
-        }
-    }
 }
 
 /// Protection of the port on which the members communicate. Without TLS, every client that can connect to it can change the data.

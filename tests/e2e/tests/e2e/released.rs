@@ -1,4 +1,5 @@
 //! Data that released versions have written opens, whole, in this one.
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod backups;
 mod data_directories;

@@ -405,12 +405,18 @@ fn creation_rules() -> Vec<CreationRule> {
         CreationRule {
             text: "expected only the name of the bucket",
             accepted: vec![restore_by_key(json!({"store": {"s3": {"bucket": "a.b"}}}))],
-            rejected: vec![restore_by_key(json!({"store": {"s3": {"bucket": "s3://b"}}}))],
+            rejected: vec![restore_by_key(
+                json!({"store": {"s3": {"bucket": "s3://b"}}}),
+            )],
         },
         CreationRule {
             text: "expected the URL of the store",
-            accepted: vec![restore_by_key(json!({"store": {"s3": {"endpoint": "minio:9000"}}}))],
-            rejected: vec![restore_by_key(json!({"store": {"s3": {"endpoint": "s3://b"}}}))],
+            accepted: vec![restore_by_key(
+                json!({"store": {"s3": {"endpoint": "minio:9000"}}}),
+            )],
+            rejected: vec![restore_by_key(
+                json!({"store": {"s3": {"endpoint": "s3://b"}}}),
+            )],
         },
         CreationRule {
             text: "expected the name of a region",
