@@ -4,7 +4,7 @@
 //! constraints and purposes apply. Only its own signature is not verified.
 //!
 //! The search is depth-first, by names, in Go's order. Signatures are verified when a chain is complete,
-//! from the trusted end. A stranger therefore cannot make a member compute with keys of their choice.
+//! from the trusted end. A client therefore cannot make a member compute with keys of its choice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ptr;

@@ -1,7 +1,7 @@
 //! The Secrets of a cluster with TLS, and the names in its certificates.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use crd::{IssuerRef, QuorateCluster};
 use k8s_openapi::ByteString;
