@@ -1,7 +1,7 @@
 # Entry points for people. Each target runs cargo or xtask, which do the work.
 #
 #   make run      a local cluster of three members; ARGS="--members 1" is passed to `quorate local`
-#   make test     all tests; thirteen minutes once everything is built
+#   make test     all tests; about twenty minutes once everything is built
 #   make tools    real etcd and its tools, at target/tools
 #   make more     the long suites; SUITES="history walks" selects some, BUDGET_S=600 stops after that many seconds
 #   make chaos-membership SEED=1 WALKS=200 STEPS=30
