@@ -166,7 +166,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<i64, api::Error> {
         let mut last = api::Error::NoLeader;
-        for (url, deadline) in turns(&self.urls(leader), Instant::now(), deadline) {
+        for (url, deadline) in with_deadlines(&self.urls(leader), Instant::now(), deadline) {
             match self.peer_client(deadline).lease_renew(&url, lease).await {
                 Ok(ttl) => return Ok(ttl),
                 Err(error) => last = lease_error(&error),
@@ -186,7 +186,7 @@ impl Peers {
         deadline: Instant,
     ) -> Result<pb::LeaseTimeToLiveResponse, api::Error> {
         let mut last = api::Error::NoLeader;
-        for (url, deadline) in turns(&self.urls(leader), Instant::now(), deadline) {
+        for (url, deadline) in with_deadlines(&self.urls(leader), Instant::now(), deadline) {
             match self
                 .peer_client(deadline)
                 .lease_time_to_live(&url, request.id, request.keys)
@@ -292,7 +292,7 @@ impl Peers {
         let mut last = rafthttp::Error::NoUrl {
             what: "the hash request",
         };
-        for (url, deadline) in turns(urls, Instant::now(), deadline) {
+        for (url, deadline) in with_deadlines(urls, Instant::now(), deadline) {
             match self
                 .peer_client(deadline)
                 .hash_kv(&url, self.cluster_id, revision)
@@ -307,7 +307,7 @@ impl Peers {
 
     /// Requests the member list of a member of this cluster.
     pub(crate) async fn members(&self, id: MemberId, deadline: Instant) -> Option<Vec<MemberInfo>> {
-        for (url, deadline) in turns(&self.urls(id), Instant::now(), deadline) {
+        for (url, deadline) in with_deadlines(&self.urls(id), Instant::now(), deadline) {
             if let Ok((body, cluster)) = self.peer_client(deadline).members(&url).await
                 && cluster == self.cluster_id
             {
@@ -328,7 +328,7 @@ impl Peers {
 
     /// Requests `/version` from a member.
     pub async fn versions(&self, urls: &[String], deadline: Instant) -> Option<Versions> {
-        for (url, deadline) in turns(urls, Instant::now(), deadline) {
+        for (url, deadline) in with_deadlines(urls, Instant::now(), deadline) {
             match self.peer_client(deadline).version(&[url]).await {
                 Ok(versions) => return Some(versions),
                 Err(error) => tracing::debug!(%error, "requesting the version of a member failed"),
@@ -340,7 +340,7 @@ impl Peers {
 
 /// Gives each URL of a member its own deadline, so that a silent one leaves time for the next. Not for
 /// changes of the membership, which must not be sent again after a timeout.
-fn turns(urls: &[String], now: Instant, deadline: Instant) -> Vec<(String, Instant)> {
+fn with_deadlines(urls: &[String], now: Instant, deadline: Instant) -> Vec<(String, Instant)> {
     let count = u32::try_from(urls.len().max(1)).unwrap_or(u32::MAX);
     let share = deadline.saturating_duration_since(now) / count;
     let turns = urls.iter().zip(1_u32..);
@@ -368,7 +368,7 @@ mod tests {
         let now = Instant::now();
         let after = |seconds| now + Duration::from_secs(seconds);
         let deadlines = |count: usize| -> Vec<Instant> {
-            let turns = turns(&vec![String::new(); count], now, after(6));
+            let turns = with_deadlines(&vec![String::new(); count], now, after(6));
             turns.into_iter().map(|(_, deadline)| deadline).collect()
         };
         assert!(deadlines(0).is_empty());
