@@ -237,17 +237,21 @@ impl World {
 
     /// Adds a learner and starts it. Returns its index.
     pub(super) fn join(&mut self, via: usize, run: Run) -> usize {
-        let index = self.add(via, run);
-        // A joining etcd member requests the members from any peer.
-        for other in 0..index {
-            self.until("the same members", |world| {
-                world.check_members(other, false)
-            });
+        // A joining etcd member compares its version with the cluster's. The leader sets that only
+        // while it reaches every member, so not between an addition and the start of the learner.
+        for other in 0..self.nodes.len() {
             self.until("a cluster version", |world| {
                 let version = world.version(other, "etcdcluster");
                 (version.starts_with("3.") && version != "3.0.0")
                     .then_some(())
                     .ok_or(version)
+            });
+        }
+        let index = self.add(via, run);
+        // A joining etcd member requests the members from any peer.
+        for other in 0..index {
+            self.until("the same members", |world| {
+                world.check_members(other, false)
             });
         }
         self.spawn(index);
