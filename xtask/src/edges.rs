@@ -44,6 +44,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("jwt", &["x509"]),
     normal("dns", &[]),
     normal("tls", &["dns", "x509"]),
+    normal("client", &["tls"]),
     normal("failpoint", &[]),
     // storage
     normal("wal", &["platform", "raftpb"]),
@@ -108,7 +109,6 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal("cli", &[]),
-    normal("client", &["tls"]),
     normal(
         "discovery",
         &["api", "client", "dns", "membership", "raftpb"],
