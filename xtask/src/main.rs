@@ -22,8 +22,6 @@
 mod bench_operator;
 mod build;
 mod check;
-mod deny;
-mod docs;
 mod edges;
 mod gofail;
 mod images;

@@ -1,11 +1,34 @@
-//! Finds modules, public traits and public functions without a doc comment, for `tidy`.
+//! Finds modules, public traits and public functions without a doc comment.
 //!
 //! The compiler's lint `missing_docs` would also require a comment on each field and variant, where
 //! it often only repeats the name. This check reads the source line by line, as rustfmt formats it.
 
+use super::files::sources;
+use crate::Result;
+
+/// Modules, public traits and public functions of libraries have a doc comment; tests and the
+/// operator's program need none.
+pub(super) fn check() -> Result<Vec<String>> {
+    let mut problems = Vec::new();
+    for (file, text) in sources("*/src/*.rs")? {
+        if ["tests/", "/tests.rs", "_tests.rs", "operator/src/"]
+            .iter()
+            .any(|part| file.contains(part))
+        {
+            continue;
+        }
+        for (line, item) in missing(&text) {
+            problems.push(format!(
+                "{file}:{line}: {item} has no doc comment; add a sentence that helps a reader"
+            ));
+        }
+    }
+    Ok(problems)
+}
+
 /// Returns the line number and the name of each item that needs a doc comment and has none. Ignores
 /// items under `#[cfg(test)]` and the methods of types that are private to the crate.
-pub(crate) fn missing(text: &str) -> Vec<(usize, String)> {
+fn missing(text: &str) -> Vec<(usize, String)> {
     let mut missing = Vec::new();
     if !text.lines().any(|line| line.starts_with("//!")) {
         missing.push((1, "module".to_owned()));

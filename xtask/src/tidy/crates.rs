@@ -1,0 +1,111 @@
+//! Checks the crates of the workspace against `edges.rs` and ARCHITECTURE.md, and that none can be
+//! published.
+
+use std::collections::BTreeSet;
+
+use super::graph::Graph;
+use crate::Result;
+use crate::edges::{self, CRATES};
+
+/// The dependencies between the crates are exactly those in `edges.rs`.
+pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
+    let mut problems = Vec::new();
+    for (name, used) in &graph.edges {
+        let Some(krate) = CRATES.iter().find(|krate| krate.name == name) else {
+            problems.push(format!("the crate {name} is missing in xtask/src/edges.rs"));
+            continue;
+        };
+        let allowed: BTreeSet<String> = krate.uses.iter().map(|&other| other.to_owned()).collect();
+        for other in used.difference(&allowed) {
+            problems.push(format!(
+                "{name} uses {other}, which xtask/src/edges.rs does not allow"
+            ));
+        }
+        for other in allowed.difference(used) {
+            problems.push(format!(
+                "{name} does not use {other}; remove it from the list in xtask/src/edges.rs"
+            ));
+        }
+    }
+    for krate in CRATES
+        .iter()
+        .filter(|krate| !graph.edges.contains_key(krate.name))
+    {
+        problems.push(format!(
+            "xtask/src/edges.rs lists the crate {}, which does not exist",
+            krate.name
+        ));
+    }
+    problems
+}
+
+pub(super) fn architecture() -> Result<Vec<String>> {
+    let text = edges::architecture()?;
+    let mut problems = Vec::new();
+    match edges::in_architecture(&text) {
+        Ok(shown) if shown == edges::rendered() => {}
+        Ok(_) => problems.push("the dependencies in ARCHITECTURE.md differ from xtask/src/edges.rs; run `cargo xtask bless edges`".into()),
+        Err(problem) => problems.push(problem),
+    }
+    let missing = CRATES
+        .iter()
+        .filter(|krate| !text.contains(&format!("`{}`", krate.name)));
+    problems.extend(missing.map(|krate| {
+        format!(
+            "ARCHITECTURE.md does not mention the crate `{}`",
+            krate.name
+        )
+    }));
+    Ok(problems)
+}
+
+pub(super) fn manifests(graph: &Graph) -> Vec<String> {
+    let workspace_members = graph
+        .packages
+        .iter()
+        .filter(|package| package.source.is_none());
+    let published = workspace_members.filter(|package| package.may_be_published);
+    published
+        .map(|package| {
+            format!(
+                "{}: add `publish.workspace = true` to its manifest, so that it is not published",
+                package.name
+            )
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn graph(edges: &[(&str, &[&str])]) -> Graph {
+        let edges = edges.iter().map(|(name, uses)| {
+            (
+                (*name).to_owned(),
+                uses.iter().map(|&other| other.to_owned()).collect(),
+            )
+        });
+        Graph {
+            packages: Vec::new(),
+            edges: edges.collect(),
+        }
+    }
+
+    #[test]
+    fn missing_and_obsolete_dependencies_are_reported() {
+        let mut edges: Vec<(&str, &[&str])> = CRATES
+            .iter()
+            .map(|krate| (krate.name, krate.uses))
+            .collect();
+        assert_eq!(edges_match(&graph(&edges)), Vec::<String>::new());
+        edges[0].1 = &["wal"];
+        assert!(edges_match(&graph(&edges))[0].contains("api uses wal"));
+        let wal = edges
+            .iter()
+            .position(|(name, _)| *name == "wal")
+            .expect("wal is in the list");
+        (edges[0].1, edges[wal].1) = (&[], &["platform"]);
+        assert!(edges_match(&graph(&edges))[0].contains("wal does not use raftpb"));
+    }
+}
