@@ -13,6 +13,7 @@
 
 mod measure;
 mod mode;
+mod page;
 mod rows;
 mod show;
 mod verdict;
@@ -71,6 +72,9 @@ pub(crate) struct Flags {
     /// Print the result as a JSON object
     #[arg(long)]
     json: bool,
+    /// Also write the result to this directory, as tables (results.md) and as a chart (ratios.svg)
+    #[arg(long, value_name = "DIR")]
+    report: Option<PathBuf>,
 }
 
 /// The rows, with their descriptions for the help text.
@@ -134,7 +138,13 @@ struct Settings {
 
 pub(crate) fn main(flags: Flags) -> Result<()> {
     let json = flags.json;
+    let report = flags.report.clone();
     let settings = Settings::of(flags)?;
+    // Before the run, which takes minutes.
+    if let Some(dir) = &report {
+        fs::create_dir_all(dir)
+            .with_context(|| format!("cannot create the directory {}", dir.display()))?;
+    }
     let mut etcd = Rounds::new(settings.rows.len());
     let mut quorate = Rounds::new(settings.rows.len());
     for round in 1..=settings.rounds {
@@ -163,6 +173,13 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
         show::text(&settings, &lines, &quorate, &notes)
     };
     io::stdout().write_all(text.as_bytes())?;
+    if let Some(dir) = report {
+        let tables = page::tables(&show::machine(&settings.dir), settings.rounds, &lines);
+        for (name, text) in [("results.md", tables), ("ratios.svg", page::chart(&lines))] {
+            let file = dir.join(name);
+            fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
+        }
+    }
     end(&failures)
 }
 

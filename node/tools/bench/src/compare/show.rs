@@ -201,7 +201,7 @@ fn spread(spread: Spread) -> String {
 }
 
 /// Formats a number with three significant digits.
-fn short(value: f64) -> String {
+pub(crate) fn short(value: f64) -> String {
     match value.abs() {
         0.0..10.0 => format!("{value:.2}"),
         10.0..100.0 => format!("{value:.1}"),
@@ -210,7 +210,7 @@ fn short(value: f64) -> String {
 }
 
 /// Properties of the machine that influence the figures.
-fn machine(dir: &Path) -> Vec<(&'static str, String)> {
+pub(crate) fn machine(dir: &Path) -> Vec<(&'static str, String)> {
     let first = |file: &str, name: &str| {
         let text = fs::read_to_string(file).ok()?;
         let line = text.lines().find(|line| line.starts_with(name))?;

@@ -6,6 +6,17 @@ use super::{Memory, Rounds, Sample};
 /// Throughput and latency are evaluated only if etcd's own rounds lie within this range, relative
 /// to their median.
 const SPREAD_MAX: f64 = 0.15;
+// The names of the figures, as the output shows them.
+pub(crate) const CPU: &str = "CPU µs/op";
+pub(crate) const THROUGHPUT: &str = "op/s";
+pub(crate) const P50: &str = "p50 ms";
+pub(crate) const P99: &str = "p99 ms";
+pub(crate) const WRITTEN: &str = "written B/op";
+pub(crate) const CPU_AT_RATE: &str = "CPU µs/op at 70 %";
+pub(crate) const P50_AT_RATE: &str = "p50 ms at 70 %";
+pub(crate) const P99_AT_RATE: &str = "p99 ms at 70 %";
+pub(crate) const ANONYMOUS: &str = "anonymous MB";
+pub(crate) const RESIDENT: &str = "resident MB";
 /// The figure that shows whether both programs did the same work.
 pub(crate) const ANSWER_BYTES: &str = "answer B/op";
 /// The figure of the cost of auth.
@@ -84,12 +95,16 @@ pub(crate) fn evaluate(
     for (index, row) in rows.iter().enumerate() {
         type Value = fn(&Sample) -> f64;
         let figures: [(&'static str, Value, Option<Figure>); 7] = [
-            ("CPU µs/op", |sample| sample.cpu_us, Some(Figure::Cpu)),
-            ("op/s", |sample| sample.per_second, Some(Figure::Throughput)),
-            ("p50 ms", |sample| sample.p50, Some(Figure::P50)),
-            ("p99 ms", |sample| sample.p99, Some(Figure::P99)),
+            (CPU, |sample| sample.cpu_us, Some(Figure::Cpu)),
+            (
+                THROUGHPUT,
+                |sample| sample.per_second,
+                Some(Figure::Throughput),
+            ),
+            (P50, |sample| sample.p50, Some(Figure::P50)),
+            (P99, |sample| sample.p99, Some(Figure::P99)),
             ("p99.9 ms", |sample| sample.p999, None),
-            ("written B/op", |sample| sample.written, None),
+            (WRITTEN, |sample| sample.written, None),
             (ANSWER_BYTES, |sample| sample.answer, None),
         ];
         let rounds = etcd.full[index].len();
@@ -128,9 +143,9 @@ pub(crate) fn evaluate(
         }
         if !etcd.rated[index].is_empty() {
             let figures: [(&'static str, Value); 3] = [
-                ("p50 ms at 70 %", |sample| sample.p50),
-                ("p99 ms at 70 %", |sample| sample.p99),
-                ("CPU µs/op at 70 %", |sample| sample.cpu_us),
+                (P50_AT_RATE, |sample| sample.p50),
+                (P99_AT_RATE, |sample| sample.p99),
+                (CPU_AT_RATE, |sample| sample.cpu_us),
             ];
             for (name, value) in figures {
                 let of =
@@ -153,11 +168,11 @@ pub(crate) fn evaluate(
     };
     for (name, value, bound) in [
         (
-            "anonymous MB",
+            ANONYMOUS,
             (|memory| memory.anonymous) as fn(&Memory) -> f64,
             Some(MEMORY),
         ),
-        ("resident MB", |memory| memory.resident, None),
+        (RESIDENT, |memory| memory.resident, None),
     ] {
         lines.push(line(
             "memory",

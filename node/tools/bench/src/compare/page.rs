@@ -1,0 +1,180 @@
+//! The result of a comparison for a page: Markdown tables, and a chart of the ratios as SVG.
+
+use super::show::short;
+use super::verdict::{
+    ANONYMOUS, CPU, CPU_AT_RATE, Line, P50, P50_AT_RATE, P99, P99_AT_RATE, RESIDENT, THROUGHPUT,
+    WRITTEN,
+};
+
+/// Each table has a title and the figures of its columns.
+const TABLES: [(&str, &[&str]); 3] = [
+    ("At full load", &[CPU, THROUGHPUT, P50, P99, WRITTEN]),
+    ("At a fixed rate", &[CPU_AT_RATE, P50_AT_RATE, P99_AT_RATE]),
+    ("Memory of a member", &[ANONYMOUS, RESIDENT]),
+];
+
+/// The figures in the chart, with their colours and legends. Lower is better for all of them.
+const BARS: [(&str, &str, &str); 3] = [
+    (CPU, "#1f6fb2", "CPU at full load"),
+    (CPU_AT_RATE, "#e08a1e", "CPU at a fixed rate"),
+    (ANONYMOUS, "#5a9e5a", "anonymous memory"),
+];
+
+// Positions and sizes in the chart, in pixels.
+const WIDTH: f64 = 680.0;
+const BARS_LEFT: f64 = 110.0;
+const BARS_TOP: f64 = 72.0;
+const BAR_LENGTH_MAX: f64 = 500.0;
+const BAR_HEIGHT: f64 = 15.0;
+const ROW_GAP: f64 = 8.0;
+const LEGEND_ENTRY_WIDTH: f64 = 165.0;
+
+/// The medians of both programs and their ratios, with one line for each row.
+pub(crate) fn tables(machine: &[(&str, String)], rounds: usize, lines: &[Line]) -> String {
+    let machine = machine
+        .iter()
+        .map(|(name, value)| format!("{name} {value}"));
+    let mut text = format!(
+        "Machine: {}.\nEach cell shows etcd → Quorate (ratio), as medians of {rounds} round(s).\n",
+        machine.collect::<Vec<_>>().join(", ")
+    );
+    for (title, figures) in TABLES {
+        let mut body = String::new();
+        for row in lines.chunk_by(|a, b| a.row == b.row) {
+            let cells = figures.iter().filter_map(|figure| find(row, figure));
+            let cells: Vec<String> = cells.map(cell).collect();
+            if cells.len() == figures.len() {
+                body += &format!("| `{}` | {} |\n", row[0].row, cells.join(" | "));
+            }
+        }
+        if !body.is_empty() {
+            let (names, rule) = (figures.join(" | "), "---|".repeat(figures.len()));
+            text += &format!("\n### {title}\n\n| row | {names} |\n|---|{rule}\n{body}");
+        }
+    }
+    text
+}
+
+fn find<'a>(row: &'a [Line], figure: &str) -> Option<&'a Line> {
+    row.iter().find(|line| line.figure == figure)
+}
+
+fn cell(line: &Line) -> String {
+    let (etcd, quorate) = (short(line.etcd.median), short(line.quorate.median));
+    format!("{etcd} → {quorate} ({:.2}x)", line.ratio)
+}
+
+/// A horizontal bar for each ratio of CPU time or memory, and a line at etcd's value.
+pub(crate) fn chart(lines: &[Line]) -> String {
+    // A short load can cost etcd less than one tick of the CPU clock, which gives no ratio.
+    let shown =
+        |line: &&Line| line.ratio.is_finite() && BARS.iter().any(|bar| bar.0 == line.figure);
+    let ratios = lines.iter().filter(shown).map(|line| line.ratio);
+    let length_of_etcd = BAR_LENGTH_MAX / ratios.fold(1.0, f64::max);
+
+    let title = "Quorate's cost per operation and its memory, relative to etcd (shorter is better)";
+    let mut body = label(BARS_LEFT, 20.0, "start", title);
+    let mut x = BARS_LEFT;
+    for (_, colour, legend) in BARS {
+        body += &rectangle(x, 31.0, BAR_HEIGHT, colour);
+        body += &label(x + 20.0, 43.0, "start", legend);
+        x += LEGEND_ENTRY_WIDTH;
+    }
+    let mut y = BARS_TOP;
+    for row in lines.chunk_by(|a, b| a.row == b.row) {
+        body += &label(BARS_LEFT - 8.0, y + 12.0, "end", row[0].row);
+        for (figure, colour, _) in BARS {
+            let Some(line) = find(row, figure).filter(shown) else {
+                continue;
+            };
+            let length = line.ratio * length_of_etcd;
+            let ratio = format!("{:.2}x", line.ratio);
+            body += &rectangle(BARS_LEFT, y, length, colour);
+            body += &label(BARS_LEFT + length + 5.0, y + 12.0, "start", &ratio);
+            y += BAR_HEIGHT;
+        }
+        y += ROW_GAP;
+    }
+    let etcd = BARS_LEFT + length_of_etcd;
+    body += &label(etcd, BARS_TOP - 6.0, "middle", "etcd");
+    format!(
+        r##"<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y}" font-family="sans-serif" font-size="13" role="img">
+<title>{title}</title>
+<rect width="100%" height="100%" fill="#fff"/>
+<path d="M{etcd:.0} {BARS_TOP}V{y}" stroke="#555" stroke-dasharray="4 3"/>
+{body}</svg>
+"##
+    )
+}
+
+fn rectangle(x: f64, y: f64, width: f64, colour: &str) -> String {
+    let height = BAR_HEIGHT - 1.0;
+    format!(
+        "<rect x=\"{x}\" y=\"{y}\" width=\"{width:.0}\" height=\"{height}\" fill=\"{colour}\"/>\n"
+    )
+}
+
+/// `text` is one of this program's constants or a number, and needs no escaping.
+fn label(x: f64, y: f64, anchor: &str, text: &str) -> String {
+    format!("<text x=\"{x:.0}\" y=\"{y}\" text-anchor=\"{anchor}\">{text}</text>\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::verdict::{Spread, Verdict};
+    use super::*;
+
+    fn line(row: &'static str, figure: &'static str, etcd: f64, quorate: f64) -> Line {
+        Line {
+            row,
+            figure,
+            etcd: Spread::of(vec![etcd]),
+            quorate: Spread::of(vec![quorate]),
+            ratio: quorate / etcd,
+            bound: None,
+            verdict: Verdict::None,
+        }
+    }
+
+    #[test]
+    fn a_table_has_only_the_rows_that_were_measured_for_it() {
+        let lines = [
+            line("put", CPU_AT_RATE, 170.0, 85.0),
+            line("put", P50_AT_RATE, 36.4, 1.6),
+            line("put", P99_AT_RATE, 126.0, 63.0),
+            line("put-one", CPU, 1000.0, 500.0),
+        ];
+        let expected = "\
+Machine: cores 2, disk ext4.
+Each cell shows etcd → Quorate (ratio), as medians of 3 round(s).
+
+### At a fixed rate
+
+| row | CPU µs/op at 70 % | p50 ms at 70 % | p99 ms at 70 % |
+|---|---|---|---|
+| `put` | 170 → 85.0 (0.50x) | 36.4 → 1.60 (0.04x) | 126 → 63.0 (0.50x) |
+";
+        let machine = [("cores", "2".to_owned()), ("disk", "ext4".to_owned())];
+        assert_eq!(tables(&machine, 3, &lines), expected);
+    }
+
+    #[test]
+    fn the_bars_are_as_long_as_the_ratios_and_fit_into_the_chart() {
+        let svg = chart(&[
+            line("put", CPU, 100.0, 25.0),
+            line("put", THROUGHPUT, 1.0, 50.0),
+            line("put", CPU_AT_RATE, 100.0, 200.0),
+            line("range-s", CPU, 0.0, 1.0),
+        ]);
+        assert!(
+            svg.contains(r##"width="62" height="14" fill="#1f6fb2""##),
+            "{svg}"
+        );
+        assert!(
+            svg.contains(r##"width="500" height="14" fill="#e08a1e""##),
+            "{svg}"
+        );
+        assert!(svg.contains("M360 72V"), "{svg}");
+        assert!(!svg.contains("50.00x") && !svg.contains("inf"), "{svg}");
+    }
+}
