@@ -5,7 +5,7 @@
 #   docker buildx build --platform linux/amd64,linux/arm64 -f images/quorate.Containerfile .
 #
 # `make images` builds the same content without such a tool, and a test compares the configurations of both images.
-# This file itself has never been built; see the README.
+# A test compares this file with `make images`; no test builds it.
 # With --platform each architecture is compiled on its own (natively or under emulation); nothing is cross-compiled.
 #
 # For a reproducible build, name both base images by digest:
@@ -13,7 +13,9 @@
 
 ARG BUILDER=docker.io/library/rust:1.95.0-bookworm
 # glibc, libgcc, CA certificates, and the user 65532; no shell.
-ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
+ARG GROUND=gcr.io/distroless/cc-debian12:nonroot
+# The base image can be set under either name.
+ARG BASE_IMAGE=${GROUND}
 
 FROM ${BUILDER} AS build
 # Use the compiler of the image; with rust-toolchain.toml, rustup would also download rustfmt and clippy.
