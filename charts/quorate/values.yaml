@@ -33,7 +33,7 @@ storage:
 tls:
   enabled: false
 
-# Users, roles and authentication; it requires TLS. See docs/tls.md.
+# Users, roles and authentication; it requires TLS. See docs/users.md.
 auth:
   enabled: false
 

@@ -1,6 +1,6 @@
 //! Every method, for each kind of caller, on a member that is healthy, a learner, cut off, restarted
 //! or joining. Nothing succeeds on Quorate that etcd refuses, except for the calls that
-//! `docs/operations.md` lists.
+//! `docs/auth.md` lists.
 //!
 //! A member is cut off before users or roles change. The calls begin while it has the old ones, and
 //! those that wait continue when it is connected again.
@@ -160,12 +160,12 @@ fn compare(change: Change) {
     assert_eq!(quorate.cut_off[&old], Verdict::Succeeded);
 }
 
-const STARTING: &str = "#### After a start";
-const OWN_STATE: &str = "#### On a member that is cut off";
+const STARTING: &str = "### After a start";
+const OWN_STATE: &str = "### On a member that is cut off";
 
 /// The methods in the table below a heading of the manual.
 fn documented(heading: &str) -> BTreeSet<String> {
-    let rows = crate::documented::table("operations.md", heading);
+    let rows = crate::documented::table("auth.md", heading);
     let names = rows.iter().flat_map(|row| row[0].split(", "));
     let names = names.map(|name| name.replace('`', ""));
     names

@@ -1,4 +1,5 @@
-//! Runs the commands of docs/operations.md in its order.
+//! Runs the commands of docs/operations.md, docs/replace-members.md and docs/quorum-loss.md on one
+//! cluster.
 
 mod guides;
 
@@ -7,19 +8,35 @@ use crate::operator::{Operator, Options};
 use crate::plugin::User;
 use crate::world::{World, whole, world};
 
-const PAGE: &str = include_str!("../../../../docs/operations.md");
+const PAGES: [&str; 3] = [
+    include_str!("../../../../docs/operations.md"),
+    include_str!("../../../../docs/replace-members.md"),
+    include_str!("../../../../docs/quorum-loss.md"),
+];
+
+/// Headings of the blocks that are run, in this order.
+const ORDER: [&str; 7] = [
+    "Create",
+    "Scale",
+    "Replace a healthy member",
+    "Upgrade and change options",
+    "Hibernate and wake",
+    RECOVER,
+    "Delete and adopt",
+];
 
 /// The start of a block of commands, and the mark of a block that the test runs.
 const COMMANDS: &str = "```sh\n";
 const RUN: &str = "<!-- run -->\n";
 
 /// Headings of the blocks that are also run in short runs; the first one creates the cluster.
-const SHORT: [&str; 3] = ["Create", "Replace a member", "Delete and adopt"];
+const SHORT: [&str; 3] = ["Create", "Replace a healthy member", "Delete and adopt"];
 
-/// The blocks of commands with their heading, in order, and whether they have the mark.
+/// The blocks of commands under the headings of [`ORDER`], in that order, each with its heading and
+/// whether it has the mark.
 fn blocks() -> Vec<(&'static str, &'static str, bool)> {
     let mut all = Vec::new();
-    for section in PAGE.split("\n## ").skip(1) {
+    for section in PAGES.iter().flat_map(|page| page.split("\n## ").skip(1)) {
         let (heading, text) = section
             .split_once('\n')
             .expect("a heading ends with a newline");
@@ -31,6 +48,8 @@ fn blocks() -> Vec<(&'static str, &'static str, bool)> {
             before = after;
         }
     }
+    all.retain(|(heading, ..)| ORDER.contains(heading));
+    all.sort_by_key(|(heading, ..)| ORDER.iter().position(|other| other == heading));
     all
 }
 
@@ -146,7 +165,7 @@ fn the_commands_of_the_operations_page_work() {
     };
     let all = blocks();
     let marked = all.iter().filter(|(_, _, run)| *run).count();
-    let marks = PAGE.matches(RUN).count();
+    let marks = PAGES.concat().matches(RUN).count();
     assert!(
         marked >= 7 && marked == marks,
         "{marks} marks, {marked} blocks"
@@ -169,7 +188,7 @@ fn the_commands_of_the_operations_page_work() {
         let next = documented.cluster.status()["nextMember"].clone();
         let output = documented.run(block, "");
         match heading {
-            "Replace a member" => assert!(
+            "Replace a healthy member" => assert!(
                 !output.contains("orders-1 ") && output.contains(&format!("orders-{next}")),
                 "{output}"
             ),

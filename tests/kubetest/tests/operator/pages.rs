@@ -20,7 +20,8 @@ use crate::plugin::User;
 use crate::world::{World, workspace};
 
 pub(crate) struct Page {
-    file: &'static str,
+    /// The names of the files, for messages.
+    file: String,
     /// The blocks that were not run yet, in order, each with the last heading above it.
     blocks: Vec<(String, String)>,
     user: User,
@@ -29,8 +30,7 @@ pub(crate) struct Page {
 
 impl Page {
     /// Reads `docs/<file>`. `namespace` is the current namespace of kubectl and helm.
-    pub(crate) fn open(world: &World, namespace: &str, file: &'static str) -> Self {
-        let text = fs::read_to_string(workspace().join("docs").join(file));
+    pub(crate) fn open(world: &World, namespace: &str, file: &str) -> Self {
         let dir = world.dir().join(format!("page-{namespace}"));
         fs::create_dir_all(&dir).expect("the test directory is writable");
         fs::write(dir.join(".variables"), "").expect("the test directory is writable");
@@ -39,11 +39,18 @@ impl Page {
                 .expect("the test directory is writable");
         }
         Self {
-            file,
-            blocks: blocks(&text.expect("the page exists")),
+            file: file.to_owned(),
+            blocks: blocks(&read(file)),
             user: User::of(world, namespace),
             dir,
         }
+    }
+
+    /// Adds the blocks of `docs/<file>`, for a page that continues in the same terminal.
+    pub(crate) fn and(mut self, file: &str) -> Self {
+        self.blocks.extend(blocks(&read(file)));
+        self.file = format!("{} and {file}", self.file);
+        self
     }
 
     /// Replaces text in the remaining blocks, for what differs in a test: Services have no
@@ -78,7 +85,7 @@ impl Page {
         let output = self.user.shell("bash", &script, "");
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let file = self.file;
+        let file = &self.file;
         assert!(
             output.status.success(),
             "{file}:\n{commands}\n{stdout}{stderr}"
@@ -102,6 +109,10 @@ impl Page {
         let Self { file, blocks, .. } = self;
         assert!(blocks.is_empty(), "not run in {file}: {blocks:#?}");
     }
+}
+
+fn read(file: &str) -> String {
+    fs::read_to_string(workspace().join("docs").join(file)).expect("the page exists")
 }
 
 /// The `sh` blocks of a Markdown text, each with the last heading above it.

@@ -444,9 +444,8 @@ fn a_new_cluster_with_tls_accepts_only_clients_with_its_certificate() {
         return;
     };
     let cluster = Cluster::planned(world, "tls");
-    // The example of the README.
-    let readme = std::fs::read_to_string(crate::world::workspace().join("README.md")).unwrap();
-    let example = readme.split("YAML\n").nth(1).unwrap();
+    let guide = include_str!("../../../../docs/kubernetes.md");
+    let example = guide.split("YAML\n").nth(1).unwrap();
     let mut spec = serde_yaml::from_str::<serde_json::Value>(example).unwrap()["spec"].take();
     spec["tls"]["extraNames"] = tls_of(&cluster, &json!({}))["extraNames"].take();
     spec["membership"] = json!({"minHealthySeconds": 0});

@@ -113,12 +113,12 @@ fn the_check_rejects_a_bootstrap_while_members_or_volumes_exist() {
     );
 }
 
-/// In docs/operations.md, `<!-- steps: scale/from_three_to_five -->` stands before a block that
-/// shows the output of that scenario.
+/// In docs/reference/planner-traces.md, `<!-- steps: scale/from_three_to_five -->` stands before a
+/// block that shows the output of that scenario.
 #[test]
 fn listings_in_the_documentation_match_the_scenarios() {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = crate_dir.join("../../../docs/operations.md");
+    let page = crate_dir.join("../../../docs/reference/planner-traces.md");
     let text = std::fs::read_to_string(&page).unwrap();
     let mut updated = String::new();
     let mut lines = text.split_inclusive('\n');
@@ -147,12 +147,12 @@ fn listings_in_the_documentation_match_the_scenarios() {
     }
 }
 
-/// docs/operations.md explains the reasons by name.
+/// docs/troubleshooting.md explains the reasons by name.
 #[test]
 fn the_documentation_explains_the_planners_reasons() {
-    let page = include_str!("../../../../../docs/operations.md");
+    let page = include_str!("../../../../../docs/troubleshooting.md");
     let source = include_str!("../../src/waiting.rs");
-    let (_, table) = page.split_once("## When it waits").unwrap();
+    let (_, table) = page.split_once("## The operator waits").unwrap();
     let (table, _) = table.split_once("\n## ").unwrap();
     let rows = table.lines().filter_map(|line| line.strip_prefix("| `"));
     let reasons: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();

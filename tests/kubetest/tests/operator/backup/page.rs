@@ -1,4 +1,5 @@
-//! Runs the commands of docs/backup.md, and applies the schedule of the README.
+//! Runs the commands of docs/backup.md and docs/restore.md, and applies the schedule of
+//! docs/kubernetes.md.
 
 use serde_json::json;
 
@@ -28,7 +29,9 @@ fn the_commands_of_the_page_work() {
     let mut cluster = Cluster::planned(world, "shop");
     cluster.name = "orders".to_owned();
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let mut page = Page::open(world, &cluster.ns.name, "backup.md");
+    let mut page = Page::open(world, &cluster.ns.name, "backup.md").and("restore.md");
+    // Without the pause, the restore of a point in time has to wait for the next upload.
+    page.replace("sleep 10", "true");
     page.replace(ENDPOINT, &s3.url);
     let manifest = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateCluster",
         "metadata": {"name": "orders"}, "spec": spec(1)});
@@ -57,7 +60,7 @@ fn the_commands_of_the_page_work() {
     assert_contains(&run(&mut page, "Back up to a volume"), "pvc://backups/");
     page.shell("etcdctl put second 2");
     assert_contains(
-        &run(&mut page, "Restore"),
+        &run(&mut page, "Restore a backup"),
         "restored revision 2, the state at 2",
     );
     assert_eq!(keys("copy-0"), ["first"]);
@@ -81,8 +84,8 @@ fn the_commands_of_the_page_work() {
     assert!(s3.files("before-upgrade").is_empty());
     assert_contains(&run(&mut page, "When something fails"), "create the bucket");
 
-    let readme = std::fs::read_to_string(workspace().join("README.md")).unwrap();
-    let mut blocks = readme
+    let guide = std::fs::read_to_string(workspace().join("docs/kubernetes.md")).unwrap();
+    let mut blocks = guide
         .split("```")
         .filter_map(|block| block.strip_prefix("yaml\n"));
     let schedule = blocks

@@ -1,4 +1,4 @@
-//! The commands of docs/tls.md, with the controllers of cert-manager.
+//! The commands of docs/tls.md and docs/users.md, with the controllers of cert-manager.
 
 use std::process::{Child, Command, Stdio};
 
@@ -58,7 +58,7 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
     cluster.name = "orders".to_owned();
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let _cert_manager = CertManager::start(world, &cluster.ns.name);
-    let mut page = Page::open(world, &cluster.ns.name, "tls.md");
+    let mut page = Page::open(world, &cluster.ns.name, "tls.md").and("users.md");
     // A new authority is used after 12 seconds, and the operator renews certificates after 80.
     let tls = tls_of(&cluster, &json!({"duration": "2m"}));
     page.replace("tls:\n    enabled: true", &format!("tls: {tls}"));
@@ -69,7 +69,7 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
     page.run("Create a cluster");
     page.replace("127.0.0.1", &cluster.address("orders-0"));
     assert_eq!(page.run("Connect"), "OK\n");
-    let output = page.run("Users and roles");
+    let output = page.run("Add a user");
     assert!(output.ends_with("OK\nnot permitted\n"), "{output}");
     let users = page.run("Passwords");
     assert_eq!(users, "orders-client\nquorate-operator\nroot\nshop\n");
