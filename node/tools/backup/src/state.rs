@@ -138,7 +138,7 @@ mod tests {
         }
     }
 
-    /// The number is stored in archives, and follows from `docs/formats.md`.
+    /// The number is stored in archives, and follows from `docs/backup-format.md`.
     #[test]
     fn the_sum_is_that_of_the_format() {
         assert_eq!(

@@ -23,6 +23,23 @@ pub(crate) fn table(document: &str, heading: &str) -> Vec<Row> {
     .collect()
 }
 
+/// The rows of [`table`], once for each test case, with the name of the case as the first cell.
+///
+/// The first cell of the document names the cases, separated by `; or `. If it ends with an HTML
+/// comment, the names are in the comment, and the text before it is only for the reader.
+pub(crate) fn cases(document: &str, heading: &str) -> Vec<Row> {
+    table(document, heading).iter().flat_map(cases_of).collect()
+}
+
+fn cases_of(row: &Row) -> Vec<Row> {
+    let names = match row[0].split_once("<!-- ") {
+        Some((_, comment)) => comment.trim_end_matches(" -->"),
+        None => row[0].as_str(),
+    };
+    let case = |name: &str| [&[name.to_owned()], &row[1..]].concat();
+    names.split("; or ").map(case).collect()
+}
+
 /// Removes the backticks of a cell that consists of code.
 fn plain(cell: &str) -> &str {
     let between = |mark| cell.strip_prefix(mark)?.strip_suffix(mark);
@@ -51,6 +68,15 @@ pub(crate) fn matches(text: &str, pattern: &str) -> bool {
         rest = &rest[at + part.len()..];
     }
     rest.ends_with(last)
+}
+
+#[test]
+fn a_row_stands_for_each_of_its_cases() {
+    let cases = |first: &str| cases_of(&vec![first.to_owned(), "text".to_owned()]);
+    assert_eq!(cases("a"), [["a", "text"]]);
+    for first in ["a; or b", "prose <!-- a; or b -->"] {
+        assert_eq!(cases(first), [["a", "text"], ["b", "text"]], "{first}");
+    }
 }
 
 #[test]

@@ -25,6 +25,10 @@ const UNUSED_URL: &str = "http://127.0.0.1:1";
 
 const REASONS: &str = "### The reason behind etcd's texts";
 
+/// The heading of the table of errors. Its cases `situation: step` are those of `table.rs`; the
+/// others are those of `calls.rs`.
+const REFUSALS: &str = "## What is refused, and what to do";
+
 const NOT_ENOUGH_STARTED: &str =
     "etcdserver: re-configuration failed due to not enough started members";
 
@@ -74,11 +78,11 @@ fn check_documented(error: &str, situation: &str) -> Result<(), String> {
     let error = error
         .rsplit_once(" desc = ")
         .map_or(error, |(_, text)| text);
-    check_documented_below(calls::HEADING, error, situation)
+    check_documented_below(REFUSALS, error, situation)
 }
 
 fn check_documented_below(heading: &str, error: &str, situation: &str) -> Result<(), String> {
-    let rows = crate::documented::table("membership.md", heading);
+    let rows = crate::documented::cases("membership.md", heading);
     let row = rows.iter().find(|row| row[0] == situation);
     let row = row.unwrap_or_else(|| panic!("{situation:?} is not in the document"));
     if crate::documented::matches(error, &row[1]) {

@@ -1,7 +1,7 @@
 //! Starts that must fail: the member reports the reason and writes nothing.
 //!
-//! `docs/membership.md` lists all cases. Each row there must be produced here by the real program,
-//! with the documented text, and each case here must have its row there.
+//! `docs/start-errors.md` lists all cases. Each row there must be produced here by the real
+//! program, with the documented text, and each case here must have its row there.
 
 mod discovery;
 pub(crate) mod dns;
@@ -23,7 +23,14 @@ use crate::documented;
 
 const MISSING: &str = "etcdctl is missing; run `make tools`";
 
-const HEADING: &str = "## Members that may not start";
+const PAGE: &str = "start-errors.md";
+const DISKS: &str = "## Directories and disks";
+const HEADINGS: &[&str] = &[
+    "## Names and URLs",
+    DISKS,
+    "## Joining a cluster",
+    "## A member that has run before",
+];
 
 /// The user `nobody`.
 const NOBODY: u32 = 65_534;
@@ -47,13 +54,14 @@ fn promise_12_every_failed_start_reports_the_documented_error_and_writes_nothing
         });
         groups.map(|group| group.join().expect("the cases finish"))
     });
-    compare_with_document(HEADING, outputs.into_iter().flatten().collect());
+    compare_with_document(HEADINGS, outputs.into_iter().flatten().collect());
 }
 
-/// Compares the outputs with the table after a heading of `docs/membership.md`.
-fn compare_with_document(heading: &str, mut outputs: Outputs) {
+/// Compares the outputs with the tables after these headings of the page.
+fn compare_with_document(headings: &[&str], mut outputs: Outputs) {
     let mut problems = Vec::new();
-    for row in documented::table("membership.md", heading) {
+    let cases = |heading: &&str| documented::cases(PAGE, heading);
+    for row in headings.iter().flat_map(cases) {
         let [situation, pattern, remedy] = &row[..] else {
             panic!("three cells are expected: {row:?}");
         };
@@ -342,7 +350,7 @@ fn directories(outputs: &mut Outputs) {
             "a tmpfs cannot be mounted here; run as root",
         );
         for case in [full, other_user, read_only] {
-            let row = documented::table("membership.md", HEADING);
+            let row = documented::cases(PAGE, DISKS);
             let row = row
                 .into_iter()
                 .find(|row| row[0] == case)

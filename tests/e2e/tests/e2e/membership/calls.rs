@@ -10,10 +10,8 @@ use testkit::{Cluster, Kind, Spec, report_skipped_test};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use super::{MISSING, UNUSED_URL, wait_connected};
+use super::{MISSING, REFUSALS, UNUSED_URL, wait_connected};
 use crate::documented;
-
-pub(super) const HEADING: &str = "### Invalid calls, and calls at the wrong moment";
 
 /// Row of the document: another client was faster.
 const ADDED_BY_ANOTHER: &str = "add a member that another caller has just added";
@@ -63,7 +61,8 @@ fn invalid_calls_return_the_errors_of_etcd() {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     let (etcd, quorate) = runtime.block_on(async { (calls(&etcd).await, calls(&quorate).await) });
     let mut differences = Vec::new();
-    let rows = documented::table("membership.md", HEADING);
+    let mut rows = documented::cases("membership.md", REFUSALS);
+    rows.retain(|row| !row[0].contains(": "));
     for (situation, result) in &quorate {
         let row = rows.iter().find(|row| row[0] == *situation);
         let Some(row) = row else {
@@ -170,7 +169,7 @@ async fn calls(cluster: &Cluster) -> BTreeMap<&'static str, String> {
         .await
         .expect("the learner is added");
     seen.insert(
-        "more learners than `--max-learners`",
+        "more learners than the limit",
         result_text(add(&mut client, "http://127.0.0.1:4").await),
     );
     if cluster.members[0].kind == Kind::Quorate {

@@ -569,7 +569,7 @@ type Observed = (&'static str, Step, String);
 /// it, and that every error of Quorate is documented, either for its situation or for the same
 /// change in another one.
 fn undocumented(observed: &[Observed], long: bool) -> Vec<String> {
-    let rows = documented::table("membership.md", "## What is refused, and what to do");
+    let rows = documented_steps();
     let mut problems = Vec::new();
     for row in &rows {
         let [situation, step, pattern, remedy] = &row[..] else {
@@ -607,6 +607,16 @@ fn undocumented(observed: &[Observed], long: bool) -> Vec<String> {
         }
     }
     problems
+}
+
+/// The documented cases `situation: step`, as situation, step, answer and remedy.
+fn documented_steps() -> Vec<documented::Row> {
+    let cases = documented::cases("membership.md", super::REFUSALS);
+    let steps = cases.iter().filter_map(|case| {
+        let (situation, step) = case[0].split_once(": ")?;
+        Some([&[situation.to_owned(), step.to_owned()], &case[1..]].concat())
+    });
+    steps.collect()
 }
 
 fn observed_for_row<'a>(observed: &'a [Observed], row: &documented::Row) -> Vec<&'a Observed> {
