@@ -7,14 +7,7 @@ use super::files::sources;
 use crate::{Result, paths};
 
 /// Documents with tables whose last column names the tests that verify the row.
-const TABLES_OF_TESTS: &[&str] = &[
-    "docs/promises.md",
-    "docs/acceptance.md",
-    "docs/known-differences.md",
-];
-
-/// The scenarios of the planner, which these tables name by their paths below this folder.
-const SCENARIOS: &str = "operator/crates/planner/testdata";
+const TABLES_OF_TESTS: &[&str] = &["docs/known-differences.md", "tests/requirements.md"];
 
 /// Each row of these tables names at least one test, and these tests exist.
 pub(super) fn check() -> Result<Vec<String>> {
@@ -30,10 +23,7 @@ pub(super) fn check() -> Result<Vec<String>> {
             if names.is_empty() {
                 problems.push(format!("{document}:{line}: the row names no test"));
             }
-            let is_scenario = |name: &str| paths::workspace().join(SCENARIOS).join(name).is_file();
-            let missing = names
-                .into_iter()
-                .filter(|name| !tests.contains(name) && !is_scenario(name));
+            let missing = names.into_iter().filter(|name| !tests.contains(name));
             problems.extend(
                 missing.map(|name| format!("{document}:{line}: the test {name} does not exist")),
             );
@@ -68,31 +58,26 @@ fn tests_in(text: &str) -> Vec<String> {
     found
 }
 
-/// The rows of all tables: the line number, and the test names in the last cell. "The same" stands
-/// for the tests of the row above.
+/// The rows of all tables: the line number, and the test names in the last cell. If that cell has
+/// an HTML comment, which hides the names from users, only the comment counts.
 fn tests_named_in(text: &str) -> Vec<(usize, Vec<String>)> {
-    let mut above = Vec::new();
-    let rows = text.lines().enumerate().filter_map(|(at, line)| {
-        let cells = line.strip_prefix('|')?.strip_suffix('|')?;
-        let last = cells.rsplit(" | ").next()?;
-        Some((at + 1, cells, last))
-    });
-    rows.filter(|(_, cells, last)| !cells.starts_with("--") && !last.trim().starts_with("test"))
-        .map(|(line, _, last)| {
-            let quoted = last.split('`').skip(1).step_by(2);
-            let is_name = |word: &&str| {
-                let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-                let is_path = word.rsplit_once('.').is_some_and(|(_, end)| end == "txt");
-                word.contains('_') && (is_path || word.chars().all(plain))
-            };
-            let mut names: Vec<String> = quoted.filter(is_name).map(str::to_owned).collect();
-            if last.trim().starts_with("the same") {
-                names.append(&mut above);
-            }
-            above.clone_from(&names);
-            (line, names)
-        })
-        .collect()
+    let is_name = |word: &&str| {
+        let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+        word.contains('_') && word.chars().all(plain)
+    };
+    let mut rows = Vec::new();
+    for (at, line) in text.lines().enumerate() {
+        if line.starts_with("|--") {
+            // The row before was the header.
+            rows.pop();
+        } else if line.starts_with('|') {
+            let last = line.rsplit_once(" | ").map_or(line, |(_, last)| last);
+            let last = last.split_once("<!--").map_or(last, |(_, comment)| comment);
+            let names = last.split('`').skip(1).step_by(2).filter(is_name);
+            rows.push((at + 1, names.map(str::to_owned).collect()));
+        }
+    }
+    rows
 }
 
 #[cfg(test)]
@@ -103,15 +88,13 @@ mod tests {
     fn test_names_are_found_in_code_and_in_tables() {
         let code = "#[test]\nfn one() {\n    fn inner() {}\n}\n#[tokio::test(flavor = \"multi_thread\")]\n#[cfg(unix)]\nasync fn two() {}\nfn three() {}\n";
         assert_eq!(tests_in(code), ["one", "two"]);
-        let table = "| | what | tests |\n|---|---|---|\n| 1 | `not_here` | `one_test`, `two_tests` (`boot.rs`, `QUORATE_X=1`) |\n| 2 | x | none |\n| 3 | y | the same |\n| 4 | y | `a_test` |\n| 5 | y | the same; `b_test` |\ntext `of_none`\n";
+        let table = "| | what | tests |\n|---|---|---|\n| 1 | `not_here` | `one_test`, `two_tests` (`boot.rs`, `QUORATE_X=1`) |\n| 2 | x | none |\n| 3 | y | `a_metric` <!-- `a_test` --> |\ntext `of_none`\n";
         assert_eq!(
             tests_named_in(table),
             [
                 (3, vec!["one_test".to_owned(), "two_tests".to_owned()]),
                 (4, vec![]),
-                (5, vec![]),
-                (6, vec!["a_test".to_owned()]),
-                (7, vec!["b_test".to_owned(), "a_test".to_owned()]),
+                (5, vec!["a_test".to_owned()]),
             ]
         );
     }
