@@ -1,10 +1,55 @@
-//! The first voters of a new cluster.
+//! The state with which a node starts: the checks of the recovered log, and the first voters of a
+//! new cluster.
 
 use raftpb::conf::Change;
-use raftpb::{ConfState, Entry, EntryType};
+use raftpb::{ConfState, Entry, EntryType, HardState};
+
+use crate::Error;
+use crate::turn::Recovered;
 
 /// The term of the entries that a bootstrap writes, as in etcd.
 const BOOTSTRAP_TERM: u64 = 1;
+
+/// Checks the recovered state, and returns the initial hard state.
+pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error> {
+    let mut index = recovered.snapshot_index;
+    let mut term = recovered.snapshot_term;
+    for entry in &recovered.entries {
+        if entry.index != index + 1 || entry.term < term {
+            return Err(Error::LogGap {
+                index: entry.index,
+                term: entry.term,
+                after_index: index,
+                after_term: term,
+            });
+        }
+        (index, term) = (entry.index, entry.term);
+    }
+    if recovered.applied < recovered.snapshot_index {
+        return Err(Error::AppliedBeforeLog {
+            applied: recovered.applied,
+            snapshot_index: recovered.snapshot_index,
+        });
+    }
+    let mut hard_state = recovered.hard_state;
+    // After a crash the database may be ahead of the last commit index that was synced. All applied
+    // entries were committed.
+    hard_state.commit = hard_state.commit.max(recovered.applied);
+    if hard_state.commit > index {
+        return Err(Error::LogEndsEarly {
+            last_index: index,
+            committed: recovered.hard_state.commit,
+            applied: recovered.applied,
+        });
+    }
+    // A torn write can leave entries of a term without the hard state that followed them. No
+    // message that depends on this write was sent, so this member has not voted in that term.
+    if hard_state.term < term {
+        hard_state.term = term;
+        hard_state.vote = 0;
+    }
+    Ok(hard_state)
+}
 
 /// Returns the voters that the bootstrap wrote at the beginning of the log. raft-rs needs them
 /// before the entries are applied, because a member that is not a voter does not campaign. Applying

@@ -17,18 +17,27 @@
 //!     └─────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
+//! `node.rs` runs the steps of a turn. These parts keep their own state, receive raft-rs as an
+//! argument, and do not use the node:
+//!
+//! ```text
+//!   own proposals ────────▶ proposals.rs ──┐               ┌──▶ writes.rs ────▶ persist, messages
+//!   proposals of peers ───▶ forwarded.rs ──┼──▶ raft-rs ───┤
+//!   reads ────────────────▶ reads.rs ──────┘               └──▶ delivery.rs ──▶ committed
+//! ```
+//!
 //! The implementation is raft-rs 0.7; the interface has etcd's types and etcd's behaviour. This
 //! crate adds:
 //!
 //! * **Admission check** (`admit.rs`). raft-rs panics on many messages that a peer can send. Every
 //!   message is checked before `step`, and rejected with a reason if it is invalid.
-//! * **Messages that depend on the disk.** A follower's response is sent only when the entries that
-//!   it acknowledges are durable. The response is released here and not by the WAL writer, so that
-//!   raft learns first that they are durable. There are two differences from raft-rs. A response to
-//!   a heartbeat is sent as soon as term and vote are durable. A leader sends nothing until its
-//!   vote for itself is durable: as the only voter of a cluster with learners, raft-rs would lead a
-//!   term that is lost in a crash. While a write is pending, this member does not campaign and
-//!   ignores votes.
+//! * **Messages that depend on the disk** (`writes.rs`). A follower's response is sent only when
+//!   the entries that it acknowledges are durable. The response is released here and not by the WAL
+//!   writer, so that raft learns first that they are durable. There are two differences from
+//!   raft-rs. A response to a heartbeat is sent as soon as term and vote are durable. A leader
+//!   sends nothing until its vote for itself is durable: as the only voter of a cluster with
+//!   learners, raft-rs would lead a term that is lost in a crash. While a write is pending, this
+//!   member does not campaign and ignores votes.
 //! * **Linearizable reads** (`reads.rs`): batches of reads, confirmed by raft-rs's heartbeats.
 //! * **Removal.** A leader that applies its own removal steps down in the same turn, but sends the
 //!   commit index for ten more ticks. A removed member votes until the caller stops it
@@ -36,7 +45,8 @@
 //! * **Forwarded proposals** that arrive during a leadership transfer wait for the next leader
 //!   (`forwarded.rs`). raft-rs drops them without informing their senders.
 //! * **Conf changes** are returned for applying only when the commit index that includes them is
-//!   durable. Their results come back in log order, before the applied index that includes them.
+//!   durable (`delivery.rs`). Their results come back in log order, before the applied index that
+//!   includes them.
 //! * **The log in memory** (`log.rs`), which is limited; older entries are read from the WAL when a
 //!   peer needs them.
 //! * **The apply monitor** (`apply_monitor.rs`). A leader that cannot apply committed entries
@@ -54,15 +64,18 @@ mod ack_dedup;
 mod admit;
 mod apply_monitor;
 mod bootstrap;
+mod delivery;
 mod forwarded;
 mod log;
 mod logger;
 mod node;
 mod outbox;
+mod proposals;
 mod reads;
 mod removed_leader;
 mod status;
 mod turn;
+mod writes;
 
 pub use admit::{Refusal, check_snapshot};
 pub use log::LOG_BYTES_MAX;

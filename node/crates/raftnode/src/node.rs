@@ -1,36 +1,35 @@
 //! [`RaftNode`]: processes the inputs of a turn and returns the effects.
+//!
+//! [`RaftNode::turn_into`] is the list of the steps. The node owns raft-rs and the parts that the
+//! documentation of this crate lists, and passes each part what it needs. It keeps the steps that
+//! can change the term, the role or the configuration, and those that append to the log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use platform::Rng;
 use raft::eraftpb;
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
-use raftpb::{ConfState, Entry, EntryType, HardState, MemberId, Message, MessageType, Snapshot};
-use raftpb::{conf::Change, convert};
+use raftpb::{ConfState, Entry, MemberId, Message, MessageType, Snapshot, convert};
 
 use crate::ack_dedup::AckDedup;
 use crate::admit::{Refusal, View, admit};
 use crate::apply_monitor::{ApplyMonitor, Decision, Voter};
-use crate::bootstrap::first_conf_state;
+use crate::bootstrap::{check_recovered, first_conf_state};
+use crate::delivery::Delivery;
 use crate::forwarded::Forwarded;
 use crate::log::Log;
 use crate::logger::logger;
 use crate::outbox::coalesce;
-use crate::reads::{Reader, Reads};
-use crate::removed_leader::RemovedLeader;
+use crate::proposals::{Batch, entry_of};
+use crate::reads::Reads;
+use crate::removed_leader::{RemovedLeader, rejects_vote};
 use crate::status::{MemberStatus, Replication, Role, Status};
 use crate::turn::{
     ConfChangeChecker, ConfResult, Config, DropReason, Dropped, Effects, Fetched, Inputs, Payload,
-    Persist, PersistNumber, Proposal, ReadFailure, ReadResult, Recovered, Refused, SoftState, Stop,
+    Persist, PersistNumber, Proposal, ReadFailure, Recovered, Refused, SoftState, Stop,
 };
-use crate::{
-    Error, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, UNCOMMITTED_BYTES_MAX,
-};
-
-/// The context of a message that a follower has forwarded to the leader. The leader only checks
-/// whether it is empty; etcd ignores it.
-const FORWARDED: &[u8] = b"forwarded";
+use crate::writes::Writes;
+use crate::{Error, INFLIGHT_MESSAGES_MAX, MESSAGE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 
 /// The raft state machine of a member; see the documentation of this crate.
 pub struct RaftNode {
@@ -47,39 +46,10 @@ pub struct RaftNode {
     last_state: (u64, StateRole, u64),
     /// The soft state that was last returned.
     reported: SoftState,
-    /// Writes that were returned and are not durable yet, with the messages that depend on them.
-    pending_writes: VecDeque<PendingWrite>,
-    /// The durable term and vote.
-    durable: (u64, u64),
-    /// The durable commit index, see `deliver_committed`.
-    durable_commit: u64,
-    /// The last durable entry that has not been reported to raft-rs yet, see
-    /// [`RaftNode::on_persisted`]; 0 for none.
-    unreported_entry: u64,
-    /// Committed entries that are not delivered yet; the first one is a conf change, see
-    /// `deliver_committed`.
-    undelivered: VecDeque<Entry>,
-    /// The last hard state that was returned for writing.
-    written: HardState,
-    /// Whether the commit index has changed since the last write.
-    commit_unwritten: bool,
+    writes: Writes,
+    delivery: Delivery,
     ack_dedup: AckDedup,
     forwarded: Forwarded,
-    /// Ticks after which a forwarded proposal that waits for a leader is dropped.
-    forwarded_ticks_max: u64,
-    /// The number of the last `Ready`.
-    number: PersistNumber,
-    /// The last index returned in `committed`, or of a snapshot in `install`.
-    delivered: u64,
-    /// The last index that the applier has reported.
-    applied: u64,
-    /// Indexes of the committed conf changes for which the applier has not returned a result.
-    conf_results_pending: VecDeque<u64>,
-    /// Index of the last received snapshot: raft's configuration includes all conf changes up to
-    /// it.
-    conf_base: u64,
-    /// Index of the received snapshot that has not replaced the database yet.
-    installing: Option<u64>,
     reads: Reads,
     /// The tick of the last valid message from each peer.
     contacts: BTreeMap<u64, u64>,
@@ -88,21 +58,6 @@ pub struct RaftNode {
     /// Set if this member was removed, with the index of the conf change.
     removed: Option<(u64, RemovedLeader)>,
     stop_reported: bool,
-}
-
-/// A write that is not durable yet.
-struct PendingWrite {
-    number: PersistNumber,
-    /// False if there was nothing to write: its messages only wait for the writes before it.
-    writes: bool,
-    /// First and last index of its entries.
-    entries: Option<(u64, u64)>,
-    /// Term and vote after this write.
-    hard: (u64, u64),
-    /// The commit index after this write.
-    commit: u64,
-    messages: Vec<Message>,
-    install: Option<Snapshot>,
 }
 
 impl RaftNode {
@@ -179,22 +134,10 @@ impl RaftNode {
                 role: Role::Follower,
                 term: hard_state.term,
             },
-            pending_writes: VecDeque::new(),
-            durable: (hard_state.term, hard_state.vote),
-            durable_commit: hard_state.commit,
-            unreported_entry: 0,
-            undelivered: VecDeque::new(),
-            written: recovered.hard_state,
-            commit_unwritten: false,
+            writes: Writes::new(hard_state, recovered.hard_state),
+            delivery: Delivery::new(applied),
             ack_dedup: AckDedup::default(),
-            forwarded: Forwarded::default(),
-            forwarded_ticks_max: u64::from(read_timeout_ticks),
-            number: 0,
-            delivered: applied,
-            applied,
-            conf_results_pending: VecDeque::new(),
-            conf_base: 0,
-            installing: None,
+            forwarded: Forwarded::new(u64::from(read_timeout_ticks)),
             reads: Reads::new(
                 first_context,
                 u64::from(read_retry_ticks),
@@ -273,7 +216,8 @@ impl RaftNode {
         self.release_forwarded(effects);
         self.propose(&mut inputs.proposals, effects);
         for tag in inputs.reads.drain(..) {
-            self.add_read(tag, effects);
+            self.reads
+                .add_own(tag, self.removed.is_some(), self.now, effects);
         }
         for _ in 0..inputs.ticks {
             self.tick(effects);
@@ -281,10 +225,10 @@ impl RaftNode {
         if inputs.ticks > 0 {
             self.reads.expire(self.now, &mut effects.reads);
         }
-        self.run_reads(effects);
+        self.reads.run(&mut self.raw, self.now, effects);
         self.drain_ready(effects);
         if inputs.ticks > 0 {
-            self.write_commit(effects);
+            self.writes.write_commit(&self.raw.raft, effects);
         }
         let committed = self.raw.raft.raft_log.committed;
         self.ack_dedup
@@ -300,7 +244,7 @@ impl RaftNode {
     /// Returns the last write before a stop: the commit index, if it has not been written.
     pub fn last_write(&mut self) -> Option<Persist> {
         let mut effects = Effects::default();
-        self.write_commit(&mut effects);
+        self.writes.write_commit(&self.raw.raft, &mut effects);
         effects.persist
     }
 
@@ -336,13 +280,13 @@ impl RaftNode {
             leader: member_id(raft.leader_id),
             role: role(raft.state),
             committed: raft.raft_log.committed,
-            applied: self.applied,
+            applied: self.delivery.applied(),
             first_index: raft.raft_log.first_index(),
             last_index: raft.raft_log.last_index(),
             persisted: raft.raft_log.persisted,
             conf_change_pending: self.is_conf_change_pending(),
             transferring_to: raft.lead_transferee.map(MemberId),
-            installing: self.installing.is_some(),
+            installing: self.delivery.is_installing(),
             removed: self.removed.is_some(),
             apply_stalled: self.apply_monitor.is_stalled(),
             log_bytes: self.raw.store().bytes(),
@@ -372,44 +316,12 @@ impl RaftNode {
     // ---- results of the disk and of the applier ----
 
     fn on_persisted(&mut self, number: PersistNumber, effects: &mut Effects) {
-        assert!(
-            number <= self.number,
-            "write {number} reported as durable, but the last one was {}",
-            self.number
-        );
-        let mut last = None;
-        let mut last_entry = self.unreported_entry;
-        while let Some(write) = self.pending_writes.front()
-            && (write.number <= number || !write.writes)
-        {
-            let write = self.pending_writes.pop_front().expect("checked above");
-            last = Some(write.number);
-            last_entry = write.entries.map_or(last_entry, |(_, last)| last);
-            self.durable = write.hard;
-            if write.writes {
-                self.durable_commit = self.durable_commit.max(write.commit);
-            }
-            effects.messages.extend(write.messages);
-            if write.install.is_some() {
-                effects.install = write.install;
-            }
+        if let Some(number) = self.writes.on_persisted(number, effects) {
+            self.raw.on_persist_ready(number);
+            self.on_raft_change();
         }
-        // raft-rs only compares index and term. If two leaders alternated, an entry may have been
-        // overwritten and then written again. Until the last of these writes is durable, the disk
-        // may contain the other entry.
-        let is_rewritten =
-            |write: &PendingWrite| write.entries.is_some_and(|(first, _)| first <= last_entry);
-        let is_rewritten = self.pending_writes.iter().any(is_rewritten);
-        match last {
-            Some(_) if is_rewritten => self.unreported_entry = last_entry,
-            Some(last) => {
-                self.unreported_entry = 0;
-                self.raw.on_persist_ready(last);
-                self.on_raft_change();
-            }
-            None => {}
-        }
-        self.deliver_committed(Vec::new(), effects);
+        self.delivery
+            .deliver(Vec::new(), self.writes.durable_commit(), effects);
     }
 
     /// Processes the conf results in log order, with the installed snapshot at its position among
@@ -422,45 +334,19 @@ impl RaftNode {
             self.apply_conf_result(result, effects);
         }
         if let Some(index) = installed {
-            self.on_installed(index);
+            self.delivery.on_installed(&mut self.raw, index);
         }
         for result in &results[before..] {
             self.apply_conf_result(result, effects);
         }
         if let Some(applied) = inputs.applied {
-            self.on_applied(applied);
-        }
-    }
-
-    fn on_applied(&mut self, applied: u64) {
-        let end = self.installing.map_or(self.delivered, |index| index - 1);
-        assert!(
-            applied <= end,
-            "applied index {applied} reported, but only {end} was delivered"
-        );
-        assert!(
-            self.conf_results_pending
-                .front()
-                .is_none_or(|&index| index > applied),
-            "applied index {applied} reported before the result of the conf change at {:?}",
-            self.conf_results_pending.front()
-        );
-        if applied > self.applied {
-            self.applied = applied;
-            self.raw.mut_store().set_applied(applied);
-            self.raw.advance_apply_to(applied);
+            self.delivery.on_applied(&mut self.raw, applied);
         }
     }
 
     fn apply_conf_result(&mut self, result: &ConfResult, effects: &mut Effects) {
-        let expected = self.conf_results_pending.pop_front();
-        assert!(
-            expected == Some(result.index),
-            "conf result for index {}, expected {expected:?}",
-            result.index
-        );
-        if result.index <= self.conf_base {
-            return; // a snapshot that was received since then includes it
+        if !self.delivery.on_conf_result(result.index) {
+            return;
         }
         let change = match &result.change {
             Some(change) => convert::conf_change_to_raft(change),
@@ -503,20 +389,6 @@ impl RaftNode {
         self.raw.raft.become_follower(term, raft::INVALID_ID);
         self.reads
             .fail_all(ReadFailure::Removed, &mut effects.reads);
-    }
-
-    fn on_installed(&mut self, index: u64) {
-        assert!(
-            self.installing == Some(index),
-            "snapshot {index} reported as installed, expected {:?}",
-            self.installing
-        );
-        self.installing = None;
-        self.applied = self.applied.max(index);
-        // The snapshot includes the results of all conf changes before it.
-        self.conf_results_pending.retain(|&pending| pending > index);
-        self.raw.mut_store().set_applied(self.applied);
-        self.raw.advance_apply_to(self.applied);
     }
 
     fn on_fetched(&mut self, fetched: Fetched) {
@@ -596,7 +468,7 @@ impl RaftNode {
         }
         let view = View {
             all_durable: self.all_durable(),
-            installing: self.installing.is_some(),
+            installing: self.delivery.is_installing(),
             removed: self.removed.is_some(),
             can_lead: self.apply_monitor.can_lead(),
             too_many_unapplied: self.too_many_unapplied(),
@@ -606,17 +478,16 @@ impl RaftNode {
             self.contacts.insert(message.from, self.now);
         }
         if message.msg_type == i32::from(MessageType::MsgReadIndex) {
-            return self.on_read_index(message, effects);
+            return self
+                .reads
+                .on_request(&self.raw.raft, message, self.now, effects);
         }
         if message.msg_type == i32::from(MessageType::MsgReadIndexResp) {
-            self.on_read_index_response(&message, effects);
+            self.reads.on_response(&self.raw.raft, &message, effects);
             return Ok(());
         }
         if message.msg_type == i32::from(MessageType::MsgProp) {
-            if !self.can_process_forwarded() {
-                return self.forwarded.hold(message, self.now);
-            }
-            return self.process_forwarded(message, effects);
+            return self.on_forwarded(message, effects);
         }
         let committed = (rejects_vote(&message) && message.log_term > 0)
             .then_some((message.commit, message.log_term));
@@ -642,16 +513,6 @@ impl RaftNode {
         self.on_raft_change();
     }
 
-    /// Converts a message to etcd's format. A removed member adds the commit index and its term to
-    /// the rejection of a vote, see `update_commit`; etcd ignores these fields.
-    fn outgoing(&self, message: eraftpb::Message) -> Message {
-        let mut message = convert::message_from_raft(message);
-        if self.removed.is_some() && rejects_vote(&message) {
-            (message.commit, message.log_term) = self.raw.raft.raft_log.commit_info();
-        }
-        message
-    }
-
     fn step_inner(&mut self, message: Message) -> Result<(), Refusal> {
         let message = convert::message_to_raft(message)?;
         // The only expected error is a proposal beyond the limit of uncommitted bytes.
@@ -660,45 +521,27 @@ impl RaftNode {
         stepped.map_err(|_| Refusal::NotNow("raft has rejected the message"))
     }
 
-    /// Whether there is a leader for forwarded proposals: this member, or one that it knows. False
-    /// during a leadership transfer; they then wait, see `forwarded.rs`.
-    fn can_process_forwarded(&self) -> bool {
-        let raft = &self.raw.raft;
-        match raft.state {
-            StateRole::Leader => raft.lead_transferee.is_none(),
-            StateRole::Follower => raft.leader_id != raft::INVALID_ID,
-            StateRole::PreCandidate | StateRole::Candidate => false,
-        }
-    }
+    // ---- proposals of peers ----
 
-    fn process_forwarded(
-        &mut self,
-        mut message: Message,
-        effects: &mut Effects,
-    ) -> Result<(), Refusal> {
-        let raft = &self.raw.raft;
-        if raft.state == StateRole::Leader {
-            if self.too_many_unapplied() {
-                return Err(Refusal::NotNow("too many unapplied bytes in the log"));
-            }
-            self.check_forwarded(&mut message)?;
-            return self.step_inner(message);
+    fn on_forwarded(&mut self, message: Message, effects: &mut Effects) -> Result<(), Refusal> {
+        let routed = self
+            .forwarded
+            .route(&self.raw.raft, message, self.now, effects)?;
+        let Some(mut message) = routed else {
+            return Ok(());
+        };
+        if self.too_many_unapplied() {
+            return Err(Refusal::NotNow("too many unapplied bytes in the log"));
         }
-        if raft.leader_id == message.from {
-            // The sender has become the leader since it sent the message.
-            message.from = raft.id;
-        }
-        self.forward(message, effects)
+        self.check_forwarded(&mut message)?;
+        self.step_inner(message)
     }
 
     /// Processes the forwarded proposals that wait for a leader, if there is one.
     fn release_forwarded(&mut self, effects: &mut Effects) {
-        if self.forwarded.is_empty() || !self.can_process_forwarded() {
-            return;
-        }
-        for message in self.forwarded.take() {
+        for message in self.forwarded.release(&self.raw.raft) {
             let (from, msg_type) = (MemberId(message.from), message.msg_type);
-            if let Err(reason) = self.process_forwarded(message, effects) {
+            if let Err(reason) = self.on_forwarded(message, effects) {
                 effects.refused.push(Refused {
                     from,
                     msg_type,
@@ -706,23 +549,6 @@ impl RaftNode {
                 });
             }
         }
-    }
-
-    /// Forwards a proposal or read of a peer to the leader, but only once: two members that
-    /// consider each other the leader would otherwise exchange the message endlessly. The context,
-    /// which is not used in these messages, marks a forwarded message.
-    fn forward(&self, mut message: Message, effects: &mut Effects) -> Result<(), Refusal> {
-        let leader = self.raw.raft.leader_id;
-        if leader == raft::INVALID_ID || leader == message.from {
-            return Err(Refusal::NotNow("there is no other leader to forward it to"));
-        }
-        if !message.context.is_empty() {
-            return Err(Refusal::NotNow("the message was already forwarded"));
-        }
-        message.context = Bytes::from_static(FORWARDED);
-        message.to = leader;
-        effects.messages.push(message);
-        Ok(())
     }
 
     /// Checks the conf changes in a forwarded proposal like those of this member.
@@ -757,7 +583,8 @@ impl RaftNode {
     fn is_conf_change_pending(&self) -> bool {
         let raft = &self.raw.raft;
         raft.has_pending_conf()
-            || raft.state == StateRole::Leader && self.term_of(self.applied) != Some(raft.term)
+            || raft.state == StateRole::Leader
+                && self.term_of(self.delivery.applied()) != Some(raft.term)
     }
 
     fn check_conf_change(
@@ -774,7 +601,7 @@ impl RaftNode {
         verdict
     }
 
-    // ---- requests ----
+    // ---- proposals of this member ----
 
     fn propose(&mut self, proposals: &mut Vec<Proposal>, effects: &mut Effects) {
         if proposals.is_empty() {
@@ -782,7 +609,7 @@ impl RaftNode {
         }
         let mut batch = Batch::default();
         for proposal in proposals.drain(..) {
-            let entry = match self.entry_to_propose(&proposal) {
+            let entry = match entry_of(&proposal, &self.raw.raft, self.removed.is_some()) {
                 Ok(entry) => entry,
                 Err(reason) => {
                     effects.dropped.push(Dropped {
@@ -801,48 +628,12 @@ impl RaftNode {
             if is_conf_change || batch.bytes + entry.data.len() > MESSAGE_BYTES_MAX as usize {
                 self.append(std::mem::take(&mut batch), effects);
             }
-            batch.bytes += entry.data.len();
-            batch.entries.push(entry);
-            batch.proposals.push(proposal);
+            batch.push(entry, proposal);
             if is_conf_change {
                 self.append_conf_change(std::mem::take(&mut batch), effects);
             }
         }
         self.append(batch, effects);
-    }
-
-    fn entry_to_propose(&self, proposal: &Proposal) -> Result<Entry, DropReason> {
-        if self.removed.is_some() {
-            return Err(DropReason::Removed);
-        }
-        if let Payload::DataHere { term, .. } = proposal.payload {
-            let raft = &self.raw.raft;
-            let leads = raft.state == StateRole::Leader && raft.lead_transferee.is_none();
-            if !leads || raft.term != term {
-                return Err(DropReason::NotLeader);
-            }
-        }
-        let entry = match &proposal.payload {
-            Payload::Data(data) | Payload::DataHere { data, .. } => Entry {
-                data: data.clone(),
-                ..Entry::default()
-            },
-            Payload::ConfChange(change) | Payload::ConfChangeHere { change, .. } => {
-                Change::from_conf_change(change).map_err(DropReason::Invalid)?;
-                Entry {
-                    entry_type: EntryType::EntryConfChange.into(),
-                    data: prost::Message::encode_to_vec(change).into(),
-                    ..Entry::default()
-                }
-            }
-        };
-        if entry.data.len() > PROPOSAL_BYTES_MAX {
-            return Err(DropReason::TooLarge {
-                bytes: entry.data.len(),
-                max: PROPOSAL_BYTES_MAX,
-            });
-        }
-        Ok(entry)
     }
 
     fn append_conf_change(&mut self, batch: Batch, effects: &mut Effects) {
@@ -888,21 +679,7 @@ impl RaftNode {
                 if self.too_many_unapplied() {
                     return batch.drop(&DropReason::TooManyUnapplied, effects);
                 }
-                let step = eraftpb::Message {
-                    msg_type: eraftpb::MessageType::MsgPropose,
-                    from: id,
-                    entries: batch
-                        .entries
-                        .iter()
-                        .map(|entry| {
-                            convert::entry_to_raft(entry.clone())
-                                .expect("a normal entry, or a conf change that was checked")
-                        })
-                        .collect::<Vec<_>>()
-                        .into(),
-                    ..Default::default()
-                };
-                let stepped = self.raw.step(step);
+                let stepped = self.raw.step(batch.message(id));
                 self.on_raft_change();
                 if stepped.is_err() {
                     batch.drop(&DropReason::TooManyUncommitted, effects);
@@ -919,121 +696,11 @@ impl RaftNode {
         }
     }
 
-    fn add_read(&mut self, tag: u64, effects: &mut Effects) {
-        let failure = if self.removed.is_some() {
-            ReadFailure::Removed
-        } else if self.reads.add(Reader::Own(tag), self.now) {
-            return;
-        } else {
-            ReadFailure::TooMany
-        };
-        effects.reads.push(ReadResult {
-            tag,
-            result: Err(failure),
-        });
-    }
-
-    fn on_read_index(
-        &mut self,
-        mut message: Message,
-        effects: &mut Effects,
-    ) -> Result<(), Refusal> {
-        if self.raw.raft.state != StateRole::Leader {
-            return self.forward(message, effects);
-        }
-        let entry = message.entries.pop().expect("checked by `admit`");
-        let reader = Reader::Peer(MemberId(message.from), entry);
-        if self.reads.add(reader, self.now) {
-            Ok(())
-        } else {
-            Err(Refusal::NotNow("too many reads are waiting"))
-        }
-    }
-
-    /// Processes the leader's response to a round of reads. It is valid even if there is another
-    /// leader now, because a majority confirmed it after these reads had begun.
-    fn on_read_index_response(&mut self, message: &Message, effects: &mut Effects) {
-        let data = message.entries.first().map(|entry| entry.data.as_ref());
-        if let Some(context) = data.and_then(|data| <[u8; 8]>::try_from(data).ok()) {
-            let readers = self.reads.confirmed(u64::from_be_bytes(context));
-            self.respond_to_readers(readers, message.index, effects);
-        }
-    }
-
-    fn respond_to_readers(&self, readers: Vec<Reader>, index: u64, effects: &mut Effects) {
-        for reader in readers {
-            match reader {
-                Reader::Own(tag) => effects.reads.push(ReadResult {
-                    tag,
-                    result: Ok(index),
-                }),
-                Reader::Peer(peer, entry) => effects.messages.push(Message {
-                    msg_type: MessageType::MsgReadIndexResp.into(),
-                    to: peer.0,
-                    from: self.raw.raft.id,
-                    term: self.raw.raft.term,
-                    index,
-                    entries: vec![entry],
-                    ..Message::default()
-                }),
-            }
-        }
-    }
-
-    /// Ends the round that raft has confirmed, and starts the next one if reads are waiting.
-    fn run_reads(&mut self, effects: &mut Effects) {
-        // At most the current round, the next one, and in a cluster with one voter its immediate
-        // response.
-        for _ in 0..3 {
-            for state in std::mem::take(&mut self.raw.raft.read_states) {
-                if let Ok(context) = <[u8; 8]>::try_from(state.request_ctx.as_slice()) {
-                    let readers = self.reads.confirmed(u64::from_le_bytes(context));
-                    self.respond_to_readers(readers, state.index, effects);
-                }
-            }
-            if self.reads.is_empty() {
-                return;
-            }
-            let raft = &self.raw.raft;
-            let (id, leader) = (raft.id, raft.leader_id);
-            let target = (raft.term, MemberId(leader));
-            match raft.state {
-                // A new leader does not know the commit index before it has committed an entry of
-                // its term.
-                StateRole::Leader if raft.commit_to_current_term() => {
-                    let Some(context) = self.reads.request(target, self.now) else {
-                        return;
-                    };
-                    let context = context.to_le_bytes().to_vec();
-                    self.raw.read_index(context);
-                }
-                StateRole::Follower if leader != raft::INVALID_ID => {
-                    if let Some(context) = self.reads.request(target, self.now) {
-                        let data = context.to_be_bytes().to_vec().into();
-                        effects.messages.push(Message {
-                            msg_type: MessageType::MsgReadIndex.into(),
-                            from: id,
-                            to: leader,
-                            entries: vec![Entry {
-                                data,
-                                ..Entry::default()
-                            }],
-                            ..Message::default()
-                        });
-                    }
-                    return;
-                }
-                _ => return,
-            }
-        }
-    }
-
     // ---- time ----
 
     fn tick(&mut self, effects: &mut Effects) {
         self.now += 1;
-        self.forwarded
-            .drop_before(self.now.saturating_sub(self.forwarded_ticks_max));
+        self.forwarded.expire(self.now);
         if let Some((_, removed_leader)) = &mut self.removed {
             removed_leader.tick(&mut effects.messages);
             // It does not campaign, but its election timer must run: otherwise it would consider a
@@ -1048,7 +715,7 @@ impl RaftNode {
             && next >= raft.randomized_election_timeout();
         let committed = raft.raft_log.committed;
         let is_alone = raft.prs().conf().voters().ids().len() == 1;
-        self.apply_monitor.tick(committed, self.applied);
+        self.apply_monitor.tick(committed, self.delivery.applied());
         // No campaign while writes are pending or a snapshot is being installed. A member that
         // cannot apply entries lets the others campaign first. Its election timer still runs,
         // because raft grants no vote within an election timeout of the last message from a leader.
@@ -1087,7 +754,7 @@ impl RaftNode {
             Decision::Stay => {}
             Decision::Transfer(to) => {
                 tracing::warn!(
-                    to = %MemberId(to), committed, applied = self.applied,
+                    to = %MemberId(to), committed, applied = self.delivery.applied(),
                     "this leader cannot apply entries or write its database: transferring leadership"
                 );
                 self.raw.transfer_leader(to);
@@ -1095,7 +762,7 @@ impl RaftNode {
             Decision::StepDown => {
                 tracing::warn!(
                     committed,
-                    applied = self.applied,
+                    applied = self.delivery.applied(),
                     "this leader applies no entries and no other voter took over: stepping down"
                 );
                 self.raw.raft.become_follower(term, raft::INVALID_ID);
@@ -1118,12 +785,7 @@ impl RaftNode {
     /// campaign or count votes: raft-rs asserts that a new leader's log is persisted, and a vote
     /// request must wait for it anyway.
     fn all_durable(&self) -> bool {
-        let raft = &self.raw.raft;
-        self.pending_writes.is_empty()
-            && raft.raft_log.unstable_entries().is_empty()
-            && raft.raft_log.unstable_snapshot().is_none()
-            && self.durable == (raft.term, raft.vote)
-            && self.installing.is_none()
+        self.writes.all_durable(&self.raw.raft) && !self.delivery.is_installing()
     }
 
     /// Must be called after each call into raft-rs that can change the term, the role or the
@@ -1152,162 +814,16 @@ impl RaftNode {
     fn drain_ready(&mut self, effects: &mut Effects) {
         let first_new = effects.messages.len();
         while self.raw.has_ready() {
-            let mut ready = self.raw.ready();
-            self.number = ready.number();
-            let snapshot = self.take_snapshot(&ready);
-            let entries = ready.take_entries();
-            let must_write = !entries.is_empty() || snapshot.is_some();
-            let hard = (self.raw.raft.term, self.raw.raft.vote);
-            let moved = hard != (self.written.term, self.written.vote);
-            let committed = ready.take_committed_entries();
-            let mut messages = ready.take_messages();
-            messages.append(&mut ready.take_persisted_messages());
-
-            let writes = must_write || moved || self.commits_conf_change(&committed);
-            let span = entries.first().zip(entries.last());
-            let span = span.map(|(first, last)| (first.index, last.index));
-            if writes {
-                self.write(entries, snapshot.clone(), effects);
-            } else if self.raw.raft.raft_log.committed > self.written.commit {
-                self.commit_unwritten = true;
-            }
-            self.raw.advance_append_async(ready);
-            let write = PendingWrite {
-                number: self.number,
-                writes,
-                entries: span,
-                hard,
-                commit: self.written.commit,
-                messages: Vec::new(),
-                install: snapshot,
-            };
-            self.send(messages, write, effects);
-            self.deliver_committed(committed, effects);
+            let ready = self.raw.ready();
+            let snapshot = self.delivery.take_snapshot(&mut self.raw, &ready);
+            let is_removed = self.removed.is_some();
+            let committed =
+                self.writes
+                    .on_ready(&mut self.raw, ready, snapshot, is_removed, effects);
+            self.delivery
+                .deliver(committed, self.writes.durable_commit(), effects);
         }
         coalesce(&mut effects.messages, first_new, MESSAGE_BYTES_MAX);
-    }
-
-    /// A received snapshot replaces the log immediately, and the database later.
-    fn take_snapshot(&mut self, ready: &raft::Ready) -> Option<Snapshot> {
-        if ready.snapshot().is_empty() {
-            return None;
-        }
-        let snapshot = convert::snapshot_from_raft(ready.snapshot().clone());
-        self.raw
-            .mut_store()
-            .restore(snapshot.index(), snapshot.term());
-        self.installing = Some(snapshot.index());
-        self.delivered = snapshot.index();
-        self.undelivered.clear(); // included in the snapshot
-        self.conf_base = snapshot.index();
-        Some(snapshot)
-    }
-
-    fn write(
-        &mut self,
-        entries: Vec<eraftpb::Entry>,
-        snapshot: Option<Snapshot>,
-        effects: &mut Effects,
-    ) {
-        let hard_state = self.hard_state();
-        let persist = effects.persist.get_or_insert_default();
-        persist.number = self.number;
-        persist.must_sync = true;
-        if hard_state != self.written {
-            persist.hard_state = Some(hard_state);
-            self.written = hard_state;
-        }
-        if snapshot.is_some() {
-            persist.snapshot = snapshot;
-        }
-        let written = entries.iter().cloned().map(convert::entry_from_raft);
-        persist.entries.extend(written);
-        self.raw.mut_store().append(entries);
-        self.commit_unwritten = false;
-    }
-
-    /// Writes the commit index if nothing else has been written since the last tick. It needs no
-    /// sync and no message depends on it, but after a restart fewer entries must be committed
-    /// again.
-    fn write_commit(&mut self, effects: &mut Effects) {
-        if !self.commit_unwritten {
-            return;
-        }
-        self.commit_unwritten = false;
-        self.written = self.hard_state();
-        let persist = effects.persist.get_or_insert_default();
-        persist.number = self.number;
-        persist.hard_state = Some(self.written);
-    }
-
-    fn hard_state(&self) -> HardState {
-        convert::hard_state_from_raft(&self.raw.raft.hard_state())
-    }
-
-    /// Returns the messages that can be sent now, and keeps the others until this write and all
-    /// before it are durable.
-    ///
-    /// A leader's messages do not depend on its own disk, except for its vote for itself. All other
-    /// messages acknowledge data that must be durable. The only exception is the response to a
-    /// heartbeat, which only depends on the term. Reads therefore do not wait for the syncs of
-    /// writes, and a leader does not lose its leadership because of a follower's slow disk.
-    fn send(
-        &mut self,
-        messages: Vec<eraftpb::Message>,
-        mut write: PendingWrite,
-        effects: &mut Effects,
-    ) {
-        if !write.writes && self.pending_writes.is_empty() {
-            let messages = messages.into_iter().map(|message| self.outgoing(message));
-            effects.messages.extend(messages);
-            self.raw.on_persist_ready(self.number);
-            return;
-        }
-        let is_durable = self.durable == write.hard;
-        let leads = self.raw.raft.state == StateRole::Leader;
-        for message in messages {
-            let message = self.outgoing(message);
-            let is_heartbeat_response = message.msg_type
-                == i32::from(MessageType::MsgHeartbeatResp)
-                && message.term == write.hard.0;
-            if is_durable && (leads || is_heartbeat_response) {
-                effects.messages.push(message);
-            } else {
-                write.messages.push(message);
-            }
-        }
-        if write.writes || !write.messages.is_empty() {
-            self.pending_writes.push_back(write);
-        }
-    }
-
-    /// Whether these entries include a conf change whose commit index is not durable.
-    fn commits_conf_change(&self, committed: &[eraftpb::Entry]) -> bool {
-        committed.iter().any(|entry| {
-            entry.entry_type == eraftpb::EntryType::EntryConfChange
-                && entry.index > self.durable_commit
-        })
-    }
-
-    /// Returns committed entries for applying. A conf change is only returned when the commit index
-    /// that includes it is durable, because other members rely on the applied configuration: a
-    /// removed member shuts down when this member has reported that it has applied the removal. If
-    /// a crash could undo this, this member would need the vote of a member that no longer exists.
-    fn deliver_committed(&mut self, committed: Vec<eraftpb::Entry>, effects: &mut Effects) {
-        let committed = committed.into_iter().map(convert::entry_from_raft);
-        self.undelivered.extend(committed);
-        while let Some(entry) = self.undelivered.front() {
-            let is_conf_change = entry.entry_type == i32::from(EntryType::EntryConfChange);
-            if is_conf_change && entry.index > self.durable_commit {
-                return;
-            }
-            debug_assert_eq!(entry.index, self.delivered + 1);
-            self.delivered = entry.index;
-            if is_conf_change {
-                self.conf_results_pending.push_back(entry.index);
-            }
-            effects.committed.extend(self.undelivered.pop_front());
-        }
     }
 
     // ---- end of a turn ----
@@ -1379,67 +895,6 @@ impl std::fmt::Debug for RaftNode {
     }
 }
 
-/// Proposals that are appended together.
-#[derive(Default)]
-struct Batch {
-    bytes: usize,
-    entries: Vec<Entry>,
-    proposals: Vec<Proposal>,
-}
-
-impl Batch {
-    fn drop(self, reason: &DropReason, effects: &mut Effects) {
-        for proposal in self.proposals {
-            effects.dropped.push(Dropped {
-                tag: proposal.tag,
-                reason: reason.clone(),
-                payload: proposal.payload,
-            });
-        }
-    }
-}
-
-/// Checks the recovered state, and returns the initial hard state.
-fn check_recovered(recovered: &Recovered) -> Result<HardState, Error> {
-    let mut index = recovered.snapshot_index;
-    let mut term = recovered.snapshot_term;
-    for entry in &recovered.entries {
-        if entry.index != index + 1 || entry.term < term {
-            return Err(Error::LogGap {
-                index: entry.index,
-                term: entry.term,
-                after_index: index,
-                after_term: term,
-            });
-        }
-        (index, term) = (entry.index, entry.term);
-    }
-    if recovered.applied < recovered.snapshot_index {
-        return Err(Error::AppliedBeforeLog {
-            applied: recovered.applied,
-            snapshot_index: recovered.snapshot_index,
-        });
-    }
-    let mut hard_state = recovered.hard_state;
-    // After a crash the database may be ahead of the last commit index that was synced. All applied
-    // entries were committed.
-    hard_state.commit = hard_state.commit.max(recovered.applied);
-    if hard_state.commit > index {
-        return Err(Error::LogEndsEarly {
-            last_index: index,
-            committed: recovered.hard_state.commit,
-            applied: recovered.applied,
-        });
-    }
-    // A torn write can leave entries of a term without the hard state that followed them. No
-    // message that depends on this write was sent, so this member has not voted in that term.
-    if hard_state.term < term {
-        hard_state.term = term;
-        hard_state.vote = 0;
-    }
-    Ok(hard_state)
-}
-
 fn role(state: StateRole) -> Role {
     match state {
         StateRole::Follower => Role::Follower,
@@ -1451,10 +906,4 @@ fn role(state: StateRole) -> Role {
 
 fn member_id(id: u64) -> Option<MemberId> {
     (id != raft::INVALID_ID).then_some(MemberId(id))
-}
-
-fn rejects_vote(message: &Message) -> bool {
-    message.reject
-        && (message.msg_type == i32::from(MessageType::MsgVoteResp)
-            || message.msg_type == i32::from(MessageType::MsgPreVoteResp))
 }

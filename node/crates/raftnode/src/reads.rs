@@ -19,15 +19,16 @@
 //! context. A response to any of its contexts is valid, because each was sent after all of its
 //! reads had arrived. A context is never reused, not even after a restart: the counter starts at a
 //! random number.
-//!
-//! This module does not use raft: the node calls it to get the next request, and passes the
-//! responses to it.
 
 use std::collections::VecDeque;
 
-use raftpb::{Entry, MemberId};
+use raft::{Raft, RawNode, StateRole};
+use raftpb::{Entry, MemberId, Message, MessageType};
 
-use crate::turn::{ReadFailure, ReadResult};
+use crate::admit::Refusal;
+use crate::forwarded::forward;
+use crate::log::Log;
+use crate::turn::{Effects, ReadFailure, ReadResult};
 
 /// The maximum number of waiting reads, including those of peers. Beyond this limit they fail
 /// immediately. The API accepts far fewer concurrent requests.
@@ -39,7 +40,7 @@ const CONTEXTS_MAX: usize = 32;
 
 /// The origin of a read.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Reader {
+enum Reader {
     /// A read of this member, with its tag.
     Own(u64),
     /// A read of a follower. Its entry is returned unchanged.
@@ -53,7 +54,7 @@ struct Waiting {
 }
 
 /// The term and the leader to which a round was sent. If they change, the round is sent again.
-pub(crate) type Target = (u64, MemberId);
+type Target = (u64, MemberId);
 
 #[derive(Debug)]
 struct Round {
@@ -84,8 +85,106 @@ impl Reads {
         }
     }
 
+    /// Adds a read of this member, or fails it.
+    pub(crate) fn add_own(&mut self, tag: u64, is_removed: bool, now: u64, effects: &mut Effects) {
+        let failure = if is_removed {
+            ReadFailure::Removed
+        } else if self.add(Reader::Own(tag), now) {
+            return;
+        } else {
+            ReadFailure::TooMany
+        };
+        effects.reads.push(ReadResult {
+            tag,
+            result: Err(failure),
+        });
+    }
+
+    /// Processes a peer's MsgReadIndex: the leader adds the read, a follower forwards it.
+    pub(crate) fn on_request(
+        &mut self,
+        raft: &Raft<Log>,
+        mut message: Message,
+        now: u64,
+        effects: &mut Effects,
+    ) -> Result<(), Refusal> {
+        if raft.state != StateRole::Leader {
+            return forward(raft, message, effects);
+        }
+        let entry = message.entries.pop().expect("checked by `admit`");
+        let reader = Reader::Peer(MemberId(message.from), entry);
+        if self.add(reader, now) {
+            Ok(())
+        } else {
+            Err(Refusal::NotNow("too many reads are waiting"))
+        }
+    }
+
+    /// Processes the leader's response to a round of reads. It is valid even if there is another
+    /// leader now, because a majority confirmed it after these reads had begun.
+    pub(crate) fn on_response(
+        &mut self,
+        raft: &Raft<Log>,
+        message: &Message,
+        effects: &mut Effects,
+    ) {
+        let data = message.entries.first().map(|entry| entry.data.as_ref());
+        if let Some(context) = data.and_then(|data| <[u8; 8]>::try_from(data).ok()) {
+            let readers = self.confirmed(u64::from_be_bytes(context));
+            respond(raft, readers, message.index, effects);
+        }
+    }
+
+    /// Ends the round that raft has confirmed, and starts the next one if reads are waiting.
+    pub(crate) fn run(&mut self, raw: &mut RawNode<Log>, now: u64, effects: &mut Effects) {
+        // At most the current round, the next one, and in a cluster with one voter its immediate
+        // response.
+        for _ in 0..3 {
+            for state in std::mem::take(&mut raw.raft.read_states) {
+                if let Ok(context) = <[u8; 8]>::try_from(state.request_ctx.as_slice()) {
+                    let readers = self.confirmed(u64::from_le_bytes(context));
+                    respond(&raw.raft, readers, state.index, effects);
+                }
+            }
+            if self.is_empty() {
+                return;
+            }
+            let raft = &raw.raft;
+            let (id, leader) = (raft.id, raft.leader_id);
+            let target = (raft.term, MemberId(leader));
+            match raft.state {
+                // A new leader does not know the commit index before it has committed an entry of
+                // its term.
+                StateRole::Leader if raft.commit_to_current_term() => {
+                    let Some(context) = self.request(target, now) else {
+                        return;
+                    };
+                    let context = context.to_le_bytes().to_vec();
+                    raw.read_index(context);
+                }
+                StateRole::Follower if leader != raft::INVALID_ID => {
+                    if let Some(context) = self.request(target, now) {
+                        let data = context.to_be_bytes().to_vec().into();
+                        effects.messages.push(Message {
+                            msg_type: MessageType::MsgReadIndex.into(),
+                            from: id,
+                            to: leader,
+                            entries: vec![Entry {
+                                data,
+                                ..Entry::default()
+                            }],
+                            ..Message::default()
+                        });
+                    }
+                    return;
+                }
+                _ => return,
+            }
+        }
+    }
+
     /// Adds a read. Returns false if too many are waiting.
-    pub(crate) fn add(&mut self, reader: Reader, now: u64) -> bool {
+    fn add(&mut self, reader: Reader, now: u64) -> bool {
         let open = self.round.as_ref().map_or(0, |round| round.readers.len());
         if self.waiting.len() + open >= READS_WAITING_MAX {
             return false;
@@ -96,7 +195,7 @@ impl Reads {
 
     /// Returns the context for a request that must be sent to this leader now, or `None` if there
     /// is nothing to send. The caller has checked that the leader can respond.
-    pub(crate) fn request(&mut self, target: Target, now: u64) -> Option<u64> {
+    fn request(&mut self, target: Target, now: u64) -> Option<u64> {
         if self.round.is_none() {
             if self.waiting.is_empty() {
                 return None;
@@ -125,7 +224,7 @@ impl Reads {
 
     /// Ends the round with this context and returns its reads; none if the response is late or
     /// unknown.
-    pub(crate) fn confirmed(&mut self, context: u64) -> Vec<Reader> {
+    fn confirmed(&mut self, context: u64) -> Vec<Reader> {
         let is_current = |round: &Round| round.contexts.contains(&context);
         if !self.round.as_ref().is_some_and(is_current) {
             return Vec::new();
@@ -192,7 +291,7 @@ impl Reads {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.round.is_none() && self.waiting.is_empty()
     }
 
@@ -203,6 +302,27 @@ impl Reads {
             .is_some_and(|round| round.readers.is_empty())
         {
             self.round = None;
+        }
+    }
+}
+
+/// Returns the confirmed index to the readers of a round.
+fn respond(raft: &Raft<Log>, readers: Vec<Reader>, index: u64, effects: &mut Effects) {
+    for reader in readers {
+        match reader {
+            Reader::Own(tag) => effects.reads.push(ReadResult {
+                tag,
+                result: Ok(index),
+            }),
+            Reader::Peer(peer, entry) => effects.messages.push(Message {
+                msg_type: MessageType::MsgReadIndexResp.into(),
+                to: peer.0,
+                from: raft.id,
+                term: raft.term,
+                index,
+                entries: vec![entry],
+                ..Message::default()
+            }),
         }
     }
 }

@@ -12,8 +12,8 @@
 //! that the others need not wait for an election timeout. It stops both when it receives a message
 //! of a later term.
 
-use raft::{Raft, StateRole};
-use raftpb::{Message, MessageType};
+use raft::{Raft, StateRole, eraftpb};
+use raftpb::{Message, MessageType, convert};
 
 use crate::log::Log;
 
@@ -105,4 +105,20 @@ impl RemovedLeader {
             ..Message::default()
         }
     }
+}
+
+/// Converts a message to etcd's format. A removed member adds the commit index and its term to
+/// the rejection of a vote, see `RaftNode::update_commit`; etcd ignores these fields.
+pub(crate) fn outgoing(raft: &Raft<Log>, is_removed: bool, message: eraftpb::Message) -> Message {
+    let mut message = convert::message_from_raft(message);
+    if is_removed && rejects_vote(&message) {
+        (message.commit, message.log_term) = raft.raft_log.commit_info();
+    }
+    message
+}
+
+pub(crate) fn rejects_vote(message: &Message) -> bool {
+    message.reject
+        && (message.msg_type == i32::from(MessageType::MsgVoteResp)
+            || message.msg_type == i32::from(MessageType::MsgPreVoteResp))
 }
