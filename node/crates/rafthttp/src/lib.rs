@@ -21,6 +21,13 @@
 //! read timeout. If nothing arrives for longer than the read timeout, the connection ends, and with
 //! it the state of the codec.
 //!
+//! The peer port also serves the requests between members that are not raft messages:
+//!
+//! ```text
+//!  listener.rs ─▶ server.rs ─┬─ /raft… ───────────────────────▶ raft_intake.rs ─▶ Raft
+//!                 (routes)   └─ /members, /leases, /version… ─▶ member_api.rs ──▶ PeerApi
+//! ```
+//!
 //! [`Limits`] lists every bound and what happens when it is reached. A message may be lost, because
 //! raft sends it again. But a queue must not grow without bound, and the raft thread must not wait:
 //! [`Handle::send`] pushes to queues and wakes one task.
@@ -42,12 +49,16 @@ mod error;
 mod fuzz;
 mod leases;
 mod listener;
+mod member_api;
 mod message_size;
 mod peer;
 mod peer_client;
 mod pipeline;
 mod probe;
+mod raft_intake;
 mod read_buffer;
+mod request;
+mod response;
 mod sender;
 mod server;
 mod snapshot;

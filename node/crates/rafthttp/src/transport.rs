@@ -17,6 +17,7 @@ use crate::codec::StreamKind;
 use crate::config::Config;
 use crate::duplicate_member::DuplicateMembers;
 use crate::error::Error;
+use crate::member_api::MemberApi;
 use crate::peer::Peer;
 use crate::probe::Probe;
 use crate::snapshot::Report;
@@ -30,7 +31,7 @@ use crate::{pipeline, probe, snapshot, stream_reader};
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) raft: Arc<dyn Raft>,
-    pub(crate) api: Arc<dyn PeerApi>,
+    pub(crate) member_api: MemberApi,
     pub(crate) snapshots: Arc<dyn SnapshotStore>,
     pub(crate) stream_client: Client,
     pub(crate) pipeline_client: Client,
@@ -96,9 +97,13 @@ impl Transport {
             stopped: AtomicBool::new(false),
             queued: Notify::new(),
             runtime: runtime.clone(),
+            member_api: MemberApi {
+                api,
+                cluster_id: config.cluster_id,
+                read_timeout: timeouts.read,
+            },
             config,
             raft,
-            api,
             snapshots,
         });
         runtime.spawn(pump(shared.clone()));

@@ -1,0 +1,409 @@
+//! The handlers of the paths below `/raft`: posted messages, snapshots, streams and probes.
+//!
+//! They check the requesting member (version, cluster ID, removal, a second process with its ID)
+//! and the limits of memory. `raftnode` checks the content of a message.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use jiff::Timestamp;
+use raftpb::{MemberId, Message, MessageType};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::codec::{self, StreamKind};
+use crate::duplicate_member::{self, Found, Process};
+use crate::message_size;
+use crate::request::{Unread, allow, number_in, read_body};
+use crate::response::{
+    Answer, PeerBody, Refused, empty, put, refuse, text, whole, with_cluster_id,
+};
+use crate::sender::{OTHER_MEMBER, Sender, may_be_forwarded};
+use crate::snapshot::{self, NotReceived};
+use crate::stream_writer::StreamWriterBody;
+use crate::transport::Shared;
+use crate::version::{CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, compatible, header};
+
+/// `POST /raft`
+pub(crate) async fn post_message(
+    shared: &Arc<Shared>,
+    sender: Sender,
+    request: Request<Incoming>,
+) -> Answer {
+    if let Err(refused) = allow(request.method(), Method::POST) {
+        return *refused;
+    }
+    if let Err(refused) = check_requester(shared, request.headers()) {
+        return with_cluster_id(shared.config.cluster_id, *refused);
+    }
+    if is_duplicate(shared, request.headers()) {
+        return with_cluster_id(shared.config.cluster_id, not_processed());
+    }
+    note_unknown_member(shared, request.headers());
+    let process = number_in(request.headers(), header::PROCESS);
+    let answer = match receive_message(shared, sender, process, request.into_body()).await {
+        Ok(()) => empty(StatusCode::NO_CONTENT),
+        Err(refused) => *refused,
+    };
+    with_cluster_id(shared.config.cluster_id, answer)
+}
+
+/// `process`: the number in the request's [`header::PROCESS`].
+async fn receive_message(
+    shared: &Shared,
+    sender: Sender,
+    process: Option<u64>,
+    body: Incoming,
+) -> Result<(), Refused> {
+    let mut posted = Posted::read(shared, body).await?;
+    let size = posted.bytes.len();
+    let message = posted.decode()?;
+    let from = MemberId(message.from);
+    if shared.raft.is_removed(from) || message.to != shared.config.member_id.0 {
+        tracing::warn!(
+            %from, to = %MemberId(message.to),
+            "rejected a posted raft message: its sender was removed, or it is addressed to another member"
+        );
+        return Err(not_processed().into());
+    }
+    if !may_be_forwarded(&message) && !sender.may_be(shared, from) {
+        return Err(refuse(StatusCode::UNAUTHORIZED, OTHER_MEMBER));
+    }
+    if from == shared.config.member_id {
+        // No member sends a message to itself. It comes from `PeerClient::is_member`: either a peer
+        // checks whether this is the process with that number, or another process wants to start as
+        // this member, and checks whether one is running.
+        if let Some(process) = process {
+            let is_this = process == shared.config.process;
+            return is_this.then_some(()).ok_or_else(|| not_processed().into());
+        }
+        tracing::warn!(
+            "another process is starting as this member: its data directory may have been copied"
+        );
+        return Ok(());
+    }
+    if message.msg_type == MessageType::MsgSnap as i32 {
+        let refusal = "a snapshot message belongs to /raft/snapshot, before its database";
+        return Err(refuse(StatusCode::BAD_REQUEST, refusal));
+    }
+    if let Some(peer) = shared.find(from) {
+        peer.stats.add_received(size);
+        if peer.is_paused() {
+            return Ok(());
+        }
+        peer.dial_now();
+    }
+    if shared.raft.process_posted(message) {
+        Ok(())
+    } else {
+        Err(not_processed().into())
+    }
+}
+
+/// etcd's response to a message from a removed member or for another member. According to its
+/// source it should be 403, but etcd 3.7.3 responds with 500, because its error type does not
+/// implement the necessary interface. 500 is also the better response: an etcd member stops at a
+/// 403, and must not stop because it dialled a wrong URL. A removed member is informed by a 410 on
+/// its streams.
+fn not_processed() -> Answer {
+    text(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "error processing raft message",
+    )
+}
+
+/// The body of a POST, counted against [`crate::Limits::posts_bytes_max`].
+struct Posted<'a> {
+    bytes: Bytes,
+    /// Released when the message was passed to raft.
+    held: Held<'a>,
+}
+
+struct Held<'a> {
+    shared: &'a Shared,
+    bytes: usize,
+}
+
+impl Held<'_> {
+    fn grow(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes;
+        let before = self.shared.post_bytes.fetch_add(bytes, Ordering::Relaxed);
+        before + bytes <= self.shared.config.limits.posts_bytes_max
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.shared
+            .post_bytes
+            .fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl<'a> Posted<'a> {
+    /// Decodes the message, if there is enough memory for it.
+    fn decode(&mut self) -> Result<Message, Refused> {
+        let size = self.bytes.len();
+        let unreadable = |error: codec::Error| {
+            tracing::warn!(%error, bytes = size, "a posted raft message cannot be read");
+            refuse(StatusCode::BAD_REQUEST, "error unmarshalling raft message")
+        };
+        let decoded = message_size::decoded_bytes(&self.bytes).map_err(unreadable)?;
+        if !self.held.grow(decoded - size) {
+            return Err(too_many_posts());
+        }
+        let limit = self.held.shared.config.limits.message_bytes_max;
+        message_size::read_message(self.bytes.clone(), limit).map_err(unreadable)
+    }
+
+    async fn read(shared: &'a Shared, body: Incoming) -> Result<Posted<'a>, Refused> {
+        let mut held = Held { shared, bytes: 0 };
+        let limit = shared.config.limits.message_bytes_max;
+        let time_limit = shared.config.timeouts.read;
+        let bytes = read_body(body, limit, time_limit, |bytes| held.grow(bytes)).await;
+        match bytes {
+            Ok(bytes) => Ok(Posted { bytes, held }),
+            Err(Unread::Refused) => Err(too_many_posts()),
+            Err(Unread::TooLarge) => Err(refuse(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "request body too large",
+            )),
+            Err(Unread::Broken(reason)) => {
+                tracing::warn!(reason, "failed to read a posted raft message");
+                Err(refuse(
+                    StatusCode::BAD_REQUEST,
+                    "error reading raft message",
+                ))
+            }
+        }
+    }
+}
+
+fn too_many_posts() -> Refused {
+    refuse(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "too many raft messages are being received",
+    )
+}
+
+/// `POST /raft/snapshot`
+pub(crate) async fn post_snapshot(
+    shared: &Arc<Shared>,
+    sender: Sender,
+    request: Request<Incoming>,
+) -> Answer {
+    if let Err(refused) = allow(request.method(), Method::POST) {
+        return *refused;
+    }
+    if let Err(refused) = check_requester(shared, request.headers()) {
+        return with_cluster_id(shared.config.cluster_id, *refused);
+    }
+    note_unknown_member(shared, request.headers());
+    let answer = match shared.snapshot_permits.clone().try_acquire_owned() {
+        Err(_) => text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "too many snapshots are being received",
+        ),
+        Ok(permit) => match receive_snapshot(shared, sender, permit, request.into_body()).await {
+            Ok(()) => empty(StatusCode::NO_CONTENT),
+            Err(reason) => not_received(reason),
+        },
+    };
+    with_cluster_id(shared.config.cluster_id, answer)
+}
+
+/// Receives a snapshot in a task of its own, because hyper drops the handler of a request when the
+/// sender disconnects. Between saving the database and passing the message to raft, that would leave
+/// a database for which raft never decides.
+async fn receive_snapshot(
+    shared: &Arc<Shared>,
+    sender: Sender,
+    permit: OwnedSemaphorePermit,
+    body: Incoming,
+) -> Result<(), NotReceived> {
+    let receiving = shared.spawn({
+        let shared = shared.clone();
+        async move {
+            let received = snapshot::receive(&shared, sender, body).await;
+            if let Err(reason) = &received {
+                tracing::warn!(?reason, "a database snapshot was not received");
+            }
+            drop(permit);
+            received
+        }
+    });
+    let joined = receiving.await;
+    joined.unwrap_or_else(|error| Err(NotReceived::NotSaved(error.to_string())))
+}
+
+fn not_received(reason: NotReceived) -> Answer {
+    match reason {
+        NotReceived::BadMessage(reason) => text(StatusCode::BAD_REQUEST, &reason),
+        NotReceived::NotSaved(reason) => text(StatusCode::INTERNAL_SERVER_ERROR, &reason),
+        NotReceived::NotStepped(reason) => {
+            let reason = format!("failed to process raft message ({reason})");
+            text(StatusCode::INTERNAL_SERVER_ERROR, &reason)
+        }
+    }
+}
+
+/// `GET /raft/stream/{rest}`
+pub(crate) fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &str) -> Answer {
+    if let Err(refused) = allow(request.method(), Method::GET) {
+        return *refused;
+    }
+    let headers = request.headers();
+    let mut answer = match open_stream(shared, headers, rest) {
+        Ok(body) => Response::new(PeerBody::Stream(Box::new(body))),
+        Err(refused) => *refused,
+    };
+    put(
+        answer.headers_mut(),
+        header::SERVER_VERSION,
+        &shared.config.server_version.to_string(),
+    );
+    with_cluster_id(shared.config.cluster_id, answer)
+}
+
+fn open_stream(
+    shared: &Arc<Shared>,
+    headers: &HeaderMap,
+    rest: &str,
+) -> Result<StreamWriterBody, Refused> {
+    check_requester(shared, headers)?;
+    let (kind, from) = match rest.split_once('/') {
+        Some(("msgapp", from)) => (StreamKind::MsgApp, from),
+        Some(("message", from)) => (StreamKind::Message, from),
+        _ => return Err(refuse(StatusCode::NOT_FOUND, "invalid path")),
+    };
+    if from.contains('/') {
+        return Err(refuse(StatusCode::NOT_FOUND, "invalid path"));
+    }
+    let from =
+        MemberId::from_hex(from).ok_or_else(|| refuse(StatusCode::NOT_FOUND, "invalid from"))?;
+    if shared.raft.is_removed(from) {
+        let when = shared.raft.removal(from);
+        tracing::warn!(%from, when, "rejected a stream to a member that was removed");
+        // etcd's text, with the time of the removal for the log of the removed member.
+        let text = when.map_or("removed member".to_owned(), |when| {
+            format!("removed member: {when}")
+        });
+        return Err(refuse(StatusCode::GONE, &text));
+    }
+    let Some(peer) = shared.find(from).filter(|peer| !peer.remote) else {
+        note(shared, from, headers);
+        tracing::warn!(%from, "rejected a stream to a member that is not in the membership yet");
+        return Err(refuse(StatusCode::NOT_FOUND, "error sender not found"));
+    };
+    // Only for members: a client could send any number of other IDs.
+    refuse_duplicate(shared, from, headers)?;
+    let to = headers.get(header::RAFT_TO).map(HeaderValue::as_bytes);
+    if to.unwrap_or_default() != shared.config.member_id.to_string().as_bytes() {
+        tracing::warn!(%from, "rejected a stream that is addressed to another member");
+        return Err(refuse(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
+    }
+    peer.dial_now();
+    let interval = shared.config.timeouts.heartbeat();
+    Ok(StreamWriterBody::attach(peer, kind, interval))
+}
+
+/// Rejects one of two processes that run as one member.
+fn refuse_duplicate(
+    shared: &Arc<Shared>,
+    from: MemberId,
+    headers: &HeaderMap,
+) -> Result<(), Refused> {
+    let Some(number) = number_in(headers, header::PROCESS) else {
+        return Ok(());
+    };
+    let urls = headers.get(header::PEER_URLS);
+    let urls = urls.and_then(|urls| urls.to_str().ok()).unwrap_or_default();
+    let process = Process {
+        number,
+        urls: urls.to_owned(),
+    };
+    match shared
+        .duplicates
+        .on_dial(from, process, std::time::Instant::now())
+    {
+        Found::Single => Ok(()),
+        Found::Suspicious(both) => {
+            shared.spawn(duplicate_member::check(shared.clone(), from, both));
+            Ok(())
+        }
+        Found::Rejected => Err(refuse(
+            StatusCode::CONFLICT,
+            "an older process is still connected",
+        )),
+    }
+}
+
+/// Whether the request comes from a process that was rejected as a duplicate.
+fn is_duplicate(shared: &Shared, headers: &HeaderMap) -> bool {
+    let from = number_in(headers, header::SERVER_FROM);
+    let process = number_in(headers, header::PROCESS);
+    from.zip(process)
+        .is_some_and(|(from, process)| shared.duplicates.is_rejected(MemberId(from), process))
+}
+
+/// `/raft/probing`
+pub(crate) fn probing() -> Answer {
+    // Go's JSON format of a time.
+    let body = format!("{{\"OK\":true,\"Now\":\"{:.9}\"}}\n", Timestamp::now());
+    let mut answer = whole(StatusCode::OK, body);
+    put(
+        answer.headers_mut(),
+        "content-type",
+        "text/plain; charset=utf-8",
+    );
+    answer
+}
+
+/// Checks the version and the cluster ID of the requesting member.
+fn check_requester(shared: &Shared, headers: &HeaderMap) -> Result<(), Refused> {
+    let config = &shared.config;
+    let from = || headers.get(header::SERVER_FROM).cloned();
+    if !compatible(headers, config.server_version, config.min_cluster_version) {
+        tracing::warn!(
+            from = ?from(), version = ?headers.get(header::SERVER_VERSION),
+            min_cluster_version = ?headers.get(header::MIN_CLUSTER_VERSION),
+            "rejected a peer of an incompatible version"
+        );
+        return Err(refuse(
+            StatusCode::PRECONDITION_FAILED,
+            INCOMPATIBLE_VERSION,
+        ));
+    }
+    let theirs = headers.get(header::CLUSTER_ID).map(HeaderValue::as_bytes);
+    if theirs.unwrap_or_default() != config.cluster_id.to_string().as_bytes() {
+        tracing::warn!(
+            from = ?from(), theirs = ?headers.get(header::CLUSTER_ID), ours = %config.cluster_id,
+            "rejected a peer of another cluster"
+        );
+        return Err(refuse(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH));
+    }
+    Ok(())
+}
+
+/// Adds a member that posts and is not in the membership yet as a remote.
+fn note_unknown_member(shared: &Shared, headers: &HeaderMap) {
+    let from = headers.get(header::SERVER_FROM);
+    let from = from.and_then(|from| MemberId::from_hex(from.to_str().ok()?));
+    if let Some(from) = from {
+        note(shared, from, headers);
+    }
+}
+
+fn note(shared: &Shared, from: MemberId, headers: &HeaderMap) {
+    let urls = headers.get(header::PEER_URLS);
+    let urls = urls.and_then(|urls| urls.to_str().ok()).unwrap_or_default();
+    if urls.is_empty() {
+        return;
+    }
+    let urls: Vec<String> = urls.split(',').map(str::to_owned).collect();
+    if let Err(error) = shared.add_remote(from, &urls) {
+        tracing::warn!(%from, %error, "the URLs of an unknown member cannot be used");
+    }
+}
