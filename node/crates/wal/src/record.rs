@@ -93,6 +93,16 @@ impl Metadata {
 }
 
 impl SnapshotRecord {
+    /// Returns the record as the metadata of its snapshot.
+    #[must_use]
+    pub fn metadata(&self) -> raftpb::SnapshotMetadata {
+        raftpb::SnapshotMetadata {
+            conf_state: self.conf_state.clone(),
+            index: self.index,
+            term: self.term,
+        }
+    }
+
     pub(crate) fn decode(data: Bytes) -> Result<SnapshotRecord, prost::DecodeError> {
         let message = SnapshotMessage::decode(data)?;
         Ok(SnapshotRecord {

@@ -11,7 +11,7 @@ use membership::{Change, History, Member, MemberId, Membership};
 use platform::Disk;
 use prost::Message as _;
 use raftpb::conf::decode_conf_change;
-use raftpb::{ConfChangeType, Entry, SnapshotMetadata};
+use raftpb::{ConfChangeType, Entry};
 use snap::Snapshotter;
 use wal::SnapshotRecord;
 
@@ -209,11 +209,7 @@ pub(crate) fn read(
     }
     let view = backend.view();
     let history = History {
-        snapshot: &snapshotter.of_record(SnapshotMetadata {
-            conf_state: snapshot.conf_state.clone(),
-            index: snapshot.index,
-            term: snapshot.term,
-        }),
+        snapshot: &snapshotter.of_record(snapshot.metadata()),
         entries: &log.entries,
         applied: applied.index,
     };

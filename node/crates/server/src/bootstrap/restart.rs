@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use membership::{Cluster, History, Membership};
 use platform::Disk;
 use raftnode::Recovered;
-use raftpb::{HardState, MemberId, SnapshotMetadata};
+use raftpb::{HardState, MemberId};
 use snap::Snapshotter;
 use wal::Wal;
 
@@ -91,11 +91,7 @@ pub(super) fn restart(
         });
     }
     let history = History {
-        snapshot: &snapshotter.of_record(SnapshotMetadata {
-            conf_state: last.conf_state.clone(),
-            index: last.index,
-            term: last.term,
-        }),
+        snapshot: &snapshotter.of_record(last.metadata()),
         entries: &on_disk.entries,
         applied,
     };
