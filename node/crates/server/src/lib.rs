@@ -21,8 +21,9 @@
 //! There is no object that contains everything: [`start::start`] creates the parts, and each
 //! component receives those that it uses. [`Member`] groups them for the operations of clients.
 //!
-//! Not in this crate: gRPC and HTTP for clients (`rpc`), flags (the program), the peer protocol
-//! (`rafthttp`), the effect of a request on the state (`apply`).
+//! Not in this crate: the gRPC and HTTP server for clients (`rpc`), flags (the program), the peer
+//! protocol (`rafthttp`), the effect of a request on the state (`apply`). `rpc` passes the headers
+//! of a request to `member/access.rs`, which reads the client's token from them and checks it.
 #![forbid(unsafe_code)]
 
 pub mod background;
