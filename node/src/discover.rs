@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use discovery::{Own, service, srv};
 
-use crate::config::{check_url, or_default};
+use crate::config::urls::check_url;
+use crate::config::values::or_default;
 use crate::flags::Given;
 
 /// How a member finds the other members of its new cluster.
@@ -162,14 +163,15 @@ fn login(given: &Given, warn: &mut Vec<String>) -> Option<service::Login> {
 /// Discovery has failed. Nothing was written to the disk, so the next start can succeed.
 pub(crate) async fn find_members(
     discovery: &Discovery,
-    member: &mut server::config::Config,
+    cluster: &mut server::config::Cluster,
+    transport: &mut server::config::Transport,
 ) -> Result<()> {
     let own = Own {
-        name: &member.name,
-        peer_urls: &member.advertise_peer_urls,
+        name: &cluster.name,
+        peer_urls: &cluster.advertise_peer_urls,
     };
     let peers = match discovery {
-        Discovery::Service(_) if !member.new_cluster => bail!(
+        Discovery::Service(_) if !cluster.new_cluster => bail!(
             "discovery URL should not be set when joining existing initial cluster: to join a running cluster, replace --discovery-endpoints and --discovery-token by its members in --initial-cluster"
         ),
         Discovery::Service(config) => service::join(config, own).await?,
@@ -180,9 +182,9 @@ pub(crate) async fn find_members(
             .with_context(|| format!("the discovered member {} cannot be used", peer.name))?;
         Ok((peer.name, url))
     });
-    member.initial_cluster = peers.collect::<Result<_>>()?;
+    cluster.initial_cluster = peers.collect::<Result<_>>()?;
     if let Discovery::Srv(config) = discovery {
-        member.peer_tls = member.peer_tls.for_domain(&config.domain);
+        transport.peer_tls = transport.peer_tls.for_domain(&config.domain);
     }
     Ok(())
 }

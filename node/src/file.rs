@@ -19,7 +19,7 @@ use std::io::Read as _;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::config::INITIAL_CLUSTER_DEFAULT;
+use crate::config::member::INITIAL_CLUSTER_DEFAULT;
 use crate::flags::{self, CLIENT_NAMES, Flag, Given, Kind};
 use yaml::{Mapping, Scalar, Value};
 
@@ -440,8 +440,8 @@ mod tests {
     fn the_sample_file_of_etcd_is_accepted() {
         let (given, mut warnings) = read(ETCDS_SAMPLE);
         let config = crate::config::build(&given, &mut warnings).expect("a valid configuration");
-        assert_eq!(config.member.name, "default");
-        assert!(!config.member.strict_reconfig_check);
+        assert_eq!(config.member.cluster.name, "default");
+        assert!(!config.member.cluster.strict_reconfig_check);
         assert_eq!(config.log.outputs, ["stderr"]);
         let all = warnings.join("\n");
         for part in ["\"proxy\"", "--enable-pprof=true"] {

@@ -106,7 +106,7 @@ fn member(arguments: &[String]) -> ExitCode {
 /// Logs the configuration with etcd's message and keys.
 fn log_start(config: &config::Config) {
     let member = &config.member;
-    let urls = |listeners: &[config::Listen]| {
+    let urls = |listeners: &[config::urls::Listen]| {
         let urls: Vec<&str> = listeners.iter().map(|listen| listen.url.as_str()).collect();
         urls.join(",")
     };
@@ -114,27 +114,27 @@ fn log_start(config: &config::Config) {
         etcd_version = ANNOUNCED_VERSION,
         quorate_version = QUORATE_VERSION,
         git_sha = COMMIT.unwrap_or("unknown"),
-        name = member.name,
-        data_dir = %member.data_dir.display(),
-        wal_dir = %member.wal_dir().display(),
-        force_new_cluster = member.force_new_cluster,
-        heartbeat_interval = ?member.tick,
-        election_timeout = ?member.election_timeout(),
-        snapshot_count = member.snapshot_count,
-        snapshot_catchup_entries = member.snapshot_catchup_entries,
-        max_wals = member.max_wals,
-        max_snapshots = member.max_snapshots,
-        initial_advertise_peer_urls = member.advertise_peer_urls.join(","),
-        listen_peer_urls = urls(&config.peer_listeners),
-        advertise_client_urls = member.advertise_client_urls.join(","),
-        listen_client_urls = urls(&config.client_listeners),
-        listen_metrics_urls = urls(&config.metrics_listeners),
-        initial_cluster_state = if member.new_cluster { "new" } else { "existing" },
-        initial_cluster_token = member.initial_cluster_token,
-        quota_backend_bytes = member.quota_bytes,
-        max_request_bytes = member.max_request_bytes,
-        pre_vote = member.pre_vote,
-        max_learners = member.max_learners,
+        name = member.cluster.name,
+        data_dir = %member.storage.data_dir.display(),
+        wal_dir = %member.storage.wal_dir().display(),
+        force_new_cluster = member.cluster.force_new_cluster,
+        heartbeat_interval = ?member.raft.tick,
+        election_timeout = ?member.raft.election_timeout(),
+        snapshot_count = member.storage.snapshot_count,
+        snapshot_catchup_entries = member.storage.snapshot_catchup_entries,
+        max_wals = member.storage.max_wals,
+        max_snapshots = member.storage.max_snapshots,
+        initial_advertise_peer_urls = member.cluster.advertise_peer_urls.join(","),
+        listen_peer_urls = urls(&config.listeners.peer),
+        advertise_client_urls = member.cluster.advertise_client_urls.join(","),
+        listen_client_urls = urls(&config.listeners.client),
+        listen_metrics_urls = urls(&config.listeners.metrics),
+        initial_cluster_state = if member.cluster.new_cluster { "new" } else { "existing" },
+        initial_cluster_token = member.cluster.initial_cluster_token,
+        quota_backend_bytes = member.storage.quota_bytes,
+        max_request_bytes = member.requests.max_request_bytes,
+        pre_vote = member.raft.pre_vote,
+        max_learners = member.cluster.max_learners,
         // As in etcd, regardless of `--v2-deprecation`.
         v2_deprecation = "write-only",
         configuration = ?config,

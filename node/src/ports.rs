@@ -7,18 +7,70 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use rpc::Serves;
 use tls::{Acceptor, Address, Endpoint, Listener, Port, Protocols, Settings};
 
-use crate::config::{Config, Listen};
+use crate::config::Config;
+use crate::config::urls::Listen;
 use crate::security::Security;
 
+/// The bound ports of a member, with their protocols.
+pub(crate) struct Ports {
+    pub peers: Vec<Listener>,
+    pub clients: Vec<(Serves, Listener)>,
+}
+
+/// Binds all ports and loads their certificates.
+///
+/// The ports are bound before anything is written, so that a start with a port in use leaves no
+/// files. Certificates are checked even earlier, unless one has to be generated, which writes it.
+pub(crate) fn open(config: &Config) -> Result<Ports> {
+    let generates = [&config.client_security, &config.peer_security]
+        .iter()
+        .any(|security| security.self_signed.is_some());
+    let given = (!generates).then(|| Protection::load(config)).transpose()?;
+    let dialling = config.member.transport.peer_tls.check();
+    dialling.context("TLS for connections to peers")?;
+    let peers = bind(&config.listeners.peer)?;
+    let client_serves = match config.listeners.http.is_empty() {
+        true => Serves::All,
+        false => Serves::Grpc,
+    };
+    let listeners = [
+        (client_serves, &config.listeners.client),
+        (Serves::Http, &config.listeners.http),
+        (Serves::Metrics, &config.listeners.metrics),
+    ];
+    let mut clients = Vec::new();
+    for (serves, listeners) in listeners {
+        let all = bind(listeners)?.into_iter();
+        clients.extend(all.map(|bound| (serves, bound)));
+    }
+    let protection = match given {
+        Some(given) => given,
+        None => Protection::load(config)?,
+    };
+    let mut ports = Ports {
+        peers: Vec::new(),
+        clients: Vec::new(),
+    };
+    for bound in peers {
+        let port = protection.peer(&bound)?;
+        ports.peers.push(bound.listener.with_port(port));
+    }
+    for (serves, bound) in clients {
+        let port = protection.client(&bound, serves)?;
+        ports.clients.push((serves, bound.listener.with_port(port)));
+    }
+    Ok(ports)
+}
+
 /// The protocols of all ports: the certificates are loaded.
-pub(crate) struct Protection {
+struct Protection {
     client: Settings,
     peer: Settings,
 }
 
 impl Protection {
     /// Generates missing certificates and checks all files.
-    pub(crate) fn load(config: &Config) -> Result<Protection> {
+    fn load(config: &Config) -> Result<Protection> {
         let protection = Protection {
             client: load(&config.client_security).context("TLS of the client port")?,
             peer: load(&config.peer_security).context("TLS of the peer port")?,
@@ -32,12 +84,12 @@ impl Protection {
     }
 
     /// The peer port.
-    pub(crate) fn peer(&self, bound: &Bound) -> Result<Port> {
+    fn peer(&self, bound: &Bound) -> Result<Port> {
         port(Endpoint::Peer, bound, &self.peer, Protocols::Http1)
     }
 
     /// A port of clients.
-    pub(crate) fn client(&self, bound: &Bound, serves: Serves) -> Result<Port> {
+    fn client(&self, bound: &Bound, serves: Serves) -> Result<Port> {
         let protocols = match serves {
             Serves::All => Protocols::Both,
             Serves::Grpc => Protocols::Http2,
@@ -73,14 +125,14 @@ fn port(
 }
 
 /// A bound address. `http` and `https` URLs may share it.
-pub(crate) struct Bound {
-    pub listener: Listener,
+struct Bound {
+    listener: Listener,
     is_plain: bool,
     is_tls: bool,
 }
 
 /// Binds the address of each listener once.
-pub(crate) fn bind(listeners: &[Listen]) -> Result<Vec<Bound>> {
+fn bind(listeners: &[Listen]) -> Result<Vec<Bound>> {
     let mut addresses: Vec<(&Address, Vec<&Listen>)> = Vec::new();
     for listen in listeners {
         match addresses

@@ -6,11 +6,14 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use platform::{Clock, Disk, RealClock, RealDisk};
+use platform::{Disk, RealClock, RealDisk};
 use rpc::Serves;
+use server::Member;
+use server::background::corrupt;
 use server::bootstrap::{self, Bootstrapped, Start, startup_check};
 use server::member::removed_member;
 use server::start::{Running, Surroundings};
@@ -19,8 +22,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::Config;
-use crate::ports::{Protection, bind};
-use crate::{discover, process_limits};
+use crate::config::urls::Listeners;
+use crate::discover::{self, Discovery};
+use crate::ports::{self, Ports};
+use crate::process_limits;
 
 /// How long a stopping member waits for open requests.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -35,178 +40,117 @@ const POOL_THREADS_MAX: usize = 8;
 pub(crate) fn run(mut config: Config) -> Result<()> {
     platform::install_fault_handler().context("the handler for faults on the database mapping")?;
     process_limits::apply();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
-    let peers_runtime = Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(POOL_THREADS_MAX)
-        .build()
-        .context("the peers' runtime")?;
-
-    // The ports are bound before anything is written, so that a start with a port in use leaves no
-    // files. Certificates are checked even earlier, unless one has to be generated, which writes it.
-    let generates = [&config.client_security, &config.peer_security]
-        .iter()
-        .any(|security| security.self_signed.is_some());
-    let given = (!generates)
-        .then(|| Protection::load(&config))
-        .transpose()?;
-    let dialling = config.member.peer_tls.check();
-    dialling.context("TLS for connections to peers")?;
-    let peers = bind(&config.peer_listeners)?;
-    let client_serves = match config.http_listeners.is_empty() {
-        true => Serves::All,
-        false => Serves::Grpc,
+    let peers_runtime = runtime().context("the peers' runtime")?;
+    let surroundings = Surroundings {
+        disk: Arc::new(RealDisk),
+        clock: Arc::new(RealClock::new()),
+        serving_runtimes: serving_runtimes(),
+        peers_runtime: peers_runtime.handle().clone(),
     };
-    let listeners = [
-        (client_serves, &config.client_listeners),
-        (Serves::Http, &config.http_listeners),
-        (Serves::Metrics, &config.metrics_listeners),
-    ];
-    let mut clients = Vec::new();
-    for (serves, listeners) in listeners {
-        let all = bind(listeners)?.into_iter();
-        clients.extend(all.map(|bound| (serves, bound)));
-    }
-    let protection = match given {
-        Some(given) => given,
-        None => Protection::load(&config)?,
-    };
-    let mut peer_listeners = Vec::new();
-    for bound in peers {
-        let port = protection.peer(&bound)?;
-        peer_listeners.push(bound.listener.with_port(port));
-    }
-    let mut bound = Vec::new();
-    for (serves, client) in clients {
-        let port = protection.client(&client, serves)?;
-        bound.push((serves, client.listener.with_port(port)));
-    }
+    let Ports { peers, clients } = ports::open(&config)?;
 
-    let start = peers_runtime.block_on(async {
-        tokio::select! {
-            start = plan(disk.as_ref(), &mut config) => start,
-            failed = close_connections(&peer_listeners) => Err(failed),
-        }
-    })?;
+    let planned = plan(
+        surroundings.disk.as_ref(),
+        config.discovery.as_ref(),
+        &mut config.member,
+    );
+    let start = before_serving(&peers_runtime, &peers, planned)?;
+    let member = &config.member;
     let restart = matches!(start, Start::Restart);
-    let mut bootstrapped = match bootstrap::bootstrap(&disk, &config.member, start) {
+    let mut bootstrapped = match bootstrap::bootstrap(&surroundings.disk, member, start) {
         Err(removed @ bootstrap::Error::Removed { .. }) => {
-            drop(bound); // no client is served
-            let surroundings = Surroundings {
-                disk,
-                clock,
-                serving_runtimes: 0,
-                peers_runtime: peers_runtime.handle().clone(),
-            };
-            let advice = vote_after_removal(&config, &surroundings, peer_listeners, peers_runtime);
+            drop(clients);
+            let advice = vote_after_removal(member, surroundings, peers, peers_runtime);
             return Err(with_advice(removed.into(), advice));
         }
         bootstrapped => bootstrapped?,
     };
     if restart {
-        peers_runtime.block_on(async {
-            tokio::select! {
-                checked = startup_check::check_restart(&config.member, &bootstrapped) => checked.map_err(Into::into),
-                failed = close_connections(&peer_listeners) => Err(failed),
-            }
-        })?;
+        let check = startup_check::check_restart(member, &bootstrapped);
+        before_serving(&peers_runtime, &peers, check)?;
     }
     if let Some(least) = config.defragment_free_bytes_min {
         defragment(&mut bootstrapped, least)?;
     }
-    let serving = serving_runtimes();
-    let surroundings = Surroundings {
-        disk,
-        clock,
-        serving_runtimes: serving,
-        peers_runtime: peers_runtime.handle().clone(),
-    };
-    let running = server::start::start(
-        config.member.clone(),
-        bootstrapped,
-        &surroundings,
-        peer_listeners,
-    )?;
 
+    let running = server::start::start(member.clone(), bootstrapped, &surroundings, peers)?;
     // As in etcd, a new member has no data to compare.
     if restart
-        && config.member.initial_corrupt_check
-        && let Err(error) =
-            peers_runtime.block_on(server::background::corrupt::initial_check(&running.member))
+        && member.features.initial_corrupt_check
+        && let Err(error) = peers_runtime.block_on(corrupt::initial_check(&running.member))
     {
         stop_threads(running, peers_runtime);
         return Err(error);
     }
-
-    let mut servers = Vec::new();
-    for index in 0..serving {
-        let listeners = bound
-            .iter()
-            .map(|(serves, listener)| Ok((*serves, listener.try_clone()?)))
-            .collect::<std::io::Result<Vec<_>>>()
-            .context("a listener's descriptor cannot be duplicated")?;
-        servers.push(serve(&config, &running, index, listeners)?);
-    }
-    drop(bound);
+    let servers = serve_clients(
+        &config.rpc,
+        &running,
+        surroundings.serving_runtimes,
+        clients,
+    )?;
 
     let mut signals = peers_runtime.block_on(async { Signals::listen() })?;
-    let reason = peers_runtime.block_on(until_stopped(&running, &config, &mut signals));
+    let reason = peers_runtime.block_on(until_stopped(&running, &config.listeners, &mut signals));
+
+    // The peers' runtime keeps running, since open requests may need the other members.
+    peers_runtime.block_on(drain(&running, &reason, servers));
+    let advice = match reason {
+        Ok(()) => None,
+        Err(_) => peers_runtime.block_on(vote_if_removed(&running.member, &mut signals)),
+    };
+    stop_threads(running, peers_runtime);
+    reason.map_err(|reason| with_advice(reason, advice))
+}
+
+/// Transfers the leadership, rejects new connections, and waits for the open requests.
+async fn drain(running: &Running, reason: &Result<()>, servers: Vec<JoinHandle<()>>) {
     tracing::info!("stopping: no new connections, open requests are finished");
-    peers_runtime.block_on(running.transfer_leadership());
-    if let Err(reason) = &reason {
+    running.transfer_leadership().await;
+    if let Err(reason) = reason {
         running.member.lifecycle.fatal(format!("{reason:#}"));
     } else {
         running.member.lifecycle.stop();
     }
-    // The peers' runtime keeps running, since open requests may need the other members.
-    peers_runtime.block_on(async {
-        for server in servers {
-            let ended = tokio::task::spawn_blocking(move || server.join()).await;
-            if !matches!(ended, Ok(Ok(()))) {
-                tracing::error!("a serving thread panicked");
-            }
+    for server in servers {
+        let ended = tokio::task::spawn_blocking(move || server.join()).await;
+        if !matches!(ended, Ok(Ok(()))) {
+            tracing::error!("a serving thread panicked");
         }
-    });
-    let mut advice = None;
+    }
+}
+
+/// Keeps a member that has applied its own removal running while the others may need its vote.
+/// Returns a message for the user if they did not confirm the removal in time.
+async fn vote_if_removed(member: &Member, signals: &mut Signals) -> Option<String> {
     // A member that only a peer has informed of its removal stops immediately, as in etcd: its own
     // data may be too old to contain the remaining voters.
-    let member = &running.member;
-    if reason.is_err() && member.state.get().cluster.get().is_removed(member.id) {
-        advice = peers_runtime.block_on(async {
-            tokio::select! {
-                advice = removed_member::wait(&running.member) => advice,
-                () = signals.next() => None,
-            }
-        });
+    if !member.state.get().cluster.get().is_removed(member.id) {
+        return None;
     }
-    stop_threads(running, peers_runtime);
-    reason.map_err(|reason| with_advice(reason, advice))
+    tokio::select! {
+        advice = removed_member::wait(member) => advice,
+        () = signals.next() => None,
+    }
 }
 
 /// Runs a removed member without clients while the others may need its vote. Returns a message for
 /// the user if they did not confirm the removal in time.
 fn vote_after_removal(
-    config: &Config,
-    surroundings: &Surroundings,
+    config: &server::config::Config,
+    mut surroundings: Surroundings,
     peer_listeners: Vec<Listener>,
     peers_runtime: Runtime,
 ) -> Option<String> {
+    surroundings.serving_runtimes = 0;
     let start = || -> Result<Option<Running>> {
-        let bootstrapped =
-            bootstrap::bootstrap(&surroundings.disk, &config.member, Start::Removed)?;
+        let bootstrapped = bootstrap::bootstrap(&surroundings.disk, config, Start::Removed)?;
         let members = bootstrapped.applier.cluster().get();
         if removed_member::needed_by(&members, &BTreeSet::new()).is_empty() {
             return Ok(None);
         }
-        peers_runtime.block_on(async {
-            tokio::select! {
-                checked = startup_check::check_other_process(&config.member, &bootstrapped) => checked.map_err(Into::into),
-                failed = close_connections(&peer_listeners) => Err(failed),
-            }
-        })?;
-        let config = config.member.clone();
-        server::start::start(config, bootstrapped, surroundings, peer_listeners).map(Some)
+        let check = startup_check::check_other_process(config, &bootstrapped);
+        before_serving(&peers_runtime, &peer_listeners, check)?;
+        server::start::start(config.clone(), bootstrapped, &surroundings, peer_listeners).map(Some)
     };
     let running = match start() {
         Ok(running) => running?,
@@ -264,28 +208,46 @@ fn with_advice(reason: anyhow::Error, advice: Option<String>) -> anyhow::Error {
 
 /// Decides from the data directory and the peers whether this is a restart, a new cluster or a
 /// joining member. Only a first start uses discovery, which completes the configuration.
-async fn plan(disk: &dyn Disk, config: &mut Config) -> Result<Start> {
-    let has_log = bootstrap::has_log(disk, &config.member)?;
-    if let Some(discovery) = &config.discovery {
+async fn plan(
+    disk: &dyn Disk,
+    discovery: Option<&Discovery>,
+    config: &mut server::config::Config,
+) -> Result<Start> {
+    let has_log = bootstrap::has_log(disk, config)?;
+    if let Some(discovery) = discovery {
         // The first start creates the database after the entries of the log. Without a database it
         // may have to be repeated, with the same members.
-        let database = config.member.database_path();
+        let database = config.storage.database_path();
         let has_database = disk
             .exists(&database)
             .with_context(|| format!("cannot access {}", database.display()))?;
         if has_log && has_database {
             tracing::info!(
-                wal_dir = %config.member.wal_dir().display(),
+                wal_dir = %config.storage.wal_dir().display(),
                 "discovery token is ignored since cluster already initialized; valid logs are found"
             );
         } else {
-            discover::find_members(discovery, &mut config.member).await?;
+            discover::find_members(discovery, &mut config.cluster, &mut config.transport).await?;
         }
     }
     if has_log {
         return Ok(Start::Restart);
     }
-    Ok(startup_check::plan_first_start(&config.member).await?)
+    Ok(startup_check::plan_first_start(config).await?)
+}
+
+/// Runs a step that sends requests to peers while this member does not serve its own peer ports.
+fn before_serving<T, E: Into<anyhow::Error>>(
+    runtime: &Runtime,
+    peer_listeners: &[Listener],
+    step: impl Future<Output = Result<T, E>>,
+) -> Result<T> {
+    runtime.block_on(async {
+        tokio::select! {
+            result = step => result.map_err(Into::into),
+            failed = close_connections(peer_listeners) => Err(failed),
+        }
+    })
 }
 
 /// Closes every connection to the peer ports immediately, and returns only with an error. The
@@ -349,25 +311,48 @@ fn serving_runtimes() -> u8 {
     (cores / 2).clamp(1, 16) as u8
 }
 
+/// A runtime on one thread, with a pool for long work.
+fn runtime() -> std::io::Result<Runtime> {
+    Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(POOL_THREADS_MAX)
+        .build()
+}
+
+/// Starts the serving threads. Each accepts connections on all client ports.
+fn serve_clients(
+    config: &rpc::Config,
+    running: &Running,
+    threads: u8,
+    clients: Vec<(Serves, Listener)>,
+) -> Result<Vec<JoinHandle<()>>> {
+    let mut servers = Vec::new();
+    for index in 0..threads {
+        let listeners = clients
+            .iter()
+            .map(|(serves, listener)| Ok((*serves, listener.try_clone()?)))
+            .collect::<std::io::Result<Vec<_>>>()
+            .context("a listener's descriptor cannot be duplicated")?;
+        servers.push(serve(config, running, index, listeners)?);
+    }
+    Ok(servers)
+}
+
 fn serve(
-    config: &Config,
+    config: &rpc::Config,
     running: &Running,
     index: u8,
     listeners: Vec<(Serves, Listener)>,
-) -> Result<std::thread::JoinHandle<()>> {
+) -> Result<JoinHandle<()>> {
     let member = running.member.clone();
     let raft_client = member.raft_clients.all()[usize::from(index)].clone();
-    let config = config.rpc.clone();
+    let config = config.clone();
     let connections = rpc::Connections {
         max_concurrent_streams: config.max_concurrent_streams,
         keepalive_interval: config.keepalive_interval,
         keepalive_timeout: config.keepalive_timeout,
     };
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(POOL_THREADS_MAX)
-        .build()
-        .context("a serving runtime")?;
+    let runtime = runtime().context("a serving runtime")?;
     let thread = std::thread::Builder::new().name(format!("serve-{index}"));
     let thread = thread.spawn(move || {
         runtime.block_on(async move {
@@ -404,7 +389,11 @@ fn serve(
 }
 
 /// Waits until the member has to stop, and reports meanwhile when it is ready.
-async fn until_stopped(running: &Running, config: &Config, signals: &mut Signals) -> Result<()> {
+async fn until_stopped(
+    running: &Running,
+    listeners: &Listeners,
+    signals: &mut Signals,
+) -> Result<()> {
     let mut stopping = running.member.lifecycle.stopping();
     let mut published = running.member.lifecycle.published();
     let mut ready = false;
@@ -417,7 +406,7 @@ async fn until_stopped(running: &Running, config: &Config, signals: &mut Signals
             }
             _ = published.wait_for(|published| *published), if !ready => {
                 ready = true;
-                for listen in config.client_listeners.iter().chain(&config.http_listeners) {
+                for listen in listeners.client.iter().chain(&listeners.http) {
                     let address = &listen.url;
                     tracing::info!(address, "ready to serve client requests");
                     if listen.is_tls {

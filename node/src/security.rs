@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use tls::{AllowedNames, CipherSuites, KeyPairFiles, Settings, Version, Versions};
 
-use crate::config::Listen;
+use crate::config::urls::{Listen, url_host};
 use crate::flags::Given;
 
 /// The TLS settings of one port.
@@ -307,7 +307,7 @@ fn self_signed(
         }
     }
     let tls = listeners.iter().filter(|listener| listener.is_tls);
-    let hosts = tls.map(|listener| crate::config::url_host(&listener.url).to_owned());
+    let hosts = tls.map(|listener| url_host(&listener.url).to_owned());
     let hosts: Vec<String> = hosts.collect();
     Ok(Security {
         self_signed: (!hosts.is_empty()).then(|| SelfSigned {

@@ -203,8 +203,8 @@ impl Running {
         let wal = WalWriter {
             wal,
             snapshotter,
-            max_wals: config.max_wals,
-            max_snapshots: config.max_snapshots,
+            max_wals: config.storage.max_wals,
+            max_snapshots: config.storage.max_snapshots,
             metrics: Arc::default(),
         };
         let mirror = context
@@ -418,7 +418,8 @@ impl Running {
     /// Proposes a membership change. The operator checks its result later.
     pub(crate) fn change(&mut self, change: &raftpb::conf::Change, context: &mut Context<'_>) {
         let id = self.next_request();
-        let change: ConfChange = change.to_conf_change_limited(id, self.config.max_learners);
+        let change: ConfChange =
+            change.to_conf_change_limited(id, self.config.cluster.max_learners);
         self.propose(id, Payload::ConfChange(change), context);
     }
 
@@ -683,7 +684,7 @@ impl Running {
 
     /// The log may be released only up to a snapshot that a restart would find.
     fn check_released(&self, released_to: u64) -> Checked {
-        let valid = wal::valid_snapshots(&self.disk, &self.config.wal_dir())
+        let valid = wal::valid_snapshots(&self.disk, &self.config.storage.wal_dir())
             .map_err(|error| self.violation(&error))?;
         let newest = valid.last().map_or(0, |record| record.index);
         if newest < released_to {
@@ -901,7 +902,7 @@ impl Running {
 
     fn snapshot_when_due(&mut self) {
         let applied = self.applier.applied().index;
-        let due = applied > self.snapshot_last + self.config.snapshot_count;
+        let due = applied > self.snapshot_last + self.config.storage.snapshot_count;
         if self.snapshot_pending.is_none() && due {
             self.applier.backend().request_commit();
             self.snapshot_pending = Some(applied);
@@ -924,7 +925,7 @@ impl Running {
             self.snapshot_last = snapshot.index();
             let compact_to = self
                 .snapshot_last
-                .saturating_sub(self.config.snapshot_catchup_entries);
+                .saturating_sub(self.config.storage.snapshot_catchup_entries);
             self.wal_queue.push(WalJob::Snapshot {
                 snapshot,
                 compact_to,

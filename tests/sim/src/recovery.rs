@@ -8,7 +8,7 @@ use membership::{Member, Membership};
 use platform::{Disk, MemDisk};
 use raftpb::MemberId;
 use server::bootstrap::{self, Bootstrapped, Start};
-use server::config::Config;
+use server::config::{Config, Storage};
 
 /// An arbitrary cluster ID.
 const CLUSTER_ID: u64 = 0xc1;
@@ -24,13 +24,17 @@ const CATCH_UP_ENTRIES: u64 = 40;
 
 /// The configuration of all simulated members.
 pub(crate) fn config() -> Config {
-    Config {
+    let storage = Storage {
         data_dir: PathBuf::from("/data"),
         snapshot_count: SNAPSHOT_ENTRIES,
         snapshot_catchup_entries: CATCH_UP_ENTRIES,
         backend_batch_limit: 500,
         max_snapshots: 2,
         max_wals: 2,
+        ..Storage::default()
+    };
+    Config {
+        storage,
         ..Config::default()
     }
 }

@@ -86,7 +86,7 @@ impl Router {
             && member.progress.leader() == 0
             && let Some(lost) = member.progress.leader_lost_at()
         {
-            let deadline = lost + ELECTION_TIMEOUTS * member.config.election_timeout();
+            let deadline = lost + ELECTION_TIMEOUTS * member.config.raft.election_timeout();
             // Boxed, so that the tasks of other calls stay small.
             let _ = Box::pin(member.wait_leader(deadline)).await;
         }

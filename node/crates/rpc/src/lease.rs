@@ -168,7 +168,7 @@ async fn renew_all(
         };
         if member.progress.leader() == 0 {
             // For the error `no leader`, at which clients with `hasleader` give their leases up.
-            let deadline = Instant::now() + member.config.request_timeout();
+            let deadline = Instant::now() + member.config.raft.request_timeout();
             let leader = member.wait_leader(deadline).await;
             leader.map_err(|_| router.no_leader())?;
         }

@@ -196,7 +196,7 @@ async fn send_responses(
 
 /// Returns when there has been no leader for three election timeouts (etcd's stream interceptor).
 pub(crate) async fn leader_lost(router: &Router) -> Status {
-    let time_limit = 3 * router.member.config.election_timeout();
+    let time_limit = 3 * router.member.config.raft.election_timeout();
     let mut leadership = router.member.progress.leadership();
     loop {
         // There may be many streams: none is woken while there is a leader.

@@ -1,5 +1,8 @@
 //! The configuration of a member. The program builds it from flags, environment variables or a
 //! file, and validates it before the start.
+//!
+//! [`Config`] consists of parts, and a component receives the parts that it reads. Only the
+//! bootstrap, which also installs received databases, and [`Member`](crate::Member) receive all.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,15 +28,24 @@ pub const QUORATE_VERSION: &str = match option_env!("QUORATE_VERSION") {
 /// The quota for `--quota-backend-bytes=0`, as in etcd: 2 GiB.
 pub const QUOTA_BYTES_DEFAULT: u64 = 2 * 1024 * 1024 * 1024;
 
-/// The names of the fields correspond to etcd's flags.
-#[derive(Debug, Clone)]
+/// The settings of a member. The names of the fields of each part correspond to etcd's flags.
+#[derive(Debug, Clone, Default)]
 pub struct Config {
+    pub cluster: Cluster,
+    pub raft: Raft,
+    pub transport: Transport,
+    pub storage: Storage,
+    pub requests: Requests,
+    pub auth: Auth,
+    pub background: Background,
+    pub features: Features,
+}
+
+/// The identity of this member, the cluster that it starts in, and the rules for membership changes.
+#[derive(Debug, Clone)]
+pub struct Cluster {
     /// `--name`
     pub name: String,
-    /// `--data-dir`
-    pub data_dir: PathBuf,
-    /// `--wal-dir`; `None`: `<data-dir>/member/wal`
-    pub wal_dir: Option<PathBuf>,
     /// `--initial-advertise-peer-urls`
     pub advertise_peer_urls: Vec<String>,
     /// `--advertise-client-urls`
@@ -48,6 +60,19 @@ pub struct Config {
     pub initial_cluster_token_given: bool,
     /// `--initial-cluster-state`: `new` is true
     pub new_cluster: bool,
+    /// `--force-new-cluster`
+    pub force_new_cluster: bool,
+    /// `--strict-reconfig-check`
+    pub strict_reconfig_check: bool,
+    /// `--quorate-membership-rule`: `strict` is true, `etcd` keeps etcd's own check only
+    pub strict_membership_rule: bool,
+    /// `--max-learners`
+    pub max_learners: usize,
+}
+
+/// Heartbeats and elections. The timeout of requests follows from them.
+#[derive(Debug, Clone)]
+pub struct Raft {
     /// `--heartbeat-interval`: one tick
     pub tick: Duration,
     /// `--election-timeout` over `--heartbeat-interval`
@@ -56,12 +81,26 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// `--pre-vote`
     pub pre_vote: bool,
-    /// `--strict-reconfig-check`
-    pub strict_reconfig_check: bool,
-    /// `--quorate-membership-rule`: `strict` is true, `etcd` keeps etcd's own check only
-    pub strict_membership_rule: bool,
-    /// `--force-new-cluster`
-    pub force_new_cluster: bool,
+}
+
+/// The connections to peers.
+#[derive(Debug, Clone)]
+pub struct Transport {
+    /// For peers with https URLs: `--peer-cert-file`, `--peer-trusted-ca-file` and others
+    pub peer_tls: tls::Connector,
+    /// `--raft-read-timeout`
+    pub raft_read_timeout: Duration,
+    /// `--raft-write-timeout`
+    pub raft_write_timeout: Duration,
+}
+
+/// The log, the snapshots and the database.
+#[derive(Debug, Clone)]
+pub struct Storage {
+    /// `--data-dir`
+    pub data_dir: PathBuf,
+    /// `--wal-dir`; `None`: `<data-dir>/member/wal`
+    pub wal_dir: Option<PathBuf>,
     /// `--unsafe-no-fsync`
     pub unsafe_no_fsync: bool,
     /// `--snapshot-count`
@@ -78,40 +117,24 @@ pub struct Config {
     pub backend_batch_interval: Duration,
     /// `--backend-batch-limit`
     pub backend_batch_limit: usize,
+}
+
+/// The limits and intervals for requests of clients.
+#[derive(Debug, Clone)]
+pub struct Requests {
     /// `--max-txn-ops`
     pub max_txn_ops: usize,
     /// `--max-request-bytes`
     pub max_request_bytes: usize,
-    /// `--max-learners`
-    pub max_learners: usize,
-    /// `--auto-compaction-mode` and `-retention`; `None`: off
-    pub auto_compaction: Option<AutoCompaction>,
-    /// `--compaction-batch-limit`
-    pub compaction_batch_limit: usize,
-    /// `--compaction-sleep-interval`
-    pub compaction_sleep_interval: Duration,
     /// `--watch-progress-notify-interval`
     pub watch_progress_notify_interval: Duration,
     /// `--warning-apply-duration`
     pub warning_apply_duration: Duration,
-    /// `--corrupt-check-time`; zero: off
-    pub corrupt_check_time: Duration,
-    /// feature gate `InitialCorruptCheck`
-    pub initial_corrupt_check: bool,
-    /// feature gate `CompactHashCheck`
-    pub compact_hash_check: bool,
-    /// `--compact-hash-check-time`
-    pub compact_hash_check_time: Duration,
-    /// feature gate `LeaseCheckpoint`
-    pub lease_checkpoint: bool,
-    /// feature gate `LeaseCheckpointPersist`
-    pub lease_checkpoint_persist: bool,
-    /// For peers with https URLs: `--peer-cert-file`, `--peer-trusted-ca-file` and others
-    pub peer_tls: tls::Connector,
-    /// `--raft-read-timeout`
-    pub raft_read_timeout: Duration,
-    /// `--raft-write-timeout`
-    pub raft_write_timeout: Duration,
+}
+
+/// How clients are authenticated.
+#[derive(Debug, Clone)]
+pub struct Auth {
     /// `--auth-token`
     pub auth_token: AuthToken,
     /// `--auth-token-ttl`, for simple tokens
@@ -120,8 +143,36 @@ pub struct Config {
     pub bcrypt_cost: u32,
     /// `--client-cert-auth`: the common name of a client's certificate is its user.
     pub client_cert_auth: bool,
+}
+
+/// Compactions and periodic checks.
+#[derive(Debug, Clone)]
+pub struct Background {
+    /// `--auto-compaction-mode` and `-retention`; `None`: off
+    pub auto_compaction: Option<AutoCompaction>,
+    /// `--compaction-batch-limit`
+    pub compaction_batch_limit: usize,
+    /// `--compaction-sleep-interval`
+    pub compaction_sleep_interval: Duration,
+    /// `--corrupt-check-time`; zero: off
+    pub corrupt_check_time: Duration,
+    /// `--compact-hash-check-time`
+    pub compact_hash_check_time: Duration,
     /// `--downgrade-check-time`; with zero, a completed downgrade does not end automatically
     pub downgrade_check_time: Duration,
+}
+
+/// The gates of `--feature-gates` that have an effect.
+#[derive(Debug, Clone, Default)]
+pub struct Features {
+    /// `InitialCorruptCheck`
+    pub initial_corrupt_check: bool,
+    /// `CompactHashCheck`
+    pub compact_hash_check: bool,
+    /// `LeaseCheckpoint`
+    pub lease_checkpoint: bool,
+    /// `LeaseCheckpointPersist`
+    pub lease_checkpoint_persist: bool,
 }
 
 /// `--auto-compaction-mode` with its retention.
@@ -144,7 +195,7 @@ pub enum AuthToken {
     None,
 }
 
-impl Config {
+impl Cluster {
     /// The reconfiguration rule that is enabled.
     pub(crate) fn membership_rule(&self) -> quorum::Rule {
         match (self.strict_reconfig_check, self.strict_membership_rule) {
@@ -152,11 +203,6 @@ impl Config {
             (true, false) => quorum::Rule::Etcd,
             (true, true) => quorum::Rule::Strict,
         }
-    }
-
-    /// `<data-dir>/member`
-    pub(crate) fn member_dir(&self) -> PathBuf {
-        self.data_dir.join("member")
     }
 
     /// `--initial-cluster`: the peer URLs of each name, sorted.
@@ -169,6 +215,78 @@ impl Config {
             urls.sort();
         }
         by_name
+    }
+}
+
+impl Default for Cluster {
+    fn default() -> Self {
+        Self {
+            name: "default".into(),
+            advertise_peer_urls: vec!["http://localhost:2380".into()],
+            advertise_client_urls: vec!["http://localhost:2379".into()],
+            initial_cluster: vec![("default".into(), "http://localhost:2380".into())],
+            initial_cluster_token: "etcd-cluster".into(),
+            initial_cluster_token_given: false,
+            new_cluster: true,
+            force_new_cluster: false,
+            strict_reconfig_check: true,
+            strict_membership_rule: true,
+            max_learners: 1,
+        }
+    }
+}
+
+impl Raft {
+    /// `--election-timeout`
+    pub fn election_timeout(&self) -> Duration {
+        self.tick * self.election_ticks
+    }
+
+    /// The timeout of requests: 5 s for queues, disk and network, and two elections (etcd
+    /// `config.ReqTimeout`).
+    pub fn request_timeout(&self) -> Duration {
+        Duration::from_secs(5) + 2 * self.election_timeout()
+    }
+}
+
+impl Default for Raft {
+    fn default() -> Self {
+        Self {
+            tick: Duration::from_millis(100),
+            election_ticks: 10,
+            initial_election_tick_advance: true,
+            pre_vote: true,
+        }
+    }
+}
+
+impl Transport {
+    /// The timeouts of connections to peers. Connecting may take 1 s and one election (etcd
+    /// `config.PeerDialTimeout`).
+    pub(crate) fn timeouts(&self, raft: &Raft) -> rafthttp::Timeouts {
+        rafthttp::Timeouts {
+            read: self.raft_read_timeout,
+            write: self.raft_write_timeout,
+            dial: Duration::from_secs(1) + raft.election_timeout(),
+            ..rafthttp::Timeouts::default()
+        }
+    }
+}
+
+impl Default for Transport {
+    fn default() -> Self {
+        Self {
+            peer_tls: tls::Connector::default(),
+            raft_read_timeout: Duration::from_secs(5),
+            raft_write_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+impl Storage {
+    /// `<data-dir>/member`
+    pub(crate) fn member_dir(&self) -> PathBuf {
+        self.data_dir.join("member")
     }
 
     /// `<data-dir>/member/snap`
@@ -187,48 +305,13 @@ impl Config {
     pub fn database_path(&self) -> PathBuf {
         self.snap_dir().join("db")
     }
-
-    /// The timeout of requests: 5 s for queues, disk and network, and two elections (etcd
-    /// `config.ReqTimeout`).
-    pub fn request_timeout(&self) -> Duration {
-        Duration::from_secs(5) + 2 * self.election_timeout()
-    }
-
-    /// `--election-timeout`
-    pub fn election_timeout(&self) -> Duration {
-        self.tick * self.election_ticks
-    }
-
-    /// The timeouts of connections to peers. Connecting may take 1 s and one election (etcd
-    /// `config.PeerDialTimeout`).
-    pub(crate) fn peer_timeouts(&self) -> rafthttp::Timeouts {
-        rafthttp::Timeouts {
-            read: self.raft_read_timeout,
-            write: self.raft_write_timeout,
-            dial: Duration::from_secs(1) + self.election_timeout(),
-            ..rafthttp::Timeouts::default()
-        }
-    }
 }
 
-impl Default for Config {
+impl Default for Storage {
     fn default() -> Self {
         Self {
-            name: "default".into(),
             data_dir: "default.etcd".into(),
             wal_dir: None,
-            advertise_peer_urls: vec!["http://localhost:2380".into()],
-            advertise_client_urls: vec!["http://localhost:2379".into()],
-            initial_cluster: vec![("default".into(), "http://localhost:2380".into())],
-            initial_cluster_token: "etcd-cluster".into(),
-            initial_cluster_token_given: false,
-            new_cluster: true,
-            tick: Duration::from_millis(100),
-            election_ticks: 10,
-            initial_election_tick_advance: true,
-            pre_vote: true,
-            strict_reconfig_check: true,
-            force_new_cluster: false,
             unsafe_no_fsync: false,
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,
@@ -237,28 +320,40 @@ impl Default for Config {
             quota_bytes: Some(QUOTA_BYTES_DEFAULT),
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
+        }
+    }
+}
+
+impl Default for Requests {
+    fn default() -> Self {
+        Self {
             max_txn_ops: 128,
             max_request_bytes: 1_572_864,
-            max_learners: 1,
-            auto_compaction: None,
-            strict_membership_rule: true,
-            compaction_batch_limit: 1000,
-            compaction_sleep_interval: Duration::from_millis(10),
             watch_progress_notify_interval: Duration::from_secs(600),
             warning_apply_duration: Duration::from_millis(100),
-            corrupt_check_time: Duration::ZERO,
-            initial_corrupt_check: false,
-            compact_hash_check: false,
-            compact_hash_check_time: Duration::from_secs(60),
-            lease_checkpoint: false,
-            lease_checkpoint_persist: false,
-            peer_tls: tls::Connector::default(),
-            raft_read_timeout: Duration::from_secs(5),
-            raft_write_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+impl Default for Auth {
+    fn default() -> Self {
+        Self {
             auth_token: AuthToken::Simple,
             auth_token_ttl: Duration::from_secs(300),
             bcrypt_cost: 10,
             client_cert_auth: false,
+        }
+    }
+}
+
+impl Default for Background {
+    fn default() -> Self {
+        Self {
+            auto_compaction: None,
+            compaction_batch_limit: 1000,
+            compaction_sleep_interval: Duration::from_millis(10),
+            corrupt_check_time: Duration::ZERO,
+            compact_hash_check_time: Duration::from_secs(60),
             downgrade_check_time: Duration::from_secs(5),
         }
     }

@@ -8,26 +8,34 @@
 //! A stop does not wait forever for a disk that is full or hangs. Everything that was acknowledged
 //! is in the log; the last commit only makes the next start faster.
 
+use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use apply::Applier;
 use apply::quota::BYTES_RECOMMENDED_MAX;
+use backend::Committer;
 use membership::Membership;
 use parking_lot::Mutex;
 use platform::{Clock, Disk, RealRng, Rng as _};
-use raftnode::RaftNode;
+use rafthttp::ClusterId;
+use raftnode::{RaftNode, Recovered};
+use raftpb::MemberId;
+use snap::Snapshotter;
+use tokio::sync::mpsc::UnboundedReceiver;
+use wal::Wal;
 
 use crate::background;
 use crate::bootstrap::{self, Bootstrapped, Source};
-use crate::config::Config;
+use crate::config::{self, Config};
 use crate::log_window::LogWindow;
 use crate::loops::applier::{ApplierInbox, ApplierLoop, CompactionPace};
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::{self, CommitterThread};
 use crate::loops::lifecycle::Lifecycle;
-use crate::loops::raft_client::{RaftClient, RaftClients};
+use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::RaftLoop;
 use crate::loops::received_databases::ReceivedDatabases;
@@ -99,35 +107,154 @@ pub fn start(
         committer,
         source,
     } = bootstrapped;
-    let Surroundings {
-        disk,
-        clock,
-        serving_runtimes,
-        peers_runtime,
-    } = surroundings;
     log_cluster(&applier.cluster().get(), source);
-    warn_of_quota(&config);
-    warn_of_request_size(&config);
-    let last_snapshot = recovered.snapshot_index;
+    warn_of_quota(&config.storage);
+    warn_of_request_size(&config.requests);
     let was_removed = recovered.removed;
+    let last_snapshot = recovered.snapshot_index;
     // The previous process may have ended before the snapshot that a downgrade needs.
     let forced = applier.cluster().get().downgrade().enabled && recovered.applied > last_snapshot;
 
-    let inbox: Arc<RaftInbox> = Arc::default();
-    let stats: Arc<Stats> = Arc::default();
-    let peer_diagnostics: Arc<PeerDiagnostics> = Arc::default();
-    let pinned: Arc<PinnedSnapshots> = Arc::default();
-    let state = Arc::new(CurrentState::new(State::of(&applier)));
-    let progress = Arc::new(RaftProgress::new(
+    let shared = Shared::new(
         id,
-        config.tick,
-        recovered.hard_state.term,
-        recovered.applied,
+        cluster_id,
+        &config.raft,
+        &applier,
+        &recovered,
+        surroundings,
+    );
+    let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
+    let node = raft_node(&config.raft, id, recovered, &checker)?;
+
+    let wal_reader = wal.reader();
+    let wal_thread = start_wal_writer(&config.storage, &shared, wal, snapshotter.clone())?;
+    let committer = start_committer(&config.storage, &shared, committer)?;
+
+    let received = Arc::new(ReceivedDatabases::new(
+        config.clone(),
+        surroundings.disk.clone(),
+        snapshotter,
+        platform::free_bytes,
     ));
-    // The raft clients exist before the member, which they need for the errors of late requests.
-    let weak_member: Arc<OnceLock<Weak<Member>>> = Arc::default();
+    let snapshots = Snapshots {
+        config: config.storage.clone(),
+        wal: shared.wal_inbox.clone(),
+        committer,
+        received: received.clone(),
+        last: last_snapshot,
+        wanted: None,
+        forced,
+    };
+    let (applier_thread, no_space) = start_applier(
+        &config.raft,
+        &config.requests,
+        &config.background,
+        &shared,
+        applier,
+        snapshots,
+    )?;
+
+    let peers = start_transport(
+        &config.cluster,
+        &config.raft,
+        &config.transport,
+        &shared,
+        received.clone(),
+    )?;
+    checker.set_transport(peers.handle());
+    let raft_thread = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
+
+    let member = create_member(config, &shared, checker, peers);
+    let _inside = shared.runtime.enter();
+    for listener in peer_listeners {
+        member.peers.serve(listener)?;
+    }
+    shared.runtime.spawn(shared.own_client.clone().run());
+    if !was_removed {
+        background::start(&member, &shared.own_client, no_space);
+    }
+    Ok(Running {
+        member,
+        raft: raft_thread,
+        wal: wal_thread,
+        applier: applier_thread,
+        wal_inbox: shared.wal_inbox.clone(),
+        applier_inbox: shared.applier_inbox.clone(),
+    })
+}
+
+/// The queues and the state through which the threads are connected. It exists only during the
+/// start: each step gives its component the handles that the component uses.
+struct Shared {
+    id: MemberId,
+    cluster_id: u64,
+    clock: Arc<dyn Clock>,
+    runtime: tokio::runtime::Handle,
+    state: Arc<CurrentState>,
+    progress: Arc<RaftProgress>,
+    lifecycle: Arc<Lifecycle>,
+    raft_clients: Arc<RaftClients>,
+    /// The raft client for the requests of the member itself and of its peers.
+    own_client: Arc<RaftClient>,
+    /// Set by [`create_member`].
+    member: Arc<OnceLock<Weak<Member>>>,
+    peer_api: Arc<MemberApi>,
+    raft_inbox: Arc<RaftInbox>,
+    wal_inbox: Arc<WalInbox>,
+    applier_inbox: Arc<ApplierInbox>,
+    committer: Arc<committer::Control>,
+    peer_diagnostics: Arc<PeerDiagnostics>,
+    stats: Arc<Stats>,
+    wal_metrics: Arc<WalMetrics>,
+}
+
+impl Shared {
+    fn new(
+        id: MemberId,
+        cluster_id: u64,
+        raft: &config::Raft,
+        applier: &Applier,
+        recovered: &Recovered,
+        surroundings: &Surroundings,
+    ) -> Shared {
+        let (raft_inbox, member) = (Arc::default(), Arc::default());
+        let serving = surroundings.serving_runtimes;
+        let raft_clients = Arc::new(raft_clients(raft, id, serving, &raft_inbox, &member));
+        let term = recovered.hard_state.term;
+        Shared {
+            id,
+            cluster_id,
+            clock: surroundings.clock.clone(),
+            runtime: surroundings.peers_runtime.clone(),
+            state: Arc::new(CurrentState::new(State::of(applier))),
+            progress: Arc::new(RaftProgress::new(id, raft.tick, term, recovered.applied)),
+            lifecycle: Arc::new(Lifecycle::new(raft_clients.clone())),
+            own_client: raft_clients.all()[usize::from(serving)].clone(),
+            raft_clients,
+            member,
+            peer_api: Arc::default(),
+            raft_inbox,
+            wal_inbox: Arc::default(),
+            applier_inbox: Arc::default(),
+            committer: Arc::default(),
+            peer_diagnostics: Arc::default(),
+            stats: Arc::default(),
+            wal_metrics: Arc::default(),
+        }
+    }
+}
+
+/// One raft client for each serving runtime, and a last one for the member. They exist before the
+/// member, which they need for the errors of late requests.
+fn raft_clients(
+    raft: &config::Raft,
+    id: MemberId,
+    serving_runtimes: u8,
+    inbox: &Arc<RaftInbox>,
+    weak_member: &Arc<OnceLock<Weak<Member>>>,
+) -> RaftClients {
     let mut rng = RealRng::new();
-    let raft_clients = (0..=*serving_runtimes).map(|index| {
+    let raft_clients = (0..=serving_runtimes).map(|index| {
         let weak_member = weak_member.clone();
         let timeout_reason = Box::new(move |began| {
             weak_member
@@ -137,7 +264,7 @@ pub fn start(
                     member.timeout_reason(began)
                 })
         });
-        let (random, timeout) = (rng.next_u64(), config.request_timeout());
+        let (random, timeout) = (rng.next_u64(), raft.request_timeout());
         Arc::new(RaftClient::new(
             index,
             id,
@@ -147,198 +274,225 @@ pub fn start(
             timeout_reason,
         ))
     });
-    let raft_clients = Arc::new(RaftClients::new(id, raft_clients.collect()));
-    let lifecycle = Arc::new(Lifecycle::new(raft_clients.clone()));
+    RaftClients::new(id, raft_clients.collect())
+}
 
-    let reconfig_checker = Arc::new(ReconfigChecker::new(
-        config.membership_rule(),
-        config.tick,
-        config.election_timeout(),
-        state.clone(),
-        progress.clone(),
-        peer_diagnostics.clone(),
-    ));
-    let mut raft_config = raftnode::Config::new(id, Box::new(RealRng::new()));
-    raft_config.checker = Some(Box::new(reconfig_check::Leader(reconfig_checker.clone())));
-    raft_config.election_ticks = config.election_ticks;
-    raft_config.pre_vote = config.pre_vote;
-    raft_config.log_bytes_max = LOG_BYTES_MAX;
-    let tick_ms = config.tick.as_millis().max(1);
-    raft_config.read_retry_ticks = (READ_RETRY_MS / tick_ms).max(1) as u32;
-    raft_config.read_timeout_ticks = (config.request_timeout().as_millis() / tick_ms).max(1) as u32;
-    let node = RaftNode::new(raft_config, recovered)?;
+fn reconfig_checker(
+    cluster: &config::Cluster,
+    raft: &config::Raft,
+    shared: &Shared,
+) -> Arc<ReconfigChecker> {
+    Arc::new(ReconfigChecker::new(
+        cluster.membership_rule(),
+        raft.tick,
+        raft.election_timeout(),
+        shared.state.clone(),
+        shared.progress.clone(),
+        shared.peer_diagnostics.clone(),
+    ))
+}
 
-    let wal_inbox: Arc<WalInbox> = Arc::default();
-    let wal_metrics: Arc<WalMetrics> = Arc::default();
-    let wal_reader = wal.reader();
+fn raft_node(
+    raft: &config::Raft,
+    id: MemberId,
+    recovered: Recovered,
+    checker: &Arc<ReconfigChecker>,
+) -> anyhow::Result<RaftNode> {
+    let mut config = raftnode::Config::new(id, Box::new(RealRng::new()));
+    config.checker = Some(Box::new(reconfig_check::Leader(checker.clone())));
+    config.election_ticks = raft.election_ticks;
+    config.pre_vote = raft.pre_vote;
+    config.log_bytes_max = LOG_BYTES_MAX;
+    let tick_ms = raft.tick.as_millis().max(1);
+    config.read_retry_ticks = (READ_RETRY_MS / tick_ms).max(1) as u32;
+    config.read_timeout_ticks = (raft.request_timeout().as_millis() / tick_ms).max(1) as u32;
+    Ok(RaftNode::new(config, recovered)?)
+}
+
+fn start_wal_writer(
+    storage: &config::Storage,
+    shared: &Shared,
+    wal: Wal,
+    snapshotter: Snapshotter,
+) -> io::Result<Thread> {
     let writer = WalWriter {
         wal,
-        snapshotter: snapshotter.clone(),
-        max_wals: config.max_wals,
-        max_snapshots: config.max_snapshots,
-        metrics: wal_metrics.clone(),
-    };
-    let wal_thread = spawn("wal", &lifecycle, {
-        let (wal, raft, lifecycle) = (wal_inbox.clone(), inbox.clone(), lifecycle.clone());
-        move || writer.run(&wal, &raft, &lifecycle)
-    })?;
-
-    let control: Arc<committer::Control> = Arc::default();
-    let committer_thread =
-        CommitterThread::start(committer, control.clone(), config.backend_batch_interval, {
-            let lifecycle = lifecycle.clone();
-            Arc::new(move |reason| lifecycle.fatal(reason))
-        })?;
-
-    let received = Arc::new(ReceivedDatabases::new(
-        config.clone(),
-        disk.clone(),
         snapshotter,
-        platform::free_bytes,
-    ));
-    let applier_inbox: Arc<ApplierInbox> = Arc::default();
+        max_wals: storage.max_wals,
+        max_snapshots: storage.max_snapshots,
+        metrics: shared.wal_metrics.clone(),
+    };
+    let (wal, raft) = (shared.wal_inbox.clone(), shared.raft_inbox.clone());
+    let lifecycle = shared.lifecycle.clone();
+    spawn("wal", &shared.lifecycle, move || {
+        writer.run(&wal, &raft, &lifecycle)
+    })
+}
+
+fn start_committer(
+    storage: &config::Storage,
+    shared: &Shared,
+    committer: Committer,
+) -> io::Result<CommitterThread> {
+    let lifecycle = shared.lifecycle.clone();
+    CommitterThread::start(
+        committer,
+        shared.committer.clone(),
+        storage.backend_batch_interval,
+        Arc::new(move |reason| lifecycle.fatal(reason)),
+    )
+}
+
+/// Returns the thread, and the replies that it holds back until the alarm `NOSPACE` is raised.
+fn start_applier(
+    raft: &config::Raft,
+    requests: &config::Requests,
+    background: &config::Background,
+    shared: &Shared,
+    applier: Applier,
+    snapshots: Snapshots,
+) -> io::Result<(Thread, UnboundedReceiver<(u64, Reply)>)> {
     let (no_space, no_space_replies) = tokio::sync::mpsc::unbounded_channel();
     let applier_loop = ApplierLoop {
         applier,
-        snapshots: Snapshots {
-            config: config.clone(),
-            wal: wal_inbox.clone(),
-            committer: committer_thread,
-            received: received.clone(),
-            last: last_snapshot,
-            wanted: None,
-            forced,
-        },
-        raft: inbox.clone(),
-        progress: progress.clone(),
-        state: state.clone(),
-        lifecycle: lifecycle.clone(),
-        raft_clients: raft_clients.clone(),
+        snapshots,
+        raft: shared.raft_inbox.clone(),
+        progress: shared.progress.clone(),
+        state: shared.state.clone(),
+        lifecycle: shared.lifecycle.clone(),
+        raft_clients: shared.raft_clients.clone(),
         no_space,
-        peer_diagnostics: peer_diagnostics.clone(),
-        stats: stats.clone(),
-        clock: clock.clone(),
-        warning: config.warning_apply_duration,
-        election_timeout: config.election_timeout(),
-        runtime: peers_runtime.clone(),
+        peer_diagnostics: shared.peer_diagnostics.clone(),
+        stats: shared.stats.clone(),
+        clock: shared.clock.clone(),
+        warning: requests.warning_apply_duration,
+        election_timeout: raft.election_timeout(),
+        runtime: shared.runtime.clone(),
         version_changed: true,
         compaction: CompactionPace::new(
-            config.compaction_batch_limit,
-            config.compaction_sleep_interval,
+            background.compaction_batch_limit,
+            background.compaction_sleep_interval,
         ),
         invalid_changes: LogWindow::default(),
     };
-    let applier_thread = spawn_with_stack("applier", apply::STACK_BYTES, &lifecycle, {
-        let inbox = applier_inbox.clone();
-        move || applier_loop.run(&inbox)
-    })?;
+    let inbox = shared.applier_inbox.clone();
+    let run = move || applier_loop.run(&inbox);
+    let thread = spawn_with_stack("applier", apply::STACK_BYTES, &shared.lifecycle, run)?;
+    Ok((thread, no_space_replies))
+}
 
-    let peer_api: Arc<MemberApi> = Arc::default();
-    let peers = Peers::start(
-        &config,
-        state.clone(),
-        Inbound {
-            id,
-            inbox: inbox.clone(),
-            state: state.clone(),
-            lifecycle: lifecycle.clone(),
-            peer_diagnostics: peer_diagnostics.clone(),
-            runtime: peers_runtime.clone(),
-            stats: stats.clone(),
-            rejected: Mutex::default(),
-            snapshot_failures: Mutex::default(),
-            removal_reported: AtomicBool::new(false),
-        },
-        ReceivedSnapshots {
-            id,
-            databases: received.clone(),
-            inbox: inbox.clone(),
-            state: state.clone(),
-            progress: progress.clone(),
-            stats: stats.clone(),
-        },
-        peer_api.clone(),
-        peers_runtime,
-    )?;
-    reconfig_checker.set_transport(peers.handle());
+fn start_transport(
+    cluster: &config::Cluster,
+    raft: &config::Raft,
+    transport: &config::Transport,
+    shared: &Shared,
+    databases: Arc<ReceivedDatabases>,
+) -> anyhow::Result<Peers> {
+    let inbound = Inbound {
+        id: shared.id,
+        inbox: shared.raft_inbox.clone(),
+        state: shared.state.clone(),
+        lifecycle: shared.lifecycle.clone(),
+        peer_diagnostics: shared.peer_diagnostics.clone(),
+        runtime: shared.runtime.clone(),
+        stats: shared.stats.clone(),
+        rejected: Mutex::default(),
+        snapshot_failures: Mutex::default(),
+        removal_reported: AtomicBool::new(false),
+    };
+    let snapshots = ReceivedSnapshots {
+        id: shared.id,
+        databases,
+        inbox: shared.raft_inbox.clone(),
+        state: shared.state.clone(),
+        progress: shared.progress.clone(),
+        stats: shared.stats.clone(),
+    };
+    let members = shared.state.get().cluster.get();
+    let (id, cluster_id) = (members.local_id(), ClusterId(members.cluster_id()));
+    let mut config = rafthttp::Config::new(id, cluster_id, cluster.advertise_peer_urls.clone());
+    config.timeouts = transport.timeouts(raft);
+    config.tls = transport.peer_tls.clone();
+    let (state, api) = (shared.state.clone(), shared.peer_api.clone());
+    Peers::start(config, state, inbound, snapshots, api, &shared.runtime)
+}
 
+fn start_raft_loop(
+    raft: &config::Raft,
+    shared: &Shared,
+    node: RaftNode,
+    peers: &Peers,
+    wal_reader: wal::Reader,
+    received: Arc<ReceivedDatabases>,
+) -> io::Result<Thread> {
+    let pinned: Arc<PinnedSnapshots> = Arc::default();
     let raft_loop = RaftLoop {
         node,
-        inbox: inbox.clone(),
-        wal: wal_inbox.clone(),
-        applier: applier_inbox.clone(),
-        committer: control.clone(),
+        inbox: shared.raft_inbox.clone(),
+        wal: shared.wal_inbox.clone(),
+        applier: shared.applier_inbox.clone(),
+        committer: shared.committer.clone(),
         outbound: Box::new(RaftOutbound::new(
             peers.handle(),
-            inbox.clone(),
+            shared.raft_inbox.clone(),
             pinned.clone(),
-            stats.clone(),
-            peers_runtime.clone(),
-            config.tick,
+            shared.stats.clone(),
+            shared.runtime.clone(),
+            raft.tick,
         )),
         background: Box::new(BackgroundPool {
-            runtime: peers_runtime.clone(),
-            inbox: inbox.clone(),
-            state: state.clone(),
+            runtime: shared.runtime.clone(),
+            inbox: shared.raft_inbox.clone(),
+            state: shared.state.clone(),
             pinned: pinned.clone(),
             wal: wal_reader,
             received,
         }),
         pinned,
-        progress: progress.clone(),
-        lifecycle: lifecycle.clone(),
-        raft_clients: raft_clients.clone(),
-        stats: stats.clone(),
-        tick: config.tick,
-        election_ticks: config.election_ticks,
+        progress: shared.progress.clone(),
+        lifecycle: shared.lifecycle.clone(),
+        raft_clients: shared.raft_clients.clone(),
+        stats: shared.stats.clone(),
+        tick: raft.tick,
+        election_ticks: raft.election_ticks,
     };
-    let raft_thread = spawn("raft", &lifecycle, move || raft_loop.run())?;
+    spawn("raft", &shared.lifecycle, move || raft_loop.run())
+}
 
-    let own_client = raft_clients.all()[usize::from(*serving_runtimes)].clone();
+/// Creates the member, and passes it to the raft clients and the peer API, which exist before it.
+fn create_member(
+    config: Config,
+    shared: &Shared,
+    reconfig_checker: Arc<ReconfigChecker>,
+    peers: Peers,
+) -> Arc<Member> {
     let member = Arc::new(Member {
-        id,
-        cluster_id,
-        quota: bootstrap::quota(&config),
+        id: shared.id,
+        cluster_id: shared.cluster_id,
+        quota: bootstrap::quota(&config.storage),
         config,
-        state,
-        progress,
-        lifecycle,
-        raft_clients,
-        inbox,
+        state: shared.state.clone(),
+        progress: shared.progress.clone(),
+        lifecycle: shared.lifecycle.clone(),
+        raft_clients: shared.raft_clients.clone(),
+        inbox: shared.raft_inbox.clone(),
         reconfig_checker,
         peers,
-        peer_diagnostics,
-        clock: clock.clone(),
-        committer: control,
-        stats,
-        wal_metrics,
+        peer_diagnostics: shared.peer_diagnostics.clone(),
+        clock: shared.clock.clone(),
+        committer: shared.committer.clone(),
+        stats: shared.stats.clone(),
+        wal_metrics: shared.wal_metrics.clone(),
         password_hashing: PasswordHashing::default(),
         verified_tokens: VerifiedTokens::default(),
         caught_up_with: 0.into(),
     });
     assert!(
-        weak_member.set(Arc::downgrade(&member)).is_ok(),
+        shared.member.set(Arc::downgrade(&member)).is_ok(),
         "the member is set once"
     );
-    peer_api.set(&member, own_client.clone());
-    {
-        let _inside = peers_runtime.enter();
-        for listener in peer_listeners {
-            member.peers.serve(listener)?;
-        }
-        peers_runtime.spawn(own_client.clone().run());
-        if !was_removed {
-            background::start(&member, &own_client, no_space_replies);
-        }
-    }
-    Ok(Running {
-        member,
-        raft: raft_thread,
-        wal: wal_thread,
-        applier: applier_thread,
-        wal_inbox,
-        applier_inbox,
-    })
+    shared.peer_api.set(&member, shared.own_client.clone());
+    member
 }
 
 /// Logs the members of the cluster with their IDs and URLs, and the source of this information.
@@ -367,7 +521,7 @@ fn log_cluster(cluster: &Membership, source: Source) {
 }
 
 /// Logs a space quota above the recommended maximum, with etcd's message.
-fn warn_of_quota(config: &Config) {
+fn warn_of_quota(config: &config::Storage) {
     if let Some(bytes) = config.quota_bytes
         && bytes > BYTES_RECOMMENDED_MAX
     {
@@ -380,7 +534,7 @@ fn warn_of_quota(config: &Config) {
 }
 
 /// Logs a size limit of requests that the peer protocol does not allow.
-fn warn_of_request_size(config: &Config) {
+fn warn_of_request_size(config: &config::Requests) {
     if config.max_request_bytes > raftnode::PROPOSAL_BYTES_MAX {
         tracing::warn!(
             max_request_bytes = config.max_request_bytes,
@@ -455,7 +609,7 @@ fn spawn(
     name: &'static str,
     lifecycle: &Arc<Lifecycle>,
     body: impl FnOnce() + Send + 'static,
-) -> std::io::Result<Thread> {
+) -> io::Result<Thread> {
     /// The default of Rust's standard library.
     const STACK_BYTES: usize = 2 << 20;
     spawn_with_stack(name, STACK_BYTES, lifecycle, body)
@@ -466,7 +620,7 @@ fn spawn_with_stack(
     stack_bytes: usize,
     lifecycle: &Arc<Lifecycle>,
     body: impl FnOnce() + Send + 'static,
-) -> std::io::Result<Thread> {
+) -> io::Result<Thread> {
     let guard = lifecycle.guard(name);
     let (ends, ended) = mpsc::channel();
     let handle = std::thread::Builder::new()

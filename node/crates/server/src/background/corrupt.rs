@@ -141,7 +141,7 @@ impl Member {
         let others = || cluster.members().filter(|other| other.id != self.id);
         // Each peer has its share of the time, so that one without a response does not use all of
         // it.
-        let share = self.config.request_timeout()
+        let share = self.config.raft.request_timeout()
             / u32::try_from(others().count().max(1)).unwrap_or(u32::MAX);
         let mut hashes = Vec::new();
         for other in others() {
@@ -238,7 +238,7 @@ pub async fn initial_check(member: &Member) -> Result<()> {
 
 /// Checks all members every `--corrupt-check-time` while this member is the leader.
 pub(crate) async fn check_periodically(member: Arc<Member>, raft_client: Arc<RaftClient>) {
-    let interval = member.config.corrupt_check_time;
+    let interval = member.config.background.corrupt_check_time;
     if interval.is_zero() {
         return;
     }
@@ -270,7 +270,7 @@ async fn check_once(member: &Member, raft_client: &RaftClient) -> Result<(), api
 /// Compares the hashes of the newest compaction that all members have finished, while this member
 /// is the leader (feature gate `CompactHashCheck`).
 pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<RaftClient>) {
-    if !member.config.compact_hash_check {
+    if !member.config.features.compact_hash_check {
         return;
     }
     let mut checked = 0;
@@ -279,6 +279,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
         tokio::time::sleep(
             member
                 .config
+                .background
                 .compact_hash_check_time
                 .max(Duration::from_millis(10)),
         )

@@ -45,7 +45,7 @@ pub fn start(
     spawn(member, sync_watchers(m()));
     spawn(member, corrupt::check_periodically(m(), c()));
     spawn(member, corrupt::check_compactions(m(), c()));
-    if let Some(mode) = member.config.auto_compaction {
+    if let Some(mode) = member.config.background.auto_compaction {
         spawn(member, compact(m(), c(), mode));
     }
 }
@@ -77,12 +77,12 @@ async fn follow_membership(member: Arc<Member>) {
 /// Advances raft's clock for an earlier first election (etcd `adjustTicks`): immediately if there
 /// is no other member, otherwise when the first one is connected.
 async fn advance_ticks(member: Arc<Member>) {
-    let ticks = member.config.election_ticks;
+    let ticks = member.config.raft.election_ticks;
     if member.state.get().cluster.get().members().count() <= 1 {
         member.inbox.advance_ticks(ticks.saturating_sub(1));
         return;
     }
-    if !member.config.initial_election_tick_advance {
+    if !member.config.raft.initial_election_tick_advance {
         return;
     }
     let deadline = Instant::now() + Duration::from_secs(5);
@@ -99,8 +99,8 @@ async fn advance_ticks(member: Arc<Member>) {
 async fn publish(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     loop {
         let attributes = membershippb::Attributes {
-            name: member.config.name.clone(),
-            client_urls: member.config.advertise_client_urls.clone(),
+            name: member.config.cluster.name.clone(),
+            client_urls: member.config.cluster.advertise_client_urls.clone(),
         };
         let request = pb::InternalRaftRequest {
             cluster_member_attr_set: Some(membershippb::ClusterMemberAttrSetRequest {

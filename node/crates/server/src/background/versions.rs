@@ -35,7 +35,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let mut undecided_since: Option<Instant> = None;
     loop {
         let wait = match member.state.get().cluster.get().version() {
-            None => member.config.tick,
+            None => member.config.raft.tick,
             version if version == first.as_ref() => VERSION_FIRST_INTERVAL,
             Some(_) => VERSION_INTERVAL,
         };
@@ -47,7 +47,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
                 }
                 leadership.mark_unchanged();
                 // Gives the first entry of the term time to be applied.
-                tokio::time::sleep(member.config.tick).await;
+                tokio::time::sleep(member.config.raft.tick).await;
             }
         }
         let Some(term) = member.progress.leading_term() else {
@@ -98,7 +98,7 @@ pub(super) async fn exclude_old_members(member: &Arc<Member>) -> Result<(), api:
         return Ok(());
     }
     member
-        .wait_leader(Instant::now() + member.config.request_timeout())
+        .wait_leader(Instant::now() + member.config.raft.request_timeout())
         .await?;
     let cluster = cluster();
     let deadline = Instant::now() + VERSION_FIRST_INTERVAL;
@@ -151,7 +151,7 @@ fn downgrade_target(cluster: &membership::Membership, lowest: Option<&Version>) 
 /// Checks every `--downgrade-check-time` whether a downgrade is complete, while this member is the
 /// leader.
 pub(super) async fn end_downgrades(member: Arc<Member>, raft_client: Arc<RaftClient>) {
-    let interval = member.config.downgrade_check_time;
+    let interval = member.config.background.downgrade_check_time;
     if interval.is_zero() {
         return;
     }
@@ -198,7 +198,7 @@ async fn member_versions(member: &Member, timeout: Duration) -> Option<Vec<Versi
     for other in cluster.members().filter(|other| other.id != member.id) {
         let versions_of_other = member.peers.versions(&other.peer_urls, deadline).await?;
         if let Some(theirs) = versions_of_other.max_learners {
-            let ours = member.config.max_learners;
+            let ours = member.config.cluster.max_learners;
             member
                 .peer_diagnostics
                 .learner_limit(other.id, theirs, ours);

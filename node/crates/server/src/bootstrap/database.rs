@@ -9,19 +9,19 @@ use bytes::Bytes;
 use platform::Disk;
 
 use crate::bootstrap::error::Error;
-use crate::config::{ANNOUNCED_VERSION, AuthToken, Config};
+use crate::config::{self, ANNOUNCED_VERSION, AuthToken, Config};
 
 /// Opens the database at the start.
 pub(super) fn open_backend(
     disk: &Arc<dyn Disk>,
-    config: &Config,
+    config: &config::Storage,
 ) -> Result<(Backend, Writer, Committer), Error> {
     open_backend_at(disk, config, &config.database_path())
 }
 
 pub(super) fn open_backend_at(
     disk: &Arc<dyn Disk>,
-    config: &Config,
+    config: &config::Storage,
     path: &Path,
 ) -> Result<(Backend, Writer, Committer), Error> {
     let options = backend::Options {
@@ -49,25 +49,26 @@ pub(crate) fn apply_config(config: &Config) -> Result<apply::Config, Error> {
         .parse()
         .map_err(|error: membership::Error| Error::Version(error.to_string()))?;
     Ok(apply::Config {
-        quota: quota(config),
+        quota: quota(&config.storage),
         lease: lease::Config {
-            ttl_seconds_min: lease::ttl_seconds_min(config.tick, config.election_ticks),
+            ttl_seconds_min: lease::ttl_seconds_min(config.raft.tick, config.raft.election_ticks),
             checkpoint_interval: config
+                .features
                 .lease_checkpoint
                 .then_some(lease::CHECKPOINT_INTERVAL),
         },
         auth: auth::Config {
-            simple_token_ttl: matches!(config.auth_token, AuthToken::Simple)
-                .then_some(config.auth_token_ttl),
-            bcrypt_cost: config.bcrypt_cost,
+            simple_token_ttl: matches!(config.auth.auth_token, AuthToken::Simple)
+                .then_some(config.auth.auth_token_ttl),
+            bcrypt_cost: config.auth.bcrypt_cost,
         },
-        persist_checkpoints: config.lease_checkpoint_persist,
+        persist_checkpoints: config.features.lease_checkpoint_persist,
         server_version,
     })
 }
 
 /// The space quota of `--quota-backend-bytes`.
-pub fn quota(config: &Config) -> Quota {
+pub fn quota(config: &config::Storage) -> Quota {
     Quota::from_flag(config.quota_bytes.map_or(-1, |bytes| bytes as i64))
 }
 

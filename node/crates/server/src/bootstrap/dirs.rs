@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use platform::{Disk, OpenMode};
 
 use crate::bootstrap::error::Error;
-use crate::config::Config;
+use crate::config;
 
 /// A file that is created and removed to check whether a directory is writable. The name is etcd's.
 const TOUCH: &str = ".touch";
 
 /// Checks the existing directories. Without it, a missing permission would look like a missing log.
-pub(super) fn check(disk: &dyn Disk, config: &Config) -> Result<(), Error> {
+pub(super) fn check(disk: &dyn Disk, config: &config::Storage) -> Result<(), Error> {
     for dir in [Some(config.data_dir.clone()), config.wal_dir.clone()] {
         let Some(dir) = dir.filter(|dir| !dir.as_os_str().is_empty()) else {
             continue;
@@ -53,7 +53,7 @@ pub(super) fn check(disk: &dyn Disk, config: &Config) -> Result<(), Error> {
 
 /// Logs other files in the data directory, which contains only `member` and possibly the log. They
 /// are not changed.
-fn warn_of_foreign_files(disk: &dyn Disk, config: &Config) -> Result<(), Error> {
+fn warn_of_foreign_files(disk: &dyn Disk, config: &config::Storage) -> Result<(), Error> {
     /// The number of logged names. The directory may be a home directory with many files.
     const NAMED_MAX: usize = 20;
     let (data_dir, wal_dir) = (&config.data_dir, config.wal_dir());
@@ -94,7 +94,10 @@ pub(super) struct CreatedDirs<'a> {
 
 impl<'a> CreatedDirs<'a> {
     /// Creates the directories for the database, the snapshots and the log.
-    pub(super) fn create(disk: &'a dyn Disk, config: &Config) -> Result<CreatedDirs<'a>, Error> {
+    pub(super) fn create(
+        disk: &'a dyn Disk,
+        config: &config::Storage,
+    ) -> Result<CreatedDirs<'a>, Error> {
         let mut created = CreatedDirs {
             disk,
             dirs: Vec::new(),

@@ -97,9 +97,9 @@ impl Error {
 pub(super) fn replacement(config: &Config) -> String {
     let restore = format!(
         "keep it, and create a new cluster from a backup or from its database: `etcdutl snapshot restore {} --skip-hash-check --data-dir NEW_DIRECTORY`",
-        config.database_path().display()
+        config.storage.database_path().display()
     );
-    if config.force_new_cluster {
+    if config.cluster.force_new_cluster {
         return format!("This may be the last copy of the data: {restore}");
     }
     format!(

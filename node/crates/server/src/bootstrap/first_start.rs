@@ -25,16 +25,16 @@ pub(super) fn first_start(
     bootstrap: bool,
 ) -> Result<Bootstrapped, Error> {
     check_no_database(disk.as_ref(), config)?;
-    let db = config.database_path();
+    let db = config.storage.database_path();
     let id = membership.local_id();
     let cluster_id = membership.cluster_id();
-    let created = CreatedDirs::create(disk.as_ref(), config)?;
+    let created = CreatedDirs::create(disk.as_ref(), &config.storage)?;
     let metadata = Metadata {
         node_id: id.0,
         cluster_id,
     };
-    let mut wal = Wal::create(disk.clone(), &config.wal_dir(), metadata)?;
-    wal.set_unsafe_no_fsync(config.unsafe_no_fsync);
+    let mut wal = Wal::create(disk.clone(), &config.storage.wal_dir(), metadata)?;
+    wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
     match fill(disk, config, &mut wal, membership, bootstrap) {
         Ok((recovered, applier, committer)) => {
             created.keep();
@@ -42,7 +42,7 @@ pub(super) fn first_start(
                 id,
                 cluster_id,
                 wal,
-                snapshotter: Snapshotter::new(disk.clone(), &config.snap_dir()),
+                snapshotter: Snapshotter::new(disk.clone(), &config.storage.snap_dir()),
                 recovered,
                 applier,
                 committer,
@@ -72,11 +72,11 @@ pub(super) fn first_start(
 
 /// Checks that a member without a log has no database either.
 pub(super) fn check_no_database(disk: &dyn Disk, config: &Config) -> Result<(), Error> {
-    let db = config.database_path();
+    let db = config.storage.database_path();
     if disk.exists(&db).map_err(Error::io("access", &db))? {
         return Err(Error::LogMissing {
             db,
-            wal: config.wal_dir(),
+            wal: config.storage.wal_dir(),
             remedy: replacement(config),
         });
     }
@@ -97,7 +97,7 @@ fn fill(
         Recovered::default()
     };
     // Until the first entries are applied, the peers are only known from the configuration.
-    let (backend, writer, committer) = open_backend(disk, config)?;
+    let (backend, writer, committer) = open_backend(disk, &config.storage)?;
     let cluster = Arc::new(Cluster::new(membership));
     let applier = Applier::open(backend, writer, cluster, apply_config(config)?)?;
     Ok((recovered, applier, committer))
@@ -135,10 +135,8 @@ mod tests {
     fn without_fsync_writes_survive_the_process() {
         let memory = MemDisk::new();
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-        let config = Config {
-            unsafe_no_fsync: true,
-            ..config()
-        };
+        let mut config = config();
+        config.storage.unsafe_no_fsync = true;
         for life in 0..3 {
             let start = match life {
                 0 => Start::New(seed(&config)),
@@ -184,11 +182,13 @@ mod tests {
     #[test]
     fn a_failed_start_does_not_remove_directories_of_another_member() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
-        let config = |name: &str| Config {
-            data_dir: PathBuf::from(format!("/cluster/{name}")),
-            ..config()
+        let config = |name: &str| {
+            let mut config = config();
+            config.storage.data_dir = PathBuf::from(format!("/cluster/{name}"));
+            config
         };
-        let created = CreatedDirs::create(disk.as_ref(), &config("a")).expect("directories");
+        let created =
+            CreatedDirs::create(disk.as_ref(), &config("a").storage).expect("directories");
         let other =
             bootstrap(&disk, &config("b"), Start::New(seed(&config("b")))).expect("a start");
         drop(created);
@@ -222,8 +222,8 @@ mod tests {
             for after in 0.. {
                 let memory = MemDisk::new();
                 let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-                let notes = config().snap_dir().join("notes.txt");
-                disk.create_dir_all(&config().snap_dir())
+                let notes = config().storage.snap_dir().join("notes.txt");
+                disk.create_dir_all(&config().storage.snap_dir())
                     .expect("a directory");
                 disk.open(&notes, platform::OpenMode::Create)
                     .expect("a file");

@@ -39,7 +39,7 @@ pub(crate) fn new_cluster(
     let alone = force_new_cluster(&log, id, Uncommitted::Drop).map_err(|error| match error {
         membership::Error::IdNotFound => Error::NotListed {
             id,
-            wal: config.wal_dir(),
+            wal: config.storage.wal_dir(),
         },
         error => Error::Membership(error),
     })?;
@@ -56,12 +56,12 @@ pub(crate) fn new_cluster(
         && !own
             .peer_urls
             .iter()
-            .any(|url| config.advertise_peer_urls.contains(url))
+            .any(|url| config.cluster.advertise_peer_urls.contains(url))
     {
         tracing::warn!(
             "the cluster lists this member at {}: if it has moved, run `etcdctl member update {id} --peer-urls={}` with the endpoint of this member",
             own.peer_urls.join(","),
-            config.advertise_peer_urls.join(",")
+            config.cluster.advertise_peer_urls.join(",")
         );
     }
     wal.save(Some(&alone.hard_state), &alone.forced)?;

@@ -25,7 +25,7 @@ pub(super) fn adopt_received_database(
     index: u64,
 ) -> Result<(), Error> {
     let received = snapshotter.database_path(index);
-    let db = config.database_path();
+    let db = config.storage.database_path();
     if index == 0 {
         return Ok(());
     }
@@ -118,7 +118,7 @@ pub fn install_received(
     snapshot: &Snapshot,
     applier: &mut Applier,
 ) -> Result<Committer, Error> {
-    let (backend, mut writer, mut committer) = open_backend_at(disk, config, received)?;
+    let (backend, mut writer, mut committer) = open_backend_at(disk, &config.storage, received)?;
     check_index(&backend, snapshot.index()).map_err(unusable(received))?;
     let view = backend.view();
     let stored = Membership::load(&view, 0, applier.local_id(), 0)?;
@@ -127,17 +127,17 @@ pub fn install_received(
     members::store(&reconciled, &mut writer)?;
     applier.replace(backend, writer)?;
     install_database(disk, config, received)?;
-    committer.renamed(&config.database_path());
+    committer.renamed(&config.storage.database_path());
     Ok(committer)
 }
 
 /// Replaces the database file by a received one.
 fn install_database(disk: &Arc<dyn Disk>, config: &Config, received: &Path) -> Result<(), Error> {
-    let db = config.database_path();
+    let db = config.storage.database_path();
     disk.rename(received, &db)
         .map_err(Error::io("rename", received))?;
-    disk.sync_dir(&config.snap_dir())
-        .map_err(Error::io("sync", &config.snap_dir()))?;
+    disk.sync_dir(&config.storage.snap_dir())
+        .map_err(Error::io("sync", &config.storage.snap_dir()))?;
     Ok(())
 }
 

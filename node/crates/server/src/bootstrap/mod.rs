@@ -57,8 +57,8 @@ pub enum Start {
 /// # Errors
 /// A directory cannot be used, or there is a database without a log.
 pub fn has_log(disk: &dyn Disk, config: &Config) -> Result<bool, Error> {
-    dirs::check(disk, config)?;
-    let has_log = wal::exists(disk, &config.wal_dir())?;
+    dirs::check(disk, &config.storage)?;
+    let has_log = wal::exists(disk, &config.storage.wal_dir())?;
     if !has_log {
         first_start::check_no_database(disk, config)?;
     }

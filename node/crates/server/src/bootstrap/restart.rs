@@ -24,14 +24,14 @@ pub(super) fn restart(
     config: &Config,
     may_be_removed: bool,
 ) -> Result<Bootstrapped, Error> {
-    let records = wal::valid_snapshots(disk.as_ref(), &config.wal_dir())?;
+    let records = wal::valid_snapshots(disk.as_ref(), &config.storage.wal_dir())?;
     // The newest is not always the last one: a member may write its own snapshot after it has
     // received a newer one.
     let last = records
         .into_iter()
         .max_by_key(|record| record.index)
         .unwrap_or_default();
-    let snap_dir = config.snap_dir();
+    let snap_dir = config.storage.snap_dir();
     let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
     if exists(disk, &snap_dir)? {
         snapshotter.clean_up()?;
@@ -42,16 +42,16 @@ pub(super) fn restart(
     }
     adopt_received_database(disk, config, &snapshotter, last.index)?;
 
-    let (mut wal, mut on_disk) = Wal::open(disk.clone(), &config.wal_dir(), last.clone())?;
-    wal.set_unsafe_no_fsync(config.unsafe_no_fsync);
+    let (mut wal, mut on_disk) = Wal::open(disk.clone(), &config.storage.wal_dir(), last.clone())?;
+    wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
     let id = MemberId(on_disk.metadata.node_id);
     let cluster_id = on_disk.metadata.cluster_id;
-    let (backend, mut writer, mut committer) = open_backend(disk, config)?;
+    let (backend, mut writer, mut committer) = open_backend(disk, &config.storage)?;
     membership::store::check_schema(&backend.view())?;
     let applied = backend.committed_index();
     if applied < last.index {
         return Err(Error::DatabaseBehind {
-            db: config.database_path(),
+            db: config.storage.database_path(),
             applied,
             snapshot: last.index,
             remedy: replacement(config),
@@ -83,9 +83,9 @@ pub(super) fn restart(
         .map_or(last.index, |entry| entry.index);
     if last_index < applied {
         return Err(Error::LogBehind {
-            wal: config.wal_dir(),
+            wal: config.storage.wal_dir(),
             last: last_index,
-            db: config.database_path(),
+            db: config.storage.database_path(),
             applied,
             remedy: replacement(config),
         });
@@ -95,10 +95,10 @@ pub(super) fn restart(
         entries: &on_disk.entries,
         applied,
     };
-    let reconciled = Membership::load(&backend.view(), cluster_id, id, config.max_learners)
+    let reconciled = Membership::load(&backend.view(), cluster_id, id, config.cluster.max_learners)
         .and_then(|stored| stored.reconcile(&backend.view(), &history))
         .map_err(|error| Error::Members {
-            db: config.database_path(),
+            db: config.storage.database_path(),
             error: Box::new(error),
             remedy: replacement(config),
         })?;
@@ -108,7 +108,7 @@ pub(super) fn restart(
             id,
             cluster: cluster_id,
             when: removed_when(disk, config, id, &on_disk.entries),
-            db: config.database_path(),
+            db: config.storage.database_path(),
         });
     }
     if members::store(&reconciled, &mut writer)? {
@@ -117,7 +117,7 @@ pub(super) fn restart(
         committer.commit()?;
     }
     let membership = reconciled.membership;
-    if config.force_new_cluster {
+    if config.cluster.force_new_cluster {
         force_new_cluster::new_cluster(
             config,
             &mut wal,
@@ -164,15 +164,18 @@ fn unfinished_bootstrap(
     id: MemberId,
     cluster_id: u64,
 ) -> Result<Option<Membership>, Error> {
-    if !config.new_cluster {
+    if !config.cluster.new_cluster {
         return Ok(None);
     }
-    let by_name = config.peer_urls_by_name();
-    let mut membership =
-        Membership::seed(&by_name, &config.initial_cluster_token, config.max_learners)?;
+    let by_name = config.cluster.peer_urls_by_name();
+    let mut membership = Membership::seed(
+        &by_name,
+        &config.cluster.initial_cluster_token,
+        config.cluster.max_learners,
+    )?;
     let same = membership.cluster_id() == cluster_id
         && membership
-            .member_by_name(&config.name)
+            .member_by_name(&config.cluster.name)
             .is_some_and(|member| member.id == id);
     if !same {
         tracing::warn!(
@@ -206,7 +209,7 @@ fn removed_when(
             entry.index, entry.term
         );
     }
-    if let Ok(Some(metadata)) = disk.metadata(&config.database_path()) {
+    if let Ok(Some(metadata)) = disk.metadata(&config.storage.database_path()) {
         let time = Timestamp::from_second(metadata.modified.as_secs() as i64).unwrap_or_default();
         when.push_str(&format!(" (its data was last written at {time})"));
     }
@@ -230,14 +233,14 @@ mod tests {
     fn a_first_start_interrupted_before_its_first_entries_is_repeated() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let membership = seed(&config());
-        CreatedDirs::create(disk.as_ref(), &config())
+        CreatedDirs::create(disk.as_ref(), &config().storage)
             .expect("directories")
             .keep();
         let ids = Metadata {
             node_id: membership.local_id().0,
             cluster_id: membership.cluster_id(),
         };
-        drop(Wal::create(disk.clone(), &config().wal_dir(), ids).expect("a log"));
+        drop(Wal::create(disk.clone(), &config().storage.wal_dir(), ids).expect("a log"));
 
         for _ in 0..2 {
             let bootstrapped = restart(&disk).expect("a start");
@@ -250,10 +253,8 @@ mod tests {
     #[test]
     fn a_joining_member_with_an_empty_log_waits_for_its_leader() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
-        let config = Config {
-            new_cluster: false,
-            ..config()
-        };
+        let mut config = config();
+        config.cluster.new_cluster = false;
         drop(bootstrap(&disk, &config, Start::Join(seed(&config))).expect("a first start"));
         let bootstrapped = bootstrap(&disk, &config, Start::Restart).expect("a start");
         assert!(bootstrapped.recovered.entries.is_empty());
@@ -311,7 +312,7 @@ mod tests {
         let mut bootstrapped = new_member(&disk);
         save_snapshot(&mut bootstrapped, 50);
         drop(bootstrapped);
-        let db = config().database_path();
+        let db = config().storage.database_path();
         disk.remove_file(&db).expect("the database exists");
         assert_database_behind(&disk);
         // The failed start has not created an empty database.

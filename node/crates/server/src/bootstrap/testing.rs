@@ -13,18 +13,17 @@ use crate::bootstrap::{Bootstrapped, Error, Start, bootstrap};
 use crate::config::Config;
 
 pub(crate) fn config() -> Config {
-    Config {
-        data_dir: PathBuf::from("/data"),
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    config.storage.data_dir = PathBuf::from("/data");
+    config
 }
 
 pub(super) fn seed(config: &Config) -> Membership {
-    let by_name = config.peer_urls_by_name();
-    let mut membership =
-        Membership::seed(&by_name, &config.initial_cluster_token, 1).expect("a cluster of one");
+    let by_name = config.cluster.peer_urls_by_name();
+    let mut membership = Membership::seed(&by_name, &config.cluster.initial_cluster_token, 1)
+        .expect("a cluster of one");
     let id = membership
-        .member_by_name(&config.name)
+        .member_by_name(&config.cluster.name)
         .expect("this member")
         .id;
     let cluster_id = membership.cluster_id();

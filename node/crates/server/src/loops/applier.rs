@@ -23,7 +23,7 @@ use raftnode::ConfResult;
 use raftpb::{Entry, Snapshot};
 use tokio::sync::mpsc;
 
-use crate::config::Config;
+use crate::config;
 use crate::log_window::LogWindow;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_client::{RaftClients, Reply};
@@ -147,7 +147,7 @@ pub(crate) struct CompactionPace {
 impl CompactionPace {
     /// As in etcd, zero means the default: 1000 records, 10 ms.
     pub(crate) fn new(batch_limit: usize, pause: Duration) -> Self {
-        let default = Config::default();
+        let default = config::Background::default();
         Self {
             batch_limit: match batch_limit {
                 0 => default.compaction_batch_limit,

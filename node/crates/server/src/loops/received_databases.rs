@@ -166,7 +166,7 @@ impl ReceivedDatabases {
     }
 
     fn bytes_max(&self) -> u64 {
-        let quota = self.config.quota_bytes.unwrap_or(u64::MAX);
+        let quota = self.config.storage.quota_bytes.unwrap_or(u64::MAX);
         quota
             .max(BYTES_RECOMMENDED_MAX)
             .saturating_mul(DATABASE_QUOTAS_MAX)
@@ -174,7 +174,7 @@ impl ReceivedDatabases {
 
     fn check_free_space(&self) -> Result<(), Rejected> {
         // If the free space is unknown, the write itself fails on a full disk.
-        match (self.free_bytes)(&self.config.snap_dir()) {
+        match (self.free_bytes)(&self.config.storage.snap_dir()) {
             Ok(free) if free < FREE_BYTES_MIN => Err(Rejected::DiskFull { free }),
             _ => Ok(()),
         }
@@ -192,10 +192,9 @@ mod tests {
     const INDEX: u64 = 50;
 
     fn config() -> Config {
-        Config {
-            data_dir: PathBuf::from("/data"),
-            ..Config::default()
-        }
+        let mut config = Config::default();
+        config.storage.data_dir = PathBuf::from("/data");
+        config
     }
 
     fn received_databases(
@@ -203,7 +202,7 @@ mod tests {
     ) -> (MemDisk, ReceivedDatabases) {
         let memory = MemDisk::new();
         let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-        let dir = config().snap_dir();
+        let dir = config().storage.snap_dir();
         disk.create_dir_all(&dir).expect("a directory");
         let snapshotter = Snapshotter::new(disk.clone(), &dir);
         let received = ReceivedDatabases::new(config(), disk, snapshotter, free_bytes);
@@ -259,7 +258,8 @@ mod tests {
     }
 
     fn files(disk: &MemDisk) -> Vec<String> {
-        disk.read_dir(&config().snap_dir()).expect("a directory")
+        disk.read_dir(&config().storage.snap_dir())
+            .expect("a directory")
     }
 
     #[test]

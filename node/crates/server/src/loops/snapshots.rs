@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use raftpb::{MemberId, Snapshot, SnapshotMetadata};
 
 use crate::bootstrap;
-use crate::config::Config;
+use crate::config;
 use crate::loops::committer::CommitterThread;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::wal_writer::{WalInbox, WalJob};
@@ -97,7 +97,7 @@ impl PinnedSnapshots {
 
 /// The applier's part: creates the own snapshots, and installs received ones.
 pub struct Snapshots {
-    pub config: Config,
+    pub config: config::Storage,
     pub wal: Arc<WalInbox>,
     /// Restarted with each received database.
     pub committer: CommitterThread,

@@ -72,7 +72,7 @@ fn parts() -> Parts {
     let shared = Shared {
         inbox,
         state: Arc::new(CurrentState::new(State::of(&bootstrapped.applier))),
-        progress: Arc::new(RaftProgress::new(id, config.tick, 1, 0)),
+        progress: Arc::new(RaftProgress::new(id, config.raft.tick, 1, 0)),
         lifecycle: Arc::new(Lifecycle::new(raft_clients.clone())),
         raft_clients,
         pinned: Arc::default(),
@@ -300,7 +300,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
         stats: Arc::default(),
         snapshots: Snapshots {
             received: received_databases(config.clone(), disk, bootstrapped.snapshotter),
-            config,
+            config: config.storage,
             wal: Arc::default(),
             committer,
             last: 0,
@@ -748,7 +748,9 @@ fn old_snapshot_files_are_removed_in_intervals() {
         metrics: Arc::default(),
     };
     let files = || {
-        let names = disk.read_dir(&config.snap_dir()).expect("a directory");
+        let names = disk
+            .read_dir(&config.storage.snap_dir())
+            .expect("a directory");
         let is_snapshot = |name: &&String| name.ends_with(".snap");
         names.iter().filter(is_snapshot).count()
     };

@@ -194,7 +194,7 @@ impl Member {
         }
         let Some(token) = &credentials.token else {
             let name = credentials.common_name.as_ref();
-            let name = name.filter(|_| self.config.client_cert_auth);
+            let name = name.filter(|_| self.config.auth.client_cert_auth);
             return Ok(name.map_or_else(Identity::default, |name| Identity {
                 user: name.to_string(),
                 revision: state.auth.revision(),
@@ -202,7 +202,7 @@ impl Member {
         };
         let token = token.to_str().map_err(|_| api::Error::InvalidAuthToken)?;
         let token = token.strip_prefix("Bearer ").unwrap_or(token);
-        if let AuthToken::Jwt(jwt) = &self.config.auth_token {
+        if let AuthToken::Jwt(jwt) = &self.config.auth.auth_token {
             return self.verified_tokens.verify(jwt, token).map_err(|error| {
                 tracing::warn!(%error, "rejected a JSON Web Token");
                 api::Error::InvalidAuthToken
@@ -403,7 +403,7 @@ impl Member {
             }
             let login = pb::InternalAuthenticateRequest {
                 name: request.name.clone(),
-                simple_token: match &self.config.auth_token {
+                simple_token: match &self.config.auth.auth_token {
                     AuthToken::Simple => letters(),
                     AuthToken::Jwt(_) => String::new(),
                     AuthToken::None => return Err(api::Error::AuthFailed),
@@ -422,7 +422,7 @@ impl Member {
             if revision != self.state.get().auth.revision() {
                 continue;
             }
-            return match &self.config.auth_token {
+            return match &self.config.auth.auth_token {
                 AuthToken::Jwt(jwt) => jwt
                     .sign(&request.name, revision, unix_seconds())
                     .map_err(|error| api::Error::Other(error.to_string().into())),
@@ -438,7 +438,7 @@ impl Member {
     pub async fn hash_password(&self, password: String) -> Result<String, api::Error> {
         // Before the password waits for a thread.
         auth::check_password(&password)?;
-        let cost = self.config.bcrypt_cost;
+        let cost = self.config.auth.bcrypt_cost;
         let mut salt = [0; 16];
         RealRng::new().fill(&mut salt);
         self.password_hashing

@@ -196,7 +196,7 @@ impl Member {
             self.reconfig_checker.etcd_would_refuse(change)?;
         }
         let began = Instant::now();
-        let deadline = began + self.config.request_timeout();
+        let deadline = began + self.config.raft.request_timeout();
         let mut asked_etcd = false;
         // An etcd leader checks the permission for a promotion itself.
         let token = caller.and_then(Credentials::token);
@@ -268,13 +268,14 @@ impl Member {
         if let Change::Promote(id) = change {
             self.wait_applied(raft_client).await?;
             self.learner_is_ready(*id).await?;
-            let deadline = Instant::now() + self.config.request_timeout();
+            let deadline = Instant::now() + self.config.raft.request_timeout();
             self.reconfig_checker
                 .wait_until_trusted(*id, deadline)
                 .await;
         }
         let of_etcd = self.state.get().cluster.get().learners_max_of_etcd();
-        let change = change.to_conf_change_limited(0, of_etcd.min(self.config.max_learners));
+        let change =
+            change.to_conf_change_limited(0, of_etcd.min(self.config.cluster.max_learners));
         raft_client
             .propose_conf_change_here(change, expected.map(u64::from))
             .await?;
@@ -285,7 +286,7 @@ impl Member {
     /// joining member needs it. If a change came first and the cluster had no quorum until the new
     /// member starts, the version could never be decided.
     async fn wait_version(&self) -> Result<(), api::Error> {
-        let deadline = Instant::now() + self.config.request_timeout();
+        let deadline = Instant::now() + self.config.raft.request_timeout();
         while self.state.get().cluster.get().version().is_none() {
             if Instant::now() > deadline {
                 return Err(api::Error::Timeout);
@@ -413,7 +414,7 @@ impl Member {
 
     /// Waits for the next status after `seen`, usually for at most one tick.
     async fn status_after(&self, seen: &Arc<Status>) -> Arc<Status> {
-        let deadline = Instant::now() + STATUS_TICKS_MAX * self.config.tick;
+        let deadline = Instant::now() + STATUS_TICKS_MAX * self.config.raft.tick;
         loop {
             let status = self.progress.status();
             if !Arc::ptr_eq(&status, seen) || Instant::now() >= deadline {

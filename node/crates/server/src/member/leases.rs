@@ -20,7 +20,7 @@ impl Member {
     /// A leader that hangs or is isolated fails after the request timeout, so that the client renews
     /// its lease at another member before it expires (etcd issue 15247).
     pub async fn lease_renew(&self, raft_client: &RaftClient, id: i64) -> Result<i64, api::Error> {
-        let deadline = Instant::now() + self.config.request_timeout();
+        let deadline = Instant::now() + self.config.raft.request_timeout();
         loop {
             let leader = match self.progress.is_leader() {
                 true => self.id,
@@ -79,7 +79,8 @@ impl Member {
                         let _ = sender.send(end);
                     });
                     state.lessor.wait(id, wait).map_err(from_lease)?;
-                    return match tokio::time::timeout(self.config.request_timeout(), receiver).await
+                    return match tokio::time::timeout(self.config.raft.request_timeout(), receiver)
+                        .await
                     {
                         Ok(Ok(WaitEnd::Revoked)) => Err(api::Error::LeaseNotFound),
                         Ok(_) => Err(api::Error::NotPrimary),
@@ -121,7 +122,7 @@ impl Member {
                 result => return result,
             }
         }
-        let deadline = Instant::now() + self.config.request_timeout();
+        let deadline = Instant::now() + self.config.raft.request_timeout();
         loop {
             let leader = self.wait_leader(deadline).await?;
             let result = if leader == self.id {

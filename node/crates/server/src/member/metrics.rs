@@ -172,7 +172,7 @@ impl Member {
         stats.write(
             &mut text,
             &state,
-            &self.config,
+            &self.config.features,
             &self.wal_metrics.snap_save_seconds,
         );
         process::write(&mut text);

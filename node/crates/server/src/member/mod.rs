@@ -104,7 +104,7 @@ impl Member {
         tokio::select! {
             _ = value.wait_for(|value| *value) => Ok(()),
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped),
-            () = tokio::time::sleep(self.config.request_timeout()) => Err(late),
+            () = tokio::time::sleep(self.config.raft.request_timeout()) => Err(late),
         }
     }
 
@@ -116,7 +116,7 @@ impl Member {
     ) -> impl Future<Output = Reply> {
         let admitted = self.progress.admit_proposal();
         let request_type = apply::request_type(&request);
-        let reply = raft_client.propose(request, self.config.max_request_bytes);
+        let reply = raft_client.propose(request, self.config.requests.max_request_bytes);
         async move {
             admitted?;
             self.timed(request_type, reply).await
@@ -145,7 +145,7 @@ impl Member {
     ) -> impl Future<Output = Reply> {
         let admitted = self.progress.admit_proposal();
         let request_type = apply::request_type(&request);
-        let reply = raft_client.propose_here(request, self.config.max_request_bytes, term);
+        let reply = raft_client.propose_here(request, self.config.requests.max_request_bytes, term);
         async move {
             admitted?;
             self.timed(request_type, reply).await
@@ -290,7 +290,7 @@ impl Member {
         let mut leadership = self.progress.leadership();
         self.inbox.transfer_to(MemberId(target));
         let moved = leadership.wait_for(|soft| soft.leader == Some(MemberId(target)));
-        match tokio::time::timeout(self.config.request_timeout(), moved).await {
+        match tokio::time::timeout(self.config.raft.request_timeout(), moved).await {
             Ok(_) => Ok(()),
             Err(_) => Err(api::Error::TimeoutLeaderTransfer),
         }
@@ -298,7 +298,7 @@ impl Member {
 
     /// The space quota as etcd reports it; -1 if there is none.
     pub fn quota_bytes(&self) -> i64 {
-        match self.config.quota_bytes {
+        match self.config.storage.quota_bytes {
             None => -1,
             Some(0) => QUOTA_BYTES_DEFAULT as i64,
             Some(bytes) => bytes as i64,
@@ -332,12 +332,12 @@ impl Member {
 
     /// Counts and logs a slow read, as etcd does for slow entries.
     pub fn note_read(&self, kind: &'static str, took: Duration) {
-        if took > self.config.warning_apply_duration {
+        if took > self.config.requests.warning_apply_duration {
             self.stats.slow_apply.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(
                 prefix = kind,
                 ?took,
-                expected_duration = ?self.config.warning_apply_duration,
+                expected_duration = ?self.config.requests.warning_apply_duration,
                 "apply request took too long"
             );
         }
@@ -354,7 +354,7 @@ impl Member {
         format!(
             "{{{},\"quorate\":\"{QUORATE_VERSION}\",\"maxLearners\":{}}}",
             self.versions(),
-            self.config.max_learners
+            self.config.cluster.max_learners
         )
     }
 

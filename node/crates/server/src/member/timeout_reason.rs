@@ -19,7 +19,7 @@ impl Member {
     pub(crate) fn timeout_reason(&self, began: Instant) -> api::Error {
         let situation = Situation {
             elected: self.progress.elected_at(),
-            election_timeout: self.config.election_timeout(),
+            election_timeout: self.config.raft.election_timeout(),
             connected: self.is_connected_since(began),
         };
         situation.error(began)

@@ -12,7 +12,7 @@ use api::etcdserverpb::AlarmMember;
 use apply::Response;
 use parking_lot::Mutex;
 
-use crate::config::Config;
+use crate::config;
 use crate::state::State;
 use metrics::{Histogram, Text};
 
@@ -250,7 +250,13 @@ impl Stats {
     }
 
     /// `snap_save` are the durations of writing `.snap` files.
-    pub fn write(&self, text: &mut Text, state: &State, config: &Config, snap_save: &Histogram) {
+    pub fn write(
+        &self,
+        text: &mut Text,
+        state: &State,
+        config: &config::Features,
+        snap_save: &Histogram,
+    ) {
         self.write_store(text, state);
         self.write_leases(text);
         self.write_requests(text);
@@ -548,7 +554,7 @@ fn write_cluster(text: &mut Text, state: &State) {
 }
 
 /// etcd's feature gates. Gates that have no effect here have the value that describes this member.
-fn write_features(text: &mut Text, config: &Config) {
+fn write_features(text: &mut Text, config: &config::Features) {
     let features = [
         ("AllAlpha", "ALPHA", false),
         ("AllBeta", "BETA", false),

@@ -19,7 +19,6 @@ use platform::{RealRng, Rng as _};
 use rafthttp::{ClusterId, Handle, HashKv, PeerApi, PeerClient, Transport, Versions};
 use raftpb::MemberId;
 
-use crate::config::Config;
 use crate::peers::inbound::Inbound;
 use crate::peers::snapshots::ReceivedSnapshots;
 use crate::state::CurrentState;
@@ -43,22 +42,16 @@ pub struct Peers {
 impl Peers {
     /// Starts the transport with the members that are known now.
     pub fn start(
-        config: &Config,
+        mut transport: rafthttp::Config,
         state: Arc<CurrentState>,
         inbound: Inbound,
         snapshots: ReceivedSnapshots,
         api: Arc<dyn PeerApi>,
         runtime: &tokio::runtime::Handle,
     ) -> Result<Peers> {
-        let cluster = state.get().cluster.get();
-        let (id, cluster_id) = (cluster.local_id(), ClusterId(cluster.cluster_id()));
-        let timeouts = config.peer_timeouts();
-        let mut transport =
-            rafthttp::Config::new(id, cluster_id, config.advertise_peer_urls.clone());
-        transport.timeouts = timeouts.clone();
-        transport.tls = config.peer_tls.clone();
+        let (id, cluster_id) = (transport.member_id, transport.cluster_id);
         transport.process = RealRng::new().next_u64().max(1);
-        let peer_client = PeerClient::new(&timeouts, &transport.limits, &config.peer_tls);
+        let peer_client = PeerClient::new(&transport.timeouts, &transport.limits, &transport.tls);
         let handle = Transport::start(
             transport,
             Arc::new(inbound),

@@ -14,7 +14,7 @@ use super::members::{
 };
 use super::old_members::{check_peer_version, is_old_cluster};
 use super::requests::{ClusterReport, TIME_LIMIT};
-use crate::config::{ANNOUNCED_CLUSTER_VERSION, Config, MIN_CLUSTER_VERSION};
+use crate::config::{self, ANNOUNCED_CLUSTER_VERSION, MIN_CLUSTER_VERSION};
 
 /// The pause between two requests to a cluster that has not decided its version yet.
 const VERSION_PAUSE: Duration = Duration::from_millis(200);
@@ -23,7 +23,7 @@ const VERSION_PAUSE: Duration = Duration::from_millis(200);
 const CLOCK_DRIFT_WARN_MS: u64 = 1000;
 
 pub(super) fn decide_join(
-    config: &Config,
+    config: &config::Cluster,
     membership: Membership,
     reports: &[ClusterReport],
 ) -> Result<Membership, Error> {
@@ -68,7 +68,7 @@ pub(super) fn decide_join(
 
 /// Returns the membership of the joining member according to the response of one peer.
 fn adopt(
-    config: &Config,
+    config: &config::Cluster,
     membership: &Membership,
     url: &str,
     cluster: ClusterId,
@@ -209,7 +209,11 @@ pub(super) async fn warn_of_clocks(peer_client: &PeerClient, reports: &[ClusterR
 }
 
 /// The value of `--initial-cluster` with which this member can join.
-fn right_initial_cluster(config: &Config, own: MemberId, members: &[MemberInfo]) -> String {
+fn right_initial_cluster(
+    config: &config::Cluster,
+    own: MemberId,
+    members: &[MemberInfo],
+) -> String {
     let mut by_name = BTreeMap::new();
     for member in members {
         let name = match member.name.as_str() {

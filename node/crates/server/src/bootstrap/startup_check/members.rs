@@ -5,7 +5,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use membership::{Member as MemberInfo, Membership};
 use raftpb::MemberId;
 
-use crate::config::Config;
+use crate::config;
 
 /// The reason why a member does not start, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +25,7 @@ impl From<membership::Error> for Error {
 }
 
 pub(super) fn bootstrapped(
-    config: &Config,
+    config: &config::Cluster,
     id: MemberId,
     url: &str,
     members: &[MemberInfo],
@@ -40,7 +40,7 @@ pub(super) fn bootstrapped(
 
 /// Checks that no other member has this name. `source` is the origin of the list of members.
 pub(super) fn check_name(
-    config: &Config,
+    config: &config::Cluster,
     own: MemberId,
     source: &str,
     members: &[MemberInfo],
@@ -60,7 +60,7 @@ pub(super) fn check_name(
 
 /// Checks that the cluster has no more learners than `--max-learners`.
 pub(super) fn check_learners<'a>(
-    config: &Config,
+    config: &config::Cluster,
     members: impl Iterator<Item = &'a MemberInfo>,
 ) -> Result<(), Error> {
     let learners = members.filter(|member| member.is_learner).count();
@@ -74,7 +74,7 @@ pub(super) fn check_learners<'a>(
 }
 
 /// The ID and the peer URLs of this member.
-pub(super) fn own(config: &Config, membership: &Membership) -> (MemberId, Vec<String>) {
+pub(super) fn own(config: &config::Cluster, membership: &Membership) -> (MemberId, Vec<String>) {
     let member = membership
         .member_by_name(&config.name)
         .expect("`seed` has checked that this member is in --initial-cluster");

@@ -23,7 +23,7 @@ use membership::{Membership, format_initial_cluster};
 use self::members::same_urls;
 use self::requests::{ClusterReport, TIME_LIMIT, peer_client, request_members, urls_of};
 use crate::bootstrap::Start;
-use crate::config::Config;
+use crate::config::{self, Config};
 
 pub use members::Error;
 pub(crate) use old_members::{PEER_VERSION_MIN, check_peer_version, is_old_cluster};
@@ -34,12 +34,12 @@ pub use restart::{check_other_process, check_restart};
 /// # Errors
 /// The member must not start.
 pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
-    let by_name = config.peer_urls_by_name();
-    let membership = seed(config, &by_name)?;
+    let by_name = config.cluster.peer_urls_by_name();
+    let membership = seed(&config.cluster, &by_name)?;
     let peer_client = peer_client(config);
-    let others = urls_of(&by_name, |name| name != config.name);
-    let own = urls_of(&by_name, |name| name == config.name);
-    if config.new_cluster {
+    let others = urls_of(&by_name, |name| name != config.cluster.name);
+    let own = urls_of(&by_name, |name| name == config.cluster.name);
+    if config.cluster.new_cluster {
         let peer_client = peer_client.within(TIME_LIMIT);
         let (reports, own, versions) = tokio::join!(
             request_members(&peer_client, &others, TIME_LIMIT),
@@ -48,7 +48,7 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
         );
         check_own_url(&own)?;
         versions?;
-        new_cluster::decide_new(config, membership, &reports)
+        new_cluster::decide_new(&config.cluster, membership, &reports)
     } else {
         if others.is_empty() {
             let initial = format_initial_cluster(&by_name);
@@ -56,13 +56,13 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
                 "cannot join: --initial-cluster={initial} has no other member: add the running members (`etcdctl member list`), or start a new cluster with --initial-cluster-state=new"
             )));
         }
-        let time_limit = config.request_timeout();
+        let time_limit = config.raft.request_timeout();
         let (reports, own) = tokio::join!(
             request_members(&peer_client, &others, time_limit),
             request_members(&peer_client, &own, TIME_LIMIT)
         );
         check_own_url(&own)?;
-        let membership = join::decide_join(config, membership, &reports)?;
+        let membership = join::decide_join(&config.cluster, membership, &reports)?;
         join::warn_of_clocks(&peer_client, &reports).await;
         join::check_versions(&peer_client, &others, time_limit).await?;
         Ok(Start::Join(membership))
@@ -70,7 +70,10 @@ pub async fn plan_first_start(config: &Config) -> Result<Start, Error> {
 }
 
 /// Returns the membership in `--initial-cluster`, if the flags are consistent.
-fn seed(config: &Config, by_name: &BTreeMap<String, Vec<String>>) -> Result<Membership, Error> {
+fn seed(
+    config: &config::Cluster,
+    by_name: &BTreeMap<String, Vec<String>>,
+) -> Result<Membership, Error> {
     let mut owners: BTreeMap<&String, &String> = BTreeMap::new();
     for (other, url) in &config.initial_cluster {
         if let Some(one) = owners.insert(url, other) {

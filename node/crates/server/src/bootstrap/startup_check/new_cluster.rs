@@ -6,11 +6,11 @@ use rafthttp::ClusterId;
 use super::members::{Error, bootstrapped, check_name, endpoints, list, own};
 use super::requests::ClusterReport;
 use crate::bootstrap::Start;
-use crate::config::Config;
+use crate::config;
 
 /// Decides whether this member can start a new cluster, or a member of it that is already starting.
 pub(super) fn decide_new(
-    config: &Config,
+    config: &config::Cluster,
     mut membership: Membership,
     reports: &[ClusterReport],
 ) -> Result<Start, Error> {
@@ -74,7 +74,7 @@ mod tests {
 
     /// The report of a running cluster whose members have the URLs of `--initial-cluster` and
     /// client URLs.
-    fn running(config: &Config, token: &str) -> ClusterReport {
+    fn running(config: &config::Cluster, token: &str) -> ClusterReport {
         let by_name = config.peer_urls_by_name();
         let mut running = Membership::seed(&by_name, token, 1).expect("two members");
         let cluster = ClusterId(running.cluster_id());
@@ -92,15 +92,15 @@ mod tests {
 
     #[test]
     fn an_explicit_token_starts_a_new_cluster_in_place_of_another_one() {
-        let mut config = Config {
+        let mut config = config::Cluster {
             name: "a".to_owned(),
             initial_cluster: vec![
                 ("a".to_owned(), "http://a:2380".to_owned()),
                 ("b".to_owned(), "http://b:2380".to_owned()),
             ],
-            ..Config::default()
+            ..config::Cluster::default()
         };
-        let decide = |config: &Config, running: ClusterReport| {
+        let decide = |config: &config::Cluster, running: ClusterReport| {
             let by_name = config.peer_urls_by_name();
             let token = &config.initial_cluster_token;
             let membership = Membership::seed(&by_name, token, 1).expect("two members");

@@ -25,8 +25,8 @@ pub(super) struct ClusterReport {
 }
 
 pub(super) fn peer_client(config: &Config) -> PeerClient {
-    let timeouts = config.peer_timeouts();
-    PeerClient::new(&timeouts, &Limits::default(), &config.peer_tls)
+    let timeouts = config.transport.timeouts(&config.raft);
+    PeerClient::new(&timeouts, &Limits::default(), &config.transport.peer_tls)
 }
 
 /// Pairs of name and URL.

@@ -10,7 +10,7 @@ use super::members::{Error, check_learners, check_name};
 use super::old_members::{self, PEER_VERSION_MIN};
 use super::requests::{ClusterReport, TIME_LIMIT, peer_client, request_members, urls_of};
 use crate::bootstrap::Bootstrapped;
-use crate::config::Config;
+use crate::config::{self, Config};
 
 /// Checks whether a member with a log may run: its data belongs to the cluster, and no other
 /// process runs as this member.
@@ -18,14 +18,14 @@ use crate::config::Config;
 /// # Errors
 /// The member must not run.
 pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Result<(), Error> {
-    if config.force_new_cluster {
+    if config.cluster.force_new_cluster {
         return Ok(());
     }
     let (id, disk) = (bootstrapped.id, ClusterId(bootstrapped.cluster_id));
     let members = bootstrapped.applier.cluster().get();
     // etcd does not start then. But the flag may have changed on all members, and the quorum needs
     // them.
-    if let Err(error) = check_learners(config, members.members()) {
+    if let Err(error) = check_learners(&config.cluster, members.members()) {
         tracing::warn!(%error, "starts although the cluster has too many learners");
     }
     let peer_client = peer_client(config).within(TIME_LIMIT);
@@ -34,7 +34,9 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     let listed: Vec<(String, String)> = listed
         .map(|url| ("in its data".to_owned(), url.clone()))
         .collect();
-    let given = urls_of(&config.peer_urls_by_name(), |name| name != config.name);
+    let given = urls_of(&config.cluster.peer_urls_by_name(), |name| {
+        name != config.cluster.name
+    });
     let may_be_old = members.version() < Some(&PEER_VERSION_MIN);
     let maybe_old = listed.iter().filter(|_| may_be_old).map(|(_, url)| url);
     let (versions, other_process, listed, given) = tokio::join!(
@@ -51,25 +53,27 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     });
     let of_cluster: Vec<_> = of_cluster.collect();
     for (url, members) in &of_cluster {
-        check_changed_name(config, id, url, members)?;
+        check_changed_name(&config.cluster, id, url, members)?;
     }
     if !of_cluster.is_empty() {
         return Ok(());
     }
     let own: Vec<MemberInfo> = members.members().cloned().collect();
-    let dir = config.data_dir.display().to_string();
-    check_changed_name(config, id, &dir, &own)?;
+    let dir = config.storage.data_dir.display().to_string();
+    check_changed_name(&config.cluster, id, &dir, &own)?;
     let responded =
         |report: &'_ ClusterReport| Some((report.url.clone(), report.result.as_ref().ok()?.0));
     let Some((url, theirs)) = given.iter().find_map(responded) else {
         return Ok(());
     };
-    if is_of_given_token(config, disk) || is_own_data(config, &members, &listed, &given) {
+    if is_of_given_token(&config.cluster, disk)
+        || is_own_data(&config.cluster, &members, &listed, &given)
+    {
         tracing::warn!(
             cluster_id = %disk,
             running_cluster_id = %theirs,
             peer_url = url,
-            initial_cluster_token = config.initial_cluster_token,
+            initial_cluster_token = config.cluster.initial_cluster_token,
             "a peer in --initial-cluster belongs to another cluster; this member continues in the cluster of its data"
         );
         return Ok(());
@@ -93,7 +97,7 @@ pub async fn check_other_process(
     let members = bootstrapped.applier.cluster().get();
     let listed = members.member(id).map(|member| member.peer_urls.clone());
     let mut own = listed.unwrap_or_default();
-    own.extend(config.advertise_peer_urls.iter().cloned());
+    own.extend(config.cluster.advertise_peer_urls.iter().cloned());
     own.sort();
     own.dedup();
     let mut requests = JoinSet::new();
@@ -107,8 +111,8 @@ pub async fn check_other_process(
     while let Some(response) = requests.join_next().await {
         if let Ok((url, true)) = response {
             let (endpoints, urls) = (
-                config.advertise_client_urls.join(","),
-                config.advertise_peer_urls.join(","),
+                config.cluster.advertise_client_urls.join(","),
+                config.cluster.advertise_peer_urls.join(","),
             );
             return Err(Error::Other(format!(
                 "member {id} is already running at {url}: this data directory is a copy of its directory. Two processes of one member could vote twice. To run the copy as a cluster of its own, start it with --force-new-cluster and give it its own URL: `etcdctl --endpoints={endpoints} member update {id} --peer-urls={urls}`; to run an additional member, add it (`etcdctl member add`) and start it with an empty directory"
@@ -122,7 +126,7 @@ pub async fn check_other_process(
 /// got the addresses of former members. It is not if that cluster expects this member, if it has the
 /// addresses of the voters that this member needs, or if the data is that of another member.
 fn is_own_data(
-    config: &Config,
+    config: &config::Cluster,
     members: &Membership,
     listed: &[ClusterReport],
     given: &[ClusterReport],
@@ -149,7 +153,7 @@ fn is_own_data(
 
 /// Whether this is the cluster that an explicit `--initial-cluster-token` and `--initial-cluster`
 /// create.
-fn is_of_given_token(config: &Config, cluster: ClusterId) -> bool {
+fn is_of_given_token(config: &config::Cluster, cluster: ClusterId) -> bool {
     let (by_name, token) = (config.peer_urls_by_name(), &config.initial_cluster_token);
     config.initial_cluster_token_given
         && Membership::seed(&by_name, token, config.max_learners)
@@ -159,7 +163,7 @@ fn is_of_given_token(config: &Config, cluster: ClusterId) -> bool {
 /// Checks that a member does not change its name to that of another one. etcd allows two members
 /// with one name; such a member can restart.
 fn check_changed_name(
-    config: &Config,
+    config: &config::Cluster,
     id: MemberId,
     source: &str,
     members: &[MemberInfo],
@@ -188,9 +192,9 @@ mod tests {
 
     #[test]
     fn a_member_cannot_change_its_name_to_that_of_another() {
-        let config = Config {
+        let config = config::Cluster {
             name: "a".to_owned(),
-            ..Config::default()
+            ..config::Cluster::default()
         };
         let refused = |members: &[MemberInfo]| {
             let answer = check_changed_name(&config, MemberId(1), "http://b:2380", members);
