@@ -31,7 +31,11 @@ use crate::background;
 use crate::bootstrap::{self, Bootstrapped, Source};
 use crate::config::{self, Config};
 use crate::log_window::LogWindow;
-use crate::loops::applier::{ApplierInbox, ApplierLoop, CompactionPace};
+use crate::loops::applier::ApplierLoop;
+use crate::loops::applier::compaction::{Compaction, CompactionPace};
+use crate::loops::applier::inbox::ApplierInbox;
+use crate::loops::applier::publisher::Publisher;
+use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::{self, CommitterThread};
 use crate::loops::lifecycle::Lifecycle;
@@ -356,23 +360,34 @@ fn start_applier(
     let applier_loop = ApplierLoop {
         applier,
         snapshots,
-        raft: shared.raft_inbox.clone(),
+        publisher: Publisher::new(
+            shared.raft_inbox.clone(),
+            shared.progress.clone(),
+            shared.raft_clients.clone(),
+            no_space,
+        ),
+        compaction: Compaction {
+            pace: CompactionPace::new(
+                background.compaction_batch_limit,
+                background.compaction_sleep_interval,
+            ),
+            runtime: shared.runtime.clone(),
+            lifecycle: shared.lifecycle.clone(),
+            state: shared.state.clone(),
+            stats: shared.stats.clone(),
+        },
+        storage_version: StorageVersion {
+            lifecycle: shared.lifecycle.clone(),
+            is_due: true,
+        },
         progress: shared.progress.clone(),
         state: shared.state.clone(),
         lifecycle: shared.lifecycle.clone(),
-        raft_clients: shared.raft_clients.clone(),
-        no_space,
         peer_diagnostics: shared.peer_diagnostics.clone(),
         stats: shared.stats.clone(),
         clock: shared.clock.clone(),
         warning: requests.warning_apply_duration,
         election_timeout: raft.election_timeout(),
-        runtime: shared.runtime.clone(),
-        version_changed: true,
-        compaction: CompactionPace::new(
-            background.compaction_batch_limit,
-            background.compaction_sleep_interval,
-        ),
         invalid_changes: LogWindow::default(),
     };
     let inbox = shared.applier_inbox.clone();

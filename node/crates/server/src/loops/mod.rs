@@ -11,6 +11,9 @@
 //!                    └──────── applier ──▶ batch of the database ──▶ committer
 //! ```
 //!
+//! Between two batches of entries the applier also runs the steps of compactions, of [`snapshots`]
+//! and of migrations of the database; `applier.rs` lists its parts.
+//!
 //! A thread passes work on without waiting for the next thread, except that the applier waits for
 //! the committer when the batch is full. See "Why there is no deadlock" in `ARCHITECTURE.md`.
 

@@ -19,7 +19,7 @@ use raftnode::{
 use raftpb::{MemberId, Message, MessageType};
 
 use crate::log_window::LogWindow;
-use crate::loops::applier::{ApplierInbox, Job};
+use crate::loops::applier::inbox::{ApplierInbox, Job};
 use crate::loops::committer;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_client::RaftClients;

@@ -17,7 +17,11 @@ use raftpb::{ConfState, Entry, MemberId, Message, MessageType, Snapshot, Snapsho
 use crate::bootstrap::{Bootstrapped, testing};
 use crate::config::Config;
 use crate::log_window::LogWindow;
-use crate::loops::applier::{ApplierInbox, ApplierLoop, CompactionPace, JOBS_MAX, Job};
+use crate::loops::applier::ApplierLoop;
+use crate::loops::applier::compaction::{Compaction, CompactionPace};
+use crate::loops::applier::inbox::{ApplierInbox, JOBS_MAX, Job};
+use crate::loops::applier::publisher::Publisher;
+use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::CommitterThread;
 use crate::loops::lifecycle::Lifecycle;
@@ -27,6 +31,7 @@ use crate::loops::raft_loop::{BackgroundWork, Outbound, RaftLoop};
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::snapshots::{PinnedSnapshots, Snapshots};
 use crate::loops::wal_writer::{WalInbox, WalJob, WalWriter};
+use crate::metrics::stats::Stats;
 use crate::peers::snapshots::ReceivedSnapshots;
 use crate::state::progress::{RaftProgress, UNAPPLIED_MAX};
 use crate::state::{CurrentState, State};
@@ -288,16 +293,32 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
         fatal,
     )
     .expect("a thread");
+    let stats: Arc<Stats> = Arc::default();
+    let no_space = tokio::sync::mpsc::unbounded_channel().0;
     ApplierLoop {
         applier: bootstrapped.applier,
-        raft: shared.inbox,
+        publisher: Publisher::new(
+            shared.inbox,
+            shared.progress.clone(),
+            shared.raft_clients,
+            no_space,
+        ),
+        compaction: Compaction {
+            pace: CompactionPace::new(0, Duration::ZERO),
+            runtime: runtime.handle().clone(),
+            lifecycle: shared.lifecycle.clone(),
+            state: shared.state.clone(),
+            stats: stats.clone(),
+        },
+        storage_version: StorageVersion {
+            lifecycle: shared.lifecycle.clone(),
+            is_due: false,
+        },
         progress: shared.progress,
         state: shared.state,
         lifecycle: shared.lifecycle,
-        raft_clients: shared.raft_clients,
-        no_space: tokio::sync::mpsc::unbounded_channel().0,
         peer_diagnostics: Arc::default(),
-        stats: Arc::default(),
+        stats,
         snapshots: Snapshots {
             received: received_databases(config.clone(), disk, bootstrapped.snapshotter),
             config: config.storage,
@@ -310,9 +331,6 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
         clock: Arc::new(ManualClock::new(Duration::ZERO)),
         warning: Duration::from_secs(60),
         election_timeout: Duration::from_secs(1),
-        runtime: runtime.handle().clone(),
-        version_changed: false,
-        compaction: CompactionPace::new(0, Duration::ZERO),
         invalid_changes: LogWindow::default(),
     }
 }
