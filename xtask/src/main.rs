@@ -25,6 +25,7 @@ mod check;
 mod edges;
 mod gofail;
 mod images;
+mod install;
 mod more;
 mod moto;
 mod paths;
