@@ -3,6 +3,7 @@
 //! Each check is a function that returns the problems that it finds. All problems are printed; a
 //! single one is a failure.
 
+mod circles;
 mod crates;
 mod deny;
 mod dependencies;
@@ -10,24 +11,34 @@ mod doc_comments;
 mod examples;
 mod files;
 mod graph;
+mod imports;
+mod links;
+mod linters;
+mod markdown;
 mod named_tests;
+mod pages;
 mod pure;
 
 use crate::edges::CRATES;
-use crate::{Result, releases};
+use crate::{Result, releases, suites};
 use graph::Graph;
 
 /// `cargo xtask tidy`
 pub(crate) fn command() -> Result<()> {
     let graph = Graph::read()?;
     let deny = deny::read()?;
+    let texts = files::all()?;
     let mut problems = Vec::new();
     problems.extend(crates::edges_match(&graph));
     problems.extend(crates::architecture()?);
     problems.extend(pure::pure_crates(&graph)?);
+    problems.extend(circles::check(&texts));
     problems.extend(crates::manifests(&graph));
     problems.extend(dependencies::origins(&graph, &deny));
     problems.extend(dependencies::versions(&graph, &deny));
+    problems.extend(links::check(&texts));
+    problems.extend(pages::check(&texts));
+    problems.extend(linters::check(&texts, suites::all_or_fail()));
     problems.extend(doc_comments::check()?);
     problems.extend(examples::check()?);
     problems.extend(named_tests::check()?);
