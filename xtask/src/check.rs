@@ -2,20 +2,38 @@
 
 use std::process::Command;
 
-use crate::{Result, build, edges, runner, steps, suites, tidy};
+use crate::{Result, build, edges, runner, rustdoc, steps, suites, tidy};
+
+/// With `--workspace`, this changes the features of no third-party crate, so none is checked again.
+const FAILPOINTS: &str = "--features=quorate/failpoints";
 
 /// `cargo xtask check`
 pub(crate) fn command() -> Result<()> {
     steps::step("fmt", &mut steps::cargo(&["fmt", "--all", "--", "--check"]))?;
-    steps::step("clippy", &mut clippy("--all-targets"))?;
+    steps::step("clippy", &mut clippy(&["--all-targets"]))?;
+    steps::step(
+        "clippy with failpoints",
+        &mut clippy(&["--all-targets", FAILPOINTS]),
+    )?;
     // `--all-targets` omits the tests that need failpoints, because they have `test = false`.
-    steps::step("clippy, failpoint tests", &mut clippy("--test=robustness"))?;
+    steps::step(
+        "clippy, failpoint tests",
+        &mut clippy(&["--test=robustness", FAILPOINTS]),
+    )?;
+    steps::step("doc", &mut rustdoc::command()?)?;
     println!("== tidy");
     tidy::command()
 }
 
-fn clippy(targets: &str) -> Command {
-    steps::cargo(&["clippy", "--workspace", targets, "--", "-D", "warnings"])
+fn clippy(arguments: &[&str]) -> Command {
+    steps::cargo(
+        &[
+            &["clippy", "--workspace"],
+            arguments,
+            &["--", "-D", "warnings"],
+        ]
+        .concat(),
+    )
 }
 
 /// `cargo xtask crds`: generates `crds/` and the charts' CRDs, values schema and RBAC rules from

@@ -6,8 +6,8 @@
 //!
 //! ```text
 //! ci    → tools → build all tests once → suites (suites.rs) → summary
-//! check → fmt, clippy, tidy
-//! tidy  → the checks of tidy.rs: dependencies between crates, licences, docs, file sizes
+//! check → fmt, clippy (also with failpoints), doc, tidy
+//! tidy  → the checks in tidy/: dependencies, circles of modules, licences, docs, links, linters
 //! more  → the long suites (more.rs), in an order that depends on the commit
 //! bench-operator → resource use of the operator, and write outages during its work (bench_operator.rs)
 //! tools → etcd, its tools and Kubernetes, built from Go modules into the user's cache
@@ -32,6 +32,7 @@ mod paths;
 mod prometheus;
 mod releases;
 mod runner;
+mod rustdoc;
 mod speed;
 mod steps;
 mod suites;
@@ -88,16 +89,18 @@ cargo xtask COMMAND
                   release-5da4480, release-6400519
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
-  check           cargo fmt --check, clippy without warnings, tidy
+  check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy
   ci [SUITE..]    build the tools, then run all suites or the named ones (= make test)
   more [SUITE..]  run the long suites; BUDGET_S=600 in the environment or as an argument stops after 600 seconds
   bench-operator  measure the operator with release programs; fails if a target is missed (= make bench-operator);
                   --json, --quick, --only PART, --rounds N, --clusters N, --rest SECONDS
-  tidy            check dependencies between crates, licences, docs of modules and public functions, file sizes
+  tidy            check dependencies between crates, circles of modules, licences, doc comments, links, lengths
+                  of pages and file sizes; run gofmt, go vet, shellcheck and ruff on the files that
+                  xtask/linters-exempt.txt does not list
   crds            generate crds/ and the charts' CRDs, values schema and RBAC rules from the operator's types
   bless [CRATE..] record the expected output of tests again, for all crates or the named ones; review the diff;
                   `bless edges` only updates the dependency list in ARCHITECTURE.md
   help            print this text
 
-QUORATE_TESTS=all   treat a skipped test (for example because a tool is missing) as a failure
+QUORATE_TESTS=all   treat a skipped test or linter (for example because a tool is missing) as a failure
 ";
