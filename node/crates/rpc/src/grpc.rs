@@ -10,6 +10,7 @@
 //!
 //! The texts of framing errors are grpc-go's, as clients get them from etcd.
 
+pub(crate) mod headers;
 mod messages;
 
 use std::pin::Pin;

@@ -5,9 +5,11 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 
 use crate::grpc::ReplyBody;
+use crate::grpc::headers;
+use crate::handlers::kv;
 use crate::router::{Connection, Router};
 use crate::serve::Serves;
-use crate::{connections, headers, kv, memory, stats, unread};
+use crate::{connections, memory, stats, unread};
 
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 /// The text format of Prometheus, with the parameters that its Go library sends.

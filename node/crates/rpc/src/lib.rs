@@ -13,26 +13,19 @@
 #![forbid(unsafe_code)]
 
 mod admission;
-mod auth;
-mod cluster;
 mod coalesce;
 mod connections;
 mod grpc;
-mod headers;
+mod handlers;
 mod health;
-mod kv;
-mod lease;
 mod limits;
-mod maintenance;
 mod memory;
 mod request_stats;
 mod router;
 mod rules;
 mod serve;
 mod stats;
-mod unconfirmed;
 mod unread;
-mod watch;
 
 pub use connections::set_open_files;
 pub use memory::set_process_bytes;

@@ -17,12 +17,13 @@ use server::member::access::Credentials;
 use server::{Member, RaftClient};
 use tls::Remote;
 
+use crate::grpc::headers::{self, ContentType};
 use crate::grpc::{self, Messages, ReplyBody, Status};
-use crate::headers::{self, ContentType};
+use crate::handlers::{auth, cluster, kv, lease, maintenance, watch};
 use crate::rules::Rules;
 use crate::serve::Serves;
 use crate::stats::{self, Method};
-use crate::{auth, cluster, connections, health, kv, lease, maintenance, request_stats, watch};
+use crate::{connections, health, request_stats};
 
 /// Bytes of a message in addition to the largest raft request (etcd `grpcOverheadBytes`).
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;

@@ -5,8 +5,8 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 
 use crate::grpc::Status;
+use crate::handlers::{cluster, kv};
 use crate::router::Config;
-use crate::{cluster, kv};
 
 /// The permission that a request needs while authentication is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

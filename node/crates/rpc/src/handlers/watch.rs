@@ -17,10 +17,10 @@ use server::member::access::Credentials;
 use tokio::sync::Notify;
 
 use crate::grpc::{Messages, ReplyBody, Sender, Status};
+use crate::handlers::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::limits::Limit;
 use crate::memory;
 use crate::router::{Call, Router};
-use crate::unconfirmed::{AuthVersion, Unconfirmed};
 
 /// Encoded responses between the stream's queue and the socket.
 const RESPONSES_WAITING: usize = 16;

@@ -9,8 +9,8 @@ use http::Response;
 use server::member::access::Credentials;
 
 use crate::grpc::{Messages, ReplyBody, Sender, Status};
+use crate::handlers::watch;
 use crate::router::{Call, Router};
-use crate::watch;
 
 /// Keep-alive responses that are queued for the client.
 const KEEP_ALIVES_WAITING: usize = 16;
