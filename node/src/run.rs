@@ -357,7 +357,7 @@ fn serve(
     let thread = thread.spawn(move || {
         runtime.block_on(async move {
             tokio::spawn(raft_client.clone().run());
-            let config = Arc::new(rpc::Router {
+            let config = Arc::new(rpc::Context {
                 member,
                 raft_client,
                 config,

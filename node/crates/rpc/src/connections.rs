@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use metrics::Text;
 use parking_lot::Mutex;
-use tls::{Aborted, Endpoint};
+use tls::{Aborted, Endpoint, Remote};
 use tokio::sync::Notify;
 
-use crate::grpc::Status;
+use crate::config::Serves;
 use crate::limits::Limit;
-use crate::serve::Serves;
+use crate::status::Status;
 
 /// A request with larger headers is rejected. They stay in memory until the call ends, so grpc-go's
 /// default of 16 MiB would allow a client to use up the memory. The largest header of a real client
@@ -72,9 +72,19 @@ pub fn set_open_files(limit: u64) {
     CONNECTIONS_MAX.store(limit - reserved, Ordering::Relaxed);
 }
 
+/// The client end of a connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Connection {
+    pub remote: Remote,
+    pub is_tls: bool,
+    /// The common name of the client's certificate, which was verified; empty if it has none. `None`
+    /// without `--client-cert-auth`.
+    pub common_name: Option<Arc<str>>,
+}
+
 /// The activity of a connection. Each call has a reference to this value until its response begins.
 #[derive(Debug, Default)]
-pub struct Activity {
+pub(crate) struct Activity {
     /// Each response that is a stream has a reference to this value.
     streams: Arc<()>,
     close: Notify,
@@ -83,12 +93,12 @@ pub struct Activity {
 
 impl Activity {
     /// Returns a value that marks the connection as used until it is dropped.
-    pub fn stream(&self) -> Arc<()> {
+    pub(crate) fn stream(&self) -> Arc<()> {
         self.streams.clone()
     }
 
     /// Asks the connection to close. Returns false if it was asked before.
-    pub fn close(&self) -> bool {
+    pub(crate) fn close(&self) -> bool {
         let is_first = !self.is_closing.swap(true, Ordering::Relaxed);
         if is_first {
             self.close.notify_one();
@@ -96,7 +106,7 @@ impl Activity {
         is_first
     }
 
-    pub fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.is_closing.load(Ordering::Relaxed)
     }
 }

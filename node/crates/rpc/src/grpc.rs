@@ -1,6 +1,4 @@
-//! The server side of gRPC over HTTP/2: length-prefixed messages, the status in trailers, gzip.
-//! hyper implements HTTP/2. Handlers use only prost messages and [`Status`], so that another HTTP/2
-//! library could replace hyper.
+//! The server side of gRPC over HTTP/2, as a [`Front`] of the methods. hyper implements HTTP/2.
 //!
 //! ```text
 //! request  = headers (path, content-type) · message* · end
@@ -12,521 +10,188 @@
 
 pub(crate) mod headers;
 mod messages;
+pub(crate) mod response;
 
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-use api::Code;
-use bytes::{BufMut as _, Bytes, BytesMut};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
-use http_body::Frame;
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use hyper::body::Incoming;
 use prost::Message;
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::Sleep;
+use server::reconfig_check::digest::Digest;
 
-use crate::connections::Activity;
-use crate::memory::{self, Admission, Backlog, Held};
-use crate::stats;
-use crate::unread::{self, Recipient};
+use self::messages::Messages;
+use self::response::{ReplyBody, error_response};
+use crate::config::Config;
+use crate::connections::Connection;
+use crate::context::{Call, ChangeOptions, Context};
+use crate::counted::Counted;
+use crate::invoke::Front;
+use crate::memory::Held;
+use crate::rules::Rules;
+use crate::stats::Counters;
+use crate::status::Status;
+use crate::stream::Responses;
+use crate::{metadata, methods};
 
-pub(crate) use messages::{Messages, undecodable};
-
-/// Bytes before each message.
-const PREFIX_BYTES: usize = 5;
-
-/// Larger messages are encoded on another thread, so that other clients and health checks do not
-/// wait. Encoding a message of this size takes less than a millisecond.
-const ENCODE_INLINE_BYTES_MAX: usize = 1 << 20;
-
-/// Larger messages are compressed on another thread. Compressing a message of this size takes about
-/// a millisecond.
-const COMPRESS_INLINE_BYTES_MAX: usize = 32 * 1024;
-
-/// How often a stream whose client receives nothing checks whether other clients have released
-/// memory.
-const UNREAD_POLL: Duration = Duration::from_secs(1);
-
-/// The status of a failed call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Status {
-    pub code: Code,
-    /// `grpc-message`
-    pub message: String,
-    /// Sent as the metadata `quorate-reason`, since clients compare the message.
-    pub reason: Option<String>,
-}
-
-impl Status {
-    pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-            reason: None,
-        }
-    }
-
-    /// grpc-go's error for an unknown method.
-    pub fn unknown_method(service: &str, method: &str) -> Self {
-        Self::new(
-            Code::Unimplemented,
-            format!("unknown method {method} for service {service}"),
-        )
-    }
-
-    /// grpc-go's error for an unknown service.
-    pub fn unknown_service(service: &str) -> Self {
-        Self::new(Code::Unimplemented, format!("unknown service {service}"))
-    }
-
-    /// The error for a write that has had its effect, if its response fails with this one.
-    pub(crate) fn after_write(self) -> Self {
-        // The advice after the cause is for requests without an effect.
-        let cause = self.message.trim_start_matches(api::QUORATE_PREFIX);
-        let cause = cause.trim_end_matches(memory::TRY_AGAIN);
-        let text = format!(
-            "quorate: the request was applied, but its response cannot be sent; do not repeat it, and request fewer keys or previous values in a write: {cause}"
-        );
-        Self::new(self.code, text)
-    }
-
-    fn write_to(&self, headers: &mut HeaderMap) {
-        headers.insert(GRPC_STATUS, HeaderValue::from(self.code as i32));
-        if !self.message.is_empty() {
-            let text = percent_encode(&self.message);
-            headers.insert(
-                GRPC_MESSAGE,
-                HeaderValue::from_str(&text).expect("percent-encoded text is printable ASCII"),
-            );
-        }
-        if let Some(reason) = &self.reason {
-            // Client libraries decode only the message.
-            let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
-            let text: String = reason.chars().map(printable).collect();
-            headers.insert(
-                REASON,
-                HeaderValue::from_str(&text).expect("the text is printable ASCII"),
-            );
-        }
-    }
-}
-
-impl From<api::Error> for Status {
-    fn from(error: api::Error) -> Self {
-        Self {
-            code: error.code(),
-            message: error.to_string(),
-            reason: error.reason().map(str::to_owned),
-        }
-    }
-}
-
-const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
-const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-const REASON: HeaderName = HeaderName::from_static("quorate-reason");
-const GRPC_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
-
-/// gRPC's percent-encoding: the characters from space to `~` except `%` are kept.
-fn percent_encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if (0x20..=0x7e).contains(&byte) && byte != b'%' {
-            out.push(byte as char);
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
-}
-
-/// The response bodies of the client port.
-pub enum ReplyBody {
-    /// A gRPC message and its trailers.
-    Unary {
-        /// Prefix and message.
-        data: Option<Bytes>,
-        /// `grpc-status`
-        trailers: Option<HeaderMap>,
-    },
-    /// Plain HTTP.
-    Full(Option<Bytes>),
-    /// A stream of gRPC messages, then the status.
-    Stream {
-        /// The first message, see [`begin_stream`].
-        first: Option<Outgoing>,
-        receiver: mpsc::Receiver<Outgoing>,
-        /// Counts the messages and the end of the call.
-        call: Option<stats::Call>,
-        /// The client sent gzip.
-        gzip: bool,
-        /// The next message, while another thread compresses it.
-        compressing: Option<JoinHandle<Bytes>>,
-        /// See [`ReplyBody::belongs_to`].
-        mark: Option<Arc<()>>,
-        recipient: Recipient,
-        /// From `grpc-timeout`.
-        deadline: Option<Pin<Box<Sleep>>>,
-    },
-}
-
-/// An item that a [`Sender`] sends.
-pub enum Outgoing {
-    /// Prefix and message, see [`encode`].
-    Message(Bytes),
-    /// The end of the stream.
-    End(Result<(), Status>),
-}
-
-impl ReplyBody {
-    /// Marks the connection as used until the client has received a stream or a large response.
-    pub fn belongs_to(&mut self, connection: &Arc<Activity>) {
-        match self {
-            Self::Stream {
-                mark, recipient, ..
-            } => {
-                *mark = Some(connection.stream());
-                recipient.set(connection);
-            }
-            Self::Unary {
-                data: Some(data), ..
-            } if data.len() > memory::SMALL_BYTES_MAX => {
-                *data = unread::until_received(std::mem::take(data), Recipient::of(connection));
-            }
-            _ => {}
-        }
-    }
-}
-
-impl http_body::Body for ReplyBody {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match &mut *self {
-            Self::Unary { data, trailers } => Poll::Ready(match data.take() {
-                Some(data) => Some(Ok(Frame::data(data))),
-                None => trailers
-                    .take()
-                    .map(|trailers| Ok(Frame::trailers(trailers))),
-            }),
-            Self::Full(data) => Poll::Ready(data.take().map(|data| Ok(Frame::data(data)))),
-            Self::Stream {
-                first,
-                receiver,
-                call,
-                gzip,
-                compressing,
-                deadline,
-                ..
-            } => {
-                let late = deadline
-                    .as_mut()
-                    .is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready());
-                let next = if late {
-                    Some(Outgoing::End(Err(
-                        api::Error::ContextDeadlineExceeded.into()
-                    )))
-                } else if let Some(task) = compressing {
-                    match Pin::new(task).poll(cx) {
-                        Poll::Pending => return Poll::Pending,
-                        Poll::Ready(Ok(data)) => {
-                            *compressing = None;
-                            return Poll::Ready(Some(Ok(Frame::data(data))));
-                        }
-                        // The runtime is stopping.
-                        Poll::Ready(Err(_)) => None,
-                    }
-                } else if first.is_some() {
-                    first.take()
-                } else {
-                    match receiver.poll_recv(cx) {
-                        Poll::Pending => return Poll::Pending,
-                        Poll::Ready(next) => next,
-                    }
-                };
-                let result = match next {
-                    Some(Outgoing::Message(data)) => {
-                        if let Some(call) = call {
-                            call.send(data.len() - PREFIX_BYTES);
-                        }
-                        if *gzip && data.len() > COMPRESS_INLINE_BYTES_MAX {
-                            *compressing = Some(spawn_blocking(move || compressed(&data)));
-                            return self.poll_frame(cx);
-                        }
-                        let data = if *gzip { compressed(&data) } else { data };
-                        return Poll::Ready(Some(Ok(Frame::data(data))));
-                    }
-                    Some(Outgoing::End(result)) => result,
-                    // The handler ended without a status: the member is stopping.
-                    None => Err(api::Error::Stopped.into()),
-                };
-                if let Some(call) = call {
-                    let code = result.as_ref().err().map_or(Code::OK, |status| status.code);
-                    call.end(code);
-                }
-                *self = Self::Full(None);
-                Poll::Ready(Some(Ok(Frame::trailers(trailers(result)))))
-            }
-        }
-    }
-
-    fn size_hint(&self) -> http_body::SizeHint {
-        match self {
-            // Only plain HTTP has a content length, as in etcd.
-            Self::Full(Some(data)) => http_body::SizeHint::with_exact(data.len() as u64),
-            _ => http_body::SizeHint::default(),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Unary { data, trailers } => data.is_none() && trailers.is_none(),
-            Self::Full(data) => data.is_none(),
-            Self::Stream { .. } => false,
-        }
-    }
-}
-
-fn trailers(result: Result<(), Status>) -> HeaderMap {
-    let mut trailers = HeaderMap::with_capacity(2);
-    match result {
-        Ok(()) => {
-            trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
-        }
-        Err(status) => status.write_to(&mut trailers),
-    }
-    trailers
-}
-
-/// Encodes a message of this length with its prefix.
-fn encode(message: &impl Message, length: usize, held: Held) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + length);
-    buffer.put_u8(0);
-    buffer.put_u32(length as u32);
-    message
-        .encode(&mut buffer)
-        .expect("the buffer has the message's length");
-    held.attach_to(buffer.freeze())
-}
-
-/// The sending side of a streaming response. If it is dropped without [`Sender::end`], the stream
-/// ends with the error that the member has stopped.
-pub(crate) struct Sender {
-    queue: mpsc::Sender<Outgoing>,
-    backlog: Arc<Backlog>,
-    recipient: Recipient,
-}
-
-impl Sender {
-    /// Creates a stream that queues at most this number of messages, and its response.
-    pub(crate) fn new(messages_max: usize) -> (Self, Response<ReplyBody>) {
-        let (queue, receiver) = mpsc::channel(messages_max);
-        let recipient = Recipient::default();
-        let response = with_grpc_headers(ReplyBody::Stream {
-            first: None,
-            receiver,
-            call: None,
-            gzip: false,
-            compressing: None,
-            mark: None,
-            recipient: recipient.clone(),
-            deadline: None,
-        });
-        let sender = Self {
-            queue,
-            backlog: Arc::default(),
-            recipient,
-        };
-        (sender, response)
-    }
-
-    /// Queues a message. Returns false if the stream has ended.
-    ///
-    /// If clients hold too much memory, those that do not read their streams get no more messages;
-    /// see [`crate::memory`].
-    pub(crate) async fn message(&self, message: &impl Message) -> bool {
-        let length = message.encoded_len();
-        loop {
-            match memory::admit(self.backlog.bytes(), length) {
-                Admission::Now => break,
-                Admission::Later => {
-                    unread::close_connections();
-                    tokio::select! {
-                        () = self.backlog.shrunk() => {}
-                        () = tokio::time::sleep(UNREAD_POLL) => {}
-                        () = self.closed() => return false,
-                    }
-                }
-                Admission::Never(status) => {
-                    self.end(Err(status)).await;
-                    return false;
-                }
-            }
-        }
-        let held = Held::in_stream(length, self.backlog.clone());
-        let mut data = encode(message, length, held);
-        if self.backlog.bytes() > memory::UNSENT_BYTES_MAX {
-            data = unread::until_received(data, self.recipient.clone());
-        }
-        self.queue.send(Outgoing::Message(data)).await.is_ok()
-    }
-
-    /// Ends the stream.
-    pub(crate) async fn end(&self, result: Result<(), Status>) {
-        let _ = self.queue.send(Outgoing::End(result)).await;
-    }
-
-    /// Returns when the client has ended the stream.
-    pub(crate) async fn closed(&self) {
-        self.queue.closed().await;
-    }
-}
-
-/// The response of a unary call.
-pub(crate) async fn unary_response(
-    result: Result<impl Message + 'static, Status>,
-    is_write: bool,
+/// Answers a gRPC request within its `grpc-timeout`, and counts it. `content_type` is that of the
+/// response.
+pub(crate) async fn answer(
+    context: &Arc<Context>,
+    connection: &Connection,
+    request: Request<Incoming>,
+    content_type: HeaderValue,
 ) -> Response<ReplyBody> {
-    let data = match result {
-        Ok(message) => match encode_response(message).await {
-            Err(status) if is_write => Err(status.after_write()),
-            data => data,
-        },
-        Err(status) => Err(status),
+    let (head, body) = request.into_parts();
+    let timeout = match headers::timeout(&head.headers) {
+        Ok(timeout) => timeout,
+        Err(status) => {
+            let mut response = error_response(&status);
+            *response.status_mut() = StatusCode::BAD_REQUEST;
+            return response;
+        }
     };
-    match data {
-        Ok(data) => with_grpc_headers(ReplyBody::Unary {
-            data: Some(data),
-            trailers: Some(trailers(Ok(()))),
-        }),
-        Err(status) => error_response(&status),
-    }
-}
-
-async fn encode_response(message: impl Message + 'static) -> Result<Bytes, Status> {
-    let length = message.encoded_len();
-    if length <= memory::SMALL_BYTES_MAX {
-        return Ok(encode(&message, length, Held::default()));
-    }
-    let held = Held::response(length)?;
-    if length <= ENCODE_INLINE_BYTES_MAX {
-        return Ok(encode(&message, length, held));
-    }
-    spawn_blocking(move || encode(&message, length, held))
-        .await
-        .map_err(|_| api::Error::Stopped.into())
-}
-
-/// A response without messages, with the status in its headers.
-pub(crate) fn error_response(status: &Status) -> Response<ReplyBody> {
-    let mut response = with_grpc_headers(ReplyBody::Full(None));
-    status.write_to(response.headers_mut());
-    response
-}
-
-/// Compresses the messages of a response with gzip.
-pub(crate) async fn compress(response: &mut Response<ReplyBody>) {
-    match response.body_mut() {
-        ReplyBody::Unary {
-            data: Some(data), ..
-        } if data.len() > COMPRESS_INLINE_BYTES_MAX => {
-            let message = data.clone();
-            match spawn_blocking(move || compressed(&message)).await {
-                Ok(compressed) => *data = compressed,
-                Err(_) => return, // the runtime is stopping
+    let encoding = head.headers.get("grpc-encoding");
+    let gzip = encoding.is_some_and(|value| value == "gzip");
+    let path = head.uri.path();
+    let names = methods::names(path);
+    let counters = names.and_then(|(service, name)| methods::counters(service, name));
+    let began = Instant::now();
+    let counted = counters.map(|counters| {
+        let version = metadata::client_version(&head.headers);
+        Counted::start(counters, version, connection.remote, &context.config)
+    });
+    let mut response = {
+        // Pinned, since every move copies some kilobytes.
+        let answer = pin!(async {
+            let logged = counted.as_ref().map(|counted| &counted.request);
+            let (call, front) = open(&context.config, connection, &head, body, counters, logged)?;
+            let (service, name) = names.ok_or_else(|| headers::malformed_path(path))?;
+            let response = methods::dispatch(context.clone(), call, service, name, front).await?;
+            response::begin_stream(response).await
+        });
+        let too_late = || Err(api::Error::ContextDeadlineExceeded.into());
+        let result = match timeout {
+            None => answer.await,
+            // The timer is too coarse for the shortest timeouts.
+            Some(timeout) if began.elapsed() >= timeout => too_late(),
+            // Dropping a handler is safe; only its proposal may still be applied.
+            Some(timeout) => {
+                let in_time = tokio::time::timeout(timeout, answer).await;
+                in_time.unwrap_or_else(|_| too_late())
             }
-        }
-        ReplyBody::Unary {
-            data: Some(data), ..
-        } => *data = compressed(data),
-        ReplyBody::Stream { gzip, .. } => *gzip = true,
-        _ => return,
-    }
-    let encoding = HeaderValue::from_static("gzip");
-    response.headers_mut().insert(GRPC_ENCODING, encoding);
-}
-
-/// The message compressed with gzip; an empty message is not compressed, as in grpc-go.
-fn compressed(message: &Bytes) -> Bytes {
-    use std::io::Write as _;
-    if message.len() <= PREFIX_BYTES {
-        return message.clone();
-    }
-    let mut out = vec![0; PREFIX_BYTES];
-    let mut encoder = flate2::write::GzEncoder::new(&mut out, flate2::Compression::default());
-    let written = encoder
-        .write_all(&message[PREFIX_BYTES..])
-        .and_then(|()| encoder.try_finish());
-    drop(encoder);
-    if written.is_err() {
-        return message.clone();
-    }
-    let length = (out.len() - PREFIX_BYTES) as u32;
-    out[0] = 1;
-    out[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-    // The message itself was admitted, and is dropped now.
-    Held::without_limit(out.len()).attach_to(out.into())
-}
-
-/// The code of a unary response.
-pub(crate) fn code(response: &Response<ReplyBody>) -> Code {
-    let status = response.headers().get(GRPC_STATUS);
-    let number = status
-        .and_then(|status| status.to_str().ok())
-        .and_then(|text| text.parse().ok());
-    number.map_or(Code::OK, Code::from_number)
-}
-
-/// The message of a unary response, without its prefix.
-pub(crate) fn message(response: &Response<ReplyBody>) -> Option<&[u8]> {
-    match response.body() {
-        ReplyBody::Unary {
-            data: Some(data), ..
-        } => data.get(PREFIX_BYTES..),
-        _ => None,
-    }
-}
-
-/// Waits for the first message of a stream before the headers are sent. As in grpc-go, a call that
-/// fails before its first message has its status in the headers.
-pub(crate) async fn begin_stream(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
-    if let ReplyBody::Stream {
-        first, receiver, ..
-    } = response.body_mut()
-    {
-        match receiver.recv().await {
-            Some(Outgoing::End(Err(status))) => return error_response(&status),
-            other => *first = other,
-        }
-    }
-    response
-}
-
-fn with_grpc_headers(body: ReplyBody) -> Response<ReplyBody> {
-    let mut response = Response::new(body);
-    *response.status_mut() = StatusCode::OK;
+        };
+        result.unwrap_or_else(|status| error_response(&status))
+    };
     response
         .headers_mut()
-        .insert(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+        .insert(http::header::CONTENT_TYPE, content_type);
+    if let ReplyBody::Stream { call, deadline, .. } = response.body_mut() {
+        *call = counted.and_then(Counted::into_stream);
+        *deadline = timeout.map(|timeout| {
+            let left = timeout.saturating_sub(began.elapsed());
+            Box::pin(tokio::time::sleep(left))
+        });
+    } else if let Some(mut counted) = counted {
+        counted.end(response::code(&response), response::message(&response));
+    }
+    if gzip {
+        // As in grpc-go, the response to a compressed request is compressed.
+        response::compress(&mut response).await;
+    }
     response
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The response to a request whose content type is not gRPC's.
+pub(crate) fn bad_content_type(headers: &HeaderMap) -> Response<ReplyBody> {
+    let given = headers
+        .get(http::header::CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
+    let text = format!(
+        "invalid gRPC request content-type {:?}",
+        given.unwrap_or_default()
+    );
+    let mut response = error_response(&Status::new(api::Code::InvalidArgument, text));
+    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+    response
+}
 
-    #[test]
-    fn messages_are_percent_encoded_as_grpc_says() {
-        assert_eq!(
-            percent_encode("etcdserver: key is not provided"),
-            "etcdserver: key is not provided"
-        );
-        assert_eq!(percent_encode("50% of ü\n"), "50%25 of %C3%BC%0A");
+/// Reads the metadata of a call, and prepares the reading of its messages.
+fn open<'a>(
+    config: &Config,
+    connection: &Connection,
+    head: &'a Parts,
+    body: Incoming,
+    counters: Option<&'static Counters>,
+    logged: Option<&'a OnceLock<Bytes>>,
+) -> Result<(Call, Grpc<'a>), Status> {
+    let headers = &head.headers;
+    let call = metadata::read_call(headers, connection)?;
+    let encoding = headers.get("grpc-encoding");
+    let mut messages = Messages::new(body, encoding, config.message_bytes_max())?;
+    if let Some(counters) = counters {
+        messages.count_for(counters);
+    }
+    let front = Grpc {
+        headers,
+        messages,
+        logged: logged.filter(|_| counters.is_some_and(Counters::is_unary)),
+    };
+    Ok((call, front))
+}
+
+/// A gRPC call whose messages are not read yet.
+struct Grpc<'a> {
+    headers: &'a HeaderMap,
+    messages: Messages,
+    /// See [`Counted::request`].
+    logged: Option<&'a OnceLock<Bytes>>,
+}
+
+impl Front for Grpc<'_> {
+    type Response = Response<ReplyBody>;
+    type Requests = Messages;
+
+    fn change_options(&self) -> Result<ChangeOptions, Status> {
+        metadata::read_change_options(self.headers)
+    }
+
+    async fn request<Q: Message + Default>(
+        self,
+        rules: &Rules<Q>,
+        config: &Config,
+    ) -> Result<Q, Status> {
+        let check = |payload: &Bytes| (rules.check_encoded)(payload, config);
+        let (request, payload) = self.messages.only(check, rules.explain_undecodable).await?;
+        if let Some(logged) = self.logged {
+            let _ = logged.set(payload);
+        }
+        Ok(request)
+    }
+
+    fn requests(self) -> Messages {
+        self.messages
+    }
+
+    fn unary_response<R: Message + 'static>(
+        message: R,
+        is_write: bool,
+    ) -> impl Future<Output = Self::Response> + Send {
+        response::unary_response(message, is_write)
+    }
+
+    fn add_digest(response: &mut Self::Response, digest: Digest) {
+        metadata::write_digest(response.headers_mut(), digest);
+    }
+
+    fn encode<R: Message>(message: &R, length: usize, held: Held) -> Bytes {
+        response::encode(message, length, held)
+    }
+
+    fn stream_response(responses: Responses) -> Self::Response {
+        response::stream_response(responses)
     }
 }

@@ -1,4 +1,8 @@
 //! The handlers of the methods, one module for each service.
+//!
+//! A handler is an `async fn` from a decoded request to a response message or a stream of them. It
+//! contains nothing about HTTP or framing, and runs after the checks that its row in the table of
+//! methods asks for.
 
 pub(crate) mod auth;
 pub(crate) mod cluster;

@@ -4,30 +4,61 @@
 //! requests; the member (`server`) and the state crates execute them.
 //!
 //! ```text
-//! socket ─ coalesce ─ hyper ─ router ┬ kv, watch, lease, cluster, maintenance ─ member, raft client
-//!                                    └ health (HTTP)
+//! socket ─ serve ─ router ┬ grpc ─ methods ─ invoke ─ handlers ─ member, raft client
+//!                         └ http (health, metrics, version)
 //! ```
 //!
-//! This crate contains nothing about raft, files or peers. Handlers contain nothing about HTTP;
-//! only `grpc` does the framing.
+//! Each module uses only modules that come before it in this list:
+//!
+//! - `config`, `status`: the configuration, and the error of a call.
+//! - `limits`, `stats`, `request_stats`, `counted`: the metrics and the log of calls.
+//! - `connections`, `unread`, `memory`: the file descriptors and the memory that clients may use.
+//! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
+//!   streams of messages.
+//! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
+//! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth and Health.
+//! - `invoke`: the steps of a call in any protocol: admit, permit, call.
+//! - `methods`: the table of all methods, with their rules, handlers and counters.
+//! - `metadata`: converts between HTTP headers and the metadata of a call.
+//! - `grpc`: gRPC's framing, deadlines and compression.
+//! - `http`: the Host check, CORS, and the routes of plain HTTP.
+//! - `router`: passes a request to `grpc` or `http`.
+//! - `coalesce`, `serve`: listeners, connections, and the settings of HTTP/2.
+//!
+//! The modules from `context` to `methods` use no type of HTTP. A protocol reaches them by
+//! implementing `invoke::Front` and calling `methods::dispatch`.
+//!
+//! `admission` verifies the token only of methods that need any user or `root`. For requests on keys
+//! the handler does it; for a `Range`, that is `read_range_from` in `handlers/kv.rs`.
+//!
+//! Not in this crate: raft, files and peers.
 #![forbid(unsafe_code)]
 
 mod admission;
 mod coalesce;
+mod config;
 mod connections;
+mod context;
+mod counted;
 mod grpc;
 mod handlers;
-mod health;
+mod http;
+mod invoke;
 mod limits;
 mod memory;
+mod metadata;
+mod methods;
 mod request_stats;
 mod router;
 mod rules;
 mod serve;
 mod stats;
+mod status;
+mod stream;
 mod unread;
 
+pub use config::{Config, Serves};
 pub use connections::set_open_files;
+pub use context::Context;
 pub use memory::set_process_bytes;
-pub use router::{Config, Connection, Router};
-pub use serve::{Connections, Serves, serve};
+pub use serve::{Connections, serve};

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use metrics::Text;
 use tokio::sync::Notify;
 
-use crate::grpc::Status;
+use crate::status::{Status, TRY_AGAIN};
 use crate::unread;
 
 /// Smaller unary requests and responses are not counted.
@@ -52,9 +52,6 @@ const GRPC_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Reads count their results in steps of this size.
 const READ_STEP_BYTES: usize = 64 * 1024;
-
-/// The end of the error for memory that other clients hold.
-pub(crate) const TRY_AGAIN: &str = ": try again later";
 
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(PROCESS_BYTES_DEFAULT);
 static HELD: AtomicUsize = AtomicUsize::new(0);

@@ -14,11 +14,11 @@ use jiff::Timestamp;
 use prost::Message;
 use tls::Remote;
 
-use crate::stats::Method;
+use crate::stats::Counters;
 
 /// A completed unary call.
 pub(crate) struct Ended<'a> {
-    pub method: &'static Method,
+    pub method: &'static Counters,
     pub remote: Remote,
     /// From the headers of the request to the response.
     pub took: Duration,

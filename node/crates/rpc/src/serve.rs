@@ -6,6 +6,7 @@
 //! or with prior knowledge) and HTTP/1.1 share the port, unless the listener [`Serves`] only one of
 //! them.
 
+use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +16,10 @@ use hyper_util::server::conn::auto;
 use tokio::sync::watch;
 
 use crate::coalesce::Coalesce;
-use crate::connections::{self, OpenConnection};
-use crate::router::{Connection, Router};
-use crate::stats;
+use crate::config::Serves;
+use crate::connections::{self, Connection, OpenConnection};
+use crate::context::Context;
+use crate::{router, stats};
 
 /// The HTTP/2 receive window of a stream. A request of the default size limit needs a few round
 /// trips.
@@ -40,7 +42,7 @@ const RESET_BEFORE_ACCEPT_MAX: usize = 10_000;
 
 /// Frames for streams that are closed already, each of which `h2` answers with a reset, in the
 /// whole life of a connection. When a request is rejected before its end (its value is too large),
-/// further frames of it still arrive; [`crate::grpc::Messages`] reads most of them. The limit is
+/// further frames of it still arrive; `grpc::messages` reads most of them. The limit is
 /// for a client that sends without end and does not read: queued resets take memory. Beyond it the
 /// connection is closed.
 const RESET_AFTER_CLOSE_MAX: usize = 100_000;
@@ -79,19 +81,6 @@ pub struct Connections {
     pub keepalive_timeout: Duration,
 }
 
-/// The protocols of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Serves {
-    /// gRPC and HTTP.
-    All,
-    /// Only gRPC, because HTTP has separate listeners.
-    Grpc,
-    /// Only HTTP, `--listen-client-http-urls`.
-    Http,
-    /// Only metrics and health over HTTP, `--listen-metrics-urls`.
-    Metrics,
-}
-
 /// Serves `listener` on the current runtime until the member stops. Then it accepts no new
 /// connections, sends GOAWAY on the open ones, and waits up to `grace` for their calls.
 ///
@@ -99,13 +88,13 @@ pub enum Serves {
 /// again on the same connection instead of at another member.
 pub async fn serve(
     listener: tls::Listener,
-    router: Arc<Router>,
+    context: Arc<Context>,
     serves: Serves,
     settings: Connections,
     grace: Duration,
 ) -> std::io::Result<()> {
     let listener = listener.serve()?;
-    let mut stop = router.member.lifecycle.stopping();
+    let mut stop = context.member.lifecycle.stopping();
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -150,7 +139,7 @@ pub async fn serve(
                 continue;
             }
         };
-        let (builder, router, mut stop) = (builder.clone(), router.clone(), stop.clone());
+        let (builder, context, mut stop) = (builder.clone(), context.clone(), stop.clone());
         let port = listener.port.clone();
         // Counted before the next connection is accepted.
         let open = OpenConnection::open();
@@ -171,16 +160,14 @@ pub async fn serve(
                 common_name: opened.common_name,
             });
             let service = hyper::service::service_fn(|request: http::Request<_>| {
-                let (router, client) = (router.clone(), client.clone());
+                let (context, client) = (context.clone(), client.clone());
                 let activity = open.activity();
                 // hyper and tokio move the future several times before they poll it, and it has the
                 // size of the largest handler.
                 Box::pin(async move {
-                    let mut response = router.call(serves, &client, request).await;
-                    if let Ok(response) = &mut response {
-                        response.body_mut().belongs_to(&activity);
-                    }
-                    response
+                    let mut response = router::answer(&context, serves, &client, request).await;
+                    response.body_mut().belongs_to(&activity);
+                    Ok::<_, Infallible>(response)
                 })
             });
             let stream = Coalesce::new(TokioIo::new(opened.stream));

@@ -1,6 +1,6 @@
 //! Metrics of the client port, with the names of grpc-go and etcd.
 //!
-//! The counters are static, one set for each method, as in etcd.
+//! The counters are static, as in etcd. Each method has one set, in the table of the module `methods`.
 
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,12 +19,20 @@ const CODES: usize = 17;
 /// Upper bounds of the duration buckets in milliseconds: the defaults of Prometheus clients.
 const TOOK_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
 
-/// The counters of a method.
+/// The label `grpc_type`: in which directions a call is a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Unary,
+    ServerStream,
+    BidiStream,
+}
+
+/// The counters of a method, and their labels.
 #[derive(Debug)]
-pub struct Method {
-    service: &'static str,
-    name: &'static str,
-    kind: &'static str,
+pub(crate) struct Counters {
+    pub service: &'static str,
+    pub name: &'static str,
+    kind: Kind,
     started: AtomicU64,
     received: AtomicU64,
     sent: AtomicU64,
@@ -32,65 +40,6 @@ pub struct Method {
     /// Only with `--metrics=extensive`.
     took: Histogram,
 }
-
-const fn method(service: &'static str, name: &'static str, kind: &'static str) -> Method {
-    Method {
-        service,
-        name,
-        kind,
-        started: AtomicU64::new(0),
-        received: AtomicU64::new(0),
-        sent: AtomicU64::new(0),
-        handled: [const { AtomicU64::new(0) }; CODES],
-        took: Histogram::with_bounds_ms(&TOOK_MS),
-    }
-}
-
-const fn unary(service: &'static str, name: &'static str) -> Method {
-    method(service, name, "unary")
-}
-
-const BIDI: &str = "bidi_stream";
-const KV: &str = "etcdserverpb.KV";
-const LEASE: &str = "etcdserverpb.Lease";
-const CLUSTER: &str = "etcdserverpb.Cluster";
-const MAINTENANCE: &str = "etcdserverpb.Maintenance";
-const AUTH: &str = "etcdserverpb.Auth";
-const HEALTH: &str = "grpc.health.v1.Health";
-
-/// Frequent methods first, since [`of`] searches linearly.
-static METHODS: [Method; 30] = [
-    unary(KV, "Range"),
-    unary(KV, "Put"),
-    unary(KV, "Txn"),
-    unary(KV, "DeleteRange"),
-    unary(KV, "Compact"),
-    method(KV, "RangeStream", "server_stream"),
-    method("etcdserverpb.Watch", "Watch", BIDI),
-    method(LEASE, "LeaseKeepAlive", BIDI),
-    unary(LEASE, "LeaseGrant"),
-    unary(LEASE, "LeaseRevoke"),
-    unary(LEASE, "LeaseTimeToLive"),
-    unary(LEASE, "LeaseLeases"),
-    unary(CLUSTER, "MemberAdd"),
-    unary(CLUSTER, "MemberRemove"),
-    unary(CLUSTER, "MemberUpdate"),
-    unary(CLUSTER, "MemberList"),
-    unary(CLUSTER, "MemberPromote"),
-    unary(MAINTENANCE, "Alarm"),
-    unary(MAINTENANCE, "Status"),
-    unary(MAINTENANCE, "Defragment"),
-    unary(MAINTENANCE, "Hash"),
-    unary(MAINTENANCE, "HashKV"),
-    method(MAINTENANCE, "Snapshot", "server_stream"),
-    unary(MAINTENANCE, "MoveLeader"),
-    unary(MAINTENANCE, "Downgrade"),
-    unary(AUTH, "AuthStatus"),
-    unary(AUTH, "Authenticate"),
-    unary(HEALTH, "Check"),
-    unary(HEALTH, "List"),
-    method(HEALTH, "Watch", "server_stream"),
-];
 
 /// etcd `client_grpc_received_bytes_total`
 static RECEIVED_BYTES: AtomicU64 = AtomicU64::new(0);
@@ -105,31 +54,32 @@ type Client = (String, AtomicU64, AtomicU64);
 
 static CLIENTS: RwLock<Vec<Client>> = RwLock::new(Vec::new());
 
-/// The counters of a method; `None` for an unknown method.
-pub(crate) fn of(service: &str, name: &str) -> Option<&'static Method> {
-    METHODS
-        .iter()
-        .find(|method| method.name == name && method.service == service)
-}
+impl Counters {
+    pub(crate) const fn new(service: &'static str, name: &'static str, kind: Kind) -> Self {
+        Self {
+            service,
+            name,
+            kind,
+            started: AtomicU64::new(0),
+            received: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
+            handled: [const { AtomicU64::new(0) }; CODES],
+            took: Histogram::with_bounds_ms(&TOOK_MS),
+        }
+    }
 
-/// Whether gRPC has a service with this name.
-pub(crate) fn is_service(name: &str) -> bool {
-    METHODS.iter().any(|method| method.service == name)
-}
-
-impl Method {
     /// The path of a request, such as `/etcdserverpb.KV/Put`.
-    pub fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         format!("/{}/{}", self.service, self.name)
     }
 
     /// Whether request and response are one message each.
-    pub fn is_unary(&self) -> bool {
-        self.kind == "unary"
+    pub(crate) fn is_unary(&self) -> bool {
+        self.kind == Kind::Unary
     }
 
     /// Counts a call from a client of this version; with `timed` also its duration.
-    pub fn start(&'static self, client_version: &str, timed: bool) -> Call {
+    pub(crate) fn start(&'static self, client_version: &str, timed: bool) -> Call {
         self.started.fetch_add(1, Ordering::Relaxed);
         count_client(client_version, self.is_unary());
         Call {
@@ -141,18 +91,18 @@ impl Method {
     }
 
     /// Counts a received message.
-    pub fn receive(&self, bytes: usize) {
+    pub(crate) fn receive(&self, bytes: usize) {
         self.received.fetch_add(1, Ordering::Relaxed);
         RECEIVED_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     fn labels(&self) -> String {
-        let Self {
-            service,
-            name,
-            kind,
-            ..
-        } = self;
+        let Self { service, name, .. } = self;
+        let kind = match self.kind {
+            Kind::Unary => "unary",
+            Kind::ServerStream => "server_stream",
+            Kind::BidiStream => "bidi_stream",
+        };
         format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
     }
 }
@@ -166,35 +116,35 @@ pub(crate) fn count_over_limit() {
 /// cancelled it or has disconnected, and it is counted as cancelled: each started call is also
 /// counted as handled.
 #[derive(Debug)]
-pub struct Call {
-    method: &'static Method,
+pub(crate) struct Call {
+    method: &'static Counters,
     began: Instant,
     timed: bool,
     ended: bool,
 }
 
 impl Call {
-    pub fn method(&self) -> &'static Method {
+    pub(crate) fn method(&self) -> &'static Counters {
         self.method
     }
 
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
     /// Counts a sent message.
-    pub fn send(&self, bytes: usize) {
+    pub(crate) fn send(&self, bytes: usize) {
         self.method.sent.fetch_add(1, Ordering::Relaxed);
         SENT_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Counts the end of the call; only the first call of this function has an effect.
-    pub fn end(&mut self, code: Code) {
+    pub(crate) fn end(&mut self, code: Code) {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
         self.method.handled[code as usize].fetch_add(1, Ordering::Relaxed);
-        if self.method.kind == BIDI {
+        if self.method.kind == Kind::BidiStream {
             // As in etcd, the end of the client's stream is a received message too.
             self.method.received.fetch_add(1, Ordering::Relaxed);
         }
@@ -239,9 +189,9 @@ fn count_client(version: &str, unary: bool) {
 }
 
 /// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
-    let of = |value: fn(&Method) -> &AtomicU64| -> Vec<(String, u64)> {
-        let all = METHODS.iter();
+pub(crate) fn write(text: &mut Text, methods: &[&Counters]) {
+    let of = |value: fn(&Counters) -> &AtomicU64| -> Vec<(String, u64)> {
+        let all = methods.iter();
         all.map(|method| (method.labels(), value(method).load(Ordering::Relaxed)))
             .collect()
     };
@@ -266,7 +216,7 @@ pub(crate) fn write(text: &mut Text) {
         "Total number of gRPC stream messages sent by the server.",
         &sent,
     );
-    let handled: Vec<(String, u64)> = METHODS
+    let handled: Vec<(String, u64)> = methods
         .iter()
         .flat_map(|method| {
             (0..CODES as i32).map(move |code| {
@@ -324,11 +274,11 @@ pub(crate) fn write(text: &mut Text) {
 }
 
 /// Writes the durations of calls, for `--metrics=extensive`.
-pub(crate) fn write_took(text: &mut Text) {
+pub(crate) fn write_took(text: &mut Text, methods: &[&Counters]) {
     text.histograms(
         "grpc_server_handling_seconds",
         "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.",
-        METHODS.iter().map(|method| (method.labels(), &method.took)),
+        methods.iter().map(|method| (method.labels(), &method.took)),
     );
 }
 
@@ -342,7 +292,7 @@ mod tests {
             count_client(&format!("{number}\"}} 1\n"), true);
         }
         let mut text = Text::default();
-        write(&mut text);
+        write(&mut text, &[]);
         let text = text.finish();
         let clients = text
             .lines()
@@ -355,12 +305,12 @@ mod tests {
 
     #[test]
     fn a_duration_is_counted_in_all_buckets_above_it() {
-        let method = of("etcdserverpb.Lease", "LeaseLeases").expect("a method");
+        let method = Counters::new("etcdserverpb.Lease", "LeaseLeases", Kind::Unary);
         for millis in [5, 6, 10_001] {
             method.took.observe(Duration::from_millis(millis));
         }
         let mut text = Text::default();
-        write_took(&mut text);
+        write_took(&mut text, &[&method]);
         let text = text.finish();
         let labels = method.labels();
         for (suffix, le, value) in [
@@ -378,7 +328,9 @@ mod tests {
 
     #[test]
     fn a_call_is_counted_once_and_as_cancelled_when_it_is_dropped() {
-        let method = of("etcdserverpb.Maintenance", "Downgrade").expect("a method");
+        static METHOD: Counters =
+            Counters::new("etcdserverpb.Maintenance", "Downgrade", Kind::Unary);
+        let method = &METHOD;
         let handled = |code| method.handled[code as usize].load(Ordering::Relaxed);
         let call = || Call {
             method,
@@ -392,12 +344,5 @@ mod tests {
         assert_eq!((handled(Code::NotFound), handled(Code::Canceled)), (1, 0));
         drop(call());
         assert_eq!((handled(Code::NotFound), handled(Code::Canceled)), (1, 1));
-    }
-
-    #[test]
-    fn a_method_is_found_by_service_and_name() {
-        let range = of("etcdserverpb.KV", "Range").map(Method::path);
-        assert_eq!(range.as_deref(), Some("/etcdserverpb.KV/Range"));
-        assert!(of("etcdserverpb.Watch", "Range").is_none());
     }
 }

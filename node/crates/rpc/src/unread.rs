@@ -2,7 +2,7 @@
 //!
 //! A client that never reads its responses would hold their memory for as long as it stays
 //! connected, and with enough of them no other client would get a large response. So when clients
-//! hold too much ([`crate::memory`]), the connections with the oldest responses are closed.
+//! hold too much (see the module `memory`), the connections with the oldest responses are closed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +32,7 @@ struct Waiting {
 
 /// The connection of a response. A stream may queue messages before it is known.
 #[derive(Debug, Clone, Default)]
-pub struct Recipient(Arc<OnceLock<Weak<Activity>>>);
+pub(crate) struct Recipient(Arc<OnceLock<Weak<Activity>>>);
 
 impl Recipient {
     pub(crate) fn of(connection: &Arc<Activity>) -> Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::Code;
 use http::{HeaderMap, HeaderValue};
 
-use crate::grpc::Status;
+use crate::status::Status;
 
 /// gRPC's `TimeoutValue` has at most eight digits and one letter for the unit.
 const TIMEOUT_BYTES_MAX: usize = 9;
@@ -38,11 +38,6 @@ pub(crate) fn content_type(headers: &HeaderMap) -> ContentType {
             .map_or(ContentType::Bad, ContentType::Grpc),
         Some(_) => ContentType::Bad,
     }
-}
-
-/// Service and method of `/service/method`; the service may contain slashes.
-pub(crate) fn names(path: &str) -> Option<(&str, &str)> {
-    path.strip_prefix('/').unwrap_or(path).rsplit_once('/')
 }
 
 /// grpc-go's error for a path without service and method.
@@ -130,12 +125,5 @@ mod tests {
         assert_eq!(of("application/grpc;x"), grpc("application/grpc+x"));
         assert_eq!(of("application/grpcx"), ContentType::Bad);
         assert_eq!(of("application/json"), ContentType::Other);
-    }
-
-    #[test]
-    fn the_method_is_the_last_part_of_a_path() {
-        assert_eq!(names("/a/b/c"), Some(("a/b", "c")));
-        assert_eq!(names("/a"), None);
-        assert_eq!(names("//"), Some(("", "")));
     }
 }

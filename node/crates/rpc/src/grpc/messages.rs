@@ -12,10 +12,12 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use prost::Message;
 
-use super::{PREFIX_BYTES, Status};
+use super::response::PREFIX_BYTES;
 use crate::limits::Limit;
 use crate::memory::{self, Held};
-use crate::stats::Method;
+use crate::stats::Counters;
+use crate::status::Status;
+use crate::stream::Requests;
 
 /// How long the rest of a rejected request is read, see [`Messages::only`].
 const REFUSED_READ: Duration = Duration::from_secs(10);
@@ -42,9 +44,7 @@ pub(crate) struct Messages {
     arrival_max: Duration,
     /// The memory of `buffer`.
     held: Held,
-    stats: Option<&'static Method>,
-    /// See [`Messages::explain_invalid`].
-    explain_invalid: Option<fn(&Bytes) -> Option<Status>>,
+    stats: Option<&'static Counters>,
 }
 
 impl Messages {
@@ -75,28 +75,12 @@ impl Messages {
             arrival_max: REQUEST_ARRIVAL_MAX,
             held: Held::default(),
             stats: None,
-            explain_invalid: None,
         })
     }
 
     /// Counts the messages of this method.
-    pub(crate) fn count_for(&mut self, stats: &'static Method) {
+    pub(crate) fn count_for(&mut self, stats: &'static Counters) {
         self.stats = Some(stats);
-    }
-
-    /// `explain` may return a better error than the usual one for a message that cannot be decoded.
-    #[must_use]
-    pub(crate) fn explain_invalid(mut self, explain: fn(&Bytes) -> Option<Status>) -> Self {
-        self.explain_invalid = Some(explain);
-        self
-    }
-
-    /// The next message; `None` at the end of the request.
-    pub(crate) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
-        match self.next_payload().await? {
-            Some(payload) => self.decode(payload).map(Some),
-            None => Ok(None),
-        }
     }
 
     async fn next_payload(&mut self) -> Result<Option<Bytes>, Status> {
@@ -136,19 +120,16 @@ impl Messages {
         }
     }
 
-    /// Reads the message of a unary request. Also returns its bytes.
-    pub(crate) async fn only<M: Message + Default>(self) -> Result<(M, Bytes), Status> {
-        self.only_checked(|_| Ok(())).await
-    }
-
-    /// Like [`Messages::only`]; `check` may reject the message before it is decoded.
+    /// Reads the message of a request that has only one, and also returns its bytes. `check` may reject
+    /// it before it is decoded; `explain` may return a better error if it cannot be decoded.
     ///
     /// If the request is rejected before its end, the rest is read and dropped. Otherwise `h2`
     /// would answer each further frame with a reset, and close the connection after too many of
-    /// them ([`crate::serve`]).
-    pub(crate) async fn only_checked<M: Message + Default>(
+    /// them (`RESET_AFTER_CLOSE_MAX` in the module `serve`).
+    pub(crate) async fn only<M: Message + Default>(
         mut self,
         check: impl FnOnce(&Bytes) -> Result<(), Status>,
+        explain: fn(&Bytes) -> Option<Status>,
     ) -> Result<(M, Bytes), Status> {
         let arrival_max = self.arrival_max;
         let payload = {
@@ -192,10 +173,9 @@ impl Messages {
             payload => payload?,
         };
         check(&payload)?;
-        let message = self.decode(payload.clone()).map_err(|status| {
-            let explained = self.explain_invalid.and_then(|explain| explain(&payload));
-            explained.unwrap_or(status)
-        })?;
+        let message = self
+            .decode(payload.clone())
+            .map_err(|status| explain(&payload).unwrap_or(status))?;
         Ok((message, payload))
     }
 
@@ -317,11 +297,8 @@ impl Messages {
         M::decode(payload).map_err(|error| {
             tracing::debug!(%error, "a request could not be decoded");
             match self.stats {
-                Some(stats) if !stats.is_unary() => Status::new(
-                    Code::Internal,
-                    format!("grpc: failed to unmarshal the received message: {UNREADABLE}"),
-                ),
-                _ => undecodable(),
+                Some(stats) if !stats.is_unary() => Status::undecodable_in_stream(),
+                _ => Status::undecodable(),
             }
         })
     }
@@ -357,18 +334,18 @@ impl Messages {
     }
 }
 
-/// The error for a unary request that is not valid protobuf.
-pub(crate) fn undecodable() -> Status {
-    let text = format!("grpc: error unmarshalling request: {UNREADABLE}");
-    Status::new(Code::Internal, text)
+impl Requests for Messages {
+    async fn next<Q: Message + Default>(&mut self) -> Result<Option<Q>, Status> {
+        match self.next_payload().await? {
+            Some(payload) => self.decode(payload).map(Some),
+            None => Ok(None),
+        }
+    }
 }
-
-/// Go's text for invalid protobuf, whatever the cause.
-const UNREADABLE: &str = "proto: cannot parse invalid wire-format data";
 
 #[cfg(test)]
 mod tests {
-    use super::super::{GRPC_MESSAGE, GRPC_STATUS, error_response};
+    use super::super::response::{GRPC_MESSAGE, GRPC_STATUS, error_response};
     use super::*;
 
     #[test]
@@ -380,7 +357,9 @@ mod tests {
                 let mut messages = Messages::new(request.into_body(), None, 1000)
                     .map_err(|status| status.message)?;
                 messages.arrival_max = ARRIVAL;
-                let received = messages.only::<api::etcdserverpb::PutRequest>().await;
+                let received = messages
+                    .only::<api::etcdserverpb::PutRequest>(|_| Ok(()), |_| None)
+                    .await;
                 let status = received.expect_err("the request does not end");
                 Ok::<_, String>(error_response(&status))
             });

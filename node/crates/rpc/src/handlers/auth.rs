@@ -10,20 +10,20 @@ use apply::check;
 use auth::Identity;
 use server::member::access::Credentials;
 
-use crate::grpc::Status;
-use crate::router::Router;
+use crate::context::Context;
+use crate::status::Status;
 
 /// `Auth.AuthStatus`
 pub(crate) async fn status(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     _: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, Status> {
     // Every client may read the status, but an invalid token is an error.
-    identify_reader(&router, &credentials).await?;
-    let state = router.member.state.get();
+    identify_reader(&context, &credentials).await?;
+    let state = context.member.state.get();
     Ok(pb::AuthStatusResponse {
-        header: Some(router.header(state.mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         enabled: state.auth.is_enabled(),
         auth_revision: state.auth.revision(),
     })
@@ -31,78 +31,79 @@ pub(crate) async fn status(
 
 /// `Auth.Authenticate`
 pub(crate) async fn authenticate(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
-    let token = router.member.login(&router.raft_client, request).await?;
+    let token = context.member.login(&context.raft_client, request).await?;
     Ok(pb::AuthenticateResponse {
-        header: Some(router.header(router.member.state.get().mvcc.revision())),
+        header: Some(context.header(context.member.state.get().mvcc.revision())),
         token,
     })
 }
 
 /// `Auth.UserAdd`
 pub(crate) async fn user_add(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     mut request: pb::AuthUserAddRequest,
 ) -> Result<pb::AuthUserAddResponse, Status> {
     let options = request.options.unwrap_or_default();
     if !options.no_password {
         let password = std::mem::take(&mut request.password);
-        request.hashed_password = hash_password(&router, &credentials, password).await?;
+        request.hashed_password = hash_password(&context, &credentials, password).await?;
     }
     let raft = pb::InternalRaftRequest {
         auth_user_add: Some(request),
         ..Default::default()
     };
-    let header = change(&router, &credentials, raft).await?;
+    let header = change(&context, &credentials, raft).await?;
     Ok(pb::AuthUserAddResponse { header })
 }
 
 /// `Auth.UserChangePassword`
 pub(crate) async fn user_change_password(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     mut request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
     if !request.password.is_empty() {
         let password = std::mem::take(&mut request.password);
-        request.hashed_password = hash_password(&router, &credentials, password).await?;
+        request.hashed_password = hash_password(&context, &credentials, password).await?;
     }
     let raft = pb::InternalRaftRequest {
         auth_user_change_password: Some(request),
         ..Default::default()
     };
-    let header = change(&router, &credentials, raft).await?;
+    let header = change(&context, &credentials, raft).await?;
     Ok(pb::AuthUserChangePasswordResponse { header })
 }
 
 /// `Auth.UserGet`: an administrator sees every user, others only themselves.
 pub(crate) async fn user_get(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, Status> {
-    let identity = identify_reader(&router, &credentials).await?;
-    let state = router.member.state.get();
+    let identity = identify_reader(&context, &credentials).await?;
+    let state = context.member.state.get();
     if request.name != identity.user {
         state.auth.check(&identity).root()?;
     }
     Ok(pb::AuthUserGetResponse {
-        header: Some(router.header(state.mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         roles: state.auth.user_roles(&request.name)?,
     })
 }
 
 /// `Auth.RoleGet`: an administrator sees every role, others only their own.
 pub(crate) async fn role_get(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, Status> {
-    let identity = identify_reader(&router, &credentials).await?;
-    let state = router.member.state.get();
+    let identity = identify_reader(&context, &credentials).await?;
+    let state = context.member.state.get();
     {
         let check = state.auth.check(&identity);
         if !check.has_role(&request.role) {
@@ -110,55 +111,55 @@ pub(crate) async fn role_get(
         }
     }
     Ok(pb::AuthRoleGetResponse {
-        header: Some(router.header(state.mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         perm: state.auth.role_permissions(&request.role)?,
     })
 }
 
 /// `Auth.UserList`
 pub(crate) async fn user_list(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     _: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, Status> {
-    let identity = identify_reader(&router, &credentials).await?;
-    let state = router.member.state.get();
+    let identity = identify_reader(&context, &credentials).await?;
+    let state = context.member.state.get();
     state.auth.check(&identity).root()?;
     Ok(pb::AuthUserListResponse {
-        header: Some(router.header(state.mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         users: state.auth.users(),
     })
 }
 
 /// `Auth.RoleList`
 pub(crate) async fn role_list(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     _: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, Status> {
-    let identity = identify_reader(&router, &credentials).await?;
-    let state = router.member.state.get();
+    let identity = identify_reader(&context, &credentials).await?;
+    let state = context.member.state.get();
     state.auth.check(&identity).root()?;
     Ok(pb::AuthRoleListResponse {
-        header: Some(router.header(state.mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         roles: state.auth.roles(),
     })
 }
 
 /// Returns the user of a request that reads users, roles or the status, after a linearizable read.
-async fn identify_reader(router: &Router, credentials: &Credentials) -> Result<Identity, Status> {
-    let (member, raft_client) = (&router.member, &router.raft_client);
+async fn identify_reader(context: &Context, credentials: &Credentials) -> Result<Identity, Status> {
+    let (member, raft_client) = (&context.member, &context.raft_client);
     raft_client.linearizable_read().await?;
     Ok(member.identify(raft_client, credentials).await?)
 }
 
 /// Hashes the password of a new or changed user, so that only the hash enters the log.
 async fn hash_password(
-    router: &Router,
+    context: &Context,
     credentials: &Credentials,
     password: String,
 ) -> Result<String, Status> {
-    let (member, raft_client) = (&router.member, &router.raft_client);
+    let (member, raft_client) = (&context.member, &context.raft_client);
     member
         .require_root_to_hash(raft_client, credentials)
         .await?;
@@ -170,7 +171,7 @@ macro_rules! changes {
     ($($name:ident, $field:ident, $request:ident, $response:ident;)*) => {$(
         /// Sends the request through the log.
         pub(crate) async fn $name(
-            router: Arc<Router>,
+            context: Arc<Context>,
             credentials: Credentials,
             request: pb::$request,
         ) -> Result<pb::$response, Status> {
@@ -178,7 +179,7 @@ macro_rules! changes {
                 $field: Some(request),
                 ..Default::default()
             };
-            let header = change(&router, &credentials, raft).await?;
+            let header = change(&context, &credentials, raft).await?;
             Ok(pb::$response { header })
         }
     )*};
@@ -199,7 +200,7 @@ changes! {
 /// Sends a change of users, roles or authentication through the log, and returns the header of the
 /// response.
 async fn change(
-    router: &Router,
+    context: &Context,
     credentials: &Credentials,
     request: pb::InternalRaftRequest,
 ) -> Result<Option<pb::ResponseHeader>, Status> {
@@ -208,9 +209,9 @@ async fn change(
     for name in [&user, &role].into_iter().flatten() {
         check::check_auth_name(name)?;
     }
-    let member = &router.member;
+    let member = &context.member;
     let mut response = member
-        .propose_as(&router.raft_client, credentials, request)
+        .propose_as(&context.raft_client, credentials, request)
         .await?;
     tracing::info!(
         request_type,
@@ -219,7 +220,7 @@ async fn change(
         "changed users, roles or authentication"
     );
     let mut header = response.header_mut().cloned();
-    router.fill(&mut header);
+    context.fill(&mut header);
     Ok(header)
 }
 

@@ -4,79 +4,45 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 use membership::{Member, MemberId};
-
-use http::{HeaderMap, HeaderName, HeaderValue};
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 
-use crate::grpc::Status;
-use crate::router::Router;
+use crate::admission;
+use crate::config::Config;
+use crate::context::{ChangeOptions, Context};
+use crate::limits::Limit;
+use crate::status::Status;
 
 /// Peer URLs in one request. Real members have one or two.
 const PEER_URLS_MAX: usize = 1024;
 
-/// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and
-/// request metadata that makes a membership call conditional.
-const DIGEST: HeaderName = HeaderName::from_static("quorate-expected-membership");
-
-/// Request metadata of `MemberAdd`; `true`: promote the learner as soon as it is ready.
-const PROMOTE: HeaderName = HeaderName::from_static("quorate-promote-when-ready");
-
-/// Whether to promote a learner as soon as it is ready; not by default.
-pub(crate) fn promote_when_ready(metadata: &HeaderMap) -> bool {
-    metadata.get(PROMOTE).is_some_and(|value| value == "true")
-}
-
-/// The condition of a membership call, if it has one.
-///
-/// # Errors
-/// The condition is invalid. The call must not be executed without it.
-pub(crate) fn expected(metadata: &HeaderMap) -> Result<Option<Digest>, Status> {
-    let mut values = metadata.get_all(DIGEST).iter();
-    let Some(value) = values.next() else {
-        return Ok(None);
-    };
-    let digest = value.to_str().ok().and_then(Digest::parse);
-    match (digest, values.next()) {
-        (Some(digest), None) => Ok(Some(digest)),
-        _ => Err(Status::new(
-            api::Code::InvalidArgument,
-            format!(
-                "{}metadata {DIGEST} is {value:?}, expected 16 hexadecimal digits once",
-                api::QUORATE_PREFIX
-            ),
-        )),
-    }
-}
-
 /// `Cluster.MemberAdd`
 pub(crate) async fn add(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::MemberAddRequest,
-    expected: Option<Digest>,
-    promote_when_ready: bool,
+    options: ChangeOptions,
 ) -> Result<pb::MemberAddResponse, Status> {
     let urls = membership::parse_urls(&request.peer_urls).map_err(|_| api::Error::MemberBadUrls)?;
-    let (member, raft_client) = (router.member.clone(), router.raft_client.clone());
+    let (member, raft_client) = (context.member.clone(), context.raft_client.clone());
     // In a task, so that the learner is also promoted if the client disconnects meanwhile.
     let adding = tokio::spawn(async move {
         let add = member.member_add(
             &raft_client,
             urls,
             request.is_learner,
-            expected,
+            options.expected,
             &credentials,
         );
         let (added, members) = add.await?;
-        if promote_when_ready && added.is_learner {
+        if options.promote_when_ready && added.is_learner {
             member.promote_when_ready(&raft_client, added.id);
         }
         Ok::<_, api::Error>((added, members))
     });
     let (added, members) = adding.await.map_err(|_| api::Error::Stopped)??;
     Ok(pb::MemberAddResponse {
-        header: Some(router.header(0)),
+        header: Some(context.header(0)),
         member: Some(pb::Member {
             id: added.id.0,
             peer_urls: added.peer_urls.clone(),
@@ -89,17 +55,22 @@ pub(crate) async fn add(
 
 /// `Cluster.MemberRemove`
 pub(crate) async fn remove(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::MemberRemoveRequest,
-    expected: Option<Digest>,
+    options: ChangeOptions,
 ) -> Result<pb::MemberRemoveResponse, Status> {
-    let members = router
+    let members = context
         .member
-        .member_remove(&router.raft_client, request.id, expected, &credentials)
+        .member_remove(
+            &context.raft_client,
+            request.id,
+            options.expected,
+            &credentials,
+        )
         .await?;
     Ok(pb::MemberRemoveResponse {
-        header: Some(router.header(0)),
+        header: Some(context.header(0)),
         members: to_proto(&members),
     })
 }
@@ -107,12 +78,12 @@ pub(crate) async fn remove(
 /// `Cluster.MemberUpdate`. etcd writes URLs that it cannot parse into the log; this function
 /// rejects them.
 pub(crate) async fn update(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::MemberUpdateRequest,
-    expected: Option<Digest>,
+    options: ChangeOptions,
 ) -> Result<pb::MemberUpdateResponse, Status> {
-    if router
+    if context
         .member
         .state
         .get()
@@ -124,40 +95,40 @@ pub(crate) async fn update(
         return Err(api::Error::MemberNotFound.into());
     }
     membership::parse_urls(&request.peer_urls).map_err(|_| api::Error::MemberBadUrls)?;
-    let members = router
+    let members = context
         .member
         .member_update(
-            &router.raft_client,
+            &context.raft_client,
             request.id,
             request.peer_urls,
-            expected,
+            options.expected,
             &credentials,
         )
         .await?;
     Ok(pb::MemberUpdateResponse {
-        header: Some(router.header(0)),
+        header: Some(context.header(0)),
         members: to_proto(&members),
     })
 }
 
 /// `Cluster.MemberPromote`
 pub(crate) async fn promote(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::MemberPromoteRequest,
-    expected: Option<Digest>,
+    options: ChangeOptions,
 ) -> Result<pb::MemberPromoteResponse, Status> {
-    let members = router
+    let members = context
         .member
         .member_promote(
-            &router.raft_client,
+            &context.raft_client,
             request.id,
-            expected,
+            options.expected,
             Some(&credentials),
         )
         .await?;
     Ok(pb::MemberPromoteResponse {
-        header: Some(router.header(0)),
+        header: Some(context.header(0)),
         members: to_proto(&members),
     })
 }
@@ -165,22 +136,21 @@ pub(crate) async fn promote(
 /// `Cluster.MemberList`: linearizable only on request, by the read before its permission check.
 /// Also returns the digest of the listed members.
 pub(crate) async fn list(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::MemberListRequest,
-) -> Result<(pb::MemberListResponse, HeaderName, HeaderValue), Status> {
-    if !request.linearizable && router.is_joining() {
+) -> Result<(pb::MemberListResponse, Digest), Status> {
+    if !request.linearizable && admission::is_joining(&context) {
         let reason = "this member has not received the users and roles of its cluster yet; ask another member";
         return Err(api::Error::Unhealthy.with_reason(reason).into());
     }
-    let cluster = router.member.state.get().cluster.get();
+    let cluster = context.member.state.get().cluster.get();
     let members: Vec<Member> = cluster.members().cloned().collect();
-    let digest = HeaderValue::from_str(&Digest::of(&members).to_string())
-        .expect("hexadecimal digits are a valid header");
     let response = pb::MemberListResponse {
-        header: Some(router.header(0)),
+        header: Some(context.header(0)),
         members: to_proto(&members),
     };
-    Ok((response, DIGEST, digest))
+    Ok((response, Digest::of(&members)))
 }
 
 fn to_proto(members: &[Member]) -> Vec<pb::Member> {
@@ -197,10 +167,10 @@ fn to_proto(members: &[Member]) -> Vec<pb::Member> {
 }
 
 /// Rejects a request with too many peer URLs before it is decoded.
-pub(crate) fn check_encoded_urls(request: &bytes::Bytes) -> Result<(), Status> {
+pub(crate) fn check_encoded_urls(request: &bytes::Bytes, _: &Config) -> Result<(), Status> {
     // The request has one other field.
     if api::nesting::fields_exceed(request, PEER_URLS_MAX + 1) {
-        crate::limits::Limit::PeerUrls.count();
+        Limit::PeerUrls.count();
         let reason = format!(
             "the request has more than {PEER_URLS_MAX} peer URLs; list only those of one member"
         );

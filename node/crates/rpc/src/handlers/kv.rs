@@ -6,15 +6,16 @@ use std::time::Instant;
 use api::etcdserverpb as pb;
 use apply::{PermissionCheck, check};
 use bytes::Bytes;
-use http::Response;
 use mvcc::{MeteredView, Mvcc, RangeCursor, ReadView};
 use server::member::access::Credentials;
 use tokio::task::spawn_blocking;
 
-use crate::grpc::{self, Messages, ReplyBody, Sender, Status};
+use crate::config::Config;
+use crate::context::Context;
 use crate::limits::Limit;
 use crate::memory::{self, Held, ReadMeter};
-use crate::router::{Call, Router};
+use crate::status::Status;
+use crate::stream::{Encode, Responses, Sender};
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not
 /// wait. A serving thread reads this much in about a millisecond.
@@ -26,50 +27,55 @@ const VISIT_INLINE_KEYS_MAX: usize = 10_000;
 /// Chunks of a range stream that are queued for the client.
 const STREAM_CHUNKS_WAITING: usize = 4;
 
-/// `KV.Range`
+/// `KV.Range`. Its token and its permission are checked in [`read_range_from`].
 pub(crate) async fn range(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::RangeRequest,
 ) -> Result<pb::RangeResponse, Status> {
     check::check_range_request(&request)?;
-    let mut response = read_range(&router, Some(&credentials), &request).await?;
-    router.fill(&mut response.header);
+    let mut response = read_range(&context, Some(&credentials), &request).await?;
+    context.fill(&mut response.header);
     Ok(response)
 }
 
 /// Executes and counts a range request of a client, after its check, or of a health check, which has
 /// no credentials and needs no permission.
 pub(crate) async fn read_range(
-    router: &Router,
+    context: &Context,
     credentials: Option<&Credentials>,
     request: &pb::RangeRequest,
 ) -> Result<pb::RangeResponse, api::Error> {
     let began = Instant::now();
-    let result = read_range_from(router, credentials, request, began).await;
+    let result = read_range_from(context, credentials, request, began).await;
     let took = began.elapsed();
-    let stats = &router.member.stats;
+    let stats = &context.member.stats;
     stats.count_request("Range", result.is_ok(), took);
-    router.member.note_read("read-only range ", took);
+    context.member.note_read("read-only range ", took);
     result
 }
 
+/// Waits for the read index, **checks the token and the permission**, and reads.
+///
+/// No earlier step has looked at the token. The check follows the read index, so that a linearizable
+/// range is checked against current users and roles; `confirm_read` fails the range if they have
+/// changed during the read.
 async fn read_range_from(
-    router: &Router,
+    context: &Context,
     credentials: Option<&Credentials>,
     request: &pb::RangeRequest,
     mut began: Instant,
 ) -> Result<pb::RangeResponse, api::Error> {
     if !request.serializable {
-        router.raft_client.linearizable_read().await?;
+        context.raft_client.linearizable_read().await?;
         began = Instant::now();
     }
-    let member = &router.member;
+    let member = &context.member;
     let identity = match credentials {
         None => None,
         Some(credentials) => {
             let permits = |check: &PermissionCheck<'_>| check.range(request);
-            let permitted = member.permit_read(&router.raft_client, credentials, permits);
+            let permitted = member.permit_read(&context.raft_client, credentials, permits);
             Some(permitted.await?)
         }
     };
@@ -132,7 +138,7 @@ fn read_again<T>(
 
 /// `KV.Put`
 pub(crate) async fn put(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::PutRequest,
 ) -> Result<pb::PutResponse, Status> {
@@ -140,24 +146,24 @@ pub(crate) async fn put(
     let cost = apply::quota::put_cost(&request);
     let is_accepted = || {
         let permits = |check: &PermissionCheck<'_>| check.put(&request);
-        valid.is_ok() && router.member.is_permitted(&credentials, permits)
+        valid.is_ok() && context.member.is_permitted(&credentials, permits)
     };
-    router
+    context
         .member
-        .check_quota(&router.raft_client, cost, is_accepted)
+        .check_quota(&context.raft_client, cost, is_accepted)
         .await?;
     valid?;
     let raft = pb::InternalRaftRequest {
         put: Some(request),
         ..Default::default()
     };
-    match router
+    match context
         .member
-        .propose_as(&router.raft_client, &credentials, raft)
+        .propose_as(&context.raft_client, &credentials, raft)
         .await?
     {
         apply::Response::Put(mut response) => {
-            router.fill(&mut response.header);
+            context.fill(&mut response.header);
             Ok(response)
         }
         other => Err(unexpected("put", &other)),
@@ -166,7 +172,7 @@ pub(crate) async fn put(
 
 /// `KV.DeleteRange`
 pub(crate) async fn delete_range(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Status> {
@@ -175,13 +181,13 @@ pub(crate) async fn delete_range(
         delete_range: Some(request),
         ..Default::default()
     };
-    match router
+    match context
         .member
-        .propose_as(&router.raft_client, &credentials, raft)
+        .propose_as(&context.raft_client, &credentials, raft)
         .await?
     {
         apply::Response::DeleteRange(mut response) => {
-            router.fill(&mut response.header);
+            context.fill(&mut response.header);
             Ok(response)
         }
         other => Err(unexpected("delete range", &other)),
@@ -190,35 +196,35 @@ pub(crate) async fn delete_range(
 
 /// `KV.Txn`. A read-only transaction is served like a range, without the log.
 pub(crate) async fn txn(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
     let _held = hold_operations(&request)?;
-    let valid = check::check_txn_request(&request, router.config.max_txn_ops);
+    let valid = check::check_txn_request(&request, context.config.max_txn_ops);
     let cost = apply::quota::txn_cost(&request);
     let is_accepted = || {
         let permits = |check: &PermissionCheck<'_>| check.txn(&request);
-        valid.is_ok() && router.member.is_permitted(&credentials, permits)
+        valid.is_ok() && context.member.is_permitted(&credentials, permits)
     };
-    router
+    context
         .member
-        .check_quota(&router.raft_client, cost, is_accepted)
+        .check_quota(&context.raft_client, cost, is_accepted)
         .await?;
     valid.map_err(invalid_txn)?;
     let visited_keys = match check::has_ranges(&request) {
-        true => visited_keys(&router, &credentials, &request).await?,
+        true => visited_keys(&context, &credentials, &request).await?,
         false => 0,
     };
     if apply::is_read_only(&request) {
         if !apply::is_serializable(&request) {
-            router.raft_client.linearizable_read().await?;
+            context.raft_client.linearizable_read().await?;
         }
         let began = Instant::now();
-        let member = &router.member;
+        let member = &context.member;
         let permits = |check: &PermissionCheck<'_>| check.txn(&request);
         let identity = member
-            .permit_read(&router.raft_client, &credentials, permits)
+            .permit_read(&context.raft_client, &credentials, permits)
             .await?;
         let mvcc = member.state.get().mvcc.clone();
         // An empty transaction needs no user, also while authentication is enabled.
@@ -231,16 +237,16 @@ pub(crate) async fn txn(
         if has_or_needs_user {
             member.confirm_read(&identity)?;
         }
-        router.fill(&mut response.header);
+        context.fill(&mut response.header);
         return Ok(response);
     }
     let raft = pb::InternalRaftRequest {
         txn: Some(request),
         ..Default::default()
     };
-    match router
+    match context
         .member
-        .propose_as(&router.raft_client, &credentials, raft)
+        .propose_as(&context.raft_client, &credentials, raft)
         .await
         .map_err(|error| match error {
             api::Error::ResponseTooLarge => {
@@ -251,7 +257,7 @@ pub(crate) async fn txn(
             error => error.into(),
         })? {
         apply::Response::Txn(mut response) => {
-            router.fill(&mut response.header);
+            context.fill(&mut response.header);
             Ok(response)
         }
         other => Err(unexpected("txn", &other)),
@@ -293,14 +299,14 @@ pub(crate) fn explain_invalid_txn(request: &Bytes) -> Option<Status> {
 
 /// Rejects a transaction with too many operations before it is decoded: two bytes of a request can
 /// become more than a hundred.
-pub(crate) fn check_encoded_txn(request: &Bytes, ops_max: usize) -> Result<(), Status> {
-    let max = check::operations_max(ops_max);
+pub(crate) fn check_encoded_txn(request: &Bytes, config: &Config) -> Result<(), Status> {
+    let max = check::operations_max(config.max_txn_ops);
     match api::nesting::txn_exceeds(request, max) {
         Some(false) => Ok(()),
         Some(true) => Err(invalid_txn(api::Error::TooManyOps.with_reason(format!(
             "the transaction and those in it have more than {max} comparisons and operations; split it, or raise --max-txn-ops"
         )))),
-        None => Err(grpc::undecodable()),
+        None => Err(Status::undecodable()),
     }
 }
 
@@ -324,17 +330,17 @@ fn hold_operations(request: &pb::TxnRequest) -> Result<Held, Status> {
 
 /// Returns how many keys the ranges of a transaction may visit.
 async fn visited_keys(
-    router: &Router,
+    context: &Context,
     credentials: &Credentials,
     request: &pb::TxnRequest,
 ) -> Result<usize, api::Error> {
-    let member = &router.member;
+    let member = &context.member;
     let keys = check::check_visited_keys(&member.state.get().mvcc.pin(), request);
     if keys.is_err() {
         // The error has the number of keys, which only a user who may read them gets.
         let permits = |check: &PermissionCheck<'_>| check.txn(request);
         member
-            .permit_read(&router.raft_client, credentials, permits)
+            .permit_read(&context.raft_client, credentials, permits)
             .await?;
         Limit::TxnKeys.count();
     }
@@ -343,7 +349,8 @@ async fn visited_keys(
 
 /// `KV.Compact`; with `physical` it returns after the removal of the records is on disk.
 pub(crate) async fn compact(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::CompactionRequest,
 ) -> Result<pb::CompactionResponse, Status> {
     let physical = request.physical;
@@ -352,12 +359,12 @@ pub(crate) async fn compact(
         compaction: Some(request),
         ..Default::default()
     };
-    match router.member.propose(&router.raft_client, raft).await? {
+    match context.member.propose(&context.raft_client, raft).await? {
         apply::Response::Compaction(mut response) => {
             if physical {
-                router.member.wait_compacted(revision).await?;
+                context.member.wait_compacted(revision).await?;
             }
-            response.header = Some(router.header(router.member.state.get().mvcc.revision()));
+            response.header = Some(context.header(context.member.state.get().mvcc.revision()));
             Ok(response)
         }
         other => Err(unexpected("compaction", &other)),
@@ -367,12 +374,11 @@ pub(crate) async fn compact(
 /// `KV.RangeStream`: the result in chunks of one revision; only the last has header, `more` and
 /// count.
 pub(crate) async fn range_stream(
-    router: Arc<Router>,
-    call: Call,
-    messages: Messages,
-) -> Result<Response<ReplyBody>, Status> {
-    let (request, _): (pb::RangeRequest, _) = messages.only().await?;
-    router.admit(&call, false)?;
+    context: Arc<Context>,
+    credentials: Credentials,
+    request: pb::RangeRequest,
+    encode: Encode<pb::RangeStreamResponse>,
+) -> Result<Responses, Status> {
     check::check_range_request(&request)?;
     if !mvcc::is_default_order(&request) {
         return Err(api::Error::RangeStreamSortOrder.into());
@@ -381,37 +387,37 @@ pub(crate) async fn range_stream(
         return Err(api::Error::RangeStreamRevisionFilters.into());
     }
     if !request.serializable {
-        router.raft_client.linearizable_read().await?;
+        context.raft_client.linearizable_read().await?;
     }
     let permits = |check: &PermissionCheck<'_>| check.range(&request);
-    let member = &router.member;
+    let member = &context.member;
     let identity = member
-        .permit_read(&router.raft_client, &call.credentials, permits)
+        .permit_read(&context.raft_client, &credentials, permits)
         .await?;
     let mut cursor = RangeCursor::new(request);
     // The first chunk is read before the headers are sent, so that an invalid revision fails the
     // whole call, as in etcd.
-    let first = next_chunk(&router, &mut cursor)?;
+    let first = next_chunk(&context, &mut cursor)?;
     member.confirm_read(&identity)?;
-    let (sender, response) = Sender::new(STREAM_CHUNKS_WAITING);
+    let (sender, responses) = Sender::new(STREAM_CHUNKS_WAITING, encode);
     tokio::spawn(async move {
-        let sent = send_chunks(&router, cursor, first, &sender).await;
-        let confirmed = || router.member.confirm_read(&identity).map_err(Status::from);
+        let sent = send_chunks(&context, cursor, first, &sender).await;
+        let confirmed = || context.member.confirm_read(&identity).map_err(Status::from);
         sender.end(sent.and_then(|()| confirmed())).await;
     });
-    Ok(response)
+    Ok(responses)
 }
 
 async fn send_chunks(
-    router: &Router,
+    context: &Context,
     mut cursor: RangeCursor,
     first: Option<pb::RangeResponse>,
-    sender: &Sender,
+    sender: &Sender<pb::RangeStreamResponse>,
 ) -> Result<(), Status> {
     let mut next = first;
     while let Some(mut chunk) = next {
         if chunk.header.is_some() {
-            router.fill(&mut chunk.header);
+            context.fill(&mut chunk.header);
         }
         let message = pb::RangeStreamResponse {
             range_response: Some(chunk),
@@ -421,18 +427,18 @@ async fn send_chunks(
         }
         // Lets other requests of this runtime proceed during a long range.
         tokio::task::yield_now().await;
-        next = next_chunk(router, &mut cursor)?;
+        next = next_chunk(context, &mut cursor)?;
     }
     Ok(())
 }
 
 fn next_chunk(
-    router: &Router,
+    context: &Context,
     cursor: &mut RangeCursor,
 ) -> Result<Option<pb::RangeResponse>, api::Error> {
-    let state = router.member.state.get();
+    let state = context.member.state.get();
     cursor
-        .next(state.mvcc.as_ref(), router.config.max_request_bytes)
+        .next(state.mvcc.as_ref(), context.config.max_request_bytes)
         .map_err(|error| server::from_mvcc(&error))
 }
 

@@ -5,36 +5,37 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::PermissionCheck;
-use http::Response;
 use server::member::access::Credentials;
 
-use crate::grpc::{Messages, ReplyBody, Sender, Status};
-use crate::handlers::watch;
-use crate::router::{Call, Router};
+use crate::admission;
+use crate::context::{Call, Context};
+use crate::status::Status;
+use crate::stream::{Encode, Requests, Responses, Sender};
 
 /// Keep-alive responses that are queued for the client.
 const KEEP_ALIVES_WAITING: usize = 16;
 
 /// `Lease.LeaseGrant`
 pub(crate) async fn grant(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     mut request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     let cost = apply::quota::lease_grant_cost(&request);
-    router
+    context
         .member
-        .check_quota(&router.raft_client, cost, || true)
+        .check_quota(&context.raft_client, cost, || true)
         .await?;
     while request.id == 0 {
-        request.id = (router.raft_client.next_id() & (i64::MAX as u64)) as i64;
+        request.id = (context.raft_client.next_id() & (i64::MAX as u64)) as i64;
     }
     let raft = pb::InternalRaftRequest {
         lease_grant: Some(request),
         ..Default::default()
     };
-    match router.member.propose(&router.raft_client, raft).await? {
+    match context.member.propose(&context.raft_client, raft).await? {
         apply::Response::LeaseGrant(mut response) => {
-            response.header = Some(router.header(router.member.state.get().mvcc.revision()));
+            response.header = Some(context.header(context.member.state.get().mvcc.revision()));
             Ok(response)
         }
         other => Err(unexpected(&other)),
@@ -43,7 +44,7 @@ pub(crate) async fn grant(
 
 /// `Lease.LeaseRevoke`
 pub(crate) async fn revoke(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::LeaseRevokeRequest,
 ) -> Result<pb::LeaseRevokeResponse, Status> {
@@ -51,13 +52,13 @@ pub(crate) async fn revoke(
         lease_revoke: Some(request),
         ..Default::default()
     };
-    match router
+    match context
         .member
-        .propose_as(&router.raft_client, &credentials, raft)
+        .propose_as(&context.raft_client, &credentials, raft)
         .await?
     {
         apply::Response::LeaseRevoke(mut response) => {
-            router.fill(&mut response.header);
+            context.fill(&mut response.header);
             Ok(response)
         }
         other => Err(unexpected(&other)),
@@ -66,13 +67,13 @@ pub(crate) async fn revoke(
 
 /// `Lease.LeaseTimeToLive`: only the leader has the remaining time; an unknown lease has TTL -1.
 pub(crate) async fn time_to_live(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
     let id = request.id;
     let shows_keys = request.keys;
-    let (member, raft_client) = (&router.member, &router.raft_client);
+    let (member, raft_client) = (&context.member, &context.raft_client);
     let permits = |check: &PermissionCheck<'_>| match shows_keys {
         true => check.read_lease(id),
         false => Ok(()),
@@ -95,27 +96,27 @@ pub(crate) async fn time_to_live(
     member
         .permit_read(raft_client, &credentials, permits)
         .await?;
-    response.header = Some(router.header(revision));
+    response.header = Some(context.header(revision));
     Ok(response)
 }
 
 /// `Lease.LeaseLeases`
 pub(crate) async fn leases(
-    router: Arc<Router>,
+    context: Arc<Context>,
     credentials: Credentials,
     _: pb::LeaseLeasesRequest,
 ) -> Result<pb::LeaseLeasesResponse, Status> {
-    let member = &router.member;
+    let member = &context.member;
     let leases = member.lease_leases();
     let check = |check: &PermissionCheck<'_>| {
         let mut leases = leases.iter();
         leases.try_for_each(|id| check.read_lease(*id))
     };
     member
-        .permit_read(&router.raft_client, &credentials, check)
+        .permit_read(&context.raft_client, &credentials, check)
         .await?;
     Ok(pb::LeaseLeasesResponse {
-        header: Some(router.header(router.member.state.get().mvcc.revision())),
+        header: Some(context.header(context.member.state.get().mvcc.revision())),
         leases: leases
             .into_iter()
             .map(|id| pb::LeaseStatus { id })
@@ -126,35 +127,35 @@ pub(crate) async fn leases(
 /// `Lease.LeaseKeepAlive`: one response for each request, in order; the TTL of an unknown lease is
 /// 0.
 pub(crate) async fn keep_alive(
-    router: Arc<Router>,
+    context: Arc<Context>,
     call: Call,
-    mut messages: Messages,
-) -> Result<Response<ReplyBody>, Status> {
-    router.admit_stream(&call).await?;
-    let (sender, response) = Sender::new(KEEP_ALIVES_WAITING);
+    mut requests: impl Requests,
+    encode: Encode<pb::LeaseKeepAliveResponse>,
+) -> Result<Responses, Status> {
+    let (sender, responses) = Sender::new(KEEP_ALIVES_WAITING, encode);
     tokio::spawn(async move {
-        let mut stopping = router.member.lifecycle.stopping();
+        let mut stopping = context.member.lifecycle.stopping();
         let result = tokio::select! {
-            result = renew_all(&router, &call.credentials, &mut messages, &sender) => result,
-            status = watch::leader_lost(&router), if call.require_leader => Err(status),
+            result = renew_all(&context, &call.credentials, &mut requests, &sender) => result,
+            status = admission::leader_lost(&context), if call.require_leader => Err(status),
             () = sender.closed() => return,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
         };
         sender.end(result).await;
     });
-    Ok(response)
+    Ok(responses)
 }
 
 /// Renews a lease for each request, until the client sends no more.
 async fn renew_all(
-    router: &Router,
+    context: &Context,
     credentials: &Credentials,
-    messages: &mut Messages,
-    sender: &Sender,
+    requests: &mut impl Requests,
+    sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
-    let (member, raft_client) = (&router.member, &router.raft_client);
+    let (member, raft_client) = (&context.member, &context.raft_client);
     loop {
-        let request = match messages.next::<pb::LeaseKeepAliveRequest>().await {
+        let request = match requests.next::<pb::LeaseKeepAliveRequest>().await {
             Ok(Some(request)) => request,
             Ok(None) => return Ok(()),
             Err(status) => {
@@ -170,11 +171,11 @@ async fn renew_all(
             // For the error `no leader`, at which clients with `hasleader` give their leases up.
             let deadline = Instant::now() + member.config.raft.request_timeout();
             let leader = member.wait_leader(deadline).await;
-            leader.map_err(|_| router.no_leader())?;
+            leader.map_err(|_| admission::no_leader(context))?;
         }
         member.catch_up(raft_client).await?;
         // As in etcd, the header is taken before the renewal.
-        let header = router.header(member.state.get().mvcc.revision());
+        let header = context.header(member.state.get().mvcc.revision());
         let id = request.id;
         let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
         member

@@ -6,14 +6,16 @@ use api::etcdserverpb as pb;
 use api::health::HealthCheckResponse;
 use api::health::health_check_response::ServingStatus;
 use bytes::Bytes;
-use http::Response;
 use server::config::ANNOUNCED_VERSION;
 use server::loops::snapshots::Pinned;
+use server::member::access::Credentials;
 use sha2::{Digest as _, Sha256};
 
-use crate::grpc::{Messages, ReplyBody, Sender, Status};
-use crate::router::{Call, Router};
+use crate::admission;
+use crate::context::Context;
 use crate::rules::{Basis, Needs};
+use crate::status::Status;
+use crate::stream::{Encode, Responses, Sender};
 
 /// Bytes of the file in one message of a snapshot (etcd `snapshotSendBufferSize`); `etcdutl
 /// snapshot restore` expects a multiple of 512.
@@ -25,12 +27,16 @@ const SNAPSHOT_READ_BYTES: usize = 8 * SNAPSHOT_CHUNK_BYTES;
 /// Messages that are queued for the client; the file is read only as fast as the client reads.
 const SNAPSHOT_CHUNKS_WAITING: usize = 16;
 
+/// Checked before [`snapshot`] runs, and again when it has the snapshot.
+pub(crate) const SNAPSHOT_NEEDS: Needs = Needs::Root(Basis::Own);
+
 /// `Maintenance.Status`
 pub(crate) async fn status(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     _: pb::StatusRequest,
 ) -> Result<pb::StatusResponse, Status> {
-    let member = &router.member;
+    let member = &context.member;
     let state = member.state.get();
     let cluster = state.cluster.get();
     let leader = member.progress.leader();
@@ -41,7 +47,7 @@ pub(crate) async fn status(
     errors.extend(state.alarms.get(0).iter().map(alarm_text));
     errors.extend(member.apply_failure());
     Ok(pb::StatusResponse {
-        header: Some(router.header(state.mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         version: ANNOUNCED_VERSION.to_owned(),
         leader,
         raft_index: member.progress.committed(),
@@ -71,7 +77,8 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
 
 /// `Maintenance.Alarm`
 pub(crate) async fn alarm(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::AlarmRequest,
 ) -> Result<pb::AlarmResponse, Status> {
     // etcd 3.7.3 writes an unknown action into the log and then panics because of the missing
@@ -83,9 +90,9 @@ pub(crate) async fn alarm(
         alarm: Some(request),
         ..Default::default()
     };
-    match router.member.propose(&router.raft_client, raft).await? {
+    match context.member.propose(&context.raft_client, raft).await? {
         apply::Response::Alarm(mut response) => {
-            response.header = Some(router.header(router.member.state.get().mvcc.revision()));
+            response.header = Some(context.header(context.member.state.get().mvcc.revision()));
             Ok(response)
         }
         other => Err(Status::new(
@@ -97,35 +104,38 @@ pub(crate) async fn alarm(
 
 /// `Maintenance.Defragment`
 pub(crate) async fn defragment(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     _: pb::DefragmentRequest,
 ) -> Result<pb::DefragmentResponse, Status> {
     tracing::info!("starting defragment");
-    router.member.defragment().await?;
+    context.member.defragment().await?;
     tracing::info!("finished defragment");
     Ok(pb::DefragmentResponse::default())
 }
 
 /// `Maintenance.Hash`: the hash of this member's whole database, which differs between members.
 pub(crate) async fn hash(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     _: pb::HashRequest,
 ) -> Result<pb::HashResponse, Status> {
-    let (hash, revision) = router.member.hash().await?;
+    let (hash, revision) = context.member.hash().await?;
     Ok(pb::HashResponse {
-        header: Some(router.header(revision)),
+        header: Some(context.header(revision)),
         hash,
     })
 }
 
 /// `Maintenance.HashKV`
 pub(crate) async fn hash_kv(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::HashKvRequest,
 ) -> Result<pb::HashKvResponse, Status> {
-    let (hash, revision) = router.member.hash_kv(request.revision).await?;
+    let (hash, revision) = context.member.hash_kv(request.revision).await?;
     Ok(pb::HashKvResponse {
-        header: Some(router.header(revision)),
+        header: Some(context.header(revision)),
         hash: hash.hash,
         compact_revision: hash.compact_revision,
         hash_revision: hash.revision,
@@ -134,20 +144,22 @@ pub(crate) async fn hash_kv(
 
 /// `Maintenance.MoveLeader`, only on the leader.
 pub(crate) async fn move_leader(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::MoveLeaderRequest,
 ) -> Result<pb::MoveLeaderResponse, Status> {
-    router.member.move_leader(request.target_id).await?;
+    context.member.move_leader(request.target_id).await?;
     Ok(pb::MoveLeaderResponse::default())
 }
 
 /// `Maintenance.Downgrade`
 pub(crate) async fn downgrade(
-    router: Arc<Router>,
+    context: Arc<Context>,
+    _: Credentials,
     request: pb::DowngradeRequest,
 ) -> Result<pb::DowngradeResponse, Status> {
     use pb::downgrade_request::DowngradeAction;
-    let (member, raft_client) = (&router.member, &router.raft_client);
+    let (member, raft_client) = (&context.member, &context.raft_client);
     let version = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
             member
@@ -162,7 +174,7 @@ pub(crate) async fn downgrade(
         Ok(DowngradeAction::Cancel) => member.downgrade_cancel(raft_client).await?,
         Err(_) => return Err(api::Error::UnknownMethod.into()),
     };
-    let header = router.header(member.state.get().mvcc.revision());
+    let header = context.header(member.state.get().mvcc.revision());
     Ok(pb::DowngradeResponse {
         header: Some(header),
         version,
@@ -171,29 +183,25 @@ pub(crate) async fn downgrade(
 
 /// `Maintenance.Snapshot`: the database file, then its SHA-256.
 pub(crate) async fn snapshot(
-    router: Arc<Router>,
-    call: Call,
-    messages: Messages,
-) -> Result<Response<ReplyBody>, Status> {
-    let _: (pb::SnapshotRequest, _) = messages.only().await?;
-    // A learner serves this stream, but no other.
-    router.admit(&call, true)?;
-    let needs = Needs::Root(Basis::Own);
-    router.permit(&call.credentials, needs).await?;
-    let (sender, response) = Sender::new(SNAPSHOT_CHUNKS_WAITING);
-    let version = router.member.snapshot_version().await?;
-    let source = router.member.snapshot().await?;
-    // The snapshot may have changes of users and roles that came after the first check.
-    router.permit(&call.credentials, needs).await?;
+    context: Arc<Context>,
+    credentials: Credentials,
+    _: pb::SnapshotRequest,
+    encode: Encode<pb::SnapshotResponse>,
+) -> Result<Responses, Status> {
+    let (sender, responses) = Sender::new(SNAPSHOT_CHUNKS_WAITING, encode);
+    let version = context.member.snapshot_version().await?;
+    let source = context.member.snapshot().await?;
+    // The snapshot may have changes of users and roles that came after the check of the call.
+    admission::permit_user_or_root(&context, &credentials, SNAPSHOT_NEEDS).await?;
     // A long stream keeps its pages of the database, but no thread between two reads.
     tokio::spawn(async move {
         let began = std::time::Instant::now();
-        let mut stopping = router.member.lifecycle.stopping();
+        let mut stopping = context.member.lifecycle.stopping();
         let result = tokio::select! {
             result = send_database(source, version, &sender) => result,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
         };
-        router.member.stats.snapshots.observe(began.elapsed());
+        context.member.stats.snapshots.observe(began.elapsed());
         // The channel may be full if the client does not read; it is then closed without this
         // message.
         tokio::select! {
@@ -202,12 +210,16 @@ pub(crate) async fn snapshot(
             _ = stopping.wait_for(Option::is_some) => {}
         }
     });
-    Ok(response)
+    Ok(responses)
 }
 
 /// Sends the file in messages of [`SNAPSHOT_CHUNK_BYTES`], then its SHA-256. Returns early when the
 /// client has disconnected.
-async fn send_database(source: Pinned, version: String, sender: &Sender) -> Result<(), Status> {
+async fn send_database(
+    source: Pinned,
+    version: String,
+    sender: &Sender<pb::SnapshotResponse>,
+) -> Result<(), Status> {
     let total = source.len();
     let source = Arc::new(source);
     let message = |blob: Bytes, remaining_bytes: u64| pb::SnapshotResponse {
@@ -265,7 +277,8 @@ fn read_and_hash(
 
 /// `grpc.health.v1.Health/Check`
 pub(crate) async fn health_check(
-    _: Arc<Router>,
+    _: Arc<Context>,
+    _: Credentials,
     request: api::health::HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
     if !request.service.is_empty() {
@@ -278,7 +291,8 @@ pub(crate) async fn health_check(
 
 /// `grpc.health.v1.Health/List`: the only service is the whole server.
 pub(crate) async fn health_list(
-    _: Arc<Router>,
+    _: Arc<Context>,
+    _: Credentials,
     _: api::health::HealthListRequest,
 ) -> Result<api::health::HealthListResponse, Status> {
     let whole = HealthCheckResponse {
@@ -291,17 +305,18 @@ pub(crate) async fn health_list(
 
 /// `grpc.health.v1.Health/Watch`: the status now, and again when it changes.
 pub(crate) async fn health_watch(
-    router: Arc<Router>,
-    messages: Messages,
-) -> Result<Response<ReplyBody>, Status> {
-    let (request, _): (api::health::HealthCheckRequest, _) = messages.only().await?;
+    context: Arc<Context>,
+    _: Credentials,
+    request: api::health::HealthCheckRequest,
+    encode: Encode<HealthCheckResponse>,
+) -> Result<Responses, Status> {
     let status = if request.service.is_empty() {
         ServingStatus::Serving
     } else {
         ServingStatus::ServiceUnknown
     };
-    let (sender, response) = Sender::new(1);
-    let mut stopping = router.member.lifecycle.stopping();
+    let (sender, responses) = Sender::new(1, encode);
+    let mut stopping = context.member.lifecycle.stopping();
     tokio::spawn(async move {
         let message = HealthCheckResponse {
             status: status as i32,
@@ -314,5 +329,5 @@ pub(crate) async fn health_watch(
             _ = stopping.wait_for(Option::is_some) => {}
         }
     });
-    Ok(response)
+    Ok(responses)
 }

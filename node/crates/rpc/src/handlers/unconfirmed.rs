@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use server::member::access::Credentials;
 use tokio::sync::Notify;
 
-use crate::grpc::Status;
-use crate::router::Router;
+use crate::context::Context;
+use crate::status::Status;
 
 /// Memory of the ranges in a batch. Beyond it they are replaced by the range of all keys, so that
 /// the stream may end although its watches are still permitted.
@@ -34,8 +34,8 @@ pub(crate) struct AuthVersion {
 }
 
 impl AuthVersion {
-    pub(crate) fn of(router: &Router) -> Self {
-        let auth = &router.member.state.get().auth;
+    pub(crate) fn of(context: &Context) -> Self {
+        let auth = &context.member.state.get().auth;
         Self {
             revision: auth.revision(),
             is_enabled: auth.is_enabled(),
@@ -45,7 +45,7 @@ impl AuthVersion {
 
 /// The unconfirmed watches of one stream.
 pub(crate) struct Unconfirmed<'a> {
-    router: &'a Router,
+    context: &'a Context,
     credentials: &'a Credentials,
     batches: Mutex<Batches>,
     added: Notify,
@@ -67,9 +67,9 @@ struct Batch {
 }
 
 impl<'a> Unconfirmed<'a> {
-    pub(crate) fn new(router: &'a Router, credentials: &'a Credentials) -> Self {
+    pub(crate) fn new(context: &'a Context, credentials: &'a Credentials) -> Self {
         Self {
-            router,
+            context,
             credentials,
             batches: Mutex::default(),
             added: Notify::new(),
@@ -107,12 +107,12 @@ impl<'a> Unconfirmed<'a> {
     pub(crate) fn check(&self) -> Result<(), Status> {
         let Batches { reading, next } = &mut *self.batches.lock();
         for batch in reading.iter_mut().chain(next) {
-            let version = AuthVersion::of(self.router);
+            let version = AuthVersion::of(self.context);
             let permits = |check: &PermissionCheck<'_>| {
                 batch.ranges.iter().try_for_each(|range| check.range(range))
             };
             if version != batch.checked
-                && !self.router.member.is_permitted(self.credentials, permits)
+                && !self.context.member.is_permitted(self.credentials, permits)
             {
                 return Err(Status::new(
                     api::Code::Unavailable,
@@ -126,7 +126,7 @@ impl<'a> Unconfirmed<'a> {
 
     /// Confirms watches as they are added. Returns only with the error of [`Unconfirmed::check`].
     pub(crate) async fn confirm(&self) -> Status {
-        let mut leadership = self.router.member.progress.leadership();
+        let mut leadership = self.context.member.progress.leadership();
         loop {
             self.added.notified().await;
             {
@@ -135,7 +135,7 @@ impl<'a> Unconfirmed<'a> {
             }
             loop {
                 let _ = leadership.wait_for(|soft| soft.leader.is_some()).await;
-                if self.router.raft_client.linearizable_read().await.is_ok() {
+                if self.context.raft_client.linearizable_read().await.is_ok() {
                     break;
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;

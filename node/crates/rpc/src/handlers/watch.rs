@@ -11,16 +11,16 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_request::RequestUnion;
 use bytes::Bytes;
 use failpoint::failpoint;
-use http::Response;
 use mvcc::watch::{WatchStream, fragments};
 use server::member::access::Credentials;
 use tokio::sync::Notify;
 
-use crate::grpc::{Messages, ReplyBody, Sender, Status};
-use crate::handlers::unconfirmed::{AuthVersion, Unconfirmed};
+use super::unconfirmed::{AuthVersion, Unconfirmed};
+use crate::context::{Call, Context};
 use crate::limits::Limit;
-use crate::memory;
-use crate::router::{Call, Router};
+use crate::status::Status;
+use crate::stream::{Encode, Requests, Responses, Sender};
+use crate::{admission, memory};
 
 /// Encoded responses between the stream's queue and the socket.
 const RESPONSES_WAITING: usize = 16;
@@ -31,39 +31,39 @@ const ANSWERS_WAITING_MAX: usize = 16;
 
 /// `Watch.Watch`
 pub(crate) async fn watch(
-    router: Arc<Router>,
+    context: Arc<Context>,
     call: Call,
-    messages: Messages,
-) -> Result<Response<ReplyBody>, Status> {
-    router.admit_stream(&call).await?;
-    let (sender, response) = Sender::new(RESPONSES_WAITING);
+    requests: impl Requests,
+    encode: Encode<pb::WatchResponse>,
+) -> Result<Responses, Status> {
+    let (sender, responses) = Sender::new(RESPONSES_WAITING, encode);
     tokio::spawn(async move {
-        let result = serve(&router, call, messages, &sender).await;
+        let result = serve(&context, call, requests, &sender).await;
         sender.end(result).await;
     });
-    Ok(response)
+    Ok(responses)
 }
 
 async fn serve(
-    router: &Router,
+    context: &Context,
     call: Call,
-    messages: Messages,
-    sender: &Sender,
+    requests: impl Requests,
+    sender: &Sender<pb::WatchResponse>,
 ) -> Result<(), Status> {
     let wake = Arc::new(Notify::new());
-    let stream = router.member.state.get().mvcc.watch_stream({
+    let stream = context.member.state.get().mvcc.watch_stream({
         let wake = wake.clone();
         Box::new(move || wake.notify_one())
     });
     let capacity = Notify::new();
-    let mut stopping = router.member.lifecycle.stopping();
+    let mut stopping = context.member.lifecycle.stopping();
     let credentials = &call.credentials;
-    let unconfirmed = Unconfirmed::new(router, credentials);
+    let unconfirmed = Unconfirmed::new(context, credentials);
     tokio::select! {
-        result = read_requests(router, credentials, &unconfirmed, &stream, messages, &capacity) => result,
-        result = send_responses(router, &unconfirmed, &stream, &wake, &capacity, sender) => result,
+        result = read_requests(context, credentials, &unconfirmed, &stream, requests, &capacity) => result,
+        result = send_responses(context, &unconfirmed, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
-        status = leader_lost(router), if call.require_leader => Err(status),
+        status = admission::leader_lost(context), if call.require_leader => Err(status),
         () = sender.closed() => Ok(()),
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
     }
@@ -71,18 +71,18 @@ async fn serve(
 
 /// Returns when the client has reset the stream.
 async fn read_requests(
-    router: &Router,
+    context: &Context,
     credentials: &Credentials,
     unconfirmed: &Unconfirmed<'_>,
     stream: &WatchStream,
-    mut messages: Messages,
+    mut requests: impl Requests,
     capacity: &Notify,
 ) -> Result<(), Status> {
     loop {
         while stream.waiting_answers() >= ANSWERS_WAITING_MAX {
             capacity.notified().await;
         }
-        let request = match messages.next::<pb::WatchRequest>().await {
+        let request = match requests.next::<pb::WatchRequest>().await {
             Ok(Some(request)) => request,
             // The client sends no more requests. Events are sent until it ends the stream.
             Ok(None) => return std::future::pending().await,
@@ -90,14 +90,14 @@ async fn read_requests(
                 return Err(api::Error::WatchCanceled.into());
             }
             Err(status) => {
-                let stats = &router.member.stats;
+                let stats = &context.member.stats;
                 stats.count_stream_failure("receive", "watch");
                 return Err(status);
             }
         };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                match permit(router, credentials, unconfirmed, &create).await {
+                match permit_watch(context, credentials, unconfirmed, &create).await {
                     Ok(()) => create_within_limit(stream, &create),
                     // Clients retry a stream that ends, but not a watch that is cancelled.
                     Err(error) if error.code() == api::Code::Unavailable => {
@@ -124,10 +124,10 @@ fn create_within_limit(stream: &WatchStream, create: &pb::WatchCreateRequest) {
     ));
 }
 
-/// Checks the permission to read the keys of a watch. As in etcd, a watch continues if the
-/// permission is revoked later.
-async fn permit(
-    router: &Router,
+/// Checks the token, and the permission to read the keys of a watch. As in etcd, a watch continues if
+/// the permission is revoked later.
+async fn permit_watch(
+    context: &Context,
     credentials: &Credentials,
     unconfirmed: &Unconfirmed<'_>,
     create: &pb::WatchCreateRequest,
@@ -143,8 +143,8 @@ async fn permit(
         range_end: create.range_end.clone(),
         ..Default::default()
     };
-    let (member, raft_client) = (&router.member, &router.raft_client);
-    let version = AuthVersion::of(router);
+    let (member, raft_client) = (&context.member, &context.raft_client);
+    let version = AuthVersion::of(context);
     member
         .permit_read(raft_client, credentials, |check| check.range(&range))
         .await?;
@@ -153,14 +153,14 @@ async fn permit(
 }
 
 async fn send_responses(
-    router: &Router,
+    context: &Context,
     unconfirmed: &Unconfirmed<'_>,
     stream: &WatchStream,
     wake: &Notify,
     capacity: &Notify,
-    sender: &Sender,
+    sender: &Sender<pb::WatchResponse>,
 ) -> Result<(), Status> {
-    let interval = progress_interval(router.config.watch_progress_notify_interval);
+    let interval = progress_interval(context.config.watch_progress_notify_interval);
     let mut progress = tokio::time::interval_at((Instant::now() + interval).into(), interval);
     progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -179,37 +179,17 @@ async fn send_responses(
             .map_err(|error| Status::from(server::from_mvcc(&error)))?;
         failpoint!("beforeSendWatchResponse", await if !message.created && !message.canceled);
         let parts = if may_fragment {
-            fragments(message, router.config.message_bytes_max())
+            fragments(message, context.config.message_bytes_max())
         } else {
             vec![message]
         };
         for mut part in parts {
-            router.fill(&mut part.header);
-            let events = &router.member.stats.events;
+            context.fill(&mut part.header);
+            let events = &context.member.stats.events;
             events.fetch_add(part.events.len() as u64, Ordering::Relaxed);
             if !sender.message(&part).await {
                 return Ok(());
             }
-        }
-    }
-}
-
-/// Returns when there has been no leader for three election timeouts (etcd's stream interceptor).
-pub(crate) async fn leader_lost(router: &Router) -> Status {
-    let time_limit = 3 * router.member.config.raft.election_timeout();
-    let mut leadership = router.member.progress.leadership();
-    loop {
-        // There may be many streams: none is woken while there is a leader.
-        if leadership
-            .wait_for(|soft| soft.leader.is_none())
-            .await
-            .is_err()
-        {
-            return api::Error::Stopped.into();
-        }
-        let found = leadership.wait_for(|soft| soft.leader.is_some());
-        if tokio::time::timeout(time_limit, found).await.is_err() {
-            return router.no_leader().into();
         }
     }
 }

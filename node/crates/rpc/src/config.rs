@@ -1,0 +1,51 @@
+//! The configuration of the client port and of its listeners.
+
+use std::time::Duration;
+
+/// Bytes of a message in addition to the largest raft request (etcd `grpcOverheadBytes`).
+const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
+
+/// The configuration of the client port.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// `--max-request-bytes`
+    pub max_request_bytes: usize,
+    /// `--max-txn-ops`
+    pub max_txn_ops: usize,
+    /// `--max-concurrent-streams`
+    pub max_concurrent_streams: u32,
+    /// `--grpc-keepalive-interval`
+    pub keepalive_interval: Duration,
+    /// `--grpc-keepalive-timeout`
+    pub keepalive_timeout: Duration,
+    /// `--warning-unary-request-duration`: longer unary calls are logged.
+    pub warning_unary_request_duration: Duration,
+    /// `--cors`: allowed origins of browsers; `*` for all.
+    pub cors: Vec<String>,
+    /// `--host-whitelist`: accepted Host headers of plain HTTP; `*` for all.
+    pub host_whitelist: Vec<String>,
+    /// `--watch-progress-notify-interval`
+    pub watch_progress_notify_interval: Duration,
+    /// `--metrics=extensive`: also measure the durations of calls.
+    pub extensive_metrics: bool,
+}
+
+impl Config {
+    /// The size limit of a client's message.
+    pub fn message_bytes_max(&self) -> usize {
+        self.max_request_bytes + GRPC_OVERHEAD_BYTES
+    }
+}
+
+/// The protocols of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Serves {
+    /// gRPC and HTTP.
+    All,
+    /// Only gRPC, because HTTP has separate listeners.
+    Grpc,
+    /// Only HTTP, `--listen-client-http-urls`.
+    Http,
+    /// Only metrics and health over HTTP, `--listen-metrics-urls`.
+    Metrics,
+}

@@ -1,0 +1,74 @@
+//! Counts a call in the metrics, and logs it if it is unary and slow.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use api::Code;
+use bytes::Bytes;
+use tls::Remote;
+
+use crate::config::Config;
+use crate::request_stats;
+use crate::stats::{self, Counters};
+
+/// A call until its response begins. If it is dropped before, the client has cancelled it.
+pub(crate) struct Counted {
+    remote: Remote,
+    /// [`Config::warning_unary_request_duration`]
+    slow: Duration,
+    /// Receives the encoded message of a unary call, for the log.
+    pub request: OnceLock<Bytes>,
+    /// `None` once the call is counted, or once its stream counts it.
+    call: Option<stats::Call>,
+}
+
+impl Counted {
+    /// Counts the start of a call from a client of this version.
+    pub(crate) fn start(
+        method: &'static Counters,
+        client_version: &str,
+        remote: Remote,
+        config: &Config,
+    ) -> Self {
+        Self {
+            remote,
+            slow: config.warning_unary_request_duration,
+            request: OnceLock::new(),
+            call: Some(method.start(client_version, config.extensive_metrics)),
+        }
+    }
+
+    /// Passes the counters to a streaming response.
+    pub(crate) fn into_stream(mut self) -> Option<stats::Call> {
+        self.call.take()
+    }
+
+    /// Counts the end of a call without a streaming response. `response` is its message as protobuf.
+    pub(crate) fn end(&mut self, code: Code, response: Option<&[u8]>) {
+        let Some(mut call) = self.call.take() else {
+            return;
+        };
+        let method = call.method();
+        if method.is_unary() {
+            // As in etcd, an error is a sent message too.
+            call.send(response.map_or(0, <[u8]>::len));
+        }
+        call.end(code);
+        if method.is_unary() {
+            let ended = request_stats::Ended {
+                method,
+                remote: self.remote,
+                took: call.elapsed(),
+                request: self.request.get(),
+                response,
+            };
+            ended.log(self.slow);
+        }
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.end(Code::Canceled, None);
+    }
+}

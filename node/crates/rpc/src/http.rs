@@ -1,0 +1,182 @@
+//! Plain HTTP: the check of the Host header, CORS, and the routes.
+//!
+//! A route of the client port is an arm of [`route`]. One that `--listen-metrics-urls` serves too is an
+//! arm of [`metrics_or_health`].
+
+mod health;
+pub(crate) mod response;
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+
+use self::health::{LIVEZ, READYZ};
+use self::response::{error, method_not_allowed, plain};
+use crate::config::Serves;
+use crate::connections::{self, Connection};
+use crate::context::Context;
+use crate::{limits, memory, methods, stats, unread};
+
+/// The text format of Prometheus, with the parameters that its Go library sends.
+const METRICS: HeaderValue =
+    HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+
+/// Answers a request that is not gRPC, after checking its Host header (etcd `accessController`).
+/// With TLS, the certificate protects against DNS rebinding.
+pub(crate) async fn answer<B>(
+    context: &Context,
+    serves: Serves,
+    connection: &Connection,
+    request: Request<B>,
+) -> Response<Bytes> {
+    let listed = |list: &[String], name: &str| {
+        list.is_empty() || list.iter().any(|listed| listed == "*" || listed == name)
+    };
+    let host = host_name(&request);
+    if !connection.is_tls && !host.is_empty() && !listed(&context.config.host_whitelist, &host) {
+        tracing::warn!(
+            host,
+            "rejecting HTTP request to prevent DNS rebinding attacks"
+        );
+        return error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(&host));
+    }
+    let origin = request.headers().get(header::ORIGIN).cloned();
+    let allowed = if listed(&context.config.cors, "*") {
+        Some(HeaderValue::from_static("*"))
+    } else {
+        origin.filter(|origin| listed(&context.config.cors, origin.to_str().unwrap_or_default()))
+    };
+    // A browser asks with OPTIONS whether a web page may send a request. If it may send gRPC, it can
+    // read and write every key; `--cors` is meant for the HTTP API.
+    let asks_for_grpc = serves != Serves::Http
+        && request.method() == Method::OPTIONS
+        && methods::names(request.uri().path())
+            .is_some_and(|(service, _)| methods::is_service(service));
+    let allowed = allowed.filter(|_| !asks_for_grpc);
+    let mut response = if request.method() == Method::OPTIONS {
+        Response::new(Bytes::new())
+    } else {
+        route(context, request).await
+    };
+    if let Some(origin) = allowed {
+        let headers = response.headers_mut();
+        let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
+        headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        let allowed = HeaderValue::from_static("accept, content-type, authorization");
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+    }
+    response
+}
+
+/// The routes of the client port.
+async fn route<B>(context: &Context, request: Request<B>) -> Response<Bytes> {
+    match request.uri().path() {
+        "/version" => version(context, &request),
+        _ => metrics_or_health(context, request).await,
+    }
+}
+
+/// The routes that every listener for HTTP has. A metrics port has only these, and does not check the
+/// Host header (etcd `serveMetrics`).
+pub(crate) async fn metrics_or_health<B>(
+    context: &Context,
+    request: Request<B>,
+) -> Response<Bytes> {
+    let path = request.uri().path();
+    let query = request.uri().query().unwrap_or("");
+    let get = request.method() == Method::GET;
+    match path {
+        "/health" | "/livez" | "/readyz" if !get => method_not_allowed(),
+        "/health" => health::health(context, query).await,
+        "/metrics" => metrics(context),
+        "/livez" => health::checks(context, "livez", LIVEZ, query).await,
+        "/readyz" => health::checks(context, "readyz", READYZ, query).await,
+        _ => match health::single_check(path) {
+            Some(_) if !get => method_not_allowed(),
+            Some((root, check)) => health::checks(context, root, &[check], query).await,
+            None => error(StatusCode::NOT_FOUND, "404 page not found"),
+        },
+    }
+}
+
+/// `/metrics`
+fn metrics(context: &Context) -> Response<Bytes> {
+    let methods = methods::all_counters();
+    let mut text = metrics::Text::default();
+    stats::write(&mut text, &methods);
+    connections::write(&mut text);
+    limits::write(&mut text);
+    text.gauge(
+        "quorate_auth_passwords_waiting",
+        "Passwords of logins and of new users that wait for their hash.",
+        context.member.passwords_waiting(),
+    );
+    memory::write(&mut text);
+    unread::write(&mut text);
+    if context.config.extensive_metrics {
+        stats::write_took(&mut text, &methods);
+    }
+    let text = context.member.metrics_text() + &text.finish();
+    let mut response = plain(StatusCode::OK, text);
+    response.headers_mut().insert(header::CONTENT_TYPE, METRICS);
+    response
+}
+
+/// `/version` (etcd `etcdhttp/version.go`)
+fn version<B>(context: &Context, request: &Request<B>) -> Response<Bytes> {
+    if request.method() != Method::GET {
+        return method_not_allowed();
+    }
+    let mut response = plain(StatusCode::OK, context.member.version_json());
+    response.headers_mut().insert(header::CONTENT_TYPE, JSON);
+    response
+}
+
+/// The Host header without a port.
+fn host_name<B>(request: &Request<B>) -> String {
+    let header = request
+        .headers()
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok());
+    let authority = header.or_else(|| request.uri().authority().map(|host| host.as_str()));
+    let authority = authority.unwrap_or_default();
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => authority,
+    };
+    host.trim_matches(['[', ']']).to_owned()
+}
+
+fn unknown_host(host: &str) -> String {
+    format!(
+        "the Host header {host:?} is not one of --host-whitelist; call this member by a listed \
+         name, add the name to the list, or use TLS (this protects against DNS rebinding, \
+         CVE-2018-5702)"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_name_has_no_port() {
+        let of = |host: &str| {
+            let request = Request::builder().header("host", host).body(());
+            host_name(&request.expect("a request"))
+        };
+        assert_eq!(of("example.com:2379"), "example.com");
+        assert_eq!(of("example.com"), "example.com");
+        assert_eq!(of("[::1]:2379"), "::1");
+        assert_eq!(of(""), "");
+    }
+
+    /// etcd's text has three lines (docs/known-differences.md).
+    #[test]
+    fn the_error_for_an_unknown_host_names_the_flag() {
+        let text = unknown_host("evil.example");
+        assert!(text.contains("\"evil.example\""), "{text}");
+        assert!(text.contains("--host-whitelist"), "{text}");
+    }
+}

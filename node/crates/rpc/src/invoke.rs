@@ -1,0 +1,178 @@
+//! The steps of a call in any protocol: admit, permit, call the handler.
+//!
+//! A protocol takes part as a [`Front`], which only decodes and encodes. The steps are here, so that
+//! no protocol can omit a check or change their order. There is one function for each signature of a
+//! handler, and the table of methods names it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use server::member::access::Credentials;
+use server::reconfig_check::digest::Digest;
+
+use crate::admission;
+use crate::config::Config;
+use crate::context::{Call, ChangeOptions, Context};
+use crate::memory::Held;
+use crate::rules::Rules;
+use crate::status::Status;
+use crate::stream::{Encode, Requests, Responses};
+
+/// One call in its protocol: the source of decoded requests, and the encoder of responses.
+pub(crate) trait Front {
+    /// What the protocol sends to the client.
+    type Response;
+    /// See [`Front::requests`].
+    type Requests: Requests;
+
+    /// The metadata of a membership change. It is a separate step, so that other calls do not parse it.
+    fn change_options(&self) -> Result<ChangeOptions, Status>;
+
+    /// Receives and decodes the request of a method that has only one. The front applies
+    /// [`Rules::check_encoded`], or the same limits in its own encoding.
+    fn request<Q: Message + Default>(
+        self,
+        rules: &Rules<Q>,
+        config: &Config,
+    ) -> impl Future<Output = Result<Q, Status>> + Send;
+
+    /// The requests of a method whose client sends a stream.
+    fn requests(self) -> Self::Requests;
+
+    /// The response of a unary call. If it cannot be sent and `is_write` is true, the client gets
+    /// [`Status::after_write`].
+    fn unary_response<R: Message + 'static>(
+        message: R,
+        is_write: bool,
+    ) -> impl Future<Output = Self::Response> + Send;
+
+    /// Adds the digest of the membership to the metadata of a response.
+    fn add_digest(response: &mut Self::Response, digest: Digest);
+
+    /// The [`Encode`] for the messages of a streaming response.
+    fn encode<R: Message>(message: &R, length: usize, held: Held) -> Bytes;
+
+    /// The response that carries these messages.
+    fn stream_response(responses: Responses) -> Self::Response;
+}
+
+/// A call with one request and one response.
+pub(crate) async fn unary<F, Q, R, H>(
+    context: Arc<Context>,
+    call: Call,
+    front: F,
+    rules: &Rules<Q>,
+    handler: impl FnOnce(Arc<Context>, Credentials, Q) -> H,
+) -> Result<F::Response, Status>
+where
+    F: Front,
+    Q: Message + Default,
+    R: Message + 'static,
+    H: Future<Output = Result<R, Status>>,
+{
+    let request = front.request(rules, &context.config).await?;
+    admit_and_permit(&context, &call, rules, &request).await?;
+    let is_write = (rules.is_write)(&request);
+    let message = handler(context, call.credentials, request).await?;
+    Ok(F::unary_response(message, is_write).await)
+}
+
+/// [`unary`] for a membership change, whose handler also takes [`ChangeOptions`].
+pub(crate) async fn unary_with_options<F, Q, R, H>(
+    context: Arc<Context>,
+    call: Call,
+    front: F,
+    rules: &Rules<Q>,
+    handler: impl FnOnce(Arc<Context>, Credentials, Q, ChangeOptions) -> H,
+) -> Result<F::Response, Status>
+where
+    F: Front,
+    Q: Message + Default,
+    R: Message + 'static,
+    H: Future<Output = Result<R, Status>>,
+{
+    let options = front.change_options()?;
+    let handler = |context, credentials, request| handler(context, credentials, request, options);
+    unary(context, call, front, rules, handler).await
+}
+
+/// [`unary`] for a handler that also returns the digest of the membership.
+pub(crate) async fn unary_with_digest<F, Q, R, H>(
+    context: Arc<Context>,
+    call: Call,
+    front: F,
+    rules: &Rules<Q>,
+    handler: impl FnOnce(Arc<Context>, Credentials, Q) -> H,
+) -> Result<F::Response, Status>
+where
+    F: Front,
+    Q: Message + Default,
+    R: Message + 'static,
+    H: Future<Output = Result<(R, Digest), Status>>,
+{
+    let mut digest = None;
+    let returned = &mut digest;
+    let handler = |context, credentials, request| async move {
+        let (message, digest) = handler(context, credentials, request).await?;
+        *returned = Some(digest);
+        Ok(message)
+    };
+    let mut response = unary(context, call, front, rules, handler).await?;
+    if let Some(digest) = digest {
+        F::add_digest(&mut response, digest);
+    }
+    Ok(response)
+}
+
+/// A call with one request and a stream of responses.
+pub(crate) async fn server_stream<F, Q, R, H>(
+    context: Arc<Context>,
+    call: Call,
+    front: F,
+    rules: &Rules<Q>,
+    handler: impl FnOnce(Arc<Context>, Credentials, Q, Encode<R>) -> H,
+) -> Result<F::Response, Status>
+where
+    F: Front,
+    Q: Message + Default,
+    R: Message,
+    H: Future<Output = Result<Responses, Status>>,
+{
+    let request = front.request(rules, &context.config).await?;
+    admit_and_permit(&context, &call, rules, &request).await?;
+    let responses = handler(context, call.credentials, request, F::encode).await?;
+    Ok(F::stream_response(responses))
+}
+
+/// A call with a stream in each direction. It is admitted before its first request, so its rules
+/// cannot depend on one.
+pub(crate) async fn bidi_stream<F, R, H>(
+    context: Arc<Context>,
+    call: Call,
+    front: F,
+    rules: &Rules<()>,
+    handler: impl FnOnce(Arc<Context>, Call, F::Requests, Encode<R>) -> H,
+) -> Result<F::Response, Status>
+where
+    F: Front,
+    R: Message,
+    H: Future<Output = Result<Responses, Status>>,
+{
+    admission::wait_for_election(&context, &call).await;
+    admit_and_permit(&context, &call, rules, &()).await?;
+    let responses = handler(context, call, front.requests(), F::encode).await?;
+    Ok(F::stream_response(responses))
+}
+
+async fn admit_and_permit<Q>(
+    context: &Context,
+    call: &Call,
+    rules: &Rules<Q>,
+    request: &Q,
+) -> Result<(), api::Error> {
+    if !rules.always_admitted {
+        admission::admit(context, call, (rules.served_by_learner)(request))?;
+    }
+    admission::permit_user_or_root(context, &call.credentials, (rules.needs)(request)).await
+}

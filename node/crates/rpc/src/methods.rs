@@ -1,0 +1,303 @@
+//! The table of all methods: name, handler, rules, and how each is counted.
+//!
+//! A new method is a row here and a handler. Every protocol finds its methods here ([`counters`],
+//! [`dispatch`]).
+//!
+//! ```text
+//! "Name" [mark]: function of `invoke` (request) => handler,
+//!     needs: |request| permission, other fields of `Rules` that differ from their default;
+//! ```
+//!
+//! The function of [`invoke`] also gives the label `grpc_type` of the metrics. The optional mark is
+//! [`diagnosis`](Method::diagnosis) or [`uncounted`](Method::uncounted). The rows are in the order of
+//! `/metrics`, with frequent methods first, since they are searched linearly.
+
+use std::sync::Arc;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
+use api::health::{HealthCheckRequest, HealthListRequest};
+
+use crate::admission;
+use crate::context::{Call, Context};
+use crate::handlers::{auth, cluster, kv, lease, maintenance, watch};
+use crate::invoke::{self, Front};
+use crate::rules::Basis::{CaughtUp, Current, Own};
+use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
+use crate::rules::Rules;
+use crate::stats::{Counters, Kind};
+use crate::status::Status;
+
+/// A membership change checks the permission again when it has found the leader. Without a quorum
+/// it can therefore still be refused at once, with the reason.
+const MEMBERSHIP_CHANGE: Needs = Root(Own);
+
+/// Turns the rows into [`METHODS`] and into the two functions that call their handlers. It is a macro
+/// because each handler has types of its own, and a call should need no allocation.
+macro_rules! methods {
+    (frequent { $($frequent:tt)* } rare { $($rare:tt)* }) => {
+        methods!(@list $($frequent)* $($rare)*);
+        // Boxed, so that the tasks of frequent calls stay small.
+        methods!(@function dispatch_frequent,
+            |context, call, service, name, front|
+                Box::pin(dispatch_rare(context, call, service, name, front)).await,
+            $($frequent)*);
+        methods!(@function dispatch_rare,
+            |context, call, service, name, front| Err(unknown(service, name)),
+            $($rare)*);
+    };
+    (@list $($service:literal {$(
+        $name:literal $([$mark:ident])?: $invoke:ident($request:ty) => $handler:path,
+            $($rule:ident: $value:expr),+;
+    )*})*) => {
+        static METHODS: [Method; [$($($name,)*)*].len()] = [$($(
+            Method::new($service, $name, methods!(@kind $invoke))$(.$mark())?,
+        )*)*];
+    };
+    (@function $function:ident,
+        |$context:ident, $call:ident, $service_name:ident, $method_name:ident, $front:ident| $other:expr,
+        $($service:literal {$(
+            $name:literal $([$mark:ident])?: $invoke:ident($request:ty) => $handler:path,
+                needs: $needs:expr $(, $rule:ident: $value:expr)*;
+        )*})*
+    ) => {
+        async fn $function<F: Front>(
+            $context: Arc<Context>,
+            $call: Call,
+            $service_name: &str,
+            $method_name: &str,
+            $front: F,
+        ) -> Result<F::Response, Status> {
+            match ($service_name, $method_name) {
+                $($(($service, $name) => {
+                    static RULES: Rules<$request> = Rules { $($rule: $value,)* ..Rules::new($needs) };
+                    invoke::$invoke($context, $call, $front, &RULES, $handler).await
+                })*)*
+                _ => $other,
+            }
+        }
+    };
+    (@kind server_stream) => { Kind::ServerStream };
+    (@kind bidi_stream) => { Kind::BidiStream };
+    (@kind $unary:ident) => { Kind::Unary };
+}
+
+methods! {
+    frequent {
+        "etcdserverpb.KV" {
+            "Range": unary(pb::RangeRequest) => kv::range,
+                needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable;
+            "Put": unary(pb::PutRequest) => kv::put,
+                needs: |_| CheckedByHandler, is_write: |_| true;
+            "Txn": unary(pb::TxnRequest) => kv::txn,
+                needs: |_| CheckedByHandler, is_write: |txn| !apply::is_read_only(txn),
+                check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn;
+            "DeleteRange": unary(pb::DeleteRangeRequest) => kv::delete_range,
+                needs: |_| CheckedByHandler, is_write: |_| true;
+            "Compact": unary(pb::CompactionRequest) => kv::compact,
+                needs: |_| Root(Current);
+            "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
+                needs: |_| CheckedByHandler;
+        }
+        "etcdserverpb.Watch" {
+            "Watch": bidi_stream(()) => watch::watch,
+                needs: |_| CheckedByHandler;
+        }
+        "etcdserverpb.Lease" {
+            "LeaseKeepAlive": bidi_stream(()) => lease::keep_alive,
+                needs: |_| CheckedByHandler;
+            "LeaseGrant": unary(pb::LeaseGrantRequest) => lease::grant,
+                needs: |_| User(CaughtUp);
+            "LeaseRevoke": unary(pb::LeaseRevokeRequest) => lease::revoke,
+                needs: |_| User(CaughtUp);
+            "LeaseTimeToLive": unary(pb::LeaseTimeToLiveRequest) => lease::time_to_live,
+                needs: |_| User(Current);
+            "LeaseLeases": unary(pb::LeaseLeasesRequest) => lease::leases,
+                needs: |_| User(Own);
+        }
+    }
+    rare {
+        "etcdserverpb.Cluster" {
+            "MemberAdd": unary_with_options(pb::MemberAddRequest) => cluster::add,
+                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
+                check_encoded: cluster::check_encoded_urls;
+            "MemberRemove": unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
+                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true;
+            "MemberUpdate": unary_with_options(pb::MemberUpdateRequest) => cluster::update,
+                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
+                check_encoded: cluster::check_encoded_urls;
+            "MemberList" [diagnosis]: unary_with_digest(pb::MemberListRequest) => cluster::list,
+                needs: |list| User(if list.linearizable { Current } else { Own });
+            "MemberPromote": unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
+                needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true;
+        }
+        "etcdserverpb.Maintenance" {
+            "Alarm": unary(pb::AlarmRequest) => maintenance::alarm,
+                needs: |alarm| match alarm.action() {
+                    AlarmAction::Get => User(Current),
+                    _ => Root(Current),
+                },
+                is_write: |alarm| alarm.action() != AlarmAction::Get;
+            "Status" [diagnosis]: unary(pb::StatusRequest) => maintenance::status,
+                needs: |_| User(Own), served_by_learner: |_| true;
+            "Defragment": unary(pb::DefragmentRequest) => maintenance::defragment,
+                needs: |_| Root(Own);
+            "Hash": unary(pb::HashRequest) => maintenance::hash,
+                needs: |_| Root(Own);
+            "HashKV": unary(pb::HashKvRequest) => maintenance::hash_kv,
+                needs: |_| Root(Own);
+            "Snapshot": server_stream(pb::SnapshotRequest) => maintenance::snapshot,
+                needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true;
+            // Only the leader transfers its leadership, and one that was replaced has none to transfer.
+            "MoveLeader": unary(pb::MoveLeaderRequest) => maintenance::move_leader,
+                needs: |_| Root(Own);
+            "Downgrade": unary(pb::DowngradeRequest) => maintenance::downgrade,
+                needs: |_| Root(Current);
+        }
+        "etcdserverpb.Auth" {
+            "AuthStatus": unary(pb::AuthStatusRequest) => auth::status,
+                needs: |_| Nothing;
+            "Authenticate": unary(pb::AuthenticateRequest) => auth::authenticate,
+                needs: |_| Nothing;
+            "AuthEnable" [uncounted]: unary(pb::AuthEnableRequest) => auth::enable,
+                needs: |_| CheckedByHandler;
+            "AuthDisable" [uncounted]: unary(pb::AuthDisableRequest) => auth::disable,
+                needs: |_| CheckedByHandler;
+            "UserAdd" [uncounted]: unary(pb::AuthUserAddRequest) => auth::user_add,
+                needs: |_| CheckedByHandler;
+            "UserGet" [uncounted]: unary(pb::AuthUserGetRequest) => auth::user_get,
+                needs: |_| CheckedByHandler;
+            "UserList" [uncounted]: unary(pb::AuthUserListRequest) => auth::user_list,
+                needs: |_| CheckedByHandler;
+            "UserDelete" [uncounted]: unary(pb::AuthUserDeleteRequest) => auth::user_delete,
+                needs: |_| CheckedByHandler;
+            "UserChangePassword" [uncounted]: unary(pb::AuthUserChangePasswordRequest) => auth::user_change_password,
+                needs: |_| CheckedByHandler;
+            "UserGrantRole" [uncounted]: unary(pb::AuthUserGrantRoleRequest) => auth::user_grant_role,
+                needs: |_| CheckedByHandler;
+            "UserRevokeRole" [uncounted]: unary(pb::AuthUserRevokeRoleRequest) => auth::user_revoke_role,
+                needs: |_| CheckedByHandler;
+            "RoleAdd" [uncounted]: unary(pb::AuthRoleAddRequest) => auth::role_add,
+                needs: |_| CheckedByHandler;
+            "RoleGet" [uncounted]: unary(pb::AuthRoleGetRequest) => auth::role_get,
+                needs: |_| CheckedByHandler;
+            "RoleList" [uncounted]: unary(pb::AuthRoleListRequest) => auth::role_list,
+                needs: |_| CheckedByHandler;
+            "RoleDelete" [uncounted]: unary(pb::AuthRoleDeleteRequest) => auth::role_delete,
+                needs: |_| CheckedByHandler;
+            "RoleGrantPermission" [uncounted]: unary(pb::AuthRoleGrantPermissionRequest) => auth::role_grant_permission,
+                needs: |_| CheckedByHandler;
+            "RoleRevokePermission" [uncounted]: unary(pb::AuthRoleRevokePermissionRequest) => auth::role_revoke_permission,
+                needs: |_| CheckedByHandler;
+        }
+        "grpc.health.v1.Health" {
+            "Check": unary(HealthCheckRequest) => maintenance::health_check,
+                needs: |_| Nothing;
+            "List": unary(HealthListRequest) => maintenance::health_list,
+                needs: |_| Nothing;
+            "Watch": server_stream(HealthCheckRequest) => maintenance::health_watch,
+                needs: |_| Nothing, always_admitted: true;
+        }
+    }
+}
+
+/// The part of a row that does not depend on the types of its messages.
+struct Method {
+    counters: Counters,
+    is_counted: bool,
+    is_diagnosis: bool,
+}
+
+impl Method {
+    const fn new(service: &'static str, name: &'static str, kind: Kind) -> Self {
+        Self {
+            counters: Counters::new(service, name, kind),
+            is_counted: true,
+            is_diagnosis: false,
+        }
+    }
+
+    /// The method is in neither the metrics nor the log of requests.
+    const fn uncounted(mut self) -> Self {
+        self.is_counted = false;
+        self
+    }
+
+    /// The member answers before it has published itself, so that `quorate explain` and the operator
+    /// can examine a cluster without a quorum. The method must change nothing, and return no keys.
+    const fn diagnosis(mut self) -> Self {
+        self.is_diagnosis = true;
+        self
+    }
+}
+
+/// Runs a call: waits for the start of the member, and passes the call to [`invoke`] with the rules and
+/// the handler of its method.
+pub(crate) async fn dispatch<F: Front>(
+    context: Arc<Context>,
+    call: Call,
+    service: &str,
+    name: &str,
+    front: F,
+) -> Result<F::Response, Status> {
+    if !context.member.lifecycle.is_published() {
+        let is_diagnosis = find(service, name).is_some_and(|method| method.is_diagnosis);
+        // Boxed, so that the tasks of all later calls stay small.
+        Box::pin(admission::wait_for_start(&context, &call, is_diagnosis)).await?;
+    }
+    dispatch_frequent(context, call, service, name, front).await
+}
+
+/// The counters of a method; `None` if it is unknown or not counted.
+pub(crate) fn counters(service: &str, name: &str) -> Option<&'static Counters> {
+    let method = find(service, name)?;
+    method.is_counted.then_some(&method.counters)
+}
+
+/// The counters of all methods that are counted.
+pub(crate) fn all_counters() -> Vec<&'static Counters> {
+    let counted = METHODS.iter().filter(|method| method.is_counted);
+    counted.map(|method| &method.counters).collect()
+}
+
+/// Whether there is a service with this name.
+pub(crate) fn is_service(name: &str) -> bool {
+    METHODS.iter().any(|method| method.counters.service == name)
+}
+
+/// Service and method of `/service/method`; the service may contain slashes.
+pub(crate) fn names(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix('/').unwrap_or(path).rsplit_once('/')
+}
+
+fn find(service: &str, name: &str) -> Option<&'static Method> {
+    METHODS
+        .iter()
+        .find(|method| method.counters.name == name && method.counters.service == service)
+}
+
+fn unknown(service: &str, name: &str) -> Status {
+    match is_service(service) {
+        true => Status::unknown_method(service, name),
+        false => Status::unknown_service(service),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_method_is_found_by_service_and_name() {
+        let range = counters("etcdserverpb.KV", "Range").map(Counters::path);
+        assert_eq!(range.as_deref(), Some("/etcdserverpb.KV/Range"));
+        assert!(counters("etcdserverpb.Watch", "Range").is_none());
+    }
+
+    #[test]
+    fn the_method_is_the_last_part_of_a_path() {
+        assert_eq!(names("/a/b/c"), Some(("a/b", "c")));
+        assert_eq!(names("/a"), None);
+        assert_eq!(names("//"), Some(("", "")));
+    }
+}

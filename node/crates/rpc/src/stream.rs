@@ -1,0 +1,118 @@
+//! The two directions of a streaming call, as a handler uses them.
+//!
+//! A handler reads decoded messages from [`Requests`] and passes messages to a [`Sender`]. The sender
+//! encodes each at once, with the function of the protocol, so that the memory of unread responses is
+//! counted and limited in the same way for every protocol.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use tokio::sync::mpsc;
+
+use crate::memory::{self, Admission, Backlog, Held};
+use crate::status::Status;
+use crate::unread::{self, Recipient};
+
+/// How often a stream whose client receives nothing checks whether other clients have released
+/// memory.
+const UNREAD_POLL: Duration = Duration::from_secs(1);
+
+/// The messages that a client sends on a stream.
+pub(crate) trait Requests: Send + 'static {
+    /// The next message; `None` when the client sends no more.
+    fn next<Q: Message + Default>(
+        &mut self,
+    ) -> impl Future<Output = Result<Option<Q>, Status>> + Send;
+}
+
+/// Encodes a message for the wire. The other arguments are its length as protobuf and the memory that
+/// is counted for it, which the returned bytes must hold ([`Held::attach_to`]).
+pub(crate) type Encode<R> = fn(&R, usize, Held) -> Bytes;
+
+/// The receiving side of a [`Sender`]. A handler returns it, and the protocol writes it to the client.
+pub(crate) struct Responses {
+    pub receiver: mpsc::Receiver<Outgoing>,
+    /// To be set to the connection of the call.
+    pub recipient: Recipient,
+}
+
+/// An item that a [`Sender`] sends.
+pub(crate) enum Outgoing {
+    /// The result of an [`Encode`].
+    Message(Bytes),
+    /// The end of the stream.
+    End(Result<(), Status>),
+}
+
+/// The sending side of a streaming response. If it is dropped without [`Sender::end`], the stream
+/// ends with the error that the member has stopped.
+pub(crate) struct Sender<R> {
+    queue: mpsc::Sender<Outgoing>,
+    encode: Encode<R>,
+    backlog: Arc<Backlog>,
+    recipient: Recipient,
+}
+
+impl<R: Message> Sender<R> {
+    /// Creates a stream that queues at most this number of messages.
+    pub(crate) fn new(messages_max: usize, encode: Encode<R>) -> (Self, Responses) {
+        let (queue, receiver) = mpsc::channel(messages_max);
+        let recipient = Recipient::default();
+        let sender = Self {
+            queue,
+            encode,
+            backlog: Arc::default(),
+            recipient: recipient.clone(),
+        };
+        (
+            sender,
+            Responses {
+                receiver,
+                recipient,
+            },
+        )
+    }
+
+    /// Queues a message. Returns false if the stream has ended.
+    ///
+    /// If clients hold too much memory, those that do not read their streams get no more messages;
+    /// see [`crate::memory`].
+    pub(crate) async fn message(&self, message: &R) -> bool {
+        let length = message.encoded_len();
+        loop {
+            match memory::admit(self.backlog.bytes(), length) {
+                Admission::Now => break,
+                Admission::Later => {
+                    unread::close_connections();
+                    tokio::select! {
+                        () = self.backlog.shrunk() => {}
+                        () = tokio::time::sleep(UNREAD_POLL) => {}
+                        () = self.closed() => return false,
+                    }
+                }
+                Admission::Never(status) => {
+                    self.end(Err(status)).await;
+                    return false;
+                }
+            }
+        }
+        let held = Held::in_stream(length, self.backlog.clone());
+        let mut data = (self.encode)(message, length, held);
+        if self.backlog.bytes() > memory::UNSENT_BYTES_MAX {
+            data = unread::until_received(data, self.recipient.clone());
+        }
+        self.queue.send(Outgoing::Message(data)).await.is_ok()
+    }
+
+    /// Ends the stream.
+    pub(crate) async fn end(&self, result: Result<(), Status>) {
+        let _ = self.queue.send(Outgoing::End(result)).await;
+    }
+
+    /// Returns when the client has ended the stream.
+    pub(crate) async fn closed(&self) {
+        self.queue.closed().await;
+    }
+}
