@@ -14,7 +14,6 @@
 mod backup;
 mod check;
 mod cron;
-pub(crate) mod metrics;
 mod plan;
 mod record;
 pub(crate) mod restore;
@@ -43,12 +42,13 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Api, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
-use crate::cluster_objects::ClusterObjects;
+use crate::cluster::objects::ClusterObjects;
 use crate::context::{Context, NamespaceLimits};
-use crate::isolation::{Fault, report};
-use crate::namespaces::Terminating;
+use crate::isolation::Fault;
+use crate::kubernetes::namespaces::Terminating;
+use crate::kubernetes::unreadable;
 use crate::reconcile::AT_REST;
-use crate::unreadable;
+use crate::status::faults;
 
 /// Time between two reconciles while a Pod is expected to change.
 const POLL: Duration = Duration::from_secs(1);
@@ -169,7 +169,7 @@ fn in_terminating_namespaces(
         .map(move |()| terminating.reported())
         .filter(|names| ready(!names.is_empty()));
     let held = names.flat_map(move |names| {
-        futures::stream::iter(crate::caches::matching(&backups, |backup| {
+        futures::stream::iter(crate::kubernetes::caches::matching(&backups, |backup| {
             !backup.finalizers().is_empty()
                 && backup.namespace().is_some_and(|name| names.contains(&name))
         }))
@@ -227,7 +227,7 @@ async fn control<K: Kind>(
                     if let Some(fault) = &failure.fault {
                         fail(&object, fault.reason());
                     }
-                    return Ok(report::failure(context, object.as_ref(), &failure).await);
+                    return Ok(faults::failure(context, object.as_ref(), &failure).await);
                 }
             };
             shared.context.http_state.metrics.failure();

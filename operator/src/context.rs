@@ -13,16 +13,16 @@ use manifests::Settings;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::auth::AuthCache;
-use crate::caches::Caches;
-use crate::certificates::Certificates;
-use crate::cluster_objects::Nodes;
+use crate::cluster::memory::Memory;
+use crate::cluster::objects::Nodes;
+use crate::ensure::auth::AuthCache;
+use crate::ensure::certificates::Certificates;
 use crate::execute;
 use crate::http::HttpState;
 use crate::isolation::Isolation;
-use crate::lease::{Leadership, OwnOperators};
-use crate::members::Members;
-use crate::memory::Memory;
+use crate::kubernetes::caches::Caches;
+use crate::kubernetes::lease::{Leadership, OwnOperators};
+use crate::member_client::Members;
 
 /// The state that all reconciles share.
 pub(crate) struct Context {
@@ -89,7 +89,7 @@ pub(crate) struct ClusterCache {
     /// whether the NetworkPolicy is enabled, its manifest, and when it is applied again
     pub network_policy: Option<(bool, NetworkPolicy, Instant)>,
     /// why the NetworkPolicy could not be applied the last time
-    pub network_policy_failure: Option<crate::network_policy::Failure>,
+    pub network_policy_failure: Option<crate::ensure::network_policy::Failure>,
     /// for a cluster with TLS
     pub certificates: Option<Certificates>,
     pub auth: AuthCache,

@@ -10,6 +10,7 @@
 //! Every action may be repeated. On a conflict the result is [`Done::Stale`], and the cluster is
 //! reconciled again.
 
+pub(crate) mod client_service;
 mod error;
 
 use std::fmt::Debug;
@@ -33,14 +34,14 @@ use serde_json::json;
 pub(crate) use self::error::{Error, answer};
 use self::error::{advice, explained, is_conflict, is_rejection, message};
 use crate::backups::restore;
-use crate::client_service::leave_service;
-use crate::cluster_objects::ClusterObjects;
-use crate::member_responses::{MemberResponses, client_url, peer_url};
-use crate::members::{self, Members};
-use crate::ownership::name_conflict;
-use crate::pod_user::settings_in;
-use crate::reconciliation::Reconciliation;
-use crate::volume_size;
+use crate::cluster::objects::ClusterObjects;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::cluster::responses::{MemberResponses, client_url, peer_url};
+use crate::cluster::volume_size;
+use crate::execute::client_service::leave_service;
+use crate::kubernetes::ownership::name_conflict;
+use crate::kubernetes::pod_user::settings_in;
+use crate::member_client::{self, Members};
 
 /// Field manager in managed fields.
 pub(crate) const MANAGER: &str = "quorate-operator";
@@ -317,7 +318,7 @@ impl Act<'_> {
 
     /// A membership call is conditional on the member list. If the list has changed, the next plan
     /// makes another call.
-    fn member_result(&self, answer: Result<(), members::Error>) -> Result<Done, Error> {
+    fn member_result(&self, answer: Result<(), member_client::Error>) -> Result<Done, Error> {
         answer.map_or_else(
             |error| {
                 Err(Error::Member {
@@ -508,7 +509,7 @@ impl Act<'_> {
             })?;
             manifests::backup::add_restore(&mut pod, cluster, from, &found, &settings);
         }
-        crate::default_image::record(&mut pod, &settings);
+        crate::observe::default_image::record(&mut pod, &settings);
         self.create(&pod).await
     }
 

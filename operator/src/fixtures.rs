@@ -20,15 +20,15 @@ use parking_lot::Mutex;
 use planner::Observed;
 use serde_json::{Value, json};
 
-use crate::caches::Caches;
-use crate::cluster_objects::ClusterObjects;
+use crate::cluster::memory::Memory;
+use crate::cluster::objects::ClusterObjects;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::cluster::responses::{MemberResponses, peer_url};
 use crate::context::Context;
-use crate::lease::Leadership;
-use crate::member_responses::{MemberResponses, peer_url};
-use crate::members::{MemberList, MemberStatus};
-use crate::memory::Memory;
+use crate::kubernetes::caches::Caches;
+use crate::kubernetes::lease::Leadership;
+use crate::member_client::{MemberList, MemberStatus};
 use crate::reconcile::{self, Reconciler};
-use crate::reconciliation::Reconciliation;
 use crate::status::{cluster_status, member_status};
 
 /// A request to the API server.

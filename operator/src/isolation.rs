@@ -11,7 +11,6 @@
 //! never releases it.
 
 mod executor;
-pub(crate) mod report;
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -22,7 +21,7 @@ use kube::{Resource, ResourceExt as _};
 use parking_lot::Mutex;
 
 use self::executor::{Executor, Loop};
-use crate::controller::{BACKOFF_MAX, backoff};
+use crate::runtime::controller::{BACKOFF_MAX, backoff};
 
 /// Endless loops in one namespace, each of which keeps a thread. At this number no object of the
 /// namespace is reconciled, so that threads remain for the other namespaces.
@@ -127,7 +126,7 @@ impl Isolation {
         }
         let result = if self.loops_in(&namespace) >= LOOPS_MAX {
             Err(Fault::TooManyLoops)
-        } else if let Err(fault) = crate::unreadable::check(object) {
+        } else if let Err(fault) = crate::kubernetes::unreadable::check(object) {
             Err(fault)
         } else {
             self.executor.run(limit, reconcile).await.flatten()

@@ -17,52 +17,26 @@
 // One call lowers the priority of a thread, in `isolation/executor.rs`.
 #![deny(unsafe_code)]
 
-mod auth;
 mod backups;
-mod caches;
-mod certificates;
-mod check;
-mod claims;
-mod client_service;
-mod cluster_objects;
+mod cluster;
 mod context;
-mod controller;
-mod default_image;
-mod events;
+mod ensure;
 mod execute;
 #[cfg(test)]
 mod fixtures;
 pub mod flags;
 mod http;
 mod isolation;
-mod lease;
-mod managed_fields;
-mod member_responses;
-mod member_tls;
-mod members;
-mod memory;
+mod kubernetes;
+mod member_client;
 mod metrics;
-mod namespaces;
-mod network_policy;
 mod observe;
-mod ownership;
-mod pod_facts;
-mod pod_user;
-mod pods;
 mod reconcile;
-mod reconciliation;
-mod records;
-mod run;
-mod services;
+mod runtime;
 mod status;
-mod status_writer;
-mod transport;
-mod unreadable;
-mod volume_size;
-mod volumes;
 
-pub use check::check;
-pub use run::run;
+pub use runtime::helm_test::check;
+pub use runtime::run;
 
 /// Quorate's version. A build may set a higher one, to test an upgrade with a second build of the
 /// same source.

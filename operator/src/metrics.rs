@@ -1,5 +1,7 @@
 //! Prometheus metrics of the operator.
 
+pub(crate) mod schedules;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,7 +19,7 @@ pub(crate) struct Metrics {
     acts: Mutex<BTreeMap<&'static str, u64>>,
     /// by namespace and name of the cluster
     clusters: Mutex<BTreeMap<(String, String), ClusterGauges>>,
-    pub(crate) schedules: crate::backups::metrics::Schedules,
+    pub(crate) schedules: crate::metrics::schedules::Schedules,
 }
 
 /// The last reconciled state of one cluster.

@@ -10,6 +10,11 @@
 //! is Silent, and no response of an earlier reconcile replaces a missing one. Only the times since
 //! when a state has lasted are kept.
 
+pub(crate) mod default_image;
+pub(crate) mod pod_facts;
+pub(crate) mod pod_warnings;
+pub(crate) mod volume_nodes;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -25,14 +30,14 @@ use planner::{
     VolumePhase,
 };
 
-use crate::cluster_objects::{ClusterObjects, Nodes};
-use crate::member_responses::{MemberResponses, cluster_id, host, member_id, peer_url, revision};
-use crate::members::MemberStatus;
-use crate::memory::{Memory, Times};
-use crate::pod_facts::{pod_facts, running_version};
-use crate::records::{self, ms};
-use crate::transport::with_scheme;
-use crate::volume_size;
+use crate::cluster::memory::{Memory, Times};
+use crate::cluster::objects::{ClusterObjects, Nodes};
+use crate::cluster::records::{self, ms};
+use crate::cluster::responses::{MemberResponses, cluster_id, host, member_id, peer_url, revision};
+use crate::cluster::tls_switch::with_scheme;
+use crate::cluster::volume_size;
+use crate::member_client::MemberStatus;
+use crate::observe::pod_facts::{pod_facts, running_version};
 
 /// All members are started with this `--max-learners`.
 const LEARNERS_MAX: u32 = 2;

@@ -23,24 +23,24 @@ use manifests::HostTemplate;
 use planner::{Observed, Plan, WaitingOn};
 
 use crate::backups::{restore, task};
-use crate::claims;
-use crate::cluster_objects::ClusterObjects;
+use crate::cluster::memory::Memory;
+use crate::cluster::objects::ClusterObjects;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::cluster::records;
+use crate::cluster::responses::{self, MemberResponses};
 use crate::context::{ClusterCache, Context};
-use crate::default_image;
-use crate::events::{ClusterEvent, new_events};
+use crate::ensure::claims;
+use crate::ensure::network_policy;
 use crate::execute::{self, Clients, Done, set_finalizer};
 use crate::flags::ACT;
-use crate::member_responses::{self, MemberResponses};
-use crate::members::Members;
-use crate::memory::Memory;
-use crate::network_policy;
+use crate::kubernetes::ownership::{NameConflict, Ownership, ownership};
+use crate::member_client::Members;
 use crate::observe;
-use crate::ownership::{NameConflict, Ownership, ownership};
-use crate::pods;
-use crate::reconciliation::Reconciliation;
-use crate::records;
+use crate::observe::default_image;
+use crate::observe::pod_warnings;
+use crate::observe::volume_nodes;
+use crate::status::events::{ClusterEvent, new_events};
 use crate::status::{self, Refused};
-use crate::volumes;
 
 /// After an action, as the next one may be possible at once.
 pub(crate) const AFTER_ACTION: Duration = Duration::from_millis(50);
@@ -274,7 +274,7 @@ impl Reconciler<'_> {
 
     async fn poll_members(&self, objects: &ClusterObjects) -> MemberResponses {
         let template = &self.context.settings.member_host;
-        member_responses::poll_members(&self.members(), template, objects).await
+        responses::poll_members(&self.members(), template, objects).await
     }
 
     /// The client for the members, with the operator's certificate if the cluster uses TLS.
@@ -356,12 +356,12 @@ impl Reconciler<'_> {
             .context
             .with_cache(&self.key, |cache| std::mem::take(&mut cache.nodes));
         let mut new = HashMap::new();
-        for claim in volumes::in_question(objects, responses) {
+        for claim in volume_nodes::in_question(objects, responses) {
             let uid = claim.uid().unwrap_or_default();
             let answer = match old.get(&uid) {
                 Some(known) if known.1.elapsed() < age_max => known.clone(),
                 _ => {
-                    let nodes = volumes::nodes(&self.context.client, claim).await;
+                    let nodes = volume_nodes::nodes(&self.context.client, claim).await;
                     (nodes, Instant::now())
                 }
             };
@@ -381,13 +381,13 @@ impl Reconciler<'_> {
             .context
             .with_cache(&self.key, |cache| std::mem::take(&mut cache.warnings));
         let mut new = HashMap::new();
-        for pod in pods::in_question(objects, now_ms()) {
+        for pod in pod_warnings::in_question(objects, now_ms()) {
             let uid = pod.uid().unwrap_or_default();
             let answer = match old.get(&uid) {
                 Some(known) if known.1.elapsed() < DETAILS_MAX_AGE => known.clone(),
                 _ if task::is_running(pod) => (Some(restore::progress(pod).await), Instant::now()),
                 _ => {
-                    let warning = pods::warning(&self.context.client, pod).await;
+                    let warning = pod_warnings::warning(&self.context.client, pod).await;
                     (warning, Instant::now())
                 }
             };
@@ -498,7 +498,7 @@ impl Reconciler<'_> {
                 plan.waiting.iter().all(WaitingOn::is_note) && plan.summary.operation.is_none();
             let idle = idle && !status::waits_only_for_auth(current);
             // With short lifetimes, a step in the change of an authority could miss the expiry.
-            let renewal = crate::certificates::read_interval(&current.objects.cluster, 0);
+            let renewal = crate::ensure::certificates::read_interval(&current.objects.cluster, 0);
             let at_rest = renewal.clamp(WAITING, AT_REST);
             return Ok(Action::requeue(if idle { at_rest } else { WAITING }));
         };

@@ -3,6 +3,10 @@
 //! A status is written when its meaning changes, not when a number in a message does: at rest there
 //! are no writes.
 
+pub(crate) mod events;
+pub(crate) mod faults;
+mod writer;
+
 use crd::{
     Blocked, Condition, ConditionStatus, ConditionType, MemberSummary, QuorateCluster,
     QuorateClusterStatus, QuorateMember, QuorateMemberStatus, QuorumNumbers, Reason, Role, Waiting,
@@ -13,13 +17,13 @@ use manifests::HostTemplate;
 use planner::{Observed, Plan, Truth};
 
 use crate::backups::restore;
-use crate::cluster_objects::ClusterObjects;
-use crate::member_responses::{client_url, peer_url};
-use crate::memory::Memory;
+use crate::cluster::memory::Memory;
+use crate::cluster::objects::ClusterObjects;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::cluster::records::{ms, time};
+use crate::cluster::responses::{client_url, peer_url};
 use crate::metrics::ClusterGauges;
 use crate::observe::health;
-use crate::reconciliation::Reconciliation;
-use crate::records::{ms, time};
 
 /// The limit of the schema.
 const WAITING_MAX: usize = 32;
@@ -562,8 +566,8 @@ mod tests {
     use planner::WaitingOn;
 
     use super::*;
-    use crate::events::new_events;
     use crate::fixtures::Fixture;
+    use crate::status::events::new_events;
 
     fn with_message(message: &str) -> QuorateClusterStatus {
         QuorateClusterStatus {

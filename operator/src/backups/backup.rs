@@ -28,8 +28,8 @@ use super::plan::started;
 use super::record::{self, Origin, Record};
 use super::task::{self, creation_message, posting};
 use super::{Backups, POLL, RETRY, State, check, created, has_passed, is_available, is_hibernated};
-use crate::caches::matching;
 use crate::execute::{merging, set_finalizer};
+use crate::kubernetes::caches::matching;
 
 /// A deletion that has failed is repeated after this time. One that takes longer is reported.
 const DELETION_RETRY: SignedDuration = SignedDuration::from_mins(5);
@@ -409,7 +409,7 @@ async fn is_archived(
         return Ok(false);
     };
     let api = shared.api::<QuorateBackupSchedule>(backup);
-    let schedules = crate::unreadable::list(api, &ListParams::default()).await?;
+    let schedules = crate::kubernetes::unreadable::list(api, &ListParams::default()).await?;
     Ok(schedules.iter().any(|schedule| {
         let source = source(&cluster, &schedule.spec.store, Some(&schedule.name_any()));
         schedule.archives() && source.is_some_and(|source| source.directory == directory)

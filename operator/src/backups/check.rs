@@ -21,7 +21,7 @@ use serde::Deserialize;
 
 use super::task::{self, posting};
 use super::{Backups, State, backup};
-use crate::unreadable;
+use crate::kubernetes::unreadable;
 
 /// Annotation on the Pod: the `status.lastCheck` that its success causes.
 const ANNOTATION: &str = "quorate.dev/check";

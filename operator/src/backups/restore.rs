@@ -10,7 +10,7 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::Restore;
 
-use crate::unreadable;
+use crate::kubernetes::unreadable;
 
 /// The default of `--quota-backend-bytes`.
 const QUOTA_BYTES: i64 = 2 << 30;

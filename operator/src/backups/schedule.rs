@@ -17,13 +17,13 @@ use serde_json::json;
 
 use super::backup::{mark, restoring_cluster};
 use super::check::{self, Step};
-use super::metrics::Gauges;
 use super::plan::{Observed, Plan, SCHEDULE_GENERATION, SCHEDULED_AT, plan};
 use super::task::{self, Progress, creation_message, only, posting};
 use super::{Backups, POLL, State, is_hibernated};
-use crate::caches::matching;
 use crate::execute::{answer, merging};
-use crate::pod_facts::is_given_up_by_its_node;
+use crate::kubernetes::caches::matching;
+use crate::metrics::schedules::Gauges;
+use crate::observe::pod_facts::is_given_up_by_its_node;
 use crate::reconcile::AT_REST;
 
 /// The end of the archive is written to the status after this many of its intervals, to spare the
@@ -71,7 +71,8 @@ pub(super) async fn reconcile(
     // The cache may lack the last backup, or have one that was deleted.
     if planned.creates || !planned.expired.is_empty() {
         let own = ListParams::default().labels(&format!("{SCHEDULE_LABEL}={name}"));
-        listed = crate::unreadable::list(shared.api::<QuorateBackup>(schedule), &own).await?;
+        listed = crate::kubernetes::unreadable::list(shared.api::<QuorateBackup>(schedule), &own)
+            .await?;
         planned = plan(observed(
             listed
                 .iter()
@@ -156,7 +157,10 @@ async fn run_archiver(
                 == Some(&archive_revision(schedule, source, *tls))
                 && pod.metadata.deletion_timestamp.is_none()
                 && !is_given_up_by_its_node(&pod)
-                && !crate::default_image::needs_new_one(&pod, &shared.context.settings)
+                && !crate::observe::default_image::needs_new_one(
+                    &pod,
+                    &shared.context.settings,
+                )
                 && !task::has_failed(&pod) =>
         {
             shared.describe(&pod).await

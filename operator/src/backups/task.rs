@@ -17,9 +17,9 @@ use tokio::net::TcpStream;
 
 use super::{Backups, Kind};
 use crate::execute::MANAGER;
-use crate::ownership::controller;
-use crate::pod_user::settings_in;
-use crate::pods;
+use crate::kubernetes::ownership::controller;
+use crate::kubernetes::pod_user::settings_in;
+use crate::observe::pod_warnings;
 
 /// A Pod that does not respond in this time counts as unreachable.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,7 +106,7 @@ impl Backups {
     ) -> kube::Result<()> {
         let (context, namespace) = (&self.context, owner.namespace().unwrap_or_default());
         let mut pod = build(&settings_in(&context.client, &namespace, &context.settings).await?);
-        crate::default_image::record(&mut pod, &context.settings);
+        crate::observe::default_image::record(&mut pod, &context.settings);
         self.api::<Pod>(owner)
             .create(&posting(), &pod)
             .await
@@ -129,8 +129,8 @@ impl Backups {
             let progress = progress(pod).await.inspect(|_| self.silences.end(pod));
             return progress.unwrap_or_else(|| self.silences.extend(pod, Instant::now()).into());
         }
-        let warning = pods::warning(&self.context.client, pod).await;
-        match pods::problem(pod, warning.as_ref()) {
+        let warning = pod_warnings::warning(&self.context.client, pod).await;
+        match pod_warnings::problem(pod, warning.as_ref()) {
             Some(problem) => format!("Pod {name} does not run: {problem}").into(),
             None => STARTING.to_owned().into(),
         }

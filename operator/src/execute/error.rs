@@ -7,8 +7,8 @@ use kube::core::Status;
 use kube::core::response::StatusDetails;
 use planner::{MemberId, Observed, Role};
 
-use crate::members;
-use crate::ownership::NameConflict;
+use crate::kubernetes::ownership::NameConflict;
+use crate::member_client;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -118,7 +118,7 @@ pub(super) fn advice(status: &Status, is_bare: bool) -> &'static str {
 }
 
 /// A member's error for a user: with the names of members in place of their IDs.
-pub(super) fn explained(error: &members::Error, observed: &Observed) -> String {
+pub(super) fn explained(error: &member_client::Error, observed: &Observed) -> String {
     let mut text = error.to_string();
     let Some(membership) = &observed.membership else {
         return text;
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use crate::execute::{Clients, Done, execute};
     use crate::fixtures::{Fixture, api_server, settings};
-    use crate::members::Members;
+    use crate::member_client::Members;
 
     fn conflict(status: Value) -> bool {
         is_conflict(&serde_json::from_value(status).expect("a status"))
@@ -308,7 +308,7 @@ mod tests {
         let mut fixture = Fixture::settled_with(3);
         let mut responses = fixture.responses();
         let text = "etcdserver: unhealthy cluster";
-        let error = members::Error::Refused {
+        let error = member_client::Error::Refused {
             what: "member add",
             status: Box::new(tonic::Status::unavailable(text)),
         };

@@ -1,0 +1,445 @@
+//! Applies `spec.auth`: users, roles, passwords, and whether authentication is enabled.
+//!
+//! ```text
+//! record names in the status ─▶ read the store ─▶ changes ─▶ passwords ─▶ record the result
+//! ```
+//!
+//! The store may also have users and roles that were created with etcdctl. The record in `status.auth`
+//! distinguishes them from those that were removed from the spec. It is written before anything is
+//! created, so the operator may be killed after any request.
+//!
+//! The operator's user is the common name of its certificate. A login needs a quorum and a certificate
+//! does not, so members report their status to the operator also while there is none.
+//!
+//! At rest this costs one `AuthStatus` call per reconcile, whose revision shows changes by others.
+
+mod changes;
+mod client;
+mod passwords;
+mod restored;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crd::{AuthStatus, OPERATOR_USER, QuorateCluster};
+use kube::ResourceExt as _;
+use kube::runtime::events::EventType;
+
+use self::changes::{Accounts, Change, ROOT};
+use self::client::Client;
+use self::passwords::random_password;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::ensure::certificates::{Trigger, read_interval};
+use crate::member_client;
+use crate::reconcile::{Error, Reconciler, api_error, within};
+use crate::status::events::ClusterEvent;
+
+/// Time for users and roles in one reconcile. The remaining changes continue in a later one.
+const WORK_MAX: Duration = Duration::from_secs(5);
+
+/// Pause after a failure, in which membership changes are not delayed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A request fails when its member restarts or loses the leadership. So failures are reported only when
+/// this many attempts in a row have failed, and for this long.
+const FAILURES_MIN: u32 = 3;
+const FAILING_MIN: Duration = Duration::from_secs(15);
+
+/// The state of a cluster's users between two reconciles.
+#[derive(Default)]
+pub(crate) struct AuthCache {
+    applied: Option<Applied>,
+    /// Passwords that the store is known to have, by user; `None` for a random one. Each verification
+    /// takes 50 ms of a member's CPU time.
+    verified: BTreeMap<String, Option<String>>,
+    /// When the next attempt is due, after one that was not complete.
+    paused_until: Option<Instant>,
+    /// What the status reports of that attempt.
+    problem: Option<String>,
+    /// How many attempts in a row have failed, and when the first one did.
+    failures: Option<(u32, Instant)>,
+}
+
+/// The result of the last attempt that reached its end.
+struct Applied {
+    /// see [`Client::status`]
+    store: (bool, u64),
+    desired: Accounts,
+    trigger: Trigger,
+    /// when the Secrets are read again
+    until: Instant,
+}
+
+impl From<member_client::Error> for Error {
+    fn from(error: member_client::Error) -> Self {
+        Error::Auth(error.to_string())
+    }
+}
+
+impl Reconciler<'_> {
+    /// Takes the next steps towards `spec.auth`. Returns true if the cluster's object has changed, which
+    /// ends this reconcile.
+    pub(crate) async fn ensure_auth(&self, current: &Reconciliation) -> Result<bool, Error> {
+        let cluster = &current.objects.cluster;
+        let old = cluster.auth_status();
+        if !cluster.spec.auth.is_used() && old.is_none() {
+            return Ok(false);
+        }
+        // A removal needs recent responses of the members, and must not wait for this work.
+        if current
+            .plan
+            .action
+            .as_ref()
+            .is_some_and(planner::Action::is_removal)
+        {
+            return Ok(false);
+        }
+        let Some((leader_url, client_user)) = self.auth_connection(current) else {
+            return Ok(false);
+        };
+        if !self.context.leadership.may_act() {
+            return Err(Error::NotLeading);
+        }
+        let until_ms = current.observed.now_ms + 1000 * manifests::certificate_lifetime_s(cluster);
+        let recorded = self.auth_record(cluster).await?;
+        let recorded = changes::record_before(recorded, &cluster.spec.auth, &client_user, until_ms);
+        if old != Some(&recorded) {
+            return self.write_auth_status(current, Some(recorded)).await;
+        }
+        let client = Client::new(&self.members(), leader_url)?;
+        let desired = changes::desired(&cluster.spec.auth, &client_user);
+        let mut cache = self
+            .context
+            .with_cache(&self.key, |cache| std::mem::take(&mut cache.auth));
+        let mut new = Some(recorded.clone());
+        cache.paused_until.take_if(|due| *due <= Instant::now());
+        if cache.paused_until.is_none() {
+            cache.problem = None;
+            let work = self.apply_auth(current, &client, desired, &recorded, &mut cache);
+            match tokio::time::timeout(WORK_MAX, work).await {
+                Ok(Ok(status)) => (new, cache.failures) = (status, None),
+                Ok(Err(error)) => {
+                    tracing::info!(cluster = %self.key, %error, "users and roles are applied later");
+                    cache.verified.clear();
+                    let text = match error {
+                        Error::Auth(text) => text,
+                        error => error.to_string(),
+                    };
+                    cache.fail(text, Instant::now());
+                }
+                Err(_) => cache.fail(
+                    format!(
+                        "users and roles were not applied within {WORK_MAX:?}; the operator continues"
+                    ),
+                    Instant::now(),
+                ),
+            }
+        }
+        let problem = cache.problem.clone();
+        self.context.with_cache(&self.key, |all| all.auth = cache);
+        if old != new.as_ref() {
+            self.report_restored_users(current, new.as_ref()).await;
+            return self.write_auth_status(current, new).await;
+        }
+        problem.map_or(Ok(false), |text| Err(Error::Auth(text)))
+    }
+
+    /// The URL of the leader and the user of the certificate for applications. `None` without a leader,
+    /// and while authentication would lock the operator out of a member.
+    fn auth_connection<'a>(&self, current: &'a Reconciliation) -> Option<(&'a str, String)> {
+        let (objects, responses) = (&current.objects, &current.responses);
+        let recorded_id = objects.cluster.status.as_ref()?.cluster_id.as_ref();
+        let id = responses.member_list.as_ref()?.header.cluster_id;
+        // The ID is recorded when a member serves the operator, which a restored one may not do yet.
+        let is_foreign = recorded_id.is_some_and(|recorded| recorded.number().ok() != Some(id));
+        if is_foreign || !objects.keeps_tls() {
+            return None;
+        }
+        let client_user = self.context.with_cache(&self.key, |cache| {
+            let users = &cache.certificates.as_ref()?.users;
+            (users.operator == OPERATOR_USER).then(|| users.client.clone())
+        })?;
+        Some((responses.leader_url.as_deref()?, client_user))
+    }
+
+    /// Returns the new `status.auth`.
+    async fn apply_auth(
+        &self,
+        current: &Reconciliation,
+        client: &Client,
+        desired: Accounts,
+        recorded: &AuthStatus,
+        cache: &mut AuthCache,
+    ) -> Result<Option<AuthStatus>, Error> {
+        let cluster = &current.objects.cluster;
+        let store = client.status().await?;
+        // Another client may have changed a password.
+        if cache.applied.take_if(|last| last.store != store).is_some() {
+            cache.verified.clear();
+        }
+        if cache
+            .applied
+            .as_ref()
+            .is_some_and(|last| last.is_current(cluster, &desired))
+        {
+            return Ok(Some(recorded.clone()));
+        }
+        // An outdated spec from the cache could grant again what a newer one has revoked.
+        let latest = self.api::<QuorateCluster>().get(&self.key.name).await;
+        let latest = latest.map_err(api_error("read the cluster"))?;
+        if (latest.uid(), latest.metadata.generation)
+            != (cluster.uid(), cluster.metadata.generation)
+        {
+            return Ok(Some(recorded.clone()));
+        }
+
+        let mut problems = Vec::new();
+        let spec = &cluster.spec.auth;
+        let mut new = changes::record_after(recorded, spec);
+        let (passwords, warnings) = self.read_passwords(cluster, &mut problems).await?;
+        new.warnings = warnings;
+        let now_ms = if spec.is_used() {
+            current.observed.now_ms
+        } else {
+            u64::MAX
+        };
+        let (deletable, kept) = changes::split_former_clients(recorded, now_ms);
+        new.former_client_users = kept;
+        let unlisted = self
+            .apply_accounts(
+                client,
+                desired.clone(),
+                &deletable,
+                &passwords,
+                &mut problems,
+            )
+            .await?;
+        new.restored_users = restored::reported(cluster, recorded, unlisted);
+        cache
+            .verified
+            .retain(|user, known| passwords.get(user) == known.as_ref());
+        for user in &recorded.users_with_password {
+            let has_none = new.users.contains(user) && !new.users_with_password.contains(user);
+            if has_none && !cache.verified.contains_key(user) {
+                client.set_password(user, &random_password()?).await?;
+                cache.verified.insert(user.clone(), None);
+            }
+        }
+        for user in &recorded.users {
+            if !new.users.contains(user) {
+                self.delete_user_certificate(cluster, user).await?;
+            }
+        }
+        // Passwords can be verified only while authentication is enabled.
+        if client.status().await?.0 {
+            update_passwords(client, passwords, &mut cache.verified, &mut problems).await?;
+        }
+
+        let mut until = Instant::now();
+        // The status reports the reason for a missing certificate.
+        let lacks_certificates = current.objects.lacks_certificates && cluster.is_auth_pending();
+        if problems.is_empty() && !lacks_certificates {
+            new.observed_generation = cluster.metadata.generation;
+            let named = spec.users.iter().map(|user| &user.password_secret_name);
+            let named = named.chain([&spec.root_password_secret_name]).flatten();
+            until += read_interval(cluster, named.count());
+        } else {
+            cache.paused_until = Some(until + RETRY_INTERVAL);
+            cache.problem = (!problems.is_empty()).then(|| problems.join("; "));
+        }
+        let store = client.status().await?;
+        cache.applied = Some(Applied {
+            store,
+            desired,
+            trigger: Trigger::of(cluster),
+            until,
+        });
+        new.enabled = store.0;
+        let generated = manifests::root_secret_name(&self.key.name);
+        new.root_secret_name = spec.root_password_secret_name.clone().or(Some(generated));
+        Ok(spec.is_used().then_some(new))
+    }
+
+    /// Returns the users of the store that the operator does not maintain.
+    async fn apply_accounts(
+        &self,
+        client: &Client,
+        mut desired: Accounts,
+        recorded: &AuthStatus,
+        passwords: &BTreeMap<String, String>,
+        problems: &mut Vec<String>,
+    ) -> Result<Vec<String>, Error> {
+        let actual = match client.accounts(&desired).await {
+            Err(error)
+                if error.is(&api::Error::UserNotFound)
+                    || error.is(&api::Error::PermissionDenied) =>
+            {
+                tracing::warn!(cluster = %self.key, %error, "restoring the operator's user");
+                restore_own_user(client, passwords.get(ROOT)).await?;
+                client.accounts(&desired).await?
+            }
+            actual => actual?,
+        };
+        problems.extend(changes::remove_unknown_roles(
+            &mut desired,
+            &actual,
+            recorded,
+        ));
+        // A user that is created without a password can never get one, so it gets one that is not kept.
+        let unknown = random_password()?;
+        for change in changes::changes(&desired, &actual, recorded) {
+            tracing::info!(cluster = %self.key, ?change, "changing users and roles");
+            let password = match &change {
+                Change::AddUser(user) => passwords.get(user),
+                _ => None,
+            };
+            client.apply(change, password.unwrap_or(&unknown)).await?;
+        }
+        Ok(restored::unlisted(&desired, &actual, recorded))
+    }
+
+    async fn write_auth_status(
+        &self,
+        current: &Reconciliation,
+        auth: Option<AuthStatus>,
+    ) -> Result<bool, Error> {
+        let old = current.objects.cluster.status.clone().unwrap_or_default();
+        let mut new = old.clone();
+        new.auth = auth;
+        let write = self.write_status(&current.objects, &old, &new, true);
+        if within("writing the status", write).await?.is_some() {
+            let known = old.auth.unwrap_or_default().warnings;
+            let warnings = new.auth.unwrap_or_default().warnings.into_iter();
+            for note in warnings.filter(|note| !known.contains(note)) {
+                let event = ClusterEvent {
+                    kind: EventType::Warning,
+                    reason: "PasswordHasWhitespace".to_owned(),
+                    note,
+                    action: "Reconcile".to_owned(),
+                };
+                self.publish(&current.objects, event).await;
+            }
+        }
+        // After a conflict the object has changed, too.
+        Ok(true)
+    }
+}
+
+impl AuthCache {
+    /// Records an attempt that has failed.
+    fn fail(&mut self, error: String, now: Instant) {
+        let (count, since) = self.failures.get_or_insert((0, now));
+        *count = count.saturating_add(1);
+        let lasts = *count >= FAILURES_MIN && now >= *since + FAILING_MIN;
+        self.problem = lasts.then_some(error);
+        self.paused_until = Some(now + RETRY_INTERVAL);
+    }
+}
+
+impl Applied {
+    fn is_current(&self, cluster: &QuorateCluster, desired: &Accounts) -> bool {
+        !cluster.is_auth_pending()
+            && self.desired == *desired
+            && self.trigger == Trigger::of(cluster)
+            && Instant::now() < self.until
+    }
+}
+
+/// Creates the operator's user with the password of root: it was deleted, or the data is from etcd.
+async fn restore_own_user(client: &Client, root_password: Option<&String>) -> Result<(), Error> {
+    let root = client.log_in(ROOT, root_password.map_or("", String::as_str));
+    let root = root.await.map_err(|error| {
+        Error::Auth(format!(
+            "the store has no user {OPERATOR_USER} with the role root, and the login as root failed ({error}); \
+             set spec.auth.enabled, and spec.auth.rootPasswordSecretName to a Secret with the current password"
+        ))
+    })?;
+    let (user, role) = (OPERATOR_USER.to_owned(), ROOT.to_owned());
+    let added = root
+        .apply(Change::AddUser(user.clone()), &random_password()?)
+        .await;
+    match added {
+        Err(error) if !error.is(&api::Error::UserAlreadyExists) => Err(error.into()),
+        _ => Ok(root.apply(Change::GrantRole { user, role }, "").await?),
+    }
+}
+
+/// Changes only the passwords that differ, because a change ends the logins of its user.
+async fn update_passwords(
+    client: &Client,
+    passwords: BTreeMap<String, String>,
+    verified: &mut BTreeMap<String, Option<String>>,
+    problems: &mut Vec<String>,
+) -> Result<(), Error> {
+    for (user, password) in passwords {
+        if verified.contains_key(&user) {
+            continue;
+        }
+        match client.log_in(&user, &password).await {
+            Ok(_) => {}
+            Err(error) if error.is(&api::Error::AuthFailed) => {
+                client.set_password(&user, &password).await?;
+            }
+            Err(error) if error.is(&api::Error::NoPasswordUser) => {
+                problems.push(format!(
+                    "the user {user} was created with --no-password and cannot get a password; delete it with etcdctl, and the operator creates it again"
+                ));
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        verified.insert(user, Some(password));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use crate::fixtures::{Fixture, api_server, context, reconciler};
+
+    use super::*;
+
+    /// The leader has answered the poll, and stops before the next request.
+    #[tokio::test]
+    async fn only_a_lasting_failure_to_reach_the_leader_is_reported() {
+        let context = context(api_server(|_| None).0);
+        let reconciler = reconciler(&context);
+        let mut fixture = Fixture::settled();
+        let cluster = Arc::make_mut(&mut fixture.objects.cluster);
+        cluster.spec.tls.enabled = true;
+        cluster.spec.auth.enabled = true;
+        let certificates = reconciler.ensure_certificates(&fixture.objects, true);
+        certificates.await.expect("the Secrets are written");
+
+        let stopped = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut responses = fixture.responses();
+        responses.leader_url = Some(format!("http://{}", stopped.local_addr().expect("bound")));
+        drop(stopped);
+        let mut current = fixture.plan(responses, crate::reconcile::now_ms());
+        let (objects, tls) = (&mut current.objects, crd::Transport::Tls);
+        objects.pods = Some(Vec::new());
+        Arc::make_mut(&mut objects.members[0])
+            .spec
+            .template
+            .transport = tls;
+        let status = Arc::make_mut(&mut objects.cluster).status.as_mut();
+        let status = status.expect("a status");
+        status.target.get_or_insert_default().template.transport = tls;
+        let auth = json!({"enabledBySpec": true, "clientUser": "a-client"});
+        status.auth = serde_json::from_value(auth).expect("a status");
+
+        for attempt in 1..=FAILURES_MIN {
+            let done = reconciler.ensure_auth(&current).await;
+            assert_eq!(done.is_err(), attempt == FAILURES_MIN, "{done:?}");
+            context.with_cache(&reconciler.key, |cache| {
+                let (_, since) = cache.auth.failures.as_mut().expect("an attempt was made");
+                *since -= FAILING_MIN;
+                cache.auth.paused_until = None;
+            });
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Access to the API server: requests, watches and their caches, ownership, and the lease.
+
+pub(crate) mod caches;
+pub(crate) mod lease;
+pub(crate) mod managed_fields;
+pub(crate) mod namespaces;
+pub(crate) mod ownership;
+pub(crate) mod pod_user;
+pub(crate) mod unreadable;

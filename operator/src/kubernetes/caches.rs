@@ -1,0 +1,244 @@
+//! Caches of API objects, kept up to date by watches, so that reading them costs no request.
+//!
+//! A cache may be stale. It only shows whether there may be something to do: what is done is
+//! decided on objects that are read from the API server for it (`cluster_objects.rs`), and is
+//! conditional.
+
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use crd::{QuorateCluster, QuorateMember};
+use futures::stream::{BoxStream, SelectAll};
+use futures::{Stream, StreamExt as _};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, Service};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::runtime::reflector::{self, ObjectRef, Store};
+use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::{Api, Client, Resource, ResourceExt as _};
+use manifests::CLUSTER_LABEL;
+
+use crate::flags::NAMESPACE_LEASE;
+use crate::kubernetes::namespaces::Terminating;
+use crate::kubernetes::unreadable::watch;
+
+/// One store per kind.
+#[derive(Clone)]
+pub(crate) struct Caches {
+    pub clusters: Store<QuorateCluster>,
+    pub members: Store<QuorateMember>,
+    pub terminating: Terminating,
+    /// with the cluster label; of their specs only the node
+    pub pods: Store<Pod>,
+    /// with the cluster label
+    pub claims: Store<PersistentVolumeClaim>,
+    /// with the cluster label
+    pub budgets: Store<PodDisruptionBudget>,
+    /// with the cluster label, without their specs
+    pub services: Store<Service>,
+    /// leases of operators for a single namespace; `None` where this is such an operator itself
+    pub operators: Option<Store<Lease>>,
+}
+
+/// The clusters to reconcile, one item per event of a watch.
+pub(crate) type Triggers = SelectAll<BoxStream<'static, ObjectRef<QuorateCluster>>>;
+
+impl Caches {
+    /// Starts the watches. The caches fill while the triggers are read.
+    pub(crate) fn watch(client: &Client, namespace: Option<&str>) -> (Self, Triggers) {
+        let mut triggers = Triggers::new();
+        let ours = watcher::Config::default().labels(CLUSTER_LABEL);
+        let clusters = follow(
+            watch::<QuorateCluster>(client, namespace, watcher::Config::default()),
+            |_| (),
+            |cluster| Some(ObjectRef::from_obj(cluster)),
+            &mut triggers,
+        );
+        let members = follow(
+            watch::<QuorateMember>(client, namespace, watcher::Config::default()),
+            |_| (),
+            |member| {
+                let namespace = member.namespace().unwrap_or_default();
+                Some(ObjectRef::new(&member.spec.cluster_name).within(&namespace))
+            },
+            &mut triggers,
+        );
+        let caches = Self {
+            terminating: Terminating::watch(client, namespace, clusters.clone(), &mut triggers),
+            clusters,
+            members,
+            pods: follow(
+                watch(client, namespace, ours.clone()),
+                slim_pod,
+                of_label::<Pod>,
+                &mut triggers,
+            ),
+            claims: follow(
+                watch(client, namespace, ours.clone()),
+                |_| (),
+                of_label::<PersistentVolumeClaim>,
+                &mut triggers,
+            ),
+            budgets: follow(
+                watch(client, namespace, ours.clone()),
+                |_| (),
+                of_label::<PodDisruptionBudget>,
+                &mut triggers,
+            ),
+            services: follow(
+                watch(client, namespace, ours),
+                // Only the Service's resource version is used.
+                |service: &mut Service| (service.spec, service.status) = (None, None),
+                of_label::<Service>,
+                &mut triggers,
+            ),
+            operators: namespace.is_none().then(|| {
+                let name = format!("metadata.name={NAMESPACE_LEASE}");
+                follow(
+                    watch::<Lease>(client, None, watcher::Config::default().fields(&name)),
+                    |_| (),
+                    // Renewals are no reason to reconcile.
+                    |_| None,
+                    &mut triggers,
+                )
+            }),
+        };
+        (caches, triggers)
+    }
+
+    /// Waits until every cache has been filled once, except that of the leases: without them every
+    /// namespace is reconciled.
+    pub(crate) async fn filled(&self) {
+        // The writer of a store is dropped only when the process exits.
+        let _ = futures::join!(
+            self.clusters.wait_until_ready(),
+            self.members.wait_until_ready(),
+            self.pods.wait_until_ready(),
+            self.claims.wait_until_ready(),
+            self.budgets.wait_until_ready(),
+            self.services.wait_until_ready(),
+        );
+    }
+}
+
+/// Keeps the parts of a Pod's spec that the observation reads: the node, the containers, and the sizes of
+/// ephemeral volumes. The rest is in the member's object.
+fn slim_pod(pod: &mut Pod) {
+    let slim = |containers: &[Container]| -> Vec<Container> {
+        let slim = containers.iter().map(|container| Container {
+            name: container.name.clone(),
+            image: container.image.clone(),
+            restart_policy: container.restart_policy.clone(),
+            ..Container::default()
+        });
+        slim.collect()
+    };
+    if let Some(spec) = &mut pod.spec {
+        if let Some(volumes) = &mut spec.volumes {
+            volumes.retain(|volume| volume.empty_dir.is_some());
+            volumes.shrink_to_fit();
+        }
+        *spec = PodSpec {
+            node_name: spec.node_name.take(),
+            volumes: spec.volumes.take(),
+            containers: slim(&spec.containers),
+            init_containers: spec.init_containers.as_deref().map(slim),
+            ..PodSpec::default()
+        };
+    }
+}
+
+/// The API of a kind, in one namespace or in all.
+pub(crate) fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
+where
+    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
+{
+    match namespace {
+        Some(namespace) => Api::namespaced(client.clone(), namespace),
+        None => Api::all(client.clone()),
+    }
+}
+
+/// The cluster that an object's label names.
+fn of_label<K: Resource>(object: &K) -> Option<ObjectRef<QuorateCluster>> {
+    let cluster = object.meta().labels.as_ref()?.get(CLUSTER_LABEL)?;
+    let namespace = object.meta().namespace.clone().unwrap_or_default();
+    Some(ObjectRef::new(cluster).within(&namespace))
+}
+
+fn follow<K, F>(
+    events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
+    slim: fn(&mut K),
+    cluster_of: F,
+    triggers: &mut Triggers,
+) -> Store<K>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
+    K::DynamicType: Hash + Eq,
+    F: Fn(&K) -> Option<ObjectRef<QuorateCluster>> + Send + Sync + 'static,
+{
+    let (reader, writer) = reflector::store::<K>();
+    let kind = K::kind(&()).into_owned();
+    let events = events
+        .modify(slim)
+        .default_backoff()
+        .reflect(writer)
+        .touched_objects()
+        .filter_map(move |event| {
+            let cluster = match event {
+                Ok(object) => cluster_of(&object),
+                Err(error) => {
+                    tracing::warn!(kind, %error, "the watch was interrupted");
+                    None
+                }
+            };
+            futures::future::ready(cluster)
+        });
+    triggers.push(events.boxed());
+    reader
+}
+
+/// All objects of a store for which `passes` returns true.
+pub(crate) fn matching<K>(store: &Store<K>, passes: impl Fn(&K) -> bool) -> Vec<Arc<K>>
+where
+    K: Resource<DynamicType = ()> + Clone + 'static,
+    K::DynamicType: Hash + Eq,
+{
+    store
+        .state()
+        .into_iter()
+        .filter(|object| passes(object))
+        .collect()
+}
+
+/// Triggers as a stream of results, which is what the controller's queue takes.
+pub(crate) fn infallible(
+    triggers: Triggers,
+) -> impl Stream<Item = Result<ObjectRef<QuorateCluster>, std::convert::Infallible>> {
+    triggers.map(Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_cached_pod_has_its_sidecars_and_the_size_of_its_memory() {
+        let always = json!([{"name": "second", "restartPolicy": "Always"}]);
+        for sidecars in [
+            json!({"containers": [{"name": "quorate"}, {"name": "second"}]}),
+            json!({"containers": [{"name": "quorate"}], "initContainers": always}),
+        ] {
+            let mut pod = json!({"spec": sidecars});
+            pod["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {"sizeLimit": "1Ki"}}]);
+            let mut pod: Pod = serde_json::from_value(pod).expect("a Pod");
+            slim_pod(&mut pod);
+            let facts = crate::observe::pod_facts::pod_facts(&pod, None, 0);
+            assert_eq!(facts.unready_sidecar.as_deref(), Some("second"));
+            assert_eq!(crate::cluster::volume_size::limit(&pod), Some(1024));
+        }
+    }
+}

@@ -1,0 +1,503 @@
+//! The gRPC client for members: status, member list, membership changes, maintenance.
+//!
+//! Every call has a deadline, and every failure is a value: a member that does not respond is
+//! neither healthy nor lost.
+
+pub(crate) mod credentials;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use api::etcdserverpb::cluster_client::ClusterClient;
+use api::etcdserverpb::kv_client::KvClient;
+use api::etcdserverpb::maintenance_client::MaintenanceClient;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+use tonic::Request;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::member_client::credentials::Credentials;
+
+/// A member that does not respond within this time counts as silent.
+pub(crate) const ASK: Duration = Duration::from_secs(2);
+
+/// A membership call waits until a learner counts as healthy, up to five seconds, and for a commit.
+pub(crate) const CALL: Duration = Duration::from_secs(9);
+
+/// Defragmentation copies the whole database.
+const LONG_CALL: Duration = Duration::from_secs(120);
+
+/// When there are more connections, all are closed, and with them those of deleted members. Two for
+/// every cluster of a large installation.
+const CONNECTIONS_MAX: usize = 2048;
+
+/// Bytes of one response. A tenant chooses the image of its members and with it their responses,
+/// and one operator serves all tenants, so a longer response is an error.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// Members in a list: seven voters, their learners, and members of another cluster that is being
+/// taken over. A longer list is rejected before it is processed.
+const MEMBERS_MAX: usize = 32;
+
+/// Alarms in a list: one of each kind for every member, and some of removed members.
+const ALARMS_MAX: usize = 4 * MEMBERS_MAX;
+
+/// Request metadata that makes a membership call conditional, see docs/membership.md.
+const EXPECTED: &str = "quorate-expected-membership";
+
+/// Response metadata with the reason of an error whose text is etcd's, which clients compare.
+const REASON: &str = "quorate-reason";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{url:?} is not a valid address of a member: {source}")]
+    Address {
+        url: String,
+        source: tonic::transport::Error,
+    },
+    #[error("{what}: no answer within {within:?}")]
+    Silent {
+        what: &'static str,
+        within: Duration,
+    },
+    /// a list that is longer than that of any cluster
+    #[error("{what}: the list has {found} entries, at most {most} are expected")]
+    TooMany {
+        what: &'static str,
+        found: usize,
+        most: usize,
+    },
+    #[error("{what}: {}", words(.status))]
+    Refused {
+        what: &'static str,
+        status: Box<tonic::Status>,
+    },
+}
+
+impl Error {
+    /// Whether the member returned this error. etcd's protocol distinguishes errors by their exact
+    /// texts, which are in the table of `api`.
+    pub(crate) fn is(&self, error: &api::Error) -> bool {
+        matches!(self, Error::Refused { status, .. }
+            if api::Error::from_text(status.message()) == *error)
+    }
+}
+
+/// The error's text, with the reason that a Quorate member adds in metadata.
+fn words(status: &tonic::Status) -> String {
+    let text = match status.message() {
+        "" => status.code().to_string(),
+        text => text.to_owned(),
+    };
+    let reason = status.metadata().get(REASON);
+    match reason.and_then(|reason| reason.to_str().ok()) {
+        Some(reason) => format!("{text}: {reason}"),
+        None => text,
+    }
+}
+
+/// Connections to members, reused by the next reconcile.
+#[derive(Clone, Default)]
+pub(crate) struct Members {
+    channels: Arc<Mutex<HashMap<String, Connection>>>,
+    /// for `https` URLs
+    credentials: Option<Credentials>,
+}
+
+struct Connection {
+    channel: Channel,
+    credentials: Option<Credentials>,
+}
+
+/// The status of one member, from itself.
+#[derive(Debug, Clone)]
+pub(crate) struct MemberStatus {
+    pub status: pb::StatusResponse,
+    /// whether it served a read: linearizable from a voter, serializable from a learner
+    pub served: bool,
+}
+
+/// The member list of the leader, from a linearizable read.
+#[derive(Debug, Clone)]
+pub(crate) struct MemberList {
+    pub header: pb::ResponseHeader,
+    pub members: Vec<pb::Member>,
+    /// the digest that docs/membership.md describes
+    pub digest: String,
+    pub alarms: Vec<pb::AlarmMember>,
+}
+
+impl Members {
+    /// The same connections, for a cluster with these credentials.
+    pub(crate) fn with(&self, credentials: Option<Credentials>) -> Self {
+        Self {
+            channels: Arc::clone(&self.channels),
+            credentials,
+        }
+    }
+
+    pub(crate) fn channel(&self, url: &str) -> Result<Channel, Error> {
+        let credentials = self.credentials.as_ref();
+        let credentials = credentials.filter(|_| url.starts_with("https:"));
+        let mut channels = self.channels.lock();
+        if let Some(known) = channels.get(url) {
+            let same = match (&known.credentials, credentials) {
+                (Some(known), Some(credentials)) => known.is(credentials),
+                (known, credentials) => known.is_none() && credentials.is_none(),
+            };
+            if same {
+                return Ok(known.channel.clone());
+            }
+        }
+        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|source| Error::Address {
+            url: url.to_owned(),
+            source,
+        })?;
+        let endpoint = endpoint.connect_timeout(ASK).tcp_nodelay(true);
+        let channel =
+            match credentials.cloned() {
+                None => endpoint.connect_lazy(),
+                Some(credentials) => endpoint.connect_with_connector_lazy(tower::service_fn(
+                    move |uri: http::Uri| credentials.clone().connect(uri),
+                )),
+            };
+        if channels.len() >= CONNECTIONS_MAX {
+            channels.clear();
+        }
+        let connection = Connection {
+            channel: channel.clone(),
+            credentials: credentials.cloned(),
+        };
+        channels.insert(url.to_owned(), connection);
+        Ok(channel)
+    }
+
+    /// Drops the connection, so that the next call opens a new one.
+    fn forget(&self, url: &str) {
+        self.channels.lock().remove(url);
+    }
+
+    /// Reads a member's status, and a key: linearizable from a voter, serializable from a learner.
+    pub(crate) async fn ask(&self, url: &str) -> Option<MemberStatus> {
+        let status = tokio::time::timeout(ASK, self.status_and_read(url)).await;
+        match status {
+            Ok(Ok(status)) => Some(status),
+            Ok(Err(error)) => {
+                tracing::debug!(url, %error, "the member did not respond");
+                self.forget(url);
+                None
+            }
+            Err(_) => {
+                tracing::debug!(url, "the member did not respond in time");
+                self.forget(url);
+                None
+            }
+        }
+    }
+
+    async fn status_and_read(&self, url: &str) -> Result<MemberStatus, Error> {
+        let channel = self.channel(url)?;
+        let mut client = maintenance(channel.clone());
+        let status = client.status(bounded(pb::StatusRequest {}, ASK));
+        let status = answer("status", ASK, status).await?;
+        let read = pb::RangeRequest {
+            key: bytes::Bytes::from_static(b"quorate-operator"),
+            count_only: true,
+            serializable: status.is_learner,
+            ..pb::RangeRequest::default()
+        };
+        // Half of the time: without a quorum the read gets no response, and the status has to count
+        // all the same.
+        let mut client = kv(channel);
+        let read = client.range(bounded(read, ASK / 2));
+        let served = match answer("read", ASK / 2, read).await {
+            Ok(_) => true,
+            // A user or a role was changed during the read.
+            Err(error) => error.is(&api::Error::AuthOldRevision),
+        };
+        Ok(MemberStatus { status, served })
+    }
+
+    /// The member list and the alarms; `None`: they could not be read.
+    pub(crate) async fn member_list(&self, url: &str) -> Option<MemberList> {
+        match tokio::time::timeout(ASK, self.member_list_of(url)).await {
+            Ok(Ok(member_list)) => Some(member_list),
+            Ok(Err(error)) => {
+                tracing::debug!(url, %error, "the membership cannot be read");
+                None
+            }
+            Err(_) => None,
+        }
+    }
+
+    async fn member_list_of(&self, url: &str) -> Result<MemberList, Error> {
+        let channel = self.channel(url)?;
+        let mut client = cluster(channel.clone());
+        let list = client.member_list(bounded(pb::MemberListRequest { linearizable: true }, ASK));
+        let list = answer("member list", ASK, list).await?;
+        few("member list", list.members.len(), MEMBERS_MAX)?;
+        let mut client = maintenance(channel);
+        let alarms = client.alarm(bounded(pb::AlarmRequest::default(), ASK));
+        let alarms = answer("alarms", ASK, alarms).await?;
+        few("alarms", alarms.alarms.len(), ALARMS_MAX)?;
+        Ok(MemberList {
+            header: list.header.unwrap_or_default(),
+            digest: digest(&list.members),
+            members: list.members,
+            alarms: alarms.alarms,
+        })
+    }
+
+    /// Whether the store is compacted beyond this revision.
+    pub(crate) async fn is_compacted(&self, url: &str, revision: i64) -> bool {
+        let Ok(channel) = self.channel(url) else {
+            return false;
+        };
+        let read = pb::RangeRequest {
+            key: bytes::Bytes::from_static(b"quorate-operator"),
+            count_only: true,
+            serializable: true,
+            revision,
+            ..pb::RangeRequest::default()
+        };
+        let mut client = kv(channel);
+        let read = client.range(bounded(read, ASK));
+        answer("read", ASK, read)
+            .await
+            .is_err_and(|error| error.is(&api::Error::Compacted))
+    }
+
+    pub(crate) async fn add_learner(
+        &self,
+        url: &str,
+        peer_url: &str,
+        expected: &str,
+    ) -> Result<(), Error> {
+        let request = pb::MemberAddRequest {
+            peer_urls: vec![peer_url.to_owned()],
+            is_learner: true,
+        };
+        let mut client = cluster(self.channel(url)?);
+        let call = client.member_add(conditional(request, expected));
+        answer("member add", CALL, call).await.map(drop)
+    }
+
+    pub(crate) async fn promote(&self, url: &str, id: u64, expected: &str) -> Result<(), Error> {
+        let mut client = cluster(self.channel(url)?);
+        let call = client.member_promote(conditional(pb::MemberPromoteRequest { id }, expected));
+        answer("member promote", CALL, call).await.map(drop)
+    }
+
+    /// Replaces the peer URL of a member.
+    pub(crate) async fn update(
+        &self,
+        url: &str,
+        id: u64,
+        peer_url: &str,
+        expected: &str,
+    ) -> Result<(), Error> {
+        let request = pb::MemberUpdateRequest {
+            id,
+            peer_urls: vec![peer_url.to_owned()],
+        };
+        let mut client = cluster(self.channel(url)?);
+        let call = client.member_update(conditional(request, expected));
+        answer("member update", CALL, call).await.map(drop)
+    }
+
+    pub(crate) async fn remove(&self, url: &str, id: u64, expected: &str) -> Result<(), Error> {
+        let mut client = cluster(self.channel(url)?);
+        let call = client.member_remove(conditional(pb::MemberRemoveRequest { id }, expected));
+        answer("member remove", CALL, call).await.map(drop)
+    }
+
+    /// To be called on the leader.
+    pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), Error> {
+        let mut client = maintenance(self.channel(url)?);
+        let call = client.move_leader(bounded(pb::MoveLeaderRequest { target_id: to }, CALL));
+        answer("move leader", CALL, call).await.map(drop)
+    }
+
+    /// Compacts, and waits until the space is free within the database file.
+    pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), Error> {
+        let request = pb::CompactionRequest {
+            revision,
+            physical: true,
+        };
+        let mut client = kv(self.channel(url)?);
+        let call = client.compact(bounded(request, LONG_CALL));
+        match answer("compact", LONG_CALL, call).await {
+            // Another client has compacted to this revision.
+            Err(error) if error.is(&api::Error::Compacted) => Ok(()),
+            done => done.map(drop),
+        }
+    }
+
+    pub(crate) async fn defragment(&self, url: &str) -> Result<(), Error> {
+        let mut client = maintenance(self.channel(url)?);
+        let call = client.defragment(bounded(pb::DefragmentRequest {}, LONG_CALL));
+        answer("defragment", LONG_CALL, call).await.map(drop)
+    }
+
+    pub(crate) async fn disarm(
+        &self,
+        url: &str,
+        member: u64,
+        alarm: pb::AlarmType,
+    ) -> Result<(), Error> {
+        let request = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Deactivate.into(),
+            member_id: member,
+            alarm: alarm.into(),
+        };
+        let mut client = maintenance(self.channel(url)?);
+        let call = client.alarm(bounded(request, CALL));
+        answer("disarm", CALL, call).await.map(drop)
+    }
+}
+
+/// Waits for the whole response: gRPC's deadline ends with its first byte.
+pub(crate) async fn answer<T>(
+    what: &'static str,
+    within: Duration,
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T, Error> {
+    match tokio::time::timeout(within, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(refused(what)(status)),
+        Err(_) => Err(Error::Silent { what, within }),
+    }
+}
+
+fn few(what: &'static str, found: usize, most: usize) -> Result<(), Error> {
+    if found <= most {
+        Ok(())
+    } else {
+        Err(Error::TooMany { what, found, most })
+    }
+}
+
+fn cluster(channel: Channel) -> ClusterClient<Channel> {
+    ClusterClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+fn kv(channel: Channel) -> KvClient<Channel> {
+    KvClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
+    MaintenanceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+fn refused(what: &'static str) -> impl FnOnce(tonic::Status) -> Error {
+    move |status| Error::Refused {
+        what,
+        status: Box::new(status),
+    }
+}
+
+fn bounded<T>(message: T, at_most: Duration) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(at_most);
+    request
+}
+
+fn conditional<T>(message: T, expected: &str) -> Request<T> {
+    let mut request = bounded(message, CALL);
+    if let Ok(value) = expected.parse() {
+        request.metadata_mut().insert(EXPECTED, value);
+    }
+    request
+}
+
+/// The digest of a member list, as described in docs/membership.md.
+fn digest(members: &[pb::Member]) -> String {
+    let mut lines: Vec<String> = members
+        .iter()
+        .map(|member| {
+            let role = if member.is_learner {
+                "learner"
+            } else {
+                "voter"
+            };
+            let mut urls = member.peer_urls.clone();
+            urls.sort_unstable();
+            format!("{:016x} {role} {}\n", member.id, urls.join(","))
+        })
+        .collect();
+    lines.sort_unstable();
+    let hash = Sha256::digest(lines.concat());
+    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::grpc_server;
+
+    #[test]
+    fn the_digest_is_that_of_the_document() {
+        let member = |id, is_learner, urls: &[&str]| pb::Member {
+            id,
+            peer_urls: urls.iter().map(|url| (*url).to_owned()).collect(),
+            is_learner,
+            ..pb::Member::default()
+        };
+        let members = [
+            member(
+                0x8211_f1d0_f64f_3269,
+                false,
+                &["http://a.example:2380", "http://10.0.0.1:2380"],
+            ),
+            member(0xa1, true, &["http://10.0.0.2:2380"]),
+        ];
+        assert_eq!(digest(&members), "cdd48d4524601b8a");
+    }
+
+    /// etcd's text is only that a learner is not in sync, and not that its disk is full.
+    #[test]
+    fn a_refusal_has_the_reason_that_the_member_gives() {
+        let text = "etcdserver: can only promote a learner member which is in sync with leader";
+        let mut status = tonic::Status::failed_precondition(text);
+        let refused = |status: &tonic::Status| refused("member promote")(status.clone());
+        assert_eq!(
+            refused(&status).to_string(),
+            format!("member promote: {text}")
+        );
+        let reason =
+            "the learner has entries up to 7 of 9 and cannot catch up: it is not connected";
+        let value = reason.parse().expect("printable ASCII");
+        status.metadata_mut().insert(REASON, value);
+        let error = refused(&status);
+        assert_eq!(
+            error.to_string(),
+            format!("member promote: {text}: {reason}")
+        );
+        assert!(error.is(&api::Error::LearnerNotReady));
+    }
+
+    #[tokio::test]
+    async fn a_list_that_no_cluster_can_have_is_refused_before_it_is_worked_on() {
+        let list = |members: u64| {
+            let member = |id| pb::Member {
+                id,
+                ..pb::Member::default()
+            };
+            let list = pb::MemberListResponse {
+                header: None,
+                members: (1..=members).map(member).collect(),
+            };
+            prost::Message::encode_to_vec(&list)
+        };
+        let error = async |members| {
+            let url = grpc_server(Ok(list(members))).await;
+            let member_list = Members::default().member_list_of(&url).await;
+            member_list.expect_err("no cluster is so large")
+        };
+        assert!(matches!(error(33).await, Error::TooMany { found: 33, .. }));
+        // As many as fit into a message of the usual size: the message is rejected unread.
+        assert!(matches!(error(700_000).await, Error::Refused { .. }));
+    }
+}

@@ -1,0 +1,251 @@
+//! Whether a node is left on which a bound volume can be used: a local disk is lost with its node,
+//! a zone's disk cannot be used when the zone has no node.
+//!
+//! ```text
+//! Pod is unschedulable, its claim is bound ─▶ node affinity of the volume ─▶ does any node match?
+//! ```
+//!
+//! Nodes and volumes are not watched: they change often and rarely matter here. They are read when
+//! a Pod is unschedulable, with a selector and a limit of one node.
+
+use k8s_openapi::api::core::v1::{
+    Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod,
+};
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt as _};
+
+use crate::cluster::objects::{ClusterObjects, Nodes};
+use crate::cluster::responses::MemberResponses;
+use crate::execute::answer;
+
+/// Bound claims of members that do not respond and whose Pods are unschedulable.
+pub(crate) fn in_question<'a>(
+    objects: &'a ClusterObjects,
+    responses: &'a MemberResponses,
+) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
+    objects.members.iter().filter_map(|member| {
+        let name = member.name_any();
+        let claim = objects.claim(&name)?;
+        let asked_for = !responses.by_member.contains_key(&name)
+            && objects.pod(&name).is_some_and(|pod| finds_no_node(pod))
+            && volume_name(claim).is_some();
+        asked_for.then_some(claim.as_ref())
+    })
+}
+
+fn finds_no_node(pod: &Pod) -> bool {
+    let placed = pod
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.node_name.is_some());
+    let refused = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten())
+        .any(|condition| condition.type_ == "PodScheduled" && condition.status == "False");
+    refused && !placed && pod.metadata.deletion_timestamp.is_none()
+}
+
+/// The volume that a claim is bound to.
+fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let bound = claim
+        .status
+        .as_ref()
+        .is_some_and(|status| status.phase.as_deref() == Some("Bound"));
+    let name = claim.spec.as_ref()?.volume_name.as_deref()?;
+    (bound && claim.metadata.deletion_timestamp.is_none() && !name.is_empty()).then_some(name)
+}
+
+/// Reads whether there are nodes for the volume of a claim.
+pub(crate) async fn nodes(client: &Client, claim: &PersistentVolumeClaim) -> Nodes {
+    match look(client, claim).await {
+        Ok(nodes) => nodes,
+        Err(error) => {
+            tracing::warn!(
+                claim = claim.name_any(),
+                error = answer(&error),
+                "cannot read the nodes of the volume"
+            );
+            Nodes::Unread
+        }
+    }
+}
+
+async fn look(client: &Client, claim: &PersistentVolumeClaim) -> Result<Nodes, kube::Error> {
+    let Some(name) = volume_name(claim) else {
+        return Ok(Nodes::Some);
+    };
+    let volumes: Api<PersistentVolume> = Api::all(client.clone());
+    let volume = volumes.get(name).await?;
+    let affinity = volume.spec.and_then(|spec| spec.node_affinity);
+    let Some(required) = affinity.and_then(|affinity| affinity.required) else {
+        return Ok(Nodes::Some);
+    };
+    let nodes: Api<Node> = Api::all(client.clone());
+    for term in &required.node_selector_terms {
+        let Some((labels, fields)) = selectors(term) else {
+            continue;
+        };
+        let one = ListParams::default()
+            .labels(&labels)
+            .fields(&fields)
+            .limit(1);
+        if !nodes.list_metadata(&one).await?.items.is_empty() {
+            return Ok(Nodes::Some);
+        }
+    }
+    let terms = required.node_selector_terms.iter();
+    let places: Vec<String> = terms
+        .filter(|term| outlives_nodes(term))
+        .map(place)
+        .collect();
+    Ok(if places.is_empty() {
+        Nodes::None
+    } else {
+        Nodes::NoneNow(places.join(" or "))
+    })
+}
+
+/// A term of zones and regions in words, such as `zone b`.
+fn place(term: &NodeSelectorTerm) -> String {
+    let parts = term.match_expressions.iter().flatten().map(|wanted| {
+        let kind = wanted.key.rsplit('/').next().unwrap_or_default();
+        match wanted.operator.as_str() {
+            "In" => format!("{kind} {}", values(wanted)),
+            _ => format!("a suitable {kind}"),
+        }
+    });
+    parts.collect::<Vec<_>>().join(" and ")
+}
+
+/// Whether a volume with this term belongs to a zone or a region. The providers' labels differ, but
+/// end with the same word (`topology.kubernetes.io/zone`, `topology.ebs.csi.aws.com/zone`). The data
+/// of such a volume still exist while there is no node, as after a node pool was scaled to zero.
+fn outlives_nodes(term: &NodeSelectorTerm) -> bool {
+    let wide = |wanted: &NodeSelectorRequirement| {
+        let key = wanted.key.rsplit('/').next();
+        matches!(key, Some("zone" | "region"))
+    };
+    let fields = term.match_fields.iter().flatten().count();
+    let mut labels = term.match_expressions.iter().flatten().peekable();
+    fields == 0 && labels.peek().is_some() && labels.all(wide)
+}
+
+/// Label and field selectors that match every node that the term matches; `None` for an empty term,
+/// which matches no node. Label selectors have no greater or less: they become "has the label".
+fn selectors(term: &NodeSelectorTerm) -> Option<(String, String)> {
+    let labels: Vec<String> = term
+        .match_expressions
+        .iter()
+        .flatten()
+        .map(|wanted| {
+            let key = &wanted.key;
+            match wanted.operator.as_str() {
+                "In" => format!("{key} in ({})", values(wanted)),
+                "NotIn" => format!("{key} notin ({})", values(wanted)),
+                "DoesNotExist" => format!("!{key}"),
+                _ => key.clone(),
+            }
+        })
+        .collect();
+    // The only field is the name, with one value.
+    let fields: Vec<String> = term
+        .match_fields
+        .iter()
+        .flatten()
+        .map(|wanted| {
+            let equals = if wanted.operator == "NotIn" {
+                "!="
+            } else {
+                "="
+            };
+            format!("{}{equals}{}", wanted.key, values(wanted))
+        })
+        .collect();
+    (!labels.is_empty() || !fields.is_empty()).then(|| (labels.join(","), fields.join(",")))
+}
+
+fn values(wanted: &NodeSelectorRequirement) -> String {
+    wanted
+        .values
+        .iter()
+        .flatten()
+        .cloned()
+        .collect::<Vec<_>>()
+        .join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn of(term: Value) -> Option<(String, String)> {
+        selectors(&serde_json::from_value(term).expect("a term"))
+    }
+
+    fn pair(labels: &str, fields: &str) -> Option<(String, String)> {
+        Some((labels.to_owned(), fields.to_owned()))
+    }
+
+    #[test]
+    fn the_selectors_of_a_term_match_every_node_that_it_matches() {
+        let expressions = json!({"matchExpressions": [
+            {"key": "topology.kubernetes.io/zone", "operator": "In", "values": ["a", "b"]},
+            {"key": "spot", "operator": "NotIn", "values": ["true"]},
+            {"key": "disk", "operator": "Exists"},
+            {"key": "old", "operator": "DoesNotExist"},
+            {"key": "generation", "operator": "Gt", "values": ["3"]},
+        ]});
+        assert_eq!(
+            of(expressions),
+            pair(
+                "topology.kubernetes.io/zone in (a,b),spot notin (true),disk,!old,generation",
+                ""
+            )
+        );
+        let names =
+            json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]});
+        assert_eq!(of(names), pair("", "metadata.name=n1"));
+        let not = json!({"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["n1"]}]});
+        assert_eq!(of(not), pair("", "metadata.name!=n1"));
+        assert_eq!(of(json!({})), None);
+    }
+
+    #[test]
+    fn a_zones_volume_outlives_nodes_and_that_of_a_node_does_not() {
+        let outlives = |keys: &[&str]| {
+            let wanted = keys
+                .iter()
+                .map(|key| json!({"key": key, "operator": "In", "values": ["a"]}));
+            let term = json!({"matchExpressions": wanted.collect::<Vec<_>>()});
+            outlives_nodes(&serde_json::from_value(term).expect("a term"))
+        };
+        assert!(outlives(&["topology.kubernetes.io/zone"]));
+        assert!(outlives(&[
+            "topology.kubernetes.io/region",
+            "topology.ebs.csi.aws.com/zone"
+        ]));
+        assert!(!outlives(&["kubernetes.io/hostname"]));
+        assert!(!outlives(&[
+            "topology.kubernetes.io/zone",
+            "topology.topolvm.io/node"
+        ]));
+        assert!(!outlives(&[]));
+    }
+
+    #[test]
+    fn nodes_are_read_only_for_an_unschedulable_pod() {
+        let pod = |spec: Value, status: Value| -> Pod {
+            serde_json::from_value(json!({"metadata": {}, "spec": spec, "status": status}))
+                .expect("a Pod")
+        };
+        let refused = json!({"conditions": [{"type": "PodScheduled", "status": "False"}]});
+        let placed = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
+        let spec = |node: Option<&str>| json!({"containers": [], "nodeName": node});
+        assert!(finds_no_node(&pod(spec(None), refused.clone())));
+        assert!(!finds_no_node(&pod(spec(Some("n1")), refused)));
+        assert!(!finds_no_node(&pod(spec(None), placed)));
+        assert!(!finds_no_node(&pod(spec(None), json!({}))));
+    }
+}
