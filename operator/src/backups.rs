@@ -14,47 +14,39 @@
 mod backup;
 mod check;
 mod cron;
+mod findings;
 mod plan;
 mod record;
 pub(crate) mod restore;
 mod retention;
 mod schedule;
-pub(crate) mod task;
+mod shared;
+mod silences;
+mod state;
+mod task;
 
 use std::convert::Infallible;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::{
-    Condition, ConditionStatus, ConditionType, QuorateBackup, QuorateBackupSchedule,
-    QuorateCluster, Reason, Time,
-};
+use crd::{QuorateBackup, QuorateBackupSchedule, Reason};
 use futures::future::{BoxFuture, ready};
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
-use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
 use kube::runtime::controller::{self, Action, Config, applier};
-use kube::runtime::events::{Event, EventType};
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
-use kube::{Api, Resource, ResourceExt as _};
-use serde::de::DeserializeOwned;
 
-use crate::cluster::objects::ClusterObjects;
+use self::shared::{Backups, Kind, POLL, RETRY};
+use self::silences::Silences;
 use crate::context::{Context, NamespaceLimits};
+use crate::intervals::AT_REST;
 use crate::isolation::Fault;
 use crate::kubernetes::namespaces::Terminating;
+use crate::kubernetes::requests::answer;
 use crate::kubernetes::unreadable;
-use crate::reconcile::AT_REST;
 use crate::status::faults;
-
-/// Time between two reconciles while a Pod is expected to change.
-const POLL: Duration = Duration::from_secs(1);
-
-/// Time until the next reconcile after an error, and while a user has to act.
-const RETRY: Duration = Duration::from_secs(5);
 
 /// A reconcile that takes longer is abandoned and repeated.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,32 +54,8 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Objects of one kind and namespace that are reconciled at the same time.
 const CONCURRENCY: usize = 16;
 
-/// The API server accepts Events with 1024 bytes of text. Longer messages are cut.
-const MESSAGE_BYTES_MAX: usize = 1000;
-
-/// The two kinds.
-trait Kind:
-    Resource<Scope = NamespaceResourceScope, DynamicType = ()>
-    + Clone
-    + Debug
-    + DeserializeOwned
-    + Send
-    + Sync
-    + 'static
-{
-}
-impl Kind for QuorateBackup {}
-impl Kind for QuorateBackupSchedule {}
-
 /// Returns the time until the next reconcile, or `None` to wait for a change.
 type Reconcile<K> = for<'a> fn(&'a Backups, &'a K) -> BoxFuture<'a, kube::Result<Option<Duration>>>;
-
-/// The state that both controllers share.
-struct Backups {
-    context: Arc<Context>,
-    backups: Store<QuorateBackup>,
-    silences: task::Silences,
-}
 
 /// Reconciles both kinds in one namespace, or in all.
 pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
@@ -111,7 +79,7 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     let shared = Arc::new(Backups {
         context,
         backups: backups.clone(),
-        silences: task::Silences::default(),
+        silences: Silences::default(),
     });
     let metrics = &shared.context.http_state.metrics.schedules;
     futures::join!(
@@ -159,7 +127,8 @@ fn watch<K: Kind>(context: &Context, namespace: Option<&str>) -> (Store<K>, BoxS
     (store, changes.boxed())
 }
 
-/// The backups whose finalizer must be removed before the operator loses its Role; see namespaces.rs.
+/// The backups whose finalizer must be removed before the operator loses its Role; see
+/// `kubernetes/namespaces.rs`.
 fn in_terminating_namespaces(
     terminating: Terminating,
     backups: Store<QuorateBackup>,
@@ -222,7 +191,7 @@ async fn control<K: Kind>(
                 Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {
                     return Ok(Action::requeue(POLL));
                 }
-                Ok(Err(error)) => crate::execute::answer(&error),
+                Ok(Err(error)) => answer(&error),
                 Err(failure) => {
                     if let Some(fault) = &failure.fault {
                         fail(&object, fault.reason());
@@ -254,124 +223,4 @@ async fn control<K: Kind>(
         ready(())
     })
     .await;
-}
-
-impl Backups {
-    /// The API of a kind in the namespace of an object.
-    fn api<K>(&self, neighbor: &impl Kind) -> Api<K>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
-    {
-        Api::namespaced(
-            self.context.client.clone(),
-            &neighbor.namespace().unwrap_or_default(),
-        )
-    }
-
-    /// A cluster in the namespace of an object, and whether all its members accept TLS.
-    fn cluster(&self, neighbor: &impl Kind, name: &str) -> Option<(Arc<QuorateCluster>, bool)> {
-        let key = ObjectRef::new(name).within(&neighbor.namespace()?);
-        let objects = ClusterObjects::cached(&self.context.caches, &key)?;
-        Some((Arc::clone(&objects.cluster), objects.keeps_tls()))
-    }
-
-    /// Publishes an Event if the reason differs from that in the previous conditions.
-    async fn publish(&self, object: &impl Kind, previous: &[Condition], state: &State) {
-        let reason = state.reason.as_str();
-        if previous.iter().any(|condition| condition.reason == reason) {
-            return;
-        }
-        let about = object.object_ref(&());
-        tracing::info!(
-            kind = about.kind,
-            namespace = about.namespace,
-            name = about.name,
-            reason,
-            "{}",
-            state.message
-        );
-        let event = Event {
-            type_: if state.is_failure() {
-                EventType::Warning
-            } else {
-                EventType::Normal
-            },
-            reason: reason.to_owned(),
-            note: Some(state.message.clone()),
-            action: "Backup".to_owned(),
-            secondary: None,
-        };
-        if let Err(error) = self.context.recorder.publish(&event, &about).await {
-            tracing::warn!(%error, "cannot store an Event");
-        }
-    }
-}
-
-/// The reason and the message of the condition `Ready`.
-#[derive(Debug, Clone, PartialEq)]
-struct State {
-    reason: Reason,
-    message: String,
-}
-
-impl State {
-    fn new(reason: Reason, message: impl Into<String>) -> Self {
-        let mut message: String = message.into();
-        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
-        Self { reason, message }
-    }
-
-    /// A suspended schedule is as its spec requests, and so is that of a hibernated cluster.
-    fn is_ready(&self) -> bool {
-        matches!(
-            self.reason,
-            Reason::BackupCompleted | Reason::Suspended | Reason::Hibernated
-        )
-    }
-
-    fn is_failure(&self) -> bool {
-        !self.is_ready() && !matches!(self.reason, Reason::BackupPending | Reason::BackupRunning)
-    }
-
-    fn write(&self, conditions: &mut Vec<Condition>, generation: Option<i64>) {
-        for (kind, holds) in [
-            (ConditionType::Ready, self.is_ready()),
-            (ConditionType::Stalled, self.is_failure()),
-        ] {
-            let status = if holds {
-                ConditionStatus::True
-            } else {
-                ConditionStatus::False
-            };
-            let now = Time(Timestamp::now());
-            crd::set_condition(
-                conditions,
-                crd::condition(kind, status, self.reason, &self.message, generation, &now),
-            );
-        }
-    }
-}
-
-fn is_available(cluster: &QuorateCluster) -> bool {
-    let mut status = cluster.status.iter();
-    status.any(|status| crd::is_true(&status.conditions, ConditionType::Available))
-}
-
-/// Not while the operator delays or refuses the hibernation, and the members still serve.
-fn is_hibernated(cluster: &QuorateCluster) -> bool {
-    cluster.spec.replicas == 0 && !is_available(cluster)
-}
-
-fn created(object: &impl Resource) -> Timestamp {
-    object
-        .creation_timestamp()
-        .map(|time| time.0)
-        .unwrap_or_default()
-}
-
-/// Whether more than `limit` has passed. A limit that cannot be parsed never passes.
-fn has_passed(limit: &crd::DurationText, since: Timestamp, now: Timestamp) -> bool {
-    limit
-        .as_ms()
-        .is_ok_and(|ms| now.duration_since(since).as_millis() > i128::from(ms))
 }

@@ -1,6 +1,7 @@
 //! The values that the steps of a reconcile pass to each other: what was read of one cluster, what
 //! is recorded in its status, and the plan.
 
+pub(crate) mod accounts;
 pub(crate) mod memory;
 pub(crate) mod objects;
 pub(crate) mod reconciliation;

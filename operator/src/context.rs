@@ -1,27 +1,32 @@
 //! The state that the reconciles of all clusters share, and what is kept of each cluster.
 
+pub(crate) mod auth_cache;
+pub(crate) mod certificate_cache;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use crd::QuorateCluster;
+use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::Client;
 use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
+use kube::{Api, Client, Resource};
 use manifests::Settings;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::auth_cache::AuthCache;
+use self::certificate_cache::Certificates;
 use crate::cluster::memory::Memory;
 use crate::cluster::objects::Nodes;
-use crate::ensure::auth::AuthCache;
-use crate::ensure::certificates::Certificates;
-use crate::execute;
+use crate::error::NetworkPolicyFailure;
 use crate::http::HttpState;
 use crate::isolation::Isolation;
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::lease::{Leadership, OwnOperators};
+use crate::kubernetes::requests::MANAGER;
 use crate::member_client::Members;
 
 /// The state that all reconciles share.
@@ -50,7 +55,7 @@ impl Context {
         concurrency: u16,
     ) -> Self {
         Self {
-            recorder: Recorder::new(client.clone(), execute::MANAGER.into()),
+            recorder: Recorder::new(client.clone(), MANAGER.into()),
             own_operators: caches.operators.clone().map(OwnOperators::new),
             client,
             caches,
@@ -78,6 +83,39 @@ impl Context {
     }
 }
 
+/// The context, narrowed to one cluster. Each step of a reconcile takes it as its first argument.
+pub(crate) struct Scope<'a> {
+    pub context: &'a Context,
+    pub key: ObjectRef<QuorateCluster>,
+}
+
+impl Scope<'_> {
+    pub(crate) fn namespace(&self) -> &str {
+        self.key.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// The API of a kind in the cluster's namespace.
+    pub(crate) fn api<K>(&self) -> Api<K>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    {
+        Api::namespaced(self.context.client.clone(), self.namespace())
+    }
+
+    pub(crate) fn with_cache<T>(&self, change: impl FnOnce(&mut ClusterCache) -> T) -> T {
+        self.context.with_cache(&self.key, change)
+    }
+
+    /// The client for the members, with the operator's certificate if the cluster uses TLS.
+    pub(crate) fn members(&self) -> Members {
+        let credentials = self.with_cache(|cache| {
+            let certificates = cache.certificates.as_ref();
+            certificates.map(|certificates| certificates.credentials.clone())
+        });
+        self.context.members.with(credentials)
+    }
+}
+
 /// The state of one cluster that is kept between reconciles. Its loss costs only time.
 #[derive(Default)]
 pub(crate) struct ClusterCache {
@@ -89,7 +127,7 @@ pub(crate) struct ClusterCache {
     /// whether the NetworkPolicy is enabled, its manifest, and when it is applied again
     pub network_policy: Option<(bool, NetworkPolicy, Instant)>,
     /// why the NetworkPolicy could not be applied the last time
-    pub network_policy_failure: Option<crate::ensure::network_policy::Failure>,
+    pub network_policy_failure: Option<NetworkPolicyFailure>,
     /// for a cluster with TLS
     pub certificates: Option<Certificates>,
     pub auth: AuthCache,

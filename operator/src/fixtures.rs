@@ -24,12 +24,13 @@ use crate::cluster::memory::Memory;
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::reconciliation::Reconciliation;
 use crate::cluster::responses::{MemberResponses, peer_url};
-use crate::context::Context;
+use crate::context::{Context, Scope};
 use crate::kubernetes::caches::Caches;
 use crate::kubernetes::lease::Leadership;
 use crate::member_client::{MemberList, MemberStatus};
-use crate::reconcile::{self, Reconciler};
-use crate::status::{cluster_status, member_status};
+use crate::plan::checked_plan;
+use crate::status::cluster::cluster_status;
+use crate::status::member::member_status;
 
 /// A request to the API server.
 #[derive(Debug, Clone)]
@@ -168,10 +169,10 @@ pub(crate) fn context(client: Client) -> Context {
     )
 }
 
-/// Reconciles the cluster of [`Fixture`].
-pub(crate) fn reconciler(context: &Context) -> Reconciler<'_> {
+/// The scope of the cluster of [`Fixture`].
+pub(crate) fn scope(context: &Context) -> Scope<'_> {
     let key = ObjectRef::new("a").within("n");
-    Reconciler { context, key }
+    Scope { context, key }
 }
 
 /// Objects of the cluster `a` with one member `a-0`.
@@ -320,7 +321,7 @@ impl Fixture {
     pub(crate) fn plan(&mut self, responses: MemberResponses, now_ms: u64) -> Reconciliation {
         let (objects, template) = (self.objects.clone(), HostTemplate::default());
         let (observed, plan) =
-            reconcile::plan(&objects, &responses, &mut self.memory, &template, now_ms)
+            checked_plan(&objects, &responses, &mut self.memory, &template, now_ms)
                 .expect("its records are valid, and its plan is safe");
         Reconciliation {
             objects,

@@ -4,7 +4,7 @@
 //! controller ─▶ Isolation::run ─▶ executor.rs ─▶ the reconcile
 //!                    │ Fault
 //!                    ▼
-//!                report.rs: conditions and an Event; releases an object that is being deleted
+//!                status/faults.rs: conditions and an Event; releases an object that is being deleted
 //! ```
 //!
 //! A reconcile must hold no lock that other objects need while it computes, because one that loops
@@ -21,7 +21,9 @@ use kube::{Resource, ResourceExt as _};
 use parking_lot::Mutex;
 
 use self::executor::{Executor, Loop};
-use crate::runtime::controller::{BACKOFF_MAX, backoff};
+use crate::intervals::{BACKOFF_MAX, backoff};
+use crate::kubernetes::requests::answer;
+use crate::kubernetes::unreadable::{self, Unreadable};
 
 /// Endless loops in one namespace, each of which keeps a thread. At this number no object of the
 /// namespace is reconciled, so that threads remain for the other namespaces.
@@ -48,8 +50,8 @@ pub(crate) enum Fault {
         "the reconcile of this object did not end within {0:?}; check that the API server and its webhooks respond"
     )]
     Timeout(Duration),
-    #[error("the operator cannot read {0}; correct this value, or delete that object")]
-    Unreadable(String),
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
     #[error("the API server rejects a write of the operator as invalid: {0}")]
     Rejected(String),
 }
@@ -59,7 +61,7 @@ impl Fault {
     pub(crate) fn of_request(error: &kube::Error) -> Option<Self> {
         match error {
             kube::Error::Api(status) if matches!(status.code, 400 | 413 | 422) => {
-                Some(Self::Rejected(crate::execute::answer(error)))
+                Some(Self::Rejected(answer(error)))
             }
             _ => None,
         }
@@ -126,8 +128,8 @@ impl Isolation {
         }
         let result = if self.loops_in(&namespace) >= LOOPS_MAX {
             Err(Fault::TooManyLoops)
-        } else if let Err(fault) = crate::kubernetes::unreadable::check(object) {
-            Err(fault)
+        } else if let Err(error) = unreadable::check(object) {
+            Err(error.into())
         } else {
             self.executor.run(limit, reconcile).await.flatten()
         };

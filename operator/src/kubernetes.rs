@@ -6,4 +6,5 @@ pub(crate) mod managed_fields;
 pub(crate) mod namespaces;
 pub(crate) mod ownership;
 pub(crate) mod pod_user;
+pub(crate) mod requests;
 pub(crate) mod unreadable;

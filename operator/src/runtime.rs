@@ -4,7 +4,7 @@
 //! Each of several watched namespaces has its own lease, caches and controller, so that one that is
 //! deleted, or managed by another operator, does not affect the others.
 
-pub(crate) mod controller;
+mod controller;
 pub(crate) mod helm_test;
 
 use std::sync::Arc;
@@ -15,13 +15,14 @@ use futures::FutureExt as _;
 use kube::Client;
 use manifests::{HostTemplate, PodUser, Settings};
 
+use crate::QUORATE_VERSION;
+use crate::backups;
 use crate::context::Context;
 use crate::flags::Flags;
-use crate::http::HttpState;
+use crate::http::{self, HttpState};
 use crate::kubernetes::caches::Caches;
-use crate::kubernetes::lease::Leadership;
-use crate::kubernetes::{lease, managed_fields};
-use crate::{QUORATE_VERSION, backups, http};
+use crate::kubernetes::lease::{self, Leadership};
+use crate::kubernetes::managed_fields;
 
 /// Runs the operator until `ended` returns the name of a signal.
 ///

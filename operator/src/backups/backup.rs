@@ -24,12 +24,15 @@ use kube::api::{ListParams, Patch};
 use manifests::backup::{Task, check_pod, delete_pod, save_pod, source};
 use serde_json::json;
 
+use super::findings::findings;
 use super::plan::started;
 use super::record::{self, Origin, Record};
-use super::task::{self, creation_message, posting};
-use super::{Backups, POLL, RETRY, State, check, created, has_passed, is_available, is_hibernated};
-use crate::execute::{merging, set_finalizer};
+use super::shared::{Backups, POLL, RETRY};
+use super::state::{State, created, has_passed, is_available, is_hibernated};
+use super::task::{self, creation_message};
 use crate::kubernetes::caches::matching;
+use crate::kubernetes::requests::{merging, posting, set_finalizer};
+use crate::observe::backup_pods;
 
 /// A deletion that has failed is repeated after this time. One that takes longer is reported.
 const DELETION_RETRY: SignedDuration = SignedDuration::from_mins(5);
@@ -67,8 +70,8 @@ pub(super) async fn reconcile(
         (BackupPhase::Completed | BackupPhase::Failed, _) => {
             // The Pod would keep its scratch volume, and protect the claim of the store.
             for task in [Task::Save, Task::Check] {
-                if let Some(pod) = shared.pod(backup, task).await? {
-                    shared.delete_pod(backup, &pod).await?;
+                if let Some(pod) = task::own_pod(shared, backup, task).await? {
+                    task::delete_pod(shared, backup, &pod).await?;
                 }
             }
             let reason = match status.phase {
@@ -179,21 +182,23 @@ async fn follow(
         source(cluster, &backup.spec.store, backup.schedule())
             .is_some_and(|now| now.directory == recorded.directory)
     });
-    let pod = shared.pod(backup, Task::Save).await?;
+    let pod = task::own_pod(shared, backup, Task::Save).await?;
     let is_evicted = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
     let running = |message| State::new(Reason::BackupRunning, message);
-    Ok(match (pod.as_ref().and_then(task::result), &pod, cluster) {
+    let result = pod.as_ref().and_then(backup_pods::result);
+    Ok(match (result, &pod, cluster) {
         (Some(Ok(manifest)), ..) => completed(backup, &manifest, status),
         // A Pod that has received its snapshot does not need the cluster.
-        (None, Some(pod), cluster) if cluster.is_some() || task::is_running(pod) => {
-            running(shared.describe(pod).await.message)
+        (None, Some(pod), cluster) if cluster.is_some() || backup_pods::is_running(pod) => {
+            running(task::describe(shared, pod).await.message)
         }
         (result, _, None) => failed(without_cluster(name, result.and_then(Result::err))),
         (Some(Err(error)), Some(pod), _) if !is_evicted(pod) => failed(error),
         (_, Some(_), _) => running("the Pod was deleted; another one follows".to_owned()),
         (_, None, Some((cluster, tls))) => {
             let build = |settings: &_| save_pod(backup, recorded, &cluster, tls, settings);
-            running(creation_message(&shared.create_pod(backup, build).await))
+            let creation = task::create_pod(shared, backup, build).await;
+            running(creation_message(&creation))
         }
     })
 }
@@ -264,19 +269,19 @@ async fn take_over(
         let message = format!("looking for its earlier snapshot {}: {step}", snapshot.uri);
         State::new(Reason::BackupPending, message)
     };
-    let Some(pod) = shared.pod(backup, Task::Check).await? else {
+    let Some(pod) = task::own_pod(shared, backup, Task::Check).await? else {
         let build =
             |settings: &_| check_pod(backup, &backup.spec, &record.source, &[&snapshot], settings);
         return Ok(pending(creation_message(
-            &shared.create_pod(backup, build).await,
+            &task::create_pod(shared, backup, build).await,
         )));
     };
-    let state = match check::findings(&pod) {
-        None => return Ok(pending(shared.describe(&pod).await.message)),
+    let state = match findings(&pod) {
+        None => return Ok(pending(task::describe(shared, &pod).await.message)),
         // The Secret or the store may be restored later than this object.
         Some(Err(error)) => {
             if Timestamp::now().duration_since(created(&pod)) > TAKE_OVER_RETRY {
-                shared.delete_pod(backup, &pod).await?;
+                task::delete_pod(shared, backup, &pod).await?;
             }
             return Ok(pending(error));
         }
@@ -313,8 +318,8 @@ async fn delete(
         return update_finalizer(shared, backup, false).await;
     };
     let is_old = |time| Timestamp::now().duration_since(time) > DELETION_RETRY;
-    if let Some(pod) = shared.pod(backup, Task::Save).await? {
-        shared.delete_pod(backup, &pod).await?;
+    if let Some(pod) = task::own_pod(shared, backup, Task::Save).await? {
+        task::delete_pod(shared, backup, &pod).await?;
         if !pod
             .metadata
             .deletion_timestamp
@@ -329,7 +334,7 @@ async fn delete(
         );
         return report_deletion(shared, backup, &problem).await;
     }
-    let pod = shared.pod(backup, Task::Delete).await?;
+    let pod = task::own_pod(shared, backup, Task::Delete).await?;
     // A restore that is requested after the start of this Pod may never finish.
     if pod.is_none()
         && let Some(cluster) = restoring_cluster(shared, backup)
@@ -346,7 +351,7 @@ async fn delete(
             let abandoned = !is_saving(shared, backup, directory)
                 && !is_archived(shared, backup, directory).await?;
             let build = |settings: &_| delete_pod(backup, source, abandoned, settings);
-            match shared.create_pod(backup, build).await {
+            match task::create_pod(shared, backup, build).await {
                 Ok(()) => return Ok(Some(POLL)),
                 // The operator may lack the permission to watch namespaces.
                 Err(error) if is_namespace_deleted(&error) => {
@@ -355,20 +360,20 @@ async fn delete(
                 error => creation_message(&error),
             }
         }
-        Some(pod) => match task::result(&pod) {
+        Some(pod) => match backup_pods::result(&pod) {
             Some(Ok(_)) => return update_finalizer(shared, backup, false).await,
             Some(Err(error)) => {
                 if is_old(created(&pod)) {
-                    shared.delete_pod(backup, &pod).await?;
+                    task::delete_pod(shared, backup, &pod).await?;
                 }
                 error
             }
             None if is_old(since) => {
                 // The next Pod gets the corrections of `spec.podTemplate`.
-                if is_old(created(&pod)) && !task::is_running(&pod) {
-                    shared.delete_pod(backup, &pod).await?;
+                if is_old(created(&pod)) && !backup_pods::is_running(&pod) {
+                    task::delete_pod(shared, backup, &pod).await?;
                 }
-                shared.describe(&pod).await.message
+                task::describe(shared, &pod).await.message
             }
             None => return Ok(Some(POLL)),
         },
@@ -510,6 +515,7 @@ mod tests {
     use kube::runtime::{reflector, watcher};
 
     use super::*;
+    use crate::backups::silences::Silences;
     use crate::fixtures::{Fixture, api_server, context};
 
     fn cluster_and_backup() -> (QuorateCluster, QuorateBackup) {
@@ -538,7 +544,7 @@ mod tests {
         let (client, _) = api_server(|_| None);
         let (backups, mut writer) = reflector::store();
         let context = context(client).into();
-        let silences = task::Silences::default();
+        let silences = Silences::default();
         let shared = Backups {
             context,
             backups,
@@ -571,7 +577,7 @@ mod tests {
         let shared = Backups {
             context: context.into(),
             backups: reflector::store().0,
-            silences: task::Silences::default(),
+            silences: Silences::default(),
         };
         let changes = async |since| {
             delete(&shared, &backup, since).await.expect("no error");

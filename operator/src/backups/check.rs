@@ -12,42 +12,19 @@ use std::collections::HashMap;
 use crd::{
     BackupSource, QuorateBackup, QuorateBackupSchedule, Reason, SCHEDULE_LABEL, StoreCheck, Time,
 };
-use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
-use manifests::backup::{Task, check_pod, checked_keys};
-use serde::Deserialize;
+use manifests::backup::{Task, check_pod};
 
-use super::task::{self, posting};
-use super::{Backups, State, backup};
+use super::findings::{CHECK_TIMEOUT, findings};
+use super::shared::Backups;
+use super::state::State;
+use super::{backup, task};
 use crate::kubernetes::unreadable;
 
 /// Annotation on the Pod: the `status.lastCheck` that its success causes.
 const ANNOTATION: &str = "quorate.dev/check";
-
-/// A check that has not ended after this time has failed.
-pub(super) const TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
-
-/// Whether the store has each checked key, once the Pod has ended. The map is empty if the image is
-/// so old that it cannot check.
-pub(super) fn findings(pod: &Pod) -> Option<Result<HashMap<&str, bool>, String>> {
-    #[derive(Deserialize)]
-    struct Output {
-        lost: Vec<usize>,
-    }
-    Some(match task::result(pod)? {
-        Ok(text) => serde_json::from_str::<Output>(&text)
-            .map_err(|error| format!("the result of the Pod is invalid: {error}: {text:?}"))
-            .map(|output| {
-                let keys = checked_keys(pod).enumerate();
-                keys.map(|(at, key)| (key, !output.lost.contains(&at)))
-                    .collect()
-            }),
-        Err(error) if task::is_usage_error(&error) => Ok(HashMap::new()),
-        Err(error) => Err(error),
-    })
-}
 
 /// Creates the Pod for these backups, newest first. `source` is the cluster, if it exists.
 pub(super) async fn start(
@@ -81,7 +58,7 @@ pub(super) async fn start(
         pod.annotations_mut().insert(ANNOTATION.to_owned(), check);
         pod
     };
-    shared.create_pod(schedule, build).await
+    task::create_pod(shared, schedule, build).await
 }
 
 /// The state of the schedule's Pod.
@@ -99,7 +76,7 @@ pub(super) async fn follow(
     shared: &Backups,
     schedule: &QuorateBackupSchedule,
 ) -> kube::Result<Step> {
-    let Some(pod) = shared.pod(schedule, Task::Check).await? else {
+    let Some(pod) = task::own_pod(shared, schedule, Task::Check).await? else {
         return Ok(Step::Absent);
     };
     let mut status = schedule.status.clone().unwrap_or_default();
@@ -115,7 +92,7 @@ pub(super) async fn follow(
             })
     };
     let Some(mut check) = began.filter(is_open) else {
-        shared.delete_pod(schedule, &pod).await?;
+        task::delete_pod(shared, schedule, &pod).await?;
         return Ok(Step::Present);
     };
     let error = match findings(&pod) {
@@ -124,20 +101,14 @@ pub(super) async fn follow(
             None
         }
         Some(Err(error)) => Some(error),
-        None if Timestamp::now().duration_since(check.time.0).abs() > TIMEOUT => {
-            Some(shared.describe(&pod).await.message)
+        None if Timestamp::now().duration_since(check.time.0).abs() > CHECK_TIMEOUT => {
+            Some(task::describe(shared, &pod).await.message)
         }
         None => return Ok(Step::Present),
     };
     check.error = error.map(|error| failure(&error).message);
     status.last_check = Some(check);
-    let new = QuorateBackupSchedule {
-        status: Some(status),
-        ..schedule.clone()
-    };
-    let api = shared.api::<QuorateBackupSchedule>(schedule);
-    api.replace_status(&schedule.name_any(), &posting(), &new)
-        .await?;
+    shared.write_status(schedule, status).await?;
     Ok(Step::Recorded)
 }
 

@@ -7,14 +7,18 @@
 //! The retention deletes a snapshot only after a check of the store that began when it had expired.
 //! Otherwise it might keep backups whose snapshots are gone, and delete the last good one.
 
+#[cfg(test)]
+mod tests;
+
 use crd::{BackupPhase, QuorateBackup, QuorateBackupSchedule, Reason, StoreCheck};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
 use super::cron::Cron;
+use super::findings::CHECK_TIMEOUT;
 use super::retention::{self, Completed};
-use super::task::Progress;
-use super::{State, check, created, has_passed};
+use super::state::{State, created, has_passed};
+use crate::observe::backup_pods::Progress;
 
 /// Annotation on a backup: the operator's time at its creation. With the API server's time alone, a
 /// difference between the clocks could cause several backups for one time of the schedule.
@@ -52,8 +56,8 @@ const AUDIT_MARGIN_S: i64 = 5;
 const CHECK_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 const CHECK_RETRY: SignedDuration = SignedDuration::from_mins(5);
 
-/// A check that began earlier permits no deletion. It may have taken [`check::TIMEOUT`].
-const CHECK_AGE_MAX: SignedDuration = SignedDuration::from_mins(check::TIMEOUT.as_mins() + 5);
+/// A check that began earlier permits no deletion. It may have taken [`CHECK_TIMEOUT`].
+const CHECK_AGE_MAX: SignedDuration = SignedDuration::from_mins(CHECK_TIMEOUT.as_mins() + 5);
 
 pub(super) struct Observed<'a> {
     pub(super) schedule: &'a QuorateBackupSchedule,
@@ -467,6 +471,3 @@ impl<'a> Observed<'a> {
 fn about(backup: &QuorateBackup) -> String {
     format!("{}: {}", backup.name_any(), backup.message())
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,14 +2,14 @@
 
 use crd::{
     QuorateBackup, QuorateBackupSchedule, QuorateCluster, Reach, Restorable, RestoreFrom,
-    RestorePoint, Restored,
+    RestorePoint,
 };
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::Restore;
 
+use crate::kubernetes::requests::answer;
 use crate::kubernetes::unreadable;
 
 /// The default of `--quota-backend-bytes`.
@@ -25,7 +25,7 @@ pub(crate) async fn find(
     cluster: &QuorateCluster,
     from: &RestoreFrom,
 ) -> Result<Restore, String> {
-    let (point, requested) = (point(from)?, super::created(cluster));
+    let (point, requested) = (point(from)?, super::state::created(cluster));
     let Some(name) = &from.backup_name else {
         if let Some(point) = point.filter(|point| point.is_future(requested)) {
             return Err(format!("{point} {IN_FUTURE}; {AGAIN}"));
@@ -44,7 +44,7 @@ pub(crate) async fn find(
     let backup = backups
         .get_opt(name)
         .await
-        .map_err(|error| crate::execute::answer(&error))?;
+        .map_err(|error| answer(&error))?;
     // The finalizer keeps the snapshot of a deleted backup until this restore has finished.
     let backup = backup.filter(|backup| {
         backup.metadata.deletion_timestamp.is_none() || super::backup::has_finalizer(backup)
@@ -71,7 +71,7 @@ pub(crate) async fn find(
             unreadable::list(backups, &all),
             unreadable::list(schedules, &all)
         )
-        .map_err(|error| crate::execute::answer(&error))?;
+        .map_err(|error| answer(&error))?;
         let (of, now) = (&backup.spec.cluster_name, Timestamp::now());
         let all = Restorable::all(of, &backups, &schedules, now);
         check_point(&all, name, point, requested)?;
@@ -118,24 +118,6 @@ fn check_point(
         "{point} {why}; {AGAIN}; {}",
         Restorable::describe(all)
     ))
-}
-
-/// The progress of the init container that restores the data.
-pub(crate) async fn progress(pod: &Pod) -> String {
-    let step = super::task::progress(pod)
-        .await
-        .map(|progress| format!(": {}", progress.message));
-    format!("restoring the backup{}", step.unwrap_or_default())
-}
-
-/// The result of that container. It must be recorded, because the Pod is replaced.
-pub(crate) fn result(pod: &Pod) -> Option<Restored> {
-    let mut restored: Restored = serde_json::from_str(&super::task::result(pod)?.ok()?).ok()?;
-    // A status has whole seconds, and would otherwise differ in every reconcile.
-    if let Some(time) = &mut restored.time {
-        time.0 = Timestamp::from_second(time.0.as_second()).ok()?;
-    }
-    Some(restored)
 }
 
 fn check_fit(cluster: &QuorateCluster, saved_by: &str, database_bytes: i64) -> Result<(), String> {

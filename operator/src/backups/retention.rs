@@ -3,7 +3,7 @@
 use crd::{BackupRetention, QuorateBackup};
 use k8s_openapi::jiff::Timestamp;
 
-use super::has_passed;
+use super::state::has_passed;
 
 /// A completed backup.
 pub(super) struct Completed<'a> {

@@ -18,13 +18,15 @@ use serde_json::json;
 use super::backup::{mark, restoring_cluster};
 use super::check::{self, Step};
 use super::plan::{Observed, Plan, SCHEDULE_GENERATION, SCHEDULED_AT, plan};
-use super::task::{self, Progress, creation_message, only, posting};
-use super::{Backups, POLL, State, is_hibernated};
-use crate::execute::{answer, merging};
+use super::shared::{Backups, POLL};
+use super::state::{State, is_hibernated};
+use super::task::{self, creation_message, only};
+use crate::intervals::AT_REST;
 use crate::kubernetes::caches::matching;
+use crate::kubernetes::requests::{answer, merging, posting};
 use crate::metrics::schedules::Gauges;
+use crate::observe::backup_pods::{self, Progress};
 use crate::observe::pod_facts::is_given_up_by_its_node;
-use crate::reconcile::AT_REST;
 
 /// The end of the archive is written to the status after this many of its intervals, to spare the
 /// API server. The metric is updated after each.
@@ -141,7 +143,7 @@ async fn run_archiver(
     is_enabled: bool,
 ) -> kube::Result<Option<Progress>> {
     let spec = &schedule.spec;
-    let pod = shared.pod(schedule, Task::Archive).await?;
+    let pod = task::own_pod(shared, schedule, Task::Archive).await?;
     let progress = match (pod, target.filter(|_| is_enabled)) {
         (None, None) => format!(
             "QuorateCluster {} does not exist or is not available",
@@ -150,7 +152,7 @@ async fn run_archiver(
         .into(),
         (None, Some((cluster, source, tls))) => {
             let build = |settings: &_| archive_pod(schedule, source, cluster, *tls, settings);
-            creation_message(&shared.create_pod(schedule, build).await).into()
+            creation_message(&task::create_pod(shared, schedule, build).await).into()
         }
         (Some(pod), Some((_, source, tls)))
             if pod.labels().get(REVISION_LABEL)
@@ -161,9 +163,9 @@ async fn run_archiver(
                     &pod,
                     &shared.context.settings,
                 )
-                && !task::has_failed(&pod) =>
+                && !backup_pods::has_failed(&pod) =>
         {
-            shared.describe(&pod).await
+            task::describe(shared, &pod).await
         }
         (Some(pod), _) => {
             // At once, because its node may be lost. Two archivers write the same revisions.
@@ -261,19 +263,10 @@ async fn report(
     };
     state.write(&mut status.conditions, schedule.metadata.generation);
     if status != old {
-        let new = QuorateBackupSchedule {
-            status: Some(status),
-            ..schedule.clone()
-        };
-        let api = shared.api::<QuorateBackupSchedule>(schedule);
-        api.replace_status(&schedule.name_any(), &posting(), &new)
-            .await?;
+        let gaps = new_older_gaps(&old, &status);
+        shared.write_status(schedule, status).await?;
         shared.publish(schedule, &old.conditions, state).await;
-        if let Some(gaps) = new
-            .status
-            .as_ref()
-            .and_then(|new| new_older_gaps(&old, new))
-        {
+        if let Some(gaps) = gaps {
             shared.publish(schedule, &[], &gaps).await;
         }
     }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use kube::ResourceExt as _;
 use planner::{Action, ClusterId, FailedAction};
 
-use crate::cluster::objects::ClusterObjects;
-use crate::cluster::records::ms;
-use crate::cluster::responses::{MemberResponses, cluster_id};
+use super::objects::ClusterObjects;
+use super::responses::{MemberResponses, cluster_id};
+use crate::clock::ms;
 use crate::member_client::MemberStatus;
 
 /// The longest time between two starts of a crashing container: five minutes of kubelet's back-off,

@@ -1,8 +1,9 @@
 //! Converts the operator's records in a cluster's status to and from the planner's types.
 
-use crd::{MemberIdText, OperationKind as Kind, QuorateClusterStatus, Time};
-use k8s_openapi::jiff::Timestamp;
+use crd::{MemberIdText, OperationKind as Kind, QuorateClusterStatus};
 use planner::{ClusterId, Operation, OperationKind, Outcome, Recorded, Replace, Target, Version};
+
+use crate::clock::{ms, time};
 
 /// Replacements older than this do not count and are removed.
 const REPLACEMENTS_KEPT_MS: u64 = 3_600_000;
@@ -17,17 +18,6 @@ pub(crate) enum Error {
     ClusterId(crd::Error),
     #[error("{place} is {text:?}, expected a version such as 0.1.0")]
     Version { place: &'static str, text: String },
-}
-
-/// Milliseconds since 1970.
-pub(crate) fn ms(time: &Time) -> u64 {
-    u64::try_from(time.0.as_millisecond()).unwrap_or_default()
-}
-
-/// The inverse of [`ms`].
-pub(crate) fn time(ms: u64) -> Time {
-    let ms = i64::try_from(ms).unwrap_or(i64::MAX);
-    Time(Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX))
 }
 
 /// A counter; the schema does not allow negative numbers.

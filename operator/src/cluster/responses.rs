@@ -1,4 +1,4 @@
-//! Polls the members of a cluster: requests the status of each one, and the member list.
+//! The responses of the members of a cluster, and their URLs.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,9 +7,9 @@ use crd::{QuorateCluster, QuorateMember};
 use kube::ResourceExt as _;
 use manifests::{Host, HostTemplate};
 
-use crate::cluster::objects::ClusterObjects;
-use crate::cluster::tls_switch::current_url;
-use crate::member_client::{MemberList, MemberStatus, Members};
+use super::objects::ClusterObjects;
+use super::tls_switch::current_url;
+use crate::member_client::{MemberList, MemberStatus};
 
 /// The members' responses in one reconcile.
 #[derive(Debug, Clone, Default)]
@@ -31,107 +31,6 @@ impl MemberResponses {
     pub(crate) fn is_older_than(&self, age: Duration) -> bool {
         self.at.is_none_or(|at| at.elapsed() > age)
     }
-}
-
-/// Requests the status of all members that have an object, and the member list.
-pub(crate) async fn poll_members(
-    members: &Members,
-    template: &HostTemplate,
-    objects: &ClusterObjects,
-) -> MemberResponses {
-    let at = Instant::now();
-    let urls: Vec<(String, String)> = objects
-        .members
-        .iter()
-        // The member's name would lead to a process of another cluster.
-        .filter(|member| !objects.has_former_pod(member))
-        .map(|member| {
-            let name = member.name_any();
-            let url = client_url(template, objects, &name);
-            (name, url)
-        })
-        .collect();
-    let ask = |chosen: Vec<(String, String)>| async move {
-        let asked = chosen
-            .into_iter()
-            .map(|(name, url)| async move { (name, members.ask(&url).await) });
-        futures::future::join_all(asked).await
-    };
-    let mut by_member: BTreeMap<String, MemberStatus> = ask(urls.clone())
-        .await
-        .into_iter()
-        .filter_map(|(name, response)| Some((name, response?)))
-        .collect();
-    let url_of = |name: &str| {
-        urls.iter()
-            .find(|(known, _)| known == name)
-            .map(|(_, url)| url.clone())
-    };
-    let leader = leader(&by_member);
-    let leader_url = leader.as_deref().and_then(url_of);
-    // If an unknown member leads, or the leader did not respond, its commit index is at least the
-    // highest known one. With 0 every member would count as caught up.
-    let committed = match leader.as_ref().and_then(|name| by_member.get(name)) {
-        Some(leader) => leader.status.raft_index,
-        None => {
-            let indexes = by_member
-                .values()
-                .map(|response| response.status.raft_index);
-            indexes.max().unwrap_or_default()
-        }
-    };
-    // A member that responded before the leader may only seem to be behind.
-    let behind: Vec<_> = urls
-        .iter()
-        .filter(|(name, _)| {
-            by_member
-                .get(name)
-                .is_some_and(|response| response.status.raft_index < committed)
-        })
-        .cloned()
-        .collect();
-    for (name, again) in ask(behind).await {
-        if let Some(again) = again {
-            by_member.insert(name, again);
-        }
-    }
-    // If an unknown member leads, any other member can serve the linearizable list.
-    let reader_url = leader_url.clone().or_else(|| {
-        let (name, _) = by_member.iter().find(|(_, response)| response.served)?;
-        url_of(name)
-    });
-    let (mut member_list, mut compacted) = (None, 0);
-    if let Some(url) = &reader_url {
-        member_list = members.member_list(url).await;
-        let revision = revision(&by_member);
-        if member_list
-            .as_ref()
-            .is_some_and(|member_list| !member_list.alarms.is_empty())
-            && members.is_compacted(url, revision - 1).await
-        {
-            compacted = revision;
-        }
-    }
-    MemberResponses {
-        at: Some(at),
-        by_member,
-        member_list,
-        leader_url,
-        committed,
-        compacted,
-    }
-}
-
-/// The member that reports itself as the leader; of several, the one with the highest term.
-fn leader(by_member: &BTreeMap<String, MemberStatus>) -> Option<String> {
-    by_member
-        .iter()
-        .filter(|(_, response)| {
-            let id = member_id(response);
-            id != 0 && response.status.leader == id
-        })
-        .max_by_key(|(_, response)| response.status.raft_term)
-        .map(|(name, _)| name.clone())
 }
 
 /// The host of a member.

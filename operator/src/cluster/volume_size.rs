@@ -10,7 +10,7 @@ use manifests::{CLASS_ANNOTATION, RESIZED_ANNOTATION, SIZE_ANNOTATION};
 use planner::{Expansion, Growth, VolumeSize};
 use serde_json::{Value, json};
 
-use crate::cluster::records::{ms, time};
+use crate::clock::{ms, time};
 
 pub(crate) fn desired(storage: &Storage) -> planner::Storage {
     planner::Storage {

@@ -25,324 +25,269 @@ use crd::{AuthStatus, OPERATOR_USER, QuorateCluster};
 use kube::ResourceExt as _;
 use kube::runtime::events::EventType;
 
-use self::changes::{Accounts, Change, ROOT};
+use self::changes::{Change, ROOT};
 use self::client::Client;
-use self::passwords::random_password;
+use self::passwords::{random_password, read_passwords};
+use self::restored::{auth_record, report_restored_users};
+use super::certificates::cert_manager::delete_user_certificate;
+use crate::cluster::accounts::Accounts;
 use crate::cluster::reconciliation::Reconciliation;
-use crate::ensure::certificates::{Trigger, read_interval};
-use crate::member_client;
-use crate::reconcile::{Error, Reconciler, api_error, within};
-use crate::status::events::ClusterEvent;
+use crate::context::Scope;
+use crate::context::auth_cache::{Applied, AuthCache, RETRY_INTERVAL};
+use crate::context::certificate_cache::{Trigger, read_interval};
+use crate::error::{Error, api_error, within};
+use crate::status::events::{ClusterEvent, publish};
+use crate::status::writer::write_status;
 
 /// Time for users and roles in one reconcile. The remaining changes continue in a later one.
 const WORK_MAX: Duration = Duration::from_secs(5);
 
-/// Pause after a failure, in which membership changes are not delayed.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-
-/// A request fails when its member restarts or loses the leadership. So failures are reported only when
-/// this many attempts in a row have failed, and for this long.
-const FAILURES_MIN: u32 = 3;
-const FAILING_MIN: Duration = Duration::from_secs(15);
-
-/// The state of a cluster's users between two reconciles.
-#[derive(Default)]
-pub(crate) struct AuthCache {
-    applied: Option<Applied>,
-    /// Passwords that the store is known to have, by user; `None` for a random one. Each verification
-    /// takes 50 ms of a member's CPU time.
-    verified: BTreeMap<String, Option<String>>,
-    /// When the next attempt is due, after one that was not complete.
-    paused_until: Option<Instant>,
-    /// What the status reports of that attempt.
-    problem: Option<String>,
-    /// How many attempts in a row have failed, and when the first one did.
-    failures: Option<(u32, Instant)>,
-}
-
-/// The result of the last attempt that reached its end.
-struct Applied {
-    /// see [`Client::status`]
-    store: (bool, u64),
-    desired: Accounts,
-    trigger: Trigger,
-    /// when the Secrets are read again
-    until: Instant,
-}
-
-impl From<member_client::Error> for Error {
-    fn from(error: member_client::Error) -> Self {
-        Error::Auth(error.to_string())
+/// Takes the next steps towards `spec.auth`. Returns true if the cluster's object has changed, which
+/// ends this reconcile.
+pub(crate) async fn ensure_auth(
+    scope: &Scope<'_>,
+    current: &Reconciliation,
+) -> Result<bool, Error> {
+    let cluster = &current.objects.cluster;
+    let old = cluster.auth_status();
+    if !cluster.spec.auth.is_used() && old.is_none() {
+        return Ok(false);
     }
-}
-
-impl Reconciler<'_> {
-    /// Takes the next steps towards `spec.auth`. Returns true if the cluster's object has changed, which
-    /// ends this reconcile.
-    pub(crate) async fn ensure_auth(&self, current: &Reconciliation) -> Result<bool, Error> {
-        let cluster = &current.objects.cluster;
-        let old = cluster.auth_status();
-        if !cluster.spec.auth.is_used() && old.is_none() {
-            return Ok(false);
-        }
-        // A removal needs recent responses of the members, and must not wait for this work.
-        if current
-            .plan
-            .action
-            .as_ref()
-            .is_some_and(planner::Action::is_removal)
-        {
-            return Ok(false);
-        }
-        let Some((leader_url, client_user)) = self.auth_connection(current) else {
-            return Ok(false);
-        };
-        if !self.context.leadership.may_act() {
-            return Err(Error::NotLeading);
-        }
-        let until_ms = current.observed.now_ms + 1000 * manifests::certificate_lifetime_s(cluster);
-        let recorded = self.auth_record(cluster).await?;
-        let recorded = changes::record_before(recorded, &cluster.spec.auth, &client_user, until_ms);
-        if old != Some(&recorded) {
-            return self.write_auth_status(current, Some(recorded)).await;
-        }
-        let client = Client::new(&self.members(), leader_url)?;
-        let desired = changes::desired(&cluster.spec.auth, &client_user);
-        let mut cache = self
-            .context
-            .with_cache(&self.key, |cache| std::mem::take(&mut cache.auth));
-        let mut new = Some(recorded.clone());
-        cache.paused_until.take_if(|due| *due <= Instant::now());
-        if cache.paused_until.is_none() {
-            cache.problem = None;
-            let work = self.apply_auth(current, &client, desired, &recorded, &mut cache);
-            match tokio::time::timeout(WORK_MAX, work).await {
-                Ok(Ok(status)) => (new, cache.failures) = (status, None),
-                Ok(Err(error)) => {
-                    tracing::info!(cluster = %self.key, %error, "users and roles are applied later");
-                    cache.verified.clear();
-                    let text = match error {
-                        Error::Auth(text) => text,
-                        error => error.to_string(),
-                    };
-                    cache.fail(text, Instant::now());
-                }
-                Err(_) => cache.fail(
-                    format!(
-                        "users and roles were not applied within {WORK_MAX:?}; the operator continues"
-                    ),
-                    Instant::now(),
-                ),
-            }
-        }
-        let problem = cache.problem.clone();
-        self.context.with_cache(&self.key, |all| all.auth = cache);
-        if old != new.as_ref() {
-            self.report_restored_users(current, new.as_ref()).await;
-            return self.write_auth_status(current, new).await;
-        }
-        problem.map_or(Ok(false), |text| Err(Error::Auth(text)))
+    // A removal needs recent responses of the members, and must not wait for this work.
+    if current
+        .plan
+        .action
+        .as_ref()
+        .is_some_and(planner::Action::is_removal)
+    {
+        return Ok(false);
     }
-
-    /// The URL of the leader and the user of the certificate for applications. `None` without a leader,
-    /// and while authentication would lock the operator out of a member.
-    fn auth_connection<'a>(&self, current: &'a Reconciliation) -> Option<(&'a str, String)> {
-        let (objects, responses) = (&current.objects, &current.responses);
-        let recorded_id = objects.cluster.status.as_ref()?.cluster_id.as_ref();
-        let id = responses.member_list.as_ref()?.header.cluster_id;
-        // The ID is recorded when a member serves the operator, which a restored one may not do yet.
-        let is_foreign = recorded_id.is_some_and(|recorded| recorded.number().ok() != Some(id));
-        if is_foreign || !objects.keeps_tls() {
-            return None;
-        }
-        let client_user = self.context.with_cache(&self.key, |cache| {
-            let users = &cache.certificates.as_ref()?.users;
-            (users.operator == OPERATOR_USER).then(|| users.client.clone())
-        })?;
-        Some((responses.leader_url.as_deref()?, client_user))
+    let Some((leader_url, client_user)) = auth_connection(scope, current) else {
+        return Ok(false);
+    };
+    if !scope.context.leadership.may_act() {
+        return Err(Error::NotLeading);
     }
-
-    /// Returns the new `status.auth`.
-    async fn apply_auth(
-        &self,
-        current: &Reconciliation,
-        client: &Client,
-        desired: Accounts,
-        recorded: &AuthStatus,
-        cache: &mut AuthCache,
-    ) -> Result<Option<AuthStatus>, Error> {
-        let cluster = &current.objects.cluster;
-        let store = client.status().await?;
-        // Another client may have changed a password.
-        if cache.applied.take_if(|last| last.store != store).is_some() {
-            cache.verified.clear();
-        }
-        if cache
-            .applied
-            .as_ref()
-            .is_some_and(|last| last.is_current(cluster, &desired))
-        {
-            return Ok(Some(recorded.clone()));
-        }
-        // An outdated spec from the cache could grant again what a newer one has revoked.
-        let latest = self.api::<QuorateCluster>().get(&self.key.name).await;
-        let latest = latest.map_err(api_error("read the cluster"))?;
-        if (latest.uid(), latest.metadata.generation)
-            != (cluster.uid(), cluster.metadata.generation)
-        {
-            return Ok(Some(recorded.clone()));
-        }
-
-        let mut problems = Vec::new();
-        let spec = &cluster.spec.auth;
-        let mut new = changes::record_after(recorded, spec);
-        let (passwords, warnings) = self.read_passwords(cluster, &mut problems).await?;
-        new.warnings = warnings;
-        let now_ms = if spec.is_used() {
-            current.observed.now_ms
-        } else {
-            u64::MAX
-        };
-        let (deletable, kept) = changes::split_former_clients(recorded, now_ms);
-        new.former_client_users = kept;
-        let unlisted = self
-            .apply_accounts(
-                client,
-                desired.clone(),
-                &deletable,
-                &passwords,
-                &mut problems,
-            )
-            .await?;
-        new.restored_users = restored::reported(cluster, recorded, unlisted);
-        cache
-            .verified
-            .retain(|user, known| passwords.get(user) == known.as_ref());
-        for user in &recorded.users_with_password {
-            let has_none = new.users.contains(user) && !new.users_with_password.contains(user);
-            if has_none && !cache.verified.contains_key(user) {
-                client.set_password(user, &random_password()?).await?;
-                cache.verified.insert(user.clone(), None);
-            }
-        }
-        for user in &recorded.users {
-            if !new.users.contains(user) {
-                self.delete_user_certificate(cluster, user).await?;
-            }
-        }
-        // Passwords can be verified only while authentication is enabled.
-        if client.status().await?.0 {
-            update_passwords(client, passwords, &mut cache.verified, &mut problems).await?;
-        }
-
-        let mut until = Instant::now();
-        // The status reports the reason for a missing certificate.
-        let lacks_certificates = current.objects.lacks_certificates && cluster.is_auth_pending();
-        if problems.is_empty() && !lacks_certificates {
-            new.observed_generation = cluster.metadata.generation;
-            let named = spec.users.iter().map(|user| &user.password_secret_name);
-            let named = named.chain([&spec.root_password_secret_name]).flatten();
-            until += read_interval(cluster, named.count());
-        } else {
-            cache.paused_until = Some(until + RETRY_INTERVAL);
-            cache.problem = (!problems.is_empty()).then(|| problems.join("; "));
-        }
-        let store = client.status().await?;
-        cache.applied = Some(Applied {
-            store,
-            desired,
-            trigger: Trigger::of(cluster),
-            until,
-        });
-        new.enabled = store.0;
-        let generated = manifests::root_secret_name(&self.key.name);
-        new.root_secret_name = spec.root_password_secret_name.clone().or(Some(generated));
-        Ok(spec.is_used().then_some(new))
+    let until_ms = current.observed.now_ms + 1000 * manifests::certificate_lifetime_s(cluster);
+    let recorded = auth_record(scope, cluster).await?;
+    let recorded = changes::record_before(recorded, &cluster.spec.auth, &client_user, until_ms);
+    if old != Some(&recorded) {
+        return write_auth_status(scope, current, Some(recorded)).await;
     }
-
-    /// Returns the users of the store that the operator does not maintain.
-    async fn apply_accounts(
-        &self,
-        client: &Client,
-        mut desired: Accounts,
-        recorded: &AuthStatus,
-        passwords: &BTreeMap<String, String>,
-        problems: &mut Vec<String>,
-    ) -> Result<Vec<String>, Error> {
-        let actual = match client.accounts(&desired).await {
-            Err(error)
-                if error.is(&api::Error::UserNotFound)
-                    || error.is(&api::Error::PermissionDenied) =>
-            {
-                tracing::warn!(cluster = %self.key, %error, "restoring the operator's user");
-                restore_own_user(client, passwords.get(ROOT)).await?;
-                client.accounts(&desired).await?
-            }
-            actual => actual?,
-        };
-        problems.extend(changes::remove_unknown_roles(
-            &mut desired,
-            &actual,
-            recorded,
-        ));
-        // A user that is created without a password can never get one, so it gets one that is not kept.
-        let unknown = random_password()?;
-        for change in changes::changes(&desired, &actual, recorded) {
-            tracing::info!(cluster = %self.key, ?change, "changing users and roles");
-            let password = match &change {
-                Change::AddUser(user) => passwords.get(user),
-                _ => None,
-            };
-            client.apply(change, password.unwrap_or(&unknown)).await?;
-        }
-        Ok(restored::unlisted(&desired, &actual, recorded))
-    }
-
-    async fn write_auth_status(
-        &self,
-        current: &Reconciliation,
-        auth: Option<AuthStatus>,
-    ) -> Result<bool, Error> {
-        let old = current.objects.cluster.status.clone().unwrap_or_default();
-        let mut new = old.clone();
-        new.auth = auth;
-        let write = self.write_status(&current.objects, &old, &new, true);
-        if within("writing the status", write).await?.is_some() {
-            let known = old.auth.unwrap_or_default().warnings;
-            let warnings = new.auth.unwrap_or_default().warnings.into_iter();
-            for note in warnings.filter(|note| !known.contains(note)) {
-                let event = ClusterEvent {
-                    kind: EventType::Warning,
-                    reason: "PasswordHasWhitespace".to_owned(),
-                    note,
-                    action: "Reconcile".to_owned(),
+    let client = Client::new(&scope.members(), leader_url)?;
+    let desired = changes::desired(&cluster.spec.auth, &client_user);
+    let mut cache = scope.with_cache(|cache| std::mem::take(&mut cache.auth));
+    let mut new = Some(recorded.clone());
+    cache.paused_until.take_if(|due| *due <= Instant::now());
+    if cache.paused_until.is_none() {
+        cache.problem = None;
+        let work = apply_auth(scope, current, &client, desired, &recorded, &mut cache);
+        match tokio::time::timeout(WORK_MAX, work).await {
+            Ok(Ok(status)) => (new, cache.failures) = (status, None),
+            Ok(Err(error)) => {
+                tracing::info!(cluster = %scope.key, %error, "users and roles are applied later");
+                cache.verified.clear();
+                let text = match error {
+                    Error::Auth(text) => text,
+                    error => error.to_string(),
                 };
-                self.publish(&current.objects, event).await;
+                cache.fail(text, Instant::now());
             }
+            Err(_) => cache.fail(
+                format!(
+                    "users and roles were not applied within {WORK_MAX:?}; the operator continues"
+                ),
+                Instant::now(),
+            ),
         }
-        // After a conflict the object has changed, too.
-        Ok(true)
     }
+    let problem = cache.problem.clone();
+    scope.with_cache(|all| all.auth = cache);
+    if old != new.as_ref() {
+        report_restored_users(scope, current, new.as_ref()).await;
+        return write_auth_status(scope, current, new).await;
+    }
+    problem.map_or(Ok(false), |text| Err(Error::Auth(text)))
 }
 
-impl AuthCache {
-    /// Records an attempt that has failed.
-    fn fail(&mut self, error: String, now: Instant) {
-        let (count, since) = self.failures.get_or_insert((0, now));
-        *count = count.saturating_add(1);
-        let lasts = *count >= FAILURES_MIN && now >= *since + FAILING_MIN;
-        self.problem = lasts.then_some(error);
-        self.paused_until = Some(now + RETRY_INTERVAL);
+/// The URL of the leader and the user of the certificate for applications. `None` without a leader,
+/// and while authentication would lock the operator out of a member.
+fn auth_connection<'a>(
+    scope: &Scope<'_>,
+    current: &'a Reconciliation,
+) -> Option<(&'a str, String)> {
+    let (objects, responses) = (&current.objects, &current.responses);
+    let recorded_id = objects.cluster.status.as_ref()?.cluster_id.as_ref();
+    let id = responses.member_list.as_ref()?.header.cluster_id;
+    // The ID is recorded when a member serves the operator, which a restored one may not do yet.
+    let is_foreign = recorded_id.is_some_and(|recorded| recorded.number().ok() != Some(id));
+    if is_foreign || !objects.keeps_tls() {
+        return None;
     }
+    let client_user = scope.with_cache(|cache| {
+        let users = &cache.certificates.as_ref()?.users;
+        (users.operator == OPERATOR_USER).then(|| users.client.clone())
+    })?;
+    Some((responses.leader_url.as_deref()?, client_user))
 }
 
-impl Applied {
-    fn is_current(&self, cluster: &QuorateCluster, desired: &Accounts) -> bool {
-        !cluster.is_auth_pending()
-            && self.desired == *desired
-            && self.trigger == Trigger::of(cluster)
-            && Instant::now() < self.until
+/// Returns the new `status.auth`.
+async fn apply_auth(
+    scope: &Scope<'_>,
+    current: &Reconciliation,
+    client: &Client,
+    desired: Accounts,
+    recorded: &AuthStatus,
+    cache: &mut AuthCache,
+) -> Result<Option<AuthStatus>, Error> {
+    let cluster = &current.objects.cluster;
+    let store = client.status().await?;
+    // Another client may have changed a password.
+    if cache.applied.take_if(|last| last.store != store).is_some() {
+        cache.verified.clear();
     }
+    if cache
+        .applied
+        .as_ref()
+        .is_some_and(|last| last.is_current(cluster, &desired))
+    {
+        return Ok(Some(recorded.clone()));
+    }
+    // An outdated spec from the cache could grant again what a newer one has revoked.
+    let latest = scope.api::<QuorateCluster>().get(&scope.key.name).await;
+    let latest = latest.map_err(api_error("read the cluster"))?;
+    if (latest.uid(), latest.metadata.generation) != (cluster.uid(), cluster.metadata.generation) {
+        return Ok(Some(recorded.clone()));
+    }
+
+    let mut problems = Vec::new();
+    let spec = &cluster.spec.auth;
+    let mut new = changes::record_after(recorded, spec);
+    let (passwords, warnings) = read_passwords(scope, cluster, &mut problems).await?;
+    new.warnings = warnings;
+    let now_ms = if spec.is_used() {
+        current.observed.now_ms
+    } else {
+        u64::MAX
+    };
+    let (deletable, kept) = changes::split_former_clients(recorded, now_ms);
+    new.former_client_users = kept;
+    let unlisted = apply_accounts(
+        scope,
+        client,
+        desired.clone(),
+        &deletable,
+        &passwords,
+        &mut problems,
+    )
+    .await?;
+    new.restored_users = restored::reported(cluster, recorded, unlisted);
+    cache
+        .verified
+        .retain(|user, known| passwords.get(user) == known.as_ref());
+    for user in &recorded.users_with_password {
+        let has_none = new.users.contains(user) && !new.users_with_password.contains(user);
+        if has_none && !cache.verified.contains_key(user) {
+            client.set_password(user, &random_password()?).await?;
+            cache.verified.insert(user.clone(), None);
+        }
+    }
+    for user in &recorded.users {
+        if !new.users.contains(user) {
+            delete_user_certificate(scope, cluster, user).await?;
+        }
+    }
+    // Passwords can be verified only while authentication is enabled.
+    if client.status().await?.0 {
+        update_passwords(client, passwords, &mut cache.verified, &mut problems).await?;
+    }
+
+    let mut until = Instant::now();
+    // The status reports the reason for a missing certificate.
+    let lacks_certificates = current.objects.lacks_certificates && cluster.is_auth_pending();
+    if problems.is_empty() && !lacks_certificates {
+        new.observed_generation = cluster.metadata.generation;
+        let named = spec.users.iter().map(|user| &user.password_secret_name);
+        let named = named.chain([&spec.root_password_secret_name]).flatten();
+        until += read_interval(cluster, named.count());
+    } else {
+        cache.paused_until = Some(until + RETRY_INTERVAL);
+        cache.problem = (!problems.is_empty()).then(|| problems.join("; "));
+    }
+    let store = client.status().await?;
+    cache.applied = Some(Applied {
+        store,
+        desired,
+        trigger: Trigger::of(cluster),
+        until,
+    });
+    new.enabled = store.0;
+    let generated = manifests::root_secret_name(&scope.key.name);
+    new.root_secret_name = spec.root_password_secret_name.clone().or(Some(generated));
+    Ok(spec.is_used().then_some(new))
+}
+
+/// Returns the users of the store that the operator does not maintain.
+async fn apply_accounts(
+    scope: &Scope<'_>,
+    client: &Client,
+    mut desired: Accounts,
+    recorded: &AuthStatus,
+    passwords: &BTreeMap<String, String>,
+    problems: &mut Vec<String>,
+) -> Result<Vec<String>, Error> {
+    let actual = match client.accounts(&desired).await {
+        Err(error)
+            if error.is(&api::Error::UserNotFound) || error.is(&api::Error::PermissionDenied) =>
+        {
+            tracing::warn!(cluster = %scope.key, %error, "restoring the operator's user");
+            restore_own_user(client, passwords.get(ROOT)).await?;
+            client.accounts(&desired).await?
+        }
+        actual => actual?,
+    };
+    problems.extend(changes::remove_unknown_roles(
+        &mut desired,
+        &actual,
+        recorded,
+    ));
+    // A user that is created without a password can never get one, so it gets one that is not kept.
+    let unknown = random_password()?;
+    for change in changes::changes(&desired, &actual, recorded) {
+        tracing::info!(cluster = %scope.key, ?change, "changing users and roles");
+        let password = match &change {
+            Change::AddUser(user) => passwords.get(user),
+            _ => None,
+        };
+        client.apply(change, password.unwrap_or(&unknown)).await?;
+    }
+    Ok(restored::unlisted(&desired, &actual, recorded))
+}
+
+async fn write_auth_status(
+    scope: &Scope<'_>,
+    current: &Reconciliation,
+    auth: Option<AuthStatus>,
+) -> Result<bool, Error> {
+    let old = current.objects.cluster.status.clone().unwrap_or_default();
+    let mut new = old.clone();
+    new.auth = auth;
+    let write = write_status(scope, &current.objects, &old, &new, true);
+    if within("writing the status", write).await?.is_some() {
+        let known = old.auth.unwrap_or_default().warnings;
+        let warnings = new.auth.unwrap_or_default().warnings.into_iter();
+        for note in warnings.filter(|note| !known.contains(note)) {
+            let event = ClusterEvent {
+                kind: EventType::Warning,
+                reason: "PasswordHasWhitespace".to_owned(),
+                note,
+                action: "Reconcile".to_owned(),
+            };
+            publish(scope, &current.objects, event).await;
+        }
+    }
+    // After a conflict the object has changed, too.
+    Ok(true)
 }
 
 /// Creates the operator's user with the password of root: it was deleted, or the data is from etcd.
@@ -399,27 +344,29 @@ mod tests {
 
     use serde_json::json;
 
-    use crate::fixtures::{Fixture, api_server, context, reconciler};
-
     use super::*;
+    use crate::clock::now_ms;
+    use crate::context::auth_cache::{FAILING_MIN, FAILURES_MIN};
+    use crate::ensure::certificates::ensure_certificates;
+    use crate::fixtures::{Fixture, api_server, context, scope};
 
     /// The leader has answered the poll, and stops before the next request.
     #[tokio::test]
     async fn only_a_lasting_failure_to_reach_the_leader_is_reported() {
         let context = context(api_server(|_| None).0);
-        let reconciler = reconciler(&context);
+        let scope = scope(&context);
         let mut fixture = Fixture::settled();
         let cluster = Arc::make_mut(&mut fixture.objects.cluster);
         cluster.spec.tls.enabled = true;
         cluster.spec.auth.enabled = true;
-        let certificates = reconciler.ensure_certificates(&fixture.objects, true);
+        let certificates = ensure_certificates(&scope, &fixture.objects, true);
         certificates.await.expect("the Secrets are written");
 
         let stopped = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let mut responses = fixture.responses();
         responses.leader_url = Some(format!("http://{}", stopped.local_addr().expect("bound")));
         drop(stopped);
-        let mut current = fixture.plan(responses, crate::reconcile::now_ms());
+        let mut current = fixture.plan(responses, now_ms());
         let (objects, tls) = (&mut current.objects, crd::Transport::Tls);
         objects.pods = Some(Vec::new());
         Arc::make_mut(&mut objects.members[0])
@@ -433,9 +380,9 @@ mod tests {
         status.auth = serde_json::from_value(auth).expect("a status");
 
         for attempt in 1..=FAILURES_MIN {
-            let done = reconciler.ensure_auth(&current).await;
+            let done = ensure_auth(&scope, &current).await;
             assert_eq!(done.is_err(), attempt == FAILURES_MIN, "{done:?}");
-            context.with_cache(&reconciler.key, |cache| {
+            scope.with_cache(|cache| {
                 let (_, since) = cache.auth.failures.as_mut().expect("an attempt was made");
                 *since -= FAILING_MIN;
                 cache.auth.paused_until = None;

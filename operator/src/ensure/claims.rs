@@ -15,14 +15,28 @@ use serde_json::{Map, Value, json};
 
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::volume_size;
-use crate::execute::merging;
+use crate::context::Scope;
+use crate::error::{Error, api_error, within};
+use crate::kubernetes::requests::merging;
+
+/// Updates the claims of the cluster, within the time limit of a step.
+pub(crate) async fn ensure_claims(
+    scope: &Scope<'_>,
+    objects: &ClusterObjects,
+) -> Result<(), Error> {
+    let work = async {
+        let updated = update(&scope.context.client, objects).await;
+        updated.map_err(api_error("update the volume claims"))
+    };
+    within("updating the volume claims", work).await
+}
 
 /// Updates the claims that need it, including those that no member uses.
 ///
 /// # Errors
 /// The first error of the API server. A claim that was deleted or has changed is left to the next
 /// reconcile.
-pub(crate) async fn update(client: &Client, objects: &ClusterObjects) -> Result<(), kube::Error> {
+async fn update(client: &Client, objects: &ClusterObjects) -> Result<(), kube::Error> {
     let namespace = objects.cluster.namespace().unwrap_or_default();
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
     for claim in objects.claims.iter().flatten() {
@@ -131,9 +145,11 @@ fn has_joined(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crd::{QuorateCluster, QuorateMember, QuorateMemberStatus};
     use std::sync::Arc;
+
+    use crd::{QuorateCluster, QuorateMember, QuorateMemberStatus};
+
+    use super::*;
 
     fn objects() -> ClusterObjects {
         let spec = json!({"replicas": 3, "version": "0.1.0", "storage": {"size": "1Gi"}});

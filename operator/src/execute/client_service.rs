@@ -12,7 +12,7 @@ use kube::{Api, Client, ResourceExt as _};
 use manifests::{VOTER_LABEL, client_service_name};
 use serde_json::json;
 
-use crate::execute::{answer, merging};
+use crate::kubernetes::requests::{answer, merging};
 
 /// EndpointSlices follow a label within milliseconds. If they do not, their controller has a
 /// problem, and the removal does not wait for it.

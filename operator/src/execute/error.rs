@@ -7,7 +7,9 @@ use kube::core::Status;
 use kube::core::response::StatusDetails;
 use planner::{MemberId, Observed, Role};
 
+use crate::error::Slow;
 use crate::kubernetes::ownership::NameConflict;
+use crate::kubernetes::requests::answer;
 use crate::member_client;
 
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +46,8 @@ pub(crate) enum Error {
     /// the plan names something that does not exist
     #[error("{act}: {missing}")]
     Missing { act: String, missing: &'static str },
+    #[error(transparent)]
+    Slow(#[from] Slow),
 }
 
 impl Error {
@@ -61,22 +65,8 @@ impl Error {
             }
             Self::NameConflict { name_conflict, .. } => name_conflict.to_string(),
             Self::Missing { missing, .. } => (*missing).to_owned(),
+            Self::Slow(slow) => slow.to_string(),
         }
-    }
-}
-
-/// The API server's message, or why there is none.
-pub(crate) fn answer(error: &kube::Error) -> String {
-    match error {
-        kube::Error::Api(status) => message(status),
-        error => error.to_string(),
-    }
-}
-
-pub(super) fn message(status: &Status) -> String {
-    match &*status.message {
-        "" => format!("status {} {}", status.code, status.reason),
-        message => message.to_owned(),
     }
 }
 
@@ -158,7 +148,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::execute::{Clients, Done, execute};
+    use crate::execute::act::{Clients, Done};
+    use crate::execute::dispatch::dispatch;
     use crate::fixtures::{Fixture, api_server, settings};
     use crate::member_client::Members;
 
@@ -212,8 +203,8 @@ mod tests {
         };
         let claim = Action::EnsureVolume { name: name() };
         [
-            execute(clients, &current, &pod).await,
-            execute(clients, &current, &claim).await,
+            dispatch(clients, &current, &pod).await,
+            dispatch(clients, &current, &claim).await,
         ]
     }
 

@@ -1,7 +1,7 @@
 //! Caches of API objects, kept up to date by watches, so that reading them costs no request.
 //!
 //! A cache may be stale. It only shows whether there may be something to do: what is done is
-//! decided on objects that are read from the API server for it (`cluster_objects.rs`), and is
+//! decided on objects that are read from the API server for it (`observe/objects.rs`), and is
 //! conditional.
 
 use std::fmt::Debug;
@@ -16,12 +16,12 @@ use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec,
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::runtime::reflector::{self, ObjectRef, Store};
 use kube::runtime::{WatchStreamExt as _, watcher};
-use kube::{Api, Client, Resource, ResourceExt as _};
+use kube::{Client, Resource, ResourceExt as _};
 use manifests::CLUSTER_LABEL;
 
+use super::namespaces::Terminating;
+use super::unreadable::watch;
 use crate::flags::NAMESPACE_LEASE;
-use crate::kubernetes::namespaces::Terminating;
-use crate::kubernetes::unreadable::watch;
 
 /// One store per kind.
 #[derive(Clone)]
@@ -146,17 +146,6 @@ fn slim_pod(pod: &mut Pod) {
             init_containers: spec.init_containers.as_deref().map(slim),
             ..PodSpec::default()
         };
-    }
-}
-
-/// The API of a kind, in one namespace or in all.
-pub(crate) fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
-where
-    K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
-{
-    match namespace {
-        Some(namespace) => Api::namespaced(client.clone(), namespace),
-        None => Api::all(client.clone()),
     }
 }
 

@@ -29,7 +29,7 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Client};
 use parking_lot::Mutex;
 
-use crate::execute::answer;
+use super::requests::answer;
 use crate::flags::{Flags, NAMESPACE_LEASE};
 
 /// Whether this operator may act.
@@ -334,9 +334,10 @@ impl Holder {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use kube::runtime::{reflector, watcher};
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn a_namespace_is_left_to_its_own_operator_while_that_renews_its_lease() {

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::{CLUSTER_FINALIZER, MEMBER_FINALIZER, QuorateCluster};
+use crd::QuorateCluster;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::WatchEvent;
@@ -17,10 +17,8 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Api, Client, ResourceExt as _};
 use parking_lot::Mutex;
 
-use crate::cluster::objects::ClusterObjects;
-use crate::execute::{answer, set_finalizer};
-use crate::kubernetes::caches::{Triggers, matching};
-use crate::reconcile::{Error, Reconciler, api_error};
+use super::caches::{Triggers, matching};
+use super::requests::answer;
 
 /// Time between two watches; less than the five seconds in which the operator has to act.
 const WATCH_AGAIN: Duration = Duration::from_secs(1);
@@ -122,35 +120,4 @@ fn events(
         }
         event.ok()
     })
-}
-
-impl Reconciler<'_> {
-    /// Removes the finalizers of the cluster and its members if their namespace is being deleted, also
-    /// if the cluster is paused or protected. Returns whether it is being deleted.
-    pub(crate) async fn release_with_namespace(
-        &self,
-        objects: &ClusterObjects,
-    ) -> Result<bool, Error> {
-        let (client, terminating) = (&self.context.client, &self.context.caches.terminating);
-        let namespace = self.key.namespace.as_deref().unwrap_or_default();
-        let is_terminating = terminating.contains(client, namespace).await;
-        if !is_terminating.map_err(api_error("read the namespace"))? {
-            return Ok(false);
-        }
-        let members = objects.members.iter();
-        for member in members.filter(|member| !member.finalizers().is_empty()) {
-            set_finalizer(&self.api(), member.as_ref(), MEMBER_FINALIZER, false)
-                .await
-                .map_err(api_error("remove the finalizer of a member"))?;
-        }
-        set_finalizer(
-            &self.api(),
-            objects.cluster.as_ref(),
-            CLUSTER_FINALIZER,
-            false,
-        )
-        .await
-        .map_err(api_error("remove the finalizer"))?;
-        Ok(true)
-    }
 }

@@ -17,8 +17,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use crate::isolation::Fault;
-use crate::kubernetes::caches::api;
+use super::requests::api;
 
 /// The annotation of a placeholder with the error. No stored object has it, because a key must not
 /// contain a space.
@@ -30,6 +29,11 @@ const ERROR_MAX: usize = 400;
 /// An object, or its placeholder.
 #[derive(Debug, Clone)]
 pub(crate) struct Lenient<K>(pub K);
+
+/// The error for a placeholder: the object, and why it cannot be read.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("the operator cannot read {0}; correct this value, or delete that object")]
+pub(crate) struct Unreadable(String);
 
 /// Watches a kind in one namespace or in all.
 pub(crate) fn watch<K>(
@@ -67,11 +71,11 @@ where
 }
 
 /// Fails for a placeholder.
-pub(crate) fn check<K: Resource<DynamicType = ()>>(object: &K) -> Result<(), Fault> {
+pub(crate) fn check<K: Resource<DynamicType = ()>>(object: &K) -> Result<(), Unreadable> {
     match object.annotations().get(ERROR_ANNOTATION) {
         Some(error) => {
             let (kind, name) = (K::kind(&()), object.name_any());
-            Err(Fault::Unreadable(format!("{kind} {name}: {error}")))
+            Err(Unreadable(format!("{kind} {name}: {error}")))
         }
         None => Ok(()),
     }

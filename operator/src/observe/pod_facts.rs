@@ -4,8 +4,8 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use kube::ResourceExt as _;
 use planner::{Pending, PodFacts, PodPhase, Start, Version};
 
-use crate::cluster::records::ms;
-use crate::observe::pod_warnings;
+use super::pod_warnings;
+use crate::clock::ms;
 
 /// The node of a Pod that still exists this long after its grace period does not report: a working
 /// kubelet needs a second or two.
@@ -197,8 +197,9 @@ pub(crate) fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn pod(status: serde_json::Value) -> PodPhase {
         pod_phase(

@@ -9,7 +9,8 @@
 //! Events are not watched, as there are many. They are read only for a Pod that is scheduled and
 //! does not start.
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus, Pod,
@@ -19,9 +20,12 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
 
+use super::backup_pods::{self, restore_progress};
+use crate::clock::{ms, now_ms};
 use crate::cluster::objects::ClusterObjects;
-use crate::cluster::records::ms;
-use crate::execute::answer;
+use crate::context::Scope;
+use crate::intervals::DETAILS_MAX_AGE;
+use crate::kubernetes::requests::answer;
 
 /// A scheduled Pod whose containers are not created by then has a problem.
 const CREATED_WITHIN: Duration = Duration::from_secs(10);
@@ -35,8 +39,30 @@ const TEXT_MAX: usize = 700;
 /// The kubelet restarts a container at once if it has run for this long.
 const BACKOFF_RESET_MS: u64 = 600_000;
 
+/// Reads why scheduled Pods do not start.
+pub(crate) async fn read_pod_warnings(scope: &Scope<'_>, objects: &mut ClusterObjects) {
+    let old = scope.with_cache(|cache| std::mem::take(&mut cache.warnings));
+    let mut new = HashMap::new();
+    for pod in in_question(objects, now_ms()) {
+        let uid = pod.uid().unwrap_or_default();
+        let answer = match old.get(&uid) {
+            Some(known) if known.1.elapsed() < DETAILS_MAX_AGE => known.clone(),
+            _ if backup_pods::is_running(pod) => {
+                (Some(restore_progress(pod).await), Instant::now())
+            }
+            _ => (warning(&scope.context.client, pod).await, Instant::now()),
+        };
+        new.insert(uid, answer);
+    }
+    objects.warnings = new
+        .iter()
+        .filter_map(|(uid, (warning, _))| Some((uid.clone(), warning.clone()?)))
+        .collect();
+    scope.with_cache(|cache| cache.warnings = new);
+}
+
 /// Pods that are scheduled, and whose containers are not created in the usual time.
-pub(crate) fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &Pod> {
+fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &Pod> {
     let pods = objects.pods.iter().flatten().map(AsRef::as_ref);
     pods.filter(move |pod: &&Pod| {
         let placed = pod
@@ -206,8 +232,9 @@ fn in_short(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{Value, json};
+
+    use super::*;
 
     fn message(status: Value) -> Option<String> {
         let pod = json!({"metadata": {"name": "a-0"}, "status": status});

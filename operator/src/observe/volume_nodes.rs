@@ -8,6 +8,9 @@
 //! Nodes and volumes are not watched: they change often and rarely matter here. They are read when
 //! a Pod is unschedulable, with a selector and a limit of one node.
 
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
 use k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, Pod,
 };
@@ -16,10 +19,36 @@ use kube::{Api, Client, ResourceExt as _};
 
 use crate::cluster::objects::{ClusterObjects, Nodes};
 use crate::cluster::responses::MemberResponses;
-use crate::execute::answer;
+use crate::context::Scope;
+use crate::kubernetes::requests::answer;
+
+/// Reads whether nodes are left for the volumes of unschedulable Pods. A cached result may be
+/// at most `age_max` old.
+pub(crate) async fn read_volume_nodes(
+    scope: &Scope<'_>,
+    objects: &mut ClusterObjects,
+    responses: &MemberResponses,
+    age_max: Duration,
+) {
+    let old = scope.with_cache(|cache| std::mem::take(&mut cache.nodes));
+    let mut new = HashMap::new();
+    for claim in in_question(objects, responses) {
+        let uid = claim.uid().unwrap_or_default();
+        let answer = match old.get(&uid) {
+            Some(known) if known.1.elapsed() < age_max => known.clone(),
+            _ => (nodes(&scope.context.client, claim).await, Instant::now()),
+        };
+        new.insert(uid, answer);
+    }
+    objects.nodes = new
+        .iter()
+        .map(|(uid, (nodes, _))| (uid.clone(), nodes.clone()))
+        .collect();
+    scope.with_cache(|cache| cache.nodes = new);
+}
 
 /// Bound claims of members that do not respond and whose Pods are unschedulable.
-pub(crate) fn in_question<'a>(
+fn in_question<'a>(
     objects: &'a ClusterObjects,
     responses: &'a MemberResponses,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
@@ -57,7 +86,7 @@ fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
 }
 
 /// Reads whether there are nodes for the volume of a claim.
-pub(crate) async fn nodes(client: &Client, claim: &PersistentVolumeClaim) -> Nodes {
+async fn nodes(client: &Client, claim: &PersistentVolumeClaim) -> Nodes {
     match look(client, claim).await {
         Ok(nodes) => nodes,
         Err(error) => {
@@ -177,8 +206,9 @@ fn values(wanted: &NodeSelectorRequirement) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{Value, json};
+
+    use super::*;
 
     fn of(term: Value) -> Option<(String, String)> {
         selectors(&serde_json::from_value(term).expect("a term"))

@@ -1,5 +1,5 @@
 //! Decides when which cluster is reconciled: after events of the watches, after a time, and after an
-//! error with a growing delay. reconcile.rs has the reconcile itself.
+//! error with a growing delay. `reconcile.rs` has the reconcile itself.
 //!
 //! One cluster is never reconciled twice at the same time.
 
@@ -12,17 +12,15 @@ use futures::{FutureExt as _, StreamExt as _};
 use kube::runtime::controller::{Action, Config, applier};
 use kube::runtime::reflector::ObjectRef;
 
-use crate::cluster::objects::ClusterObjects;
-use crate::context::Context;
+use crate::context::{Context, Scope};
+use crate::error::Error;
+use crate::intervals::{AFTER_ACTION, AT_REST, backoff};
 use crate::isolation::Fault;
 use crate::kubernetes::caches::{Triggers, infallible};
-use crate::reconcile::{AFTER_ACTION, AT_REST, Error, Reconciler};
-use crate::status;
+use crate::observe::objects::cached_objects;
+use crate::reconcile::reconcile;
 use crate::status::faults;
-
-/// Back-off after the n-th error in a row: 2^n of these, at most [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_millis(500);
-pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(60);
+use crate::status::gauges::gauges;
 
 /// Longer than the longest action, a defragmentation, with all reads and writes around it.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(240);
@@ -36,7 +34,7 @@ pub(crate) async fn run(context: Arc<Context>, triggers: Triggers) {
     // Unlimited: `NamespaceLimits` limits the clusters of each namespace.
     let config = Config::default().debounce(DEBOUNCE).concurrency(0);
     let work = applier(
-        |cluster, context| reconcile(cluster, context).boxed(),
+        |cluster, context| start(cluster, context).boxed(),
         |cluster, error, context| after_error(&cluster, error, &context),
         Arc::clone(&context),
         clusters,
@@ -79,12 +77,6 @@ fn forget(context: &Arc<Context>, namespace: &str, name: &str) {
     });
 }
 
-/// The time until the next attempt after this many failures in a row.
-pub(crate) fn backoff(failures: u32) -> Duration {
-    let doublings = failures.saturating_sub(1).min(10);
-    BACKOFF_MIN.saturating_mul(1 << doublings).min(BACKOFF_MAX)
-}
-
 fn after_error(cluster: &Arc<QuorateCluster>, error: &Error, context: &Context) -> Action {
     let key = ObjectRef::from_obj(cluster.as_ref());
     let errors = context.with_cache(&key, |cache| {
@@ -97,7 +89,8 @@ fn after_error(cluster: &Arc<QuorateCluster>, error: &Error, context: &Context) 
     Action::requeue(wait)
 }
 
-async fn reconcile(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Result<Action, Error> {
+/// Runs the reconcile in isolation, unless this operator may not act on the cluster now.
+async fn start(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Result<Action, Error> {
     let key = ObjectRef::from_obj(cluster.as_ref());
     context.http_state.metrics.count_reconcile();
     if !context.leadership.may_act() {
@@ -132,7 +125,7 @@ async fn reconcile(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Resul
     if let Some(fault) = &failure.fault {
         // It may be locked, or half updated.
         context.remove_cache(&key);
-        let gauges = cluster.status.as_ref().map(status::gauges);
+        let gauges = cluster.status.as_ref().map(gauges);
         let metrics = &context.http_state.metrics;
         metrics.stall(
             &namespace,
@@ -149,17 +142,17 @@ async fn reconcile_isolated(
     context: Arc<Context>,
     key: ObjectRef<QuorateCluster>,
 ) -> Result<Result<Action, Error>, Fault> {
-    let Some(objects) = ClusterObjects::cached(&context.caches, &key) else {
+    let Some(objects) = cached_objects(&context.caches, &key) else {
         return Ok(Ok(Action::await_change()));
     };
     objects.check_readable()?;
-    let reconciler = Reconciler {
+    let scope = Scope {
         context: &context,
         key,
     };
-    let result = reconciler.run(objects).await;
+    let result = reconcile(&scope, objects).await;
     match &result {
-        Ok(_) => context.with_cache(&reconciler.key, |cache| cache.errors_in_a_row = 0),
+        Ok(_) => scope.with_cache(|cache| cache.errors_in_a_row = 0),
         Err(Error::Status(source)) => Fault::of_request(source).map_or(Ok(()), Err)?,
         Err(_) => {}
     }
@@ -170,6 +163,7 @@ async fn reconcile_isolated(
 mod tests {
     use super::*;
     use crate::fixtures::{Fixture, api_server, context};
+    use crate::intervals::BACKOFF_MIN;
     use crate::kubernetes::caches::Caches;
     use crate::kubernetes::lease::Leadership;
 
@@ -179,7 +173,7 @@ mod tests {
         let (caches, _watches) = Caches::watch(&client, None);
         let mut context = context(client);
         context.caches = caches;
-        let next = reconcile(Fixture::settled().objects.cluster, Arc::new(context)).await;
+        let next = start(Fixture::settled().objects.cluster, Arc::new(context)).await;
         assert_eq!(next.expect("no error"), Action::requeue(AFTER_ACTION));
         assert_eq!(requests.take_lines(), [""; 0]);
     }
@@ -189,7 +183,7 @@ mod tests {
         let (client, requests) = api_server(|_| None);
         let mut context = context(client);
         context.leadership = Leadership::expired();
-        let next = reconcile(Fixture::settled().objects.cluster, Arc::new(context)).await;
+        let next = start(Fixture::settled().objects.cluster, Arc::new(context)).await;
         assert!(matches!(next, Err(Error::NotLeading)), "{next:?}");
         assert_eq!(requests.take_lines(), [""; 0]);
     }

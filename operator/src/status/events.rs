@@ -6,10 +6,17 @@
 use std::collections::BTreeSet;
 
 use crd::{ConditionType, QuorateClusterStatus};
-use kube::runtime::events::EventType;
+use kube::Resource as _;
+use kube::runtime::events::{Event, EventType};
 use planner::{Plan, WaitingOn};
 
-use crate::status::REFUSED;
+use super::waiting::REFUSED;
+use crate::cluster::objects::ClusterObjects;
+use crate::context::Scope;
+use crate::error::{api_error, within};
+
+/// Bytes in an Event's note; the API server rejects longer ones.
+const EVENT_NOTE_MAX: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClusterEvent {
@@ -96,7 +103,7 @@ pub(crate) fn new_events(
             action: "Reconcile".to_owned(),
         });
     }
-    events.extend(crate::ensure::certificates::authority_event(old, new));
+    events.extend(authority_event(old, new));
     let ready =
         |status: &QuorateClusterStatus| crd::is_true(&status.conditions, ConditionType::Ready);
     if ready(new) && !ready(old) {
@@ -113,4 +120,43 @@ pub(crate) fn new_events(
         });
     }
     events
+}
+
+/// An Event that cannot be stored stops nothing.
+pub(crate) async fn publish(scope: &Scope<'_>, objects: &ClusterObjects, mut event: ClusterEvent) {
+    event
+        .note
+        .truncate(event.note.floor_char_boundary(EVENT_NOTE_MAX));
+    let event = Event {
+        type_: event.kind,
+        reason: event.reason,
+        note: Some(event.note),
+        action: event.action,
+        secondary: None,
+    };
+    let about = objects.cluster.object_ref(&());
+    let publish = async {
+        scope
+            .context
+            .recorder
+            .publish(&event, &about)
+            .await
+            .map_err(api_error("store an event"))
+    };
+    if let Err(error) = within("storing an event", publish).await {
+        tracing::warn!(cluster = %scope.key, %error, "cannot store an Event");
+    }
+}
+
+/// The Event for a new date by which clients need a restart.
+fn authority_event(old: &QuorateClusterStatus, new: &QuorateClusterStatus) -> Option<ClusterEvent> {
+    let new = new.tls.as_ref()?;
+    let known = old.tls.as_ref().map(|old| &old.restart_clients_by);
+    let is_new = new.restart_clients_by.is_some() && known != Some(&new.restart_clients_by);
+    is_new.then(|| ClusterEvent {
+        kind: EventType::Normal,
+        reason: "AuthorityChanged".to_owned(),
+        note: new.message.clone(),
+        action: "Reconcile".to_owned(),
+    })
 }

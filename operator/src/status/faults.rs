@@ -19,10 +19,10 @@ use kube::{Api, Resource, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::execute::{MANAGER, answer, merging};
 use crate::flags::ACT;
 use crate::isolation::{Failure, Fault};
 use crate::kubernetes::caches::matching;
+use crate::kubernetes::requests::{MANAGER, answer, merging};
 use crate::kubernetes::unreadable::{self, Lenient};
 
 /// The API server accepts Events with 1024 bytes of text.
@@ -33,6 +33,7 @@ pub(crate) trait Kind:
     Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Debug
 {
 }
+
 impl<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Debug> Kind for K {}
 
 /// Reports the failure, and returns when the object is reconciled again.

@@ -4,29 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crd::{Access, Auth, AuthStatus, CLIENT_ROLE, OPERATOR_USER, Permission, Time};
 
-use crate::cluster::records::{ms, time};
+use crate::clock::{ms, time};
+use crate::cluster::accounts::{Accounts, Permissions, Range};
 
 /// The name of etcd's administrator, and of its role.
 pub(super) const ROOT: &str = "root";
-
-/// The users and roles of a store.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Accounts {
-    pub enabled: bool,
-    /// the roles of each user
-    pub users: BTreeMap<String, BTreeSet<String>>,
-    pub roles: BTreeMap<String, Permissions>,
-}
-
-/// A store may have several permissions for one range.
-pub(super) type Permissions = Vec<(Range, Access)>;
-
-/// Keys in etcd's form: an empty end means one key, and a zero byte all keys from the first one on.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Range {
-    pub key: Vec<u8>,
-    pub end: Vec<u8>,
-}
 
 /// One request of etcd's Auth service.
 #[derive(Debug, Clone, PartialEq, Eq)]

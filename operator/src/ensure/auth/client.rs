@@ -9,7 +9,8 @@ use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 
-use super::changes::{Accounts, Change, Range};
+use super::changes::Change;
+use crate::cluster::accounts::{Accounts, Range};
 use crate::member_client::{CALL, Error, Members, answer};
 
 /// Bytes of one response: the names of some ten thousand users.

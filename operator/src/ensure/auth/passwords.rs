@@ -7,64 +7,63 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 
 use super::changes::ROOT;
-use crate::ensure::certificates::text;
-use crate::execute;
-use crate::reconcile::{Error, Reconciler, api_error};
+use crate::context::Scope;
+use crate::ensure::certificates::secrets::{read_given_secret, read_secret, text};
+use crate::error::{Error, api_error};
+use crate::kubernetes::requests::apply;
 
 const PASSWORD: &str = "password";
 
 /// The limit of bcrypt, with which members hash passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-impl Reconciler<'_> {
-    /// The passwords by user, and warnings about them. A Secret without a valid password is added to
-    /// `problems`, and delays no other user.
-    pub(super) async fn read_passwords(
-        &self,
-        cluster: &QuorateCluster,
-        problems: &mut Vec<String>,
-    ) -> Result<(BTreeMap<String, String>, Vec<String>), Error> {
-        let spec = &cluster.spec.auth;
-        let mut secrets = Vec::new();
-        match &spec.root_password_secret_name {
-            _ if !spec.is_used() => {}
-            Some(name) => secrets.push((ROOT, name.clone())),
-            None => secrets.push((ROOT, self.ensure_root_secret(cluster).await?)),
-        }
-        for user in &spec.users {
-            if let Some(name) = &user.password_secret_name {
-                secrets.push((&user.name, name.clone()));
-            }
-        }
-        let (mut passwords, mut warnings) = (BTreeMap::new(), Vec::new());
-        for (user, name) in secrets {
-            let secret = self.read_given_secret(&name).await?;
-            match text(secret.as_ref(), PASSWORD) {
-                Some(password) if (1..=PASSWORD_BYTES_MAX).contains(&password.len()) => {
-                    warnings.extend(invisible_part(&password).map(|what| format!(
-                        "the password of the user {user} in Secret {name} {what}, without which a login fails; if that is not intended, create the Secret with --from-literal={PASSWORD}=..."
-                    )));
-                    passwords.insert(user.to_owned(), password);
-                }
-                _ => problems.push(format!(
-                    "the user {user} needs a Secret {name} with 1 to {PASSWORD_BYTES_MAX} bytes of UTF-8 in the key {PASSWORD}, a final line break included; create or correct it"
-                )),
-            }
-        }
-        Ok((passwords, warnings))
+/// The passwords by user, and warnings about them. A Secret without a valid password is added to
+/// `problems`, and delays no other user.
+pub(super) async fn read_passwords(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+    problems: &mut Vec<String>,
+) -> Result<(BTreeMap<String, String>, Vec<String>), Error> {
+    let spec = &cluster.spec.auth;
+    let mut secrets = Vec::new();
+    match &spec.root_password_secret_name {
+        _ if !spec.is_used() => {}
+        Some(name) => secrets.push((ROOT, name.clone())),
+        None => secrets.push((ROOT, ensure_root_secret(scope, cluster).await?)),
     }
+    for user in &spec.users {
+        if let Some(name) = &user.password_secret_name {
+            secrets.push((&user.name, name.clone()));
+        }
+    }
+    let (mut passwords, mut warnings) = (BTreeMap::new(), Vec::new());
+    for (user, name) in secrets {
+        let secret = read_given_secret(scope, &name).await?;
+        match text(secret.as_ref(), PASSWORD) {
+            Some(password) if (1..=PASSWORD_BYTES_MAX).contains(&password.len()) => {
+                warnings.extend(invisible_part(&password).map(|what| format!(
+                    "the password of the user {user} in Secret {name} {what}, without which a login fails; if that is not intended, create the Secret with --from-literal={PASSWORD}=..."
+                )));
+                passwords.insert(user.to_owned(), password);
+            }
+            _ => problems.push(format!(
+                "the user {user} needs a Secret {name} with 1 to {PASSWORD_BYTES_MAX} bytes of UTF-8 in the key {PASSWORD}, a final line break included; create or correct it"
+            )),
+        }
+    }
+    Ok((passwords, warnings))
+}
 
-    /// Generates the password of root if there is none. Returns the name of its Secret.
-    async fn ensure_root_secret(&self, cluster: &QuorateCluster) -> Result<String, Error> {
-        let name = manifests::root_secret_name(&cluster.name_any());
-        if self.read_secret(cluster, &name).await?.is_none() {
-            let secret = manifests::password_secret(cluster, &name, ROOT, &random_password()?);
-            execute::apply(&self.api::<Secret>(), &secret)
-                .await
-                .map_err(api_error("write a Secret"))?;
-        }
-        Ok(name)
+/// Generates the password of root if there is none. Returns the name of its Secret.
+async fn ensure_root_secret(scope: &Scope<'_>, cluster: &QuorateCluster) -> Result<String, Error> {
+    let name = manifests::root_secret_name(&cluster.name_any());
+    if read_secret(scope, cluster, &name).await?.is_none() {
+        let secret = manifests::password_secret(cluster, &name, ROOT, &random_password()?);
+        apply(&scope.api::<Secret>(), &secret)
+            .await
+            .map_err(api_error("write a Secret"))?;
     }
+    Ok(name)
 }
 
 /// What an editor or `echo` has probably added to a password. It is not removed: applications that get

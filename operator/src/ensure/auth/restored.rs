@@ -9,57 +9,59 @@ use crd::{AuthStatus, QuorateBackup, QuorateCluster, Time};
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::events::EventType;
 
-use super::changes::Accounts;
+use crate::cluster::accounts::Accounts;
 use crate::cluster::reconciliation::Reconciliation;
-use crate::reconcile::{Error, Reconciler, api_error, within};
-use crate::status::events::ClusterEvent;
+use crate::context::Scope;
+use crate::error::{Error, api_error, within};
+use crate::status::events::{ClusterEvent, publish};
 
 /// The limits of `status.auth.restoredUsers`.
 const REPORTED_MAX: usize = 32;
 const NAME_CHARS_MAX: usize = 256;
 
-impl Reconciler<'_> {
-    /// `status.auth`, or the record with which a cluster starts.
-    pub(super) async fn auth_record(&self, cluster: &QuorateCluster) -> Result<AuthStatus, Error> {
-        let from = cluster.spec.bootstrap.restore_from.as_ref();
-        let name = from.and_then(|from| from.backup_name.as_ref());
-        let (None, Some(name)) = (cluster.auth_status(), name) else {
-            return Ok(cluster.auth_status().cloned().unwrap_or_default());
-        };
-        let read = async {
-            let backup = self.api::<QuorateBackup>().get_opt(name).await;
-            backup.map_err(api_error("read the restored backup"))
-        };
-        let backup = within("reading the restored backup", read).await?;
-        let accounts = backup.and_then(|backup| backup.status?.accounts);
-        let accounts = accounts.unwrap_or_default();
-        // Their time has passed, so they are deleted unless the spec lists them.
-        let due = |user| (user, Time(Timestamp::UNIX_EPOCH));
-        Ok(AuthStatus {
-            former_client_users: accounts.users.into_iter().map(due).collect(),
-            roles: accounts.roles,
-            ..AuthStatus::default()
-        })
-    }
+/// `status.auth`, or the record with which a cluster starts.
+pub(super) async fn auth_record(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+) -> Result<AuthStatus, Error> {
+    let from = cluster.spec.bootstrap.restore_from.as_ref();
+    let name = from.and_then(|from| from.backup_name.as_ref());
+    let (None, Some(name)) = (cluster.auth_status(), name) else {
+        return Ok(cluster.auth_status().cloned().unwrap_or_default());
+    };
+    let read = async {
+        let backup = scope.api::<QuorateBackup>().get_opt(name).await;
+        backup.map_err(api_error("read the restored backup"))
+    };
+    let backup = within("reading the restored backup", read).await?;
+    let accounts = backup.and_then(|backup| backup.status?.accounts);
+    let accounts = accounts.unwrap_or_default();
+    // Their time has passed, so they are deleted unless the spec lists them.
+    let due = |user| (user, Time(Timestamp::UNIX_EPOCH));
+    Ok(AuthStatus {
+        former_client_users: accounts.users.into_iter().map(due).collect(),
+        roles: accounts.roles,
+        ..AuthStatus::default()
+    })
+}
 
-    /// Publishes an Event for the first record that has restored users.
-    pub(super) async fn report_restored_users(
-        &self,
-        current: &Reconciliation,
-        new: Option<&AuthStatus>,
-    ) {
-        let old = current.objects.cluster.auth_status();
-        if old.is_none_or(|old| old.restored_users.is_empty())
-            && let Some(note) = new.and_then(AuthStatus::restored_users_warning)
-        {
-            let event = ClusterEvent {
-                kind: EventType::Warning,
-                reason: "UsersRestored".to_owned(),
-                note,
-                action: "Reconcile".to_owned(),
-            };
-            self.publish(&current.objects, event).await;
-        }
+/// Publishes an Event for the first record that has restored users.
+pub(super) async fn report_restored_users(
+    scope: &Scope<'_>,
+    current: &Reconciliation,
+    new: Option<&AuthStatus>,
+) {
+    let old = current.objects.cluster.auth_status();
+    if old.is_none_or(|old| old.restored_users.is_empty())
+        && let Some(note) = new.and_then(AuthStatus::restored_users_warning)
+    {
+        let event = ClusterEvent {
+            kind: EventType::Warning,
+            reason: "UsersRestored".to_owned(),
+            note,
+            action: "Reconcile".to_owned(),
+        };
+        publish(scope, &current.objects, event).await;
     }
 }
 

@@ -7,8 +7,9 @@ use crd::QuorateCluster;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
 
-use crate::execute;
-use crate::reconcile::{Error, Reconciler, api_error, check_owner};
+use crate::context::Scope;
+use crate::error::{Error, api_error, check_owner};
+use crate::kubernetes::requests::apply;
 
 pub(super) const AUTHORITIES: &str = "ca.crt";
 pub(super) const CERTIFICATE: &str = "tls.crt";
@@ -28,108 +29,113 @@ pub(super) struct Stored {
     pub content: Option<Content>,
 }
 
-impl Reconciler<'_> {
-    /// A Secret of the cluster. One of another owner is an error.
-    pub(crate) async fn read_secret(
-        &self,
-        cluster: &QuorateCluster,
-        name: &str,
-    ) -> Result<Option<Secret>, Error> {
-        let object = self.read_given_secret(name).await?;
-        if let Some(object) = &object {
-            let ours = manifests::secret(cluster, name, BTreeMap::new(), BTreeMap::new());
-            check_owner(object, &ours)?;
-        }
-        Ok(object)
+/// A Secret of the cluster. One of another owner is an error.
+pub(crate) async fn read_secret(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+    name: &str,
+) -> Result<Option<Secret>, Error> {
+    let object = read_given_secret(scope, name).await?;
+    if let Some(object) = &object {
+        let ours = manifests::secret(cluster, name, BTreeMap::new(), BTreeMap::new());
+        check_owner(object, &ours)?;
     }
+    Ok(object)
+}
 
-    /// A Secret that a spec names.
-    pub(crate) async fn read_given_secret(&self, name: &str) -> Result<Option<Secret>, Error> {
-        // The name becomes a part of a URL, and no Secret has another one.
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-        if name.starts_with('.') || !name.chars().all(is_allowed) {
-            return Ok(None);
-        }
-        let object = self.api::<Secret>().get_opt(name).await;
-        object.map_err(api_error("read a Secret"))
+/// A Secret that a spec names.
+pub(crate) async fn read_given_secret(
+    scope: &Scope<'_>,
+    name: &str,
+) -> Result<Option<Secret>, Error> {
+    // The name becomes a part of a URL, and no Secret has another one.
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+    if name.starts_with('.') || !name.chars().all(is_allowed) {
+        return Ok(None);
     }
+    let object = scope.api::<Secret>().get_opt(name).await;
+    object.map_err(api_error("read a Secret"))
+}
 
-    pub(super) async fn read_stored(
-        &self,
-        cluster: &QuorateCluster,
-        name: &str,
-    ) -> Result<Stored, Error> {
-        let object = self.read_secret(cluster, name).await?;
-        let secret = object.as_ref();
-        let time = |key: &str| secret?.annotations().get(key)?.parse().ok();
-        let content = pair(secret).map(|pair| Content {
-            authorities: text(secret, AUTHORITIES).unwrap_or_default(),
-            pair,
-            extended_s: time(EXTENDED).unwrap_or_default(),
-            trusted_until_s: time(TRUSTED_UNTIL).unwrap_or_default(),
-            former_authorities: text(secret, FORMER_AUTHORITIES).unwrap_or_default(),
-        });
-        Ok(Stored { object, content })
-    }
+pub(super) async fn read_stored(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+    name: &str,
+) -> Result<Stored, Error> {
+    let object = read_secret(scope, cluster, name).await?;
+    let secret = object.as_ref();
+    let time = |key: &str| secret?.annotations().get(key)?.parse().ok();
+    let content = pair(secret).map(|pair| Content {
+        authorities: text(secret, AUTHORITIES).unwrap_or_default(),
+        pair,
+        extended_s: time(EXTENDED).unwrap_or_default(),
+        trusted_until_s: time(TRUSTED_UNTIL).unwrap_or_default(),
+        former_authorities: text(secret, FORMER_AUTHORITIES).unwrap_or_default(),
+    });
+    Ok(Stored { object, content })
+}
 
-    /// Writes a Secret unless it has this content. Only that of a client has `endpoints`.
-    pub(super) async fn store(
-        &self,
-        cluster: &QuorateCluster,
-        name: &str,
-        stored: &Stored,
-        content: &Content,
-        endpoints: Option<String>,
-    ) -> Result<(), Error> {
-        let object = stored.object.as_ref();
-        let has_endpoints = endpoints.is_none() || text(object, ENDPOINTS) == endpoints;
-        if stored.content.as_ref() == Some(content) && has_endpoints {
-            return Ok(());
-        }
-        let others = [
-            (AUTHORITIES, content.authorities.clone()),
-            (FORMER_AUTHORITIES, content.former_authorities.clone()),
-            (ENDPOINTS, endpoints.unwrap_or_default()),
-        ];
-        let others = others.into_iter().filter(|(_, value)| !value.is_empty());
-        let times = [
-            (EXTENDED, content.extended_s),
-            (TRUSTED_UNTIL, content.trusted_until_s),
-        ];
-        let times = times.into_iter().filter(|(_, time_s)| *time_s > 0);
-        let times = times.map(|(key, time_s)| (key.to_owned(), time_s.to_string()));
-        let data = others.chain(data_of(&content.pair));
-        let data = data.map(|(key, value)| (key.to_owned(), value));
-        let secret = manifests::secret(cluster, name, times.collect(), data.collect());
-        self.replace_secret(object, secret).await
+/// Writes a Secret unless it has this content. Only that of a client has `endpoints`.
+pub(super) async fn store(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+    name: &str,
+    stored: &Stored,
+    content: &Content,
+    endpoints: Option<String>,
+) -> Result<(), Error> {
+    let object = stored.object.as_ref();
+    let has_endpoints = endpoints.is_none() || text(object, ENDPOINTS) == endpoints;
+    if stored.content.as_ref() == Some(content) && has_endpoints {
+        return Ok(());
     }
+    let others = [
+        (AUTHORITIES, content.authorities.clone()),
+        (FORMER_AUTHORITIES, content.former_authorities.clone()),
+        (ENDPOINTS, endpoints.unwrap_or_default()),
+    ];
+    let others = others.into_iter().filter(|(_, value)| !value.is_empty());
+    let times = [
+        (EXTENDED, content.extended_s),
+        (TRUSTED_UNTIL, content.trusted_until_s),
+    ];
+    let times = times.into_iter().filter(|(_, time_s)| *time_s > 0);
+    let times = times.map(|(key, time_s)| (key.to_owned(), time_s.to_string()));
+    let data = others.chain(data_of(&content.pair));
+    let data = data.map(|(key, value)| (key.to_owned(), value));
+    let secret = manifests::secret(cluster, name, times.collect(), data.collect());
+    replace_secret(scope, object, secret).await
+}
 
-    /// Writes a Secret that has only a certificate and its key.
-    pub(super) async fn store_pair(
-        &self,
-        cluster: &QuorateCluster,
-        name: &str,
-        object: Option<&Secret>,
-        pair: &KeyPair,
-    ) -> Result<(), Error> {
-        let data = data_of(pair).map(|(key, value)| (key.to_owned(), value));
-        let secret = manifests::secret(cluster, name, BTreeMap::new(), data.into());
-        self.replace_secret(object, secret).await
-    }
+/// Writes a Secret that has only a certificate and its key.
+pub(super) async fn store_pair(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+    name: &str,
+    object: Option<&Secret>,
+    pair: &KeyPair,
+) -> Result<(), Error> {
+    let data = data_of(pair).map(|(key, value)| (key.to_owned(), value));
+    let secret = manifests::secret(cluster, name, BTreeMap::new(), data.into());
+    replace_secret(scope, object, secret).await
+}
 
-    /// Applies a Secret if it has not changed since it was read.
-    async fn replace_secret(&self, read: Option<&Secret>, mut secret: Secret) -> Result<(), Error> {
-        if !self.context.leadership.may_act() {
-            return Err(Error::NotLeading);
-        }
-        if let Some(read) = read {
-            secret.metadata.uid = read.uid();
-            secret.metadata.resource_version = read.resource_version();
-        }
-        tracing::info!(cluster = %self.key, secret = secret.name_any(), "writing certificates");
-        let applied = execute::apply(&self.api::<Secret>(), &secret).await;
-        applied.map(drop).map_err(api_error("write a Secret"))
+/// Applies a Secret if it has not changed since it was read.
+async fn replace_secret(
+    scope: &Scope<'_>,
+    read: Option<&Secret>,
+    mut secret: Secret,
+) -> Result<(), Error> {
+    if !scope.context.leadership.may_act() {
+        return Err(Error::NotLeading);
     }
+    if let Some(read) = read {
+        secret.metadata.uid = read.uid();
+        secret.metadata.resource_version = read.resource_version();
+    }
+    tracing::info!(cluster = %scope.key, secret = secret.name_any(), "writing certificates");
+    let applied = apply(&scope.api::<Secret>(), &secret).await;
+    applied.map(drop).map_err(api_error("write a Secret"))
 }
 
 /// The value of a key.

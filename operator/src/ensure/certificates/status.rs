@@ -1,13 +1,11 @@
 //! `status.tls`: when clients need a restart after a change of the authority.
 
 use ::certificates::Rollover;
-use crd::{CLIENTS_RESTARTED_ANNOTATION, QuorateCluster, QuorateClusterStatus, Time, TlsStatus};
+use crd::{CLIENTS_RESTARTED_ANNOTATION, QuorateCluster, Time, TlsStatus};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::runtime::events::EventType;
 
-use crate::cluster::records::{ms, time};
-use crate::status::events::ClusterEvent;
+use crate::clock::{ms, time};
 
 /// The begin of the year 9999. A `Timestamp` ends before the last day that a certificate can name.
 const TIME_MAX_S: u64 = 253_370_764_800;
@@ -19,7 +17,7 @@ pub(super) fn clients_restarted_s(cluster: &QuorateCluster) -> Option<u64> {
     Some(ms(&Time(at)) / 1000)
 }
 
-pub(super) fn tls_status(cluster: &QuorateCluster, rollover: &Rollover) -> TlsStatus {
+pub(super) fn rollover_status(cluster: &QuorateCluster, rollover: &Rollover) -> TlsStatus {
     let at = |time_s: u64| time(time_s.min(TIME_MAX_S) * 1000);
     let changed_at = at(rollover.complete_s);
     let restart_by = rollover.restart_by_s.map(at);
@@ -60,20 +58,4 @@ pub(super) fn tls_status(cluster: &QuorateCluster, rollover: &Rollover) -> TlsSt
         old_authority_trusted_until: trusted_until,
         message: parts.join("; "),
     }
-}
-
-/// The Event for a new date by which clients need a restart.
-pub(crate) fn authority_event(
-    old: &QuorateClusterStatus,
-    new: &QuorateClusterStatus,
-) -> Option<ClusterEvent> {
-    let new = new.tls.as_ref()?;
-    let known = old.tls.as_ref().map(|old| &old.restart_clients_by);
-    let is_new = new.restart_clients_by.is_some() && known != Some(&new.restart_clients_by);
-    is_new.then(|| ClusterEvent {
-        kind: EventType::Normal,
-        reason: "AuthorityChanged".to_owned(),
-        note: new.message.clone(),
-        action: "Reconcile".to_owned(),
-    })
 }

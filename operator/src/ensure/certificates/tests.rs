@@ -1,18 +1,22 @@
 //! The Secrets of a cluster at an API server in memory.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ::certificates::{KeyPair, Period, Subject, issue, new_authority};
 use crd::OPERATOR_USER;
 use k8s_openapi::ByteString;
+use kube::ResourceExt as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::secrets::{AUTHORITIES, CERTIFICATE, ENDPOINTS, KEY};
 use super::*;
+use crate::clock::now_ms;
 use crate::context::Context;
-use crate::fixtures::{Fixture, Requests, api_server, context, reconciler};
-use crate::reconcile::{AT_REST, now_ms};
+use crate::context::certificate_cache::READ_AGAIN_MAX;
+use crate::fixtures::{Fixture, Requests, api_server, context, scope};
+use crate::intervals::AT_REST;
 
 type Secrets = Arc<Mutex<BTreeMap<String, Value>>>;
 
@@ -51,13 +55,13 @@ async fn ensure(context: &Context, fixture: &Fixture) -> Result<(), String> {
 
 /// A reconcile at this time after the last read of the Secrets.
 async fn ensure_after(context: &Context, fixture: &Fixture, time: Duration) -> Result<(), String> {
-    let reconciler = reconciler(context);
-    context.with_cache(&reconciler.key, |cache| {
+    let scope = scope(context);
+    scope.with_cache(|cache| {
         if let Some(certificates) = &mut cache.certificates {
             certificates.read_at = Instant::now() - time;
         }
     });
-    let done = reconciler.ensure_certificates(&fixture.objects, true).await;
+    let done = ensure_certificates(&scope, &fixture.objects, true).await;
     done.map_err(|error| error.to_string())
 }
 
@@ -141,8 +145,8 @@ async fn a_cluster_with_tls_gets_its_certificates_once() {
     let trusted = value(&secrets, "a-server", AUTHORITIES);
     assert!(trusted.contains(authority.trim()) && trusted.len() > authority.len());
     assert_eq!(value(&secrets, "a-server", CERTIFICATE), before);
-    let status = reconciler(&context).tls_status().expect("a change");
-    let by = crate::cluster::records::ms(&status.restart_clients_by.expect("a date"));
+    let status = tls_status(&scope(&context)).expect("a change");
+    let by = crate::clock::ms(&status.restart_clients_by.expect("a date"));
     assert!(by > now_ms() + 3000 * 86_400_000, "{}", status.message);
     ensure(&context, &fixture).await.expect("nothing to do");
     assert_eq!(written(&requests), [""; 0]);
@@ -156,7 +160,7 @@ async fn a_cluster_with_tls_gets_its_certificates_once() {
         assert_eq!(value(&secrets, name, AUTHORITIES), authority);
     }
     assert_eq!(value(&secrets, "a-ca-copy", CERTIFICATE), authority);
-    assert_eq!(reconciler(&context).tls_status(), None);
+    assert_eq!(tls_status(&scope(&context),), None);
 }
 
 #[tokio::test]
@@ -283,7 +287,7 @@ async fn authorities_stay_trusted_while_their_secret_is_missing() {
     secrets.lock().remove("app");
     ensure(&context, &fixture).await.expect_err("no Secret");
     assert_eq!(value(&secrets, "a-server", AUTHORITIES), trusted);
-    assert_eq!(reconciler(&context).tls_status(), None);
+    assert_eq!(tls_status(&scope(&context),), None);
 
     // A Secret without the authority ends the trust in it.
     give(&secrets, &own, "app", &[]);
@@ -418,7 +422,7 @@ async fn extreme_durations_and_dates_are_handled() {
             ensure(&context, &fixture).await.expect(duration);
             secrets.lock().remove("a-ca");
             ensure(&context, &fixture).await.expect(duration);
-            let status = reconciler(&context).tls_status().expect("a change");
+            let status = tls_status(&scope(&context)).expect("a change");
             let stored = serde_json::from_value::<TlsStatus>(json!(status));
             assert_eq!(stored.expect("a status"), status);
         }

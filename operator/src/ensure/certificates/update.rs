@@ -3,27 +3,20 @@
 use std::collections::BTreeMap;
 
 use ::certificates::{
-    Content, Leaf, Source, Subject, check, first_certificate, next_client_content, next_content,
+    Content, Leaf, Source, check, first_certificate, next_client_content, next_content,
 };
-use crd::{OPERATOR_USER, QuorateCluster, TlsStatus};
-use kube::ResourceExt as _;
-use manifests::{
-    authority_secret_name, client_secret_name, operator_secret_name, server_secret_name,
-    user_secret_name,
-};
+use crd::{QuorateCluster, TlsStatus};
+use manifests::authority_secret_name;
 
-use super::cert_manager::issued_secret_name;
-use super::secrets::invalid;
-use super::status::{clients_restarted_s, tls_status};
-use crate::reconcile::{Error, Reconciler, now_ms};
-
-/// A Secret of the cluster with a certificate.
-pub(super) struct DesiredSecret {
-    pub name: String,
-    pub subject: Subject,
-    /// The Secret of a user or of cert-manager that is copied; `None`: the operator issues it.
-    origin: Option<String>,
-}
+use super::authority::own_authority;
+use super::cert_manager::request_certificate;
+use super::desired::{DesiredSecret, desired_secrets};
+use super::given::read_given;
+use super::secrets::{invalid, read_stored, store};
+use super::status::{clients_restarted_s, rollover_status};
+use crate::clock::now_ms;
+use crate::context::Scope;
+use crate::error::Error;
 
 /// What a pass has achieved, also if it fails later.
 pub(super) struct Updated {
@@ -31,125 +24,129 @@ pub(super) struct Updated {
     pub status: Option<TlsStatus>,
 }
 
-impl Reconciler<'_> {
-    /// A certificate that fails does not delay the others: its holder continues with the last one, and
-    /// the first error is returned. `is_applied`: the requests to cert-manager have the current spec.
-    pub(super) async fn update_secrets(
-        &self,
-        cluster: &QuorateCluster,
-        is_applied: bool,
-        updated: &mut Updated,
-    ) -> Result<(), Error> {
-        let now_s = now_ms() / 1000;
-        let (of_members, of_clients) = desired_secrets(cluster);
-        let mut result = Ok(());
-        let server = self.read_stored(cluster, &of_members.name).await?;
-        let mut clients = Vec::new();
-        for wanted in &of_clients {
-            match self.read_stored(cluster, &wanted.name).await {
-                Ok(stored) => clients.push((wanted, stored)),
-                Err(error) => result = result.and(Err(error)),
-            }
+/// A certificate that fails does not delay the others: its holder continues with the last one, and
+/// the first error is returned. `is_applied`: the requests to cert-manager have the current spec.
+pub(super) async fn update_secrets(
+    scope: &Scope<'_>,
+    cluster: &QuorateCluster,
+    is_applied: bool,
+    updated: &mut Updated,
+) -> Result<(), Error> {
+    let now_s = now_ms() / 1000;
+    let (of_members, of_clients) = desired_secrets(cluster);
+    let mut result = Ok(());
+    let server = read_stored(scope, cluster, &of_members.name).await?;
+    let mut clients = Vec::new();
+    for wanted in &of_clients {
+        match read_stored(scope, cluster, &wanted.name).await {
+            Ok(stored) => clients.push((wanted, stored)),
+            Err(error) => result = result.and(Err(error)),
         }
-
-        // Members accept a client of any of these authorities, whichever Secret has it.
-        let (mut authorities, mut given) = (String::new(), BTreeMap::new());
-        for wanted in std::iter::once(&of_members).chain(&of_clients) {
-            let Some(origin) = &wanted.origin else {
-                continue;
-            };
-            let mut request = None;
-            if let Some(issuer) = &cluster.spec.tls.issuer_ref {
-                let wanted = (wanted.name.as_str(), &wanted.subject);
-                let requested = self.request_certificate(cluster, issuer, wanted, is_applied);
-                match requested.await {
-                    Ok(certificate) => request = Some(certificate),
-                    // cert-manager still renews a Certificate that cannot be applied.
-                    Err(error) => result = result.and(Err(error)),
-                }
-            }
-            let read = self.read_given(cluster, wanted, origin, request.as_ref(), now_s);
-            match read.await {
-                Ok(read) => {
-                    authorities.extend([read.authorities.trim_end(), "\n"]);
-                    given.insert(&wanted.name, read.pair);
-                }
-                Err(error) => result = result.and(Err(error)),
-            }
-        }
-        let (own_name, mut own) = (authority_secret_name(&self.key.name), None);
-        if of_members.origin.is_none() {
-            let is_in_use = server.object.is_some();
-            let authority = self.own_authority(cluster, is_in_use, now_s).await?;
-            authorities = first_certificate(&authority.certificate).map_err(invalid(&own_name))?;
-            own = Some(authority);
-        }
-
-        let (required_names, _) = manifests::server_names(cluster);
-        let in_use = clients.iter().flat_map(|(_, stored)| &stored.content);
-        let in_use: Vec<&str> = in_use.map(|one| one.pair.certificate.as_str()).collect();
-        let is_unread =
-            |one: &DesiredSecret| one.origin.is_some() && !given.contains_key(&one.name);
-        let is_partial = of_clients.iter().any(is_unread);
-        let mut sources = BTreeMap::new();
-        for wanted in std::iter::once(&of_members).chain(&of_clients) {
-            let subject = &wanted.subject;
-            let leaf = match (&own, given.get(&wanted.name)) {
-                (Some(authority), _) => Leaf::Issued { authority, subject },
-                (None, Some(pair)) => Leaf::Given(pair),
-                (None, None) => continue,
-            };
-            let source = Source {
-                authorities: &authorities,
-                is_partial,
-                leaf,
-                lifetime_s: cluster.spec.tls.duration.as_s(),
-                required_names: &required_names,
-                client_certificates: &in_use,
-                clients_restarted_s: clients_restarted_s(cluster).unwrap_or_default(),
-            };
-            sources.insert(&wanted.name, source);
-        }
-
-        let content = match (sources.get(&of_members.name), &server.content) {
-            (Some(source), current) => {
-                let origin = of_members.origin.as_ref().unwrap_or(&own_name);
-                let next = next_content(current.as_ref(), source, now_s);
-                let next = next.map_err(invalid(origin))?;
-                self.store(cluster, &of_members.name, &server, &next.content, None)
-                    .await?;
-                updated.status = next.rollover.map(|one| tls_status(cluster, &one));
-                next.content
-            }
-            (None, Some(current)) => current.clone(),
-            (None, None) => return result,
-        };
-        let contents = &mut updated.contents;
-        contents.insert(of_members.name.clone(), content.clone());
-
-        for (wanted, stored) in &clients {
-            let current = stored.content.as_ref().map(|current| &current.pair);
-            // Also with its last certificate a client needs the authorities of the members.
-            let mut next = current.map(|pair| content.for_client(pair.clone()));
-            if let Some(source) = sources.get(&wanted.name) {
-                match client_content(current, &content, source, now_s) {
-                    Ok(valid) => next = Some(valid),
-                    Err(error) => {
-                        let origin = wanted.origin.as_ref().unwrap_or(&own_name);
-                        result = result.and(Err(invalid(origin)(error)));
-                    }
-                }
-            }
-            let Some(next) = next else { continue };
-            let endpoints = Some(manifests::client_url(cluster, true));
-            let written = self.store(cluster, &wanted.name, stored, &next, endpoints);
-            match written.await {
-                Ok(()) => drop(contents.insert(wanted.name.clone(), next)),
-                Err(error) => result = result.and(Err(error)),
-            }
-        }
-        result
     }
+
+    // Members accept a client of any of these authorities, whichever Secret has it.
+    let (mut authorities, mut given) = (String::new(), BTreeMap::new());
+    for wanted in std::iter::once(&of_members).chain(&of_clients) {
+        let Some(origin) = &wanted.origin else {
+            continue;
+        };
+        let mut request = None;
+        if let Some(issuer) = &cluster.spec.tls.issuer_ref {
+            let wanted = (wanted.name.as_str(), &wanted.subject);
+            let requested = request_certificate(scope, cluster, issuer, wanted, is_applied);
+            match requested.await {
+                Ok(certificate) => request = Some(certificate),
+                // cert-manager still renews a Certificate that cannot be applied.
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        let read = read_given(scope, cluster, wanted, origin, request.as_ref(), now_s);
+        match read.await {
+            Ok(read) => {
+                authorities.extend([read.authorities.trim_end(), "\n"]);
+                given.insert(&wanted.name, read.pair);
+            }
+            Err(error) => result = result.and(Err(error)),
+        }
+    }
+    let (own_name, mut own) = (authority_secret_name(&scope.key.name), None);
+    if of_members.origin.is_none() {
+        let is_in_use = server.object.is_some();
+        let authority = own_authority(scope, cluster, is_in_use, now_s).await?;
+        authorities = first_certificate(&authority.certificate).map_err(invalid(&own_name))?;
+        own = Some(authority);
+    }
+
+    let (required_names, _) = manifests::server_names(cluster);
+    let in_use = clients.iter().flat_map(|(_, stored)| &stored.content);
+    let in_use: Vec<&str> = in_use.map(|one| one.pair.certificate.as_str()).collect();
+    let is_unread = |one: &DesiredSecret| one.origin.is_some() && !given.contains_key(&one.name);
+    let is_partial = of_clients.iter().any(is_unread);
+    let mut sources = BTreeMap::new();
+    for wanted in std::iter::once(&of_members).chain(&of_clients) {
+        let subject = &wanted.subject;
+        let leaf = match (&own, given.get(&wanted.name)) {
+            (Some(authority), _) => Leaf::Issued { authority, subject },
+            (None, Some(pair)) => Leaf::Given(pair),
+            (None, None) => continue,
+        };
+        let source = Source {
+            authorities: &authorities,
+            is_partial,
+            leaf,
+            lifetime_s: cluster.spec.tls.duration.as_s(),
+            required_names: &required_names,
+            client_certificates: &in_use,
+            clients_restarted_s: clients_restarted_s(cluster).unwrap_or_default(),
+        };
+        sources.insert(&wanted.name, source);
+    }
+
+    let content = match (sources.get(&of_members.name), &server.content) {
+        (Some(source), current) => {
+            let origin = of_members.origin.as_ref().unwrap_or(&own_name);
+            let next = next_content(current.as_ref(), source, now_s);
+            let next = next.map_err(invalid(origin))?;
+            store(
+                scope,
+                cluster,
+                &of_members.name,
+                &server,
+                &next.content,
+                None,
+            )
+            .await?;
+            updated.status = next.rollover.map(|one| rollover_status(cluster, &one));
+            next.content
+        }
+        (None, Some(current)) => current.clone(),
+        (None, None) => return result,
+    };
+    let contents = &mut updated.contents;
+    contents.insert(of_members.name.clone(), content.clone());
+
+    for (wanted, stored) in &clients {
+        let current = stored.content.as_ref().map(|current| &current.pair);
+        // Also with its last certificate a client needs the authorities of the members.
+        let mut next = current.map(|pair| content.for_client(pair.clone()));
+        if let Some(source) = sources.get(&wanted.name) {
+            match client_content(current, &content, source, now_s) {
+                Ok(valid) => next = Some(valid),
+                Err(error) => {
+                    let origin = wanted.origin.as_ref().unwrap_or(&own_name);
+                    result = result.and(Err(invalid(origin)(error)));
+                }
+            }
+        }
+        let Some(next) = next else { continue };
+        let endpoints = Some(manifests::client_url(cluster, true));
+        let written = store(scope, cluster, &wanted.name, stored, &next, endpoints);
+        match written.await {
+            Ok(()) => drop(contents.insert(wanted.name.clone(), next)),
+            Err(error) => result = result.and(Err(error)),
+        }
+    }
+    result
 }
 
 /// The next content of a client's Secret. A given certificate is checked before its turn, and not with
@@ -164,35 +161,4 @@ fn client_content(
         check(pair, source.authorities, &[], now_s)?;
     }
     next_client_content(current, server, source, now_s)
-}
-
-/// The Secret of the members, and those of the clients.
-fn desired_secrets(cluster: &QuorateCluster) -> (DesiredSecret, Vec<DesiredSecret>) {
-    let (name, tls) = (cluster.name_any(), &cluster.spec.tls);
-    let one = |secret: &str, common_name: &str, given: Option<&String>| DesiredSecret {
-        name: secret.to_owned(),
-        subject: Subject {
-            common_name: common_name.to_owned(),
-            names: Vec::new(),
-        },
-        origin: match tls.issuer_ref {
-            Some(_) => Some(issued_secret_name(secret)),
-            None => given.cloned(),
-        },
-    };
-    let (server, client) = (server_secret_name(&name), client_secret_name(&name));
-    let mut server = one(&server, &server, tls.server_secret_name.as_ref());
-    let (required, others) = manifests::server_names(cluster);
-    server.subject.names = [required, others].concat();
-    let given_client = tls.client_secret_name.as_ref();
-    let given_operator = tls.operator_secret_name.as_ref().or(given_client);
-    let mut clients = vec![
-        one(&operator_secret_name(&name), OPERATOR_USER, given_operator),
-        one(&client, &client, given_client),
-    ];
-    if tls.server_secret_name.is_none() {
-        let users = cluster.spec.auth.users.iter().map(|user| &user.name);
-        clients.extend(users.map(|user| one(&user_secret_name(&name, user), user, None)));
-    }
-    (server, clients)
 }

@@ -1,0 +1,125 @@
+//! The planner's facts about one member: its object, its Pod, its volume and its response.
+
+use crd::QuorateMember;
+use kube::ResourceExt as _;
+use manifests::HostTemplate;
+use planner::{
+    Answer, ClusterId, MemberId, MemberObject, PodPhase, Probe, Role, Version, VolumeFacts,
+};
+
+use super::pod_facts::{pod_facts, running_version};
+use super::volume_facts::volume_facts;
+use crate::cluster::memory::{Memory, Times};
+use crate::cluster::objects::ClusterObjects;
+use crate::cluster::responses::{MemberResponses, cluster_id, member_id, peer_url};
+use crate::cluster::tls_switch::with_scheme;
+use crate::cluster::volume_size;
+use crate::member_client::MemberStatus;
+
+pub(super) fn member_object(
+    objects: &ClusterObjects,
+    member: &QuorateMember,
+    responses: &MemberResponses,
+    memory: &Memory,
+    template: &HostTemplate,
+    tls_urls: Option<bool>,
+    now_ms: u64,
+) -> Option<MemberObject> {
+    let name = member.name_any();
+    let number = manifests::member_number(&objects.cluster.name_any(), &name)?;
+    let status = member.status.as_ref();
+    let pod = match (&objects.pods, objects.pod(&name)) {
+        (None, _) => planner::Pod::Unknown,
+        (Some(_), None) => planner::Pod::Absent,
+        (Some(_), Some(pod)) => {
+            let warning = pod.uid().and_then(|uid| objects.warnings.get(&uid));
+            let mut facts = pod_facts(pod, warning, now_ms);
+            if objects.has_former_pod(member) {
+                facts.phase = PodPhase::Terminating;
+            }
+            planner::Pod::Present(facts)
+        }
+    };
+    let member_list = responses.member_list.as_ref();
+    let storage = &objects.cluster.spec.storage;
+    let volume = match (&objects.claims, objects.claim(&name)) {
+        _ if storage.kind.is_ephemeral() => {
+            let has_started = match member_list {
+                Some(list) => list.members.iter().any(|one| one.name == name),
+                None => status.is_some_and(|status| status.member_id.is_some()),
+            };
+            let bytes = objects.pod(&name).and_then(|pod| volume_size::limit(pod));
+            planner::Volume::ephemeral(&pod, has_started, bytes)
+        }
+        (None, _) => planner::Volume::Unknown,
+        (Some(_), None) => planner::Volume::Absent,
+        (Some(_), Some(claim)) => {
+            let known = status.and_then(|status| status.volume_uid.as_deref());
+            planner::Volume::Present(VolumeFacts {
+                size: volume_size::size(claim, objects.pod(&name).map(AsRef::as_ref), storage),
+                other_class: volume_size::has_other_class(claim, storage),
+                ..volume_facts(claim, known, &objects.nodes)
+            })
+        }
+    };
+    let peer_url = peer_url(template, &objects.cluster, member, member_list);
+    let peer_url_next = tls_urls.map(|tls| with_scheme(&peer_url, tls));
+    Some(MemberObject {
+        uid: member.uid().unwrap_or_default(),
+        number,
+        peer_url_next: peer_url_next.filter(|next| *next != peer_url),
+        peer_url,
+        seed: member.spec.bootstrap,
+        revision: manifests::revision(&member.spec.template),
+        // When a cluster is deleted, the garbage collector marks its members for deletion, which is
+        // no request to replace them.
+        deletion_requested: member.metadata.deletion_timestamp.is_some()
+            && objects.cluster.metadata.deletion_timestamp.is_none(),
+        last_role: status.and_then(|status| match status.role {
+            crd::Role::Leader | crd::Role::Voter => Some(Role::Voter),
+            crd::Role::Learner => Some(Role::Learner),
+            crd::Role::None | crd::Role::Unknown => None,
+        }),
+        last_version: status
+            .and_then(|status| status.version.as_deref())
+            .and_then(Version::parse),
+        data_intact: status.is_some_and(|status| status.data_intact),
+        probe: probe(
+            responses.by_member.get(&name),
+            memory.times.get(&name).copied().unwrap_or_default(),
+            objects.pod(&name).and_then(|pod| running_version(pod)),
+            now_ms,
+        ),
+        pod,
+        volume,
+        name,
+    })
+}
+
+fn probe(
+    response: Option<&MemberStatus>,
+    times: Times,
+    version: Option<Version>,
+    now_ms: u64,
+) -> Probe {
+    let Some(response) = response else {
+        return Probe::Silent {
+            since_ms: times.silent_ms.unwrap_or(now_ms),
+            failed_since_ms: times.failed_ms().unwrap_or(now_ms),
+        };
+    };
+    let status = &response.status;
+    Probe::Answered(Answer {
+        id: MemberId(member_id(response)),
+        cluster_id: ClusterId(cluster_id(response)),
+        good_since_ms: times.good_ms,
+        bad_since_ms: times.bad_ms,
+        leader: Some(MemberId(status.leader)).filter(|leader| leader.0 != 0),
+        term: status.raft_term,
+        raft_index: status.raft_index,
+        applied_index: status.raft_applied_index,
+        version,
+        db_size: u64::try_from(status.db_size).unwrap_or_default(),
+        db_in_use: u64::try_from(status.db_size_in_use).unwrap_or_default(),
+    })
+}

@@ -1,0 +1,111 @@
+//! The planner's facts about the membership: the member list, the leader and the alarms.
+
+use std::collections::HashMap;
+
+use api::etcdserverpb as pb;
+use kube::ResourceExt as _;
+use manifests::HostTemplate;
+use planner::{Alarm, AlarmKind, ClusterId, ClusterMember, MemberId, Membership, Role};
+
+use crate::cluster::objects::ClusterObjects;
+use crate::cluster::responses::{MemberResponses, host, peer_url, revision};
+use crate::cluster::tls_switch::with_scheme;
+
+/// All members are started with this `--max-learners`.
+const LEARNERS_MAX: u32 = 2;
+
+/// Member numbers whose peer URLs are recognised as this cluster's, from the newest down. The URLs
+/// are built in every reconcile.
+const NUMBERS_MAX: u64 = 1000;
+
+/// The default of `--quota-backend-bytes`, 2 GiB.
+const QUOTA: u64 = 2 << 30;
+
+pub(super) fn membership(
+    objects: &ClusterObjects,
+    responses: &MemberResponses,
+    template: &HostTemplate,
+    number_next: u64,
+) -> Option<Membership> {
+    let member_list = responses.member_list.as_ref()?;
+    let leader = responses
+        .by_member
+        .values()
+        .max_by_key(|response| response.status.raft_term)
+        .map(|response| response.status.leader)
+        .filter(|leader| *leader != 0)?;
+    let quota = responses
+        .by_member
+        .values()
+        .filter_map(|response| u64::try_from(response.status.db_size_quota).ok())
+        .find(|quota| *quota > 0)
+        .unwrap_or(QUOTA);
+    let numbers = numbers(objects, template, number_next);
+    Some(Membership {
+        cluster_id: ClusterId(member_list.header.cluster_id),
+        leader: MemberId(leader),
+        digest: member_list.digest.clone(),
+        members: member_list
+            .members
+            .iter()
+            .map(|member| ClusterMember {
+                id: MemberId(member.id),
+                name: member.name.clone(),
+                peer_urls: member.peer_urls.clone(),
+                role: if member.is_learner {
+                    Role::Learner
+                } else {
+                    Role::Voter
+                },
+                number: match &member.peer_urls[..] {
+                    [url] => numbers.get(url).copied(),
+                    _ => None,
+                },
+            })
+            .collect(),
+        committed: responses.committed,
+        learners_max: LEARNERS_MAX,
+        alarms: member_list
+            .alarms
+            .iter()
+            .filter_map(|alarm| {
+                let kind = match alarm.alarm() {
+                    pb::AlarmType::Nospace => AlarmKind::NoSpace,
+                    pb::AlarmType::Corrupt => AlarmKind::Corrupt,
+                    pb::AlarmType::None => return None,
+                };
+                Some(Alarm {
+                    member: MemberId(alarm.member_id),
+                    kind,
+                })
+            })
+            .collect(),
+        store_revision: revision(&responses.by_member),
+        compacted_revision: responses.compacted,
+        quota,
+    })
+}
+
+/// Peer URLs of this cluster's members, including deleted ones, and their numbers.
+fn numbers(
+    objects: &ClusterObjects,
+    template: &HostTemplate,
+    number_next: u64,
+) -> HashMap<String, u64> {
+    let cluster = objects.cluster.name_any();
+    let newest = number_next.saturating_sub(NUMBERS_MAX)..number_next;
+    let made = newest.flat_map(|number| {
+        let name = manifests::member_name(&cluster, number);
+        let host = host(template, &objects.cluster, &name);
+        [false, true].map(|tls| (host.peer_url(tls), number))
+    });
+    let mut numbers: HashMap<String, u64> = made.collect();
+    // An object keeps the URL of its creation.
+    let known = objects.members.iter().filter_map(|member| {
+        let number = manifests::member_number(&cluster, &member.name_any())?;
+        let url = peer_url(template, &objects.cluster, member, None);
+        Some([false, true].map(|tls| (with_scheme(&url, tls), number)))
+    });
+    numbers.extend(known.flatten());
+    numbers
+}

@@ -1,0 +1,242 @@
+//! Computes the status of a member, and its entry in the status of the cluster.
+
+use crd::{
+    ConditionStatus, ConditionType, Health, MemberSummary, QuorateMember, QuorateMemberStatus,
+    Reason, Role, Waiting, set_condition,
+};
+use kube::ResourceExt as _;
+use manifests::HostTemplate;
+use planner::{Observed, Probe};
+
+use super::messages::{bounded, without_numbers};
+use crate::clock::{ms, time};
+use crate::cluster::memory::Memory;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::cluster::responses::peer_url;
+
+pub(crate) fn member_status(
+    current: &Reconciliation,
+    member: &QuorateMember,
+    memory: &Memory,
+    template: &HostTemplate,
+) -> QuorateMemberStatus {
+    let Reconciliation {
+        objects,
+        observed,
+        plan,
+        ..
+    } = current;
+    let name = member.name_any();
+    let old = member.status.clone().unwrap_or_default();
+    let mut new = old.clone();
+    let known = observed.membership.is_some();
+    let object = observed.members.iter().find(|one| one.name == name);
+    let summary = plan.summary.members.iter().find(|one| one.name == name);
+    let joined = summary.and_then(|summary| summary.id);
+    let times = memory.times.get(&name).copied().unwrap_or_default();
+    new.observed_generation = member.metadata.generation;
+    let member_list = current.responses.member_list.as_ref();
+    new.peer_url = Some(peer_url(template, &objects.cluster, member, member_list));
+    if let Some(id) = joined {
+        new.member_id = Some(id.0.into());
+    }
+    if let Some(summary) = summary {
+        new.role = role(summary, known, member.status.as_ref().map(|old| old.role));
+        new.revision.clone_from(&summary.revision);
+        new.lag = summary.lag.map(coarse);
+        new.data_intact = summary.data_intact;
+        new.waiting = summary.waiting.first().map(|one| {
+            let same = old
+                .waiting
+                .as_ref()
+                .filter(|old| old.reason == one.reason());
+            let message = bounded(one.message(observed));
+            // The cluster's status has the newer number.
+            let known =
+                same.filter(|old| without_numbers(&old.message) == without_numbers(&message));
+            Waiting {
+                reason: one.reason().to_owned(),
+                member: None,
+                message: known.map_or(message, |old| old.message.clone()),
+                since: same
+                    .and_then(|old| old.since.clone())
+                    .or_else(|| Some(time(observed.now_ms))),
+            }
+        });
+    }
+    if let Some(object) = object {
+        new.health = health(&object.probe);
+        // The last known version stays, since it decides whether a downgrade is allowed.
+        if let planner::Probe::Answered(answer) = &object.probe
+            && let Some(version) = answer.version
+        {
+            new.version = Some(version.to_string());
+        }
+    }
+    if objects.pods.is_some() {
+        new.pod_uid = objects.pod(&name).and_then(|pod| pod.uid());
+    }
+    if joined.is_some() && new.volume_uid.is_none() {
+        // From now on the member's data is on this claim.
+        new.volume_uid = objects.claim(&name).and_then(|claim| claim.uid());
+    }
+    let kept = |old: &Option<crd::Time>, now: Option<u64>| match (old, now) {
+        (Some(old), Some(now)) if ms(old) / 1000 == now / 1000 => Some(old.clone()),
+        (_, now) => now.map(time),
+    };
+    new.good_since = kept(&old.good_since, times.good_ms);
+    new.bad_since = kept(&old.bad_since, times.bad_ms);
+    new.silent_since = kept(&old.silent_since, times.silent_ms);
+    if old.role != new.role || old.health != new.health || new.since.is_none() {
+        new.since = Some(time(observed.now_ms));
+    }
+    let (status, reason) = match new.health {
+        crd::Health::Healthy => (ConditionStatus::True, Reason::Serving),
+        crd::Health::Unhealthy => (ConditionStatus::False, Reason::Failed),
+        crd::Health::Unknown => (ConditionStatus::Unknown, Reason::Unreachable),
+    };
+    let message = match new.health {
+        crd::Health::Healthy => "the member serves clients",
+        crd::Health::Unhealthy => "the member answers, but does not serve clients",
+        crd::Health::Unknown => "the member does not answer",
+    };
+    let ready = crd::condition(
+        ConditionType::Ready,
+        status,
+        reason,
+        message,
+        member.metadata.generation,
+        &time(observed.now_ms),
+    );
+    set_condition(&mut new.conditions, ready);
+    new
+}
+
+pub(super) fn member_summary(
+    member: &planner::MemberSummary,
+    observed: &Observed,
+    old: Option<&MemberSummary>,
+) -> MemberSummary {
+    let object = observed.members.iter().find(|one| one.name == member.name);
+    let known = observed.membership.is_some();
+    let mut new = MemberSummary {
+        name: member.name.clone(),
+        member_id: member
+            .id
+            .map(|id| id.0.into())
+            .or_else(|| old.and_then(|old| old.member_id.clone())),
+        role: role(member, known, old.map(|old| old.role)),
+        health: object
+            .map(|object| health(&object.probe))
+            .unwrap_or_default(),
+        version: object.and_then(|object| match &object.probe {
+            planner::Probe::Answered(answer) => answer.version.map(|version| version.to_string()),
+            _ => None,
+        }),
+        revision: member.revision.clone(),
+        alarms: alarms(member, observed),
+        since: old.and_then(|old| old.since.clone()),
+    };
+    // A member that crashes again and again is unhealthy for a moment at each start.
+    let serves = |health| health == crd::Health::Healthy;
+    let same =
+        old.is_some_and(|old| old.role == new.role && serves(old.health) == serves(new.health));
+    if !same || new.since.is_none() {
+        new.since = Some(time(observed.now_ms));
+    }
+    new
+}
+
+fn health(probe: &Probe) -> Health {
+    match probe {
+        Probe::Unknown | Probe::Silent { .. } => Health::Unknown,
+        Probe::Answered(answer) if answer.good_since_ms.is_some() => Health::Healthy,
+        Probe::Answered(_) => Health::Unhealthy,
+    }
+}
+
+/// While the member list cannot be read, the last known role stays.
+fn role(member: &planner::MemberSummary, known: bool, old: Option<Role>) -> Role {
+    match member.role {
+        Some(planner::Role::Voter) if member.leads => Role::Leader,
+        Some(planner::Role::Voter) => Role::Voter,
+        Some(planner::Role::Learner) => Role::Learner,
+        None if known => Role::None,
+        None => old.unwrap_or_default(),
+    }
+}
+
+fn alarms(member: &planner::MemberSummary, observed: &Observed) -> Vec<String> {
+    let Some(membership) = &observed.membership else {
+        return Vec::new();
+    };
+    membership
+        .alarms
+        .iter()
+        .filter(|alarm| Some(alarm.member) == member.id)
+        .map(|alarm| match alarm.kind {
+            planner::AlarmKind::NoSpace => "NOSPACE".to_owned(),
+            planner::AlarmKind::Corrupt => "CORRUPT".to_owned(),
+        })
+        .collect()
+}
+
+/// 0 for small values, otherwise a power of two, so that the status does not change with every
+/// write of a client.
+fn coarse(lag: u64) -> i64 {
+    if lag < 1024 {
+        0
+    } else {
+        1i64 << lag.ilog2().min(62)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::fixtures::Fixture;
+
+    #[test]
+    fn small_lags_are_none_and_large_ones_their_power_of_two() {
+        assert_eq!(
+            [0, 1023, 1024, 1500, 5000].map(coarse),
+            [0, 0, 1024, 1024, 4096]
+        );
+    }
+
+    /// The version decides whether a downgrade is allowed.
+    #[test]
+    fn a_member_that_answers_while_its_pod_is_not_seen_keeps_its_version() {
+        for pods in [None, Some(Vec::new())] {
+            let mut fixture = Fixture::new();
+            fixture.objects.pods = pods;
+            let (status, of_member) = fixture.reconcile(true, 1000);
+            assert_eq!(of_member.version.as_deref(), Some("0.2.0"));
+            assert_eq!(status.version.as_deref(), Some("0.2.0"));
+        }
+    }
+
+    /// The volume claim counts as a copy of the data, also after the Pod was deleted.
+    #[test]
+    fn data_of_a_crashing_member_do_not_become_intact_when_its_pod_is_deleted() {
+        let mut fixture = Fixture::new();
+        let status = Arc::make_mut(&mut fixture.objects.members[0])
+            .status
+            .as_mut();
+        status.expect("a status").data_intact = true;
+        let runs = serde_json::json!({"phase": "Running"});
+        fixture.pod_is(&runs);
+        assert!(fixture.reconcile(false, 1000).1.data_intact);
+        fixture.pod_is(
+            &serde_json::json!({"phase": "Running", "containerStatuses": [{
+                "name": "quorate", "image": "", "imageID": "", "ready": false, "restartCount": 7,
+                "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+            }]}),
+        );
+        assert!(!fixture.reconcile(false, 2000).1.data_intact);
+        fixture.objects.pods = Some(Vec::new());
+        assert!(!fixture.reconcile(false, 3000).1.data_intact);
+    }
+}

@@ -1,0 +1,80 @@
+//! Reports the result of a plan: the statuses, the metrics and the Events, in their order.
+
+use crd::{ConditionType, QuorateClusterStatus, QuorateMemberStatus};
+
+use super::events::{new_events, publish};
+use super::gauges::update_metrics;
+use super::recovery_order::correct_order;
+use super::writer::{write_member_statuses, write_status};
+use crate::cluster::reconciliation::Reconciliation;
+use crate::context::Scope;
+use crate::error::{Error, within};
+
+/// Writes the new status and all that follows from it. Returns the cluster's resource version;
+/// `None`: an object has changed since it was read, and no action may follow.
+///
+/// `has_record`: the action is a record in `new`, so the write must not be postponed.
+pub(crate) async fn report(
+    scope: &Scope<'_>,
+    current: &Reconciliation,
+    new: &QuorateClusterStatus,
+    has_record: bool,
+) -> Result<Option<String>, Error> {
+    let objects = &current.objects;
+    let old = objects.cluster.status.clone().unwrap_or_default();
+    // A user who has waited for this status may list the members next.
+    if ends_a_wait(&old, new) {
+        report_members(scope, current, |old, new| {
+            (old.role, old.health, &old.version) != (new.role, new.health, &new.version)
+        })
+        .await?;
+    }
+    let write = write_status(scope, objects, &old, new, has_record);
+    let Some(version) = within("writing the status", write).await? else {
+        return Ok(None);
+    };
+    update_metrics(scope, new);
+    for event in new_events(&old, new, Some(&current.plan)) {
+        publish(scope, objects, event).await;
+    }
+    correct_order(scope, current, &old, &version).await;
+    // The deletion of a Pod also deletes what its status shows of the disk.
+    if loses_evidence(current) && !report_members(scope, current, PartialEq::ne).await? {
+        return Ok(None);
+    }
+    Ok(Some(version))
+}
+
+/// Writes each member's status that `differs` from the old one, and returns whether all were
+/// written.
+pub(crate) async fn report_members(
+    scope: &Scope<'_>,
+    current: &Reconciliation,
+    differs: fn(&QuorateMemberStatus, &QuorateMemberStatus) -> bool,
+) -> Result<bool, Error> {
+    let write = write_member_statuses(scope, current, differs);
+    within("writing the members' statuses", write).await
+}
+
+/// Whether a running cluster reaches a state for which users run `kubectl wait`.
+fn ends_a_wait(old: &QuorateClusterStatus, new: &QuorateClusterStatus) -> bool {
+    let is_ready =
+        |status: &QuorateClusterStatus| crd::is_true(&status.conditions, ConditionType::Ready);
+    old.cluster_id.is_some()
+        && (new.version != old.version
+            || new.ready_replicas > old.ready_replicas
+            || is_ready(new) && !is_ready(old))
+}
+
+/// Whether this plan deletes the Pod of a member whose disk fails, while the member's status still
+/// reports its data as intact. The Pod is the only evidence.
+fn loses_evidence(current: &Reconciliation) -> bool {
+    let Some(planner::Action::DeletePod { name, .. }) = &current.plan.action else {
+        return false;
+    };
+    let mut members = current.plan.summary.members.iter();
+    let fails = members.any(|member| member.name == *name && !member.data_intact);
+    let member = current.objects.member(name);
+    let status = member.and_then(|member| member.status.as_ref());
+    fails && status.is_some_and(|status| status.data_intact)
+}

@@ -1,0 +1,154 @@
+//! `status.waiting`: the reasons of the plan, and an error outside of it.
+
+use crd::{QuorateClusterStatus, Waiting};
+use planner::{Observed, Plan};
+
+use super::messages::bounded;
+use crate::clock::time;
+use crate::error::{Error, NetworkPolicyFailure};
+
+/// The limit of the schema.
+const WAITING_MAX: usize = 32;
+
+/// Reason for an error of the API server or a member that the planner does not know.
+pub(crate) const REFUSED: &str = "Refused";
+
+/// An error outside of the plan that stops the next action.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Refused {
+    pub message: String,
+    /// Only a user can resolve it, so there is no progress until then.
+    pub(crate) needs_user: bool,
+    /// Waiting does not help, so the condition `Stalled` is true. A missing Secret is no such case,
+    /// because another controller may be about to create it.
+    pub(crate) stalls: bool,
+}
+
+impl Refused {
+    pub(crate) fn of(error: &impl ToString) -> Self {
+        Self {
+            message: error.to_string(),
+            needs_user: false,
+            stalls: false,
+        }
+    }
+
+    /// The reason for a direct write that has failed; `None` if it only has to wait a moment.
+    pub(crate) fn of_write(error: &Error) -> Option<Self> {
+        match error {
+            Error::DeletedCluster | Error::CertificatesPending(_) => None,
+            error => Some(Self {
+                needs_user: matches!(error, Error::NameConflict(_) | Error::Certificates(_)),
+                stalls: matches!(
+                    error,
+                    Error::NameConflict(_) | Error::NetworkPolicy(NetworkPolicyFailure::Invalid(_))
+                ),
+                ..Self::of(error)
+            }),
+        }
+    }
+}
+
+/// All reasons to wait, each with the time since when. The reason for a failing member changes with
+/// each of its starts, so its time is that of the member's failure; otherwise it is that of the
+/// same reason in the old status.
+pub(super) fn waiting(
+    plan: Option<(&Plan, &Observed)>,
+    refused: Option<&Refused>,
+    old: &QuorateClusterStatus,
+    failing: impl Fn(&str) -> Option<u64>,
+    now_ms: u64,
+) -> Vec<Waiting> {
+    let planned = plan.iter().flat_map(|(plan, observed)| {
+        let reasons = plan.waiting.iter();
+        reasons.map(|one| (one.reason(), one.about(), one.message(observed)))
+    });
+    let all = planned.chain(refused.map(|one| (REFUSED, None, one.message.clone())));
+    let mut waiting: Vec<Waiting> = Vec::new();
+    for (reason, member, message) in all {
+        let is_it = |one: &&Waiting| one.reason == reason && one.member == member;
+        if waiting.len() == WAITING_MAX || waiting.iter().any(|one| is_it(&one)) {
+            continue;
+        }
+        let same = || old.waiting.iter().find(is_it)?.since.clone();
+        let since = member.as_deref().and_then(&failing).map(time).or_else(same);
+        waiting.push(Waiting {
+            reason: reason.to_owned(),
+            member,
+            message: bounded(message),
+            since: since.or_else(|| Some(time(now_ms))),
+        });
+    }
+    waiting
+}
+
+/// The time since when a member has not been healthy, in whole seconds, as the API server stores
+/// times.
+pub(super) fn failing_since(observed: &Observed, member: &str) -> Option<u64> {
+    let object = observed.members.iter().find(|one| one.name == member)?;
+    let since = match &object.probe {
+        planner::Probe::Silent {
+            failed_since_ms, ..
+        } => Some(*failed_since_ms),
+        planner::Probe::Answered(answer) => answer.bad_since_ms,
+        planner::Probe::Unknown => None,
+    };
+    since.map(|ms| ms / 1000 * 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::runtime::events::EventType;
+    use planner::WaitingOn;
+
+    use super::*;
+    use crate::fixtures::Fixture;
+    use crate::status::events::new_events;
+
+    #[test]
+    fn an_error_is_a_warning_event_and_each_unknown_member_has_its_own() {
+        let unknown = |id| WaitingOn::UnknownMember {
+            id: planner::MemberId(id),
+            name: String::new(),
+            peer_urls: Vec::new(),
+        };
+        let starting = WaitingOn::MemberStarting {
+            member: "a-1".to_owned(),
+            pending: None,
+        };
+        let plan = Plan {
+            action: None,
+            waiting: vec![unknown(1), unknown(2), starting],
+            summary: planner::Summary {
+                phase: planner::Phase::Working,
+                quorum: None,
+                members: Vec::new(),
+                operation: None,
+                cancelled: None,
+                conditions: Vec::new(),
+            },
+        };
+        let refused = Refused::of(&"no");
+        let observed = Fixture::new().observed(0);
+        let old = QuorateClusterStatus::default();
+        let new = QuorateClusterStatus {
+            waiting: waiting(Some((&plan, &observed)), Some(&refused), &old, |_| None, 0),
+            ..QuorateClusterStatus::default()
+        };
+        let events: Vec<_> = new_events(&old, &new, Some(&plan))
+            .into_iter()
+            .map(|one| (one.reason, one.kind))
+            .collect();
+        let warning = |reason: &str| (reason.to_owned(), EventType::Warning);
+        assert_eq!(
+            events,
+            [
+                warning("UnknownMember"),
+                warning("UnknownMember"),
+                ("MemberStarting".to_owned(), EventType::Normal),
+                warning("Refused"),
+            ]
+        );
+        assert_eq!(new_events(&new, &new, Some(&plan)), []);
+    }
+}
