@@ -1,39 +1,43 @@
 # The defaults need no change. values.schema.json lists the allowed values.
 
-# As a dependency of another chart: `enabled` is accepted for its `condition`.
+# Global values of a parent chart. For the `condition` of a dependency, the value `enabled` is accepted too.
 global:
   # Replaces the registry of image.repository and memberImage.repository.
   imageRegistry: ""
+  # Secrets for pulling images, as names or as {name: NAME}.
   imagePullSecrets: []
 
 # Secrets in the release's namespace, as names or as {name: NAME}. They are added to global.imagePullSecrets and
 # image.pullSecrets.
 imagePullSecrets: []
 
-# Image of the operator. The tag defaults to the chart's appVersion.
+# Image of the operator.
 image:
+  # The image without a tag.
   repository: ghcr.io/quorate/quorate-operator
+  # Defaults to the chart's appVersion.
   tag: ""
+  # When the kubelet pulls the image.
   pullPolicy: IfNotPresent
   # Names of Secrets of the release's namespace.
   pullSecrets: []
 
-# Image of the members, unless a cluster sets spec.image.repository. Its tag is the cluster's spec.version.
 memberImage:
+  # Image of the members, unless a cluster sets spec.image.repository. Its tag is the cluster's spec.version.
   repository: ghcr.io/quorate/quorate
 
 # The namespaces whose clusters the operator manages; empty means all. It then has a Role in each, which must exist.
 watchNamespaces: []
-# The same as a string, with names separated by commas.
+# Like watchNamespaces, but a string with names separated by commas.
 watchNamespace: ""
 
 # Only one replica is active; the others wait for its lease, which shortens a failover.
 replicas: 1
 
 log:
-  # json or text
+  # Format of the operator's log: json or text.
   format: json
-  # error, warn, info, debug or trace
+  # Level of the operator's log: error, warn, info, debug or trace.
   level: info
 
 # Additional flags of the operator; `quorate-operator --help` lists them.
@@ -45,18 +49,21 @@ crds:
   install: true
 
 rbac:
-  # Roles and their bindings.
+  # Create the operator's roles and their bindings.
   create: true
   # A ClusterRole to read nodes and persistent volumes. Without it the operator cannot detect that the node of a
   # volume is gone, and a user has to replace the member.
   clusterReads: true
 
 serviceAccount:
+  # Create the operator's ServiceAccount.
   create: true
-  # Defaults to a name derived from the release name.
+  # Name of the ServiceAccount. Defaults to a name derived from the release name.
   name: ""
+  # Annotations of the ServiceAccount.
   annotations: {}
 
+# Requests and limits of the operator's container.
 resources:
   requests:
     cpu: 10m
@@ -64,11 +71,17 @@ resources:
   limits:
     memory: 256Mi
 
+# Additional labels of the operator's Pods.
 podLabels: {}
+# Additional annotations of the operator's Pods.
 podAnnotations: {}
+# Node selector of the operator's Pods.
 nodeSelector: {}
+# Tolerations of the operator's Pods.
 tolerations: []
+# Affinity of the operator's Pods.
 affinity: {}
+# Priority class of the operator's Pods.
 priorityClassName: ""
 
 networkPolicy:
@@ -89,11 +102,14 @@ deletionPolicy:
 
 metrics:
   service:
+    # Create a Service for the operator's metrics.
     enabled: true
+    # Port of this Service.
     port: 8080
-  # Requires the CRDs of the Prometheus operator.
   serviceMonitor:
+    # Create ServiceMonitors. Requires the CRDs of the Prometheus operator.
     enabled: false
+    # Time between two scrapes.
     interval: 30s
     # Labels by which your Prometheus selects its monitors.
     labels: {}
@@ -101,6 +117,7 @@ metrics:
     members: true
   # Alerts for the members and the operator (docs/monitoring.md). They need the labels that the ServiceMonitors add.
   prometheusRule:
+    # Create a PrometheusRule with the alerts.
     enabled: false
     # Labels by which your Prometheus selects its rules.
     labels: {}
@@ -109,8 +126,9 @@ metrics:
     # Names of alerts to leave out.
     disabled: []
 
-# A ConfigMap for Grafana's sidecar.
 dashboard:
+  # Create a ConfigMap with the dashboard, for Grafana's sidecar.
   enabled: false
+  # Labels by which the sidecar finds the ConfigMap.
   labels:
     grafana_dashboard: "1"

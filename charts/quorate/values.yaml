@@ -1,10 +1,11 @@
 # Accepts every field of the spec of a QuorateCluster; `kubectl explain quoratecluster.spec` describes them.
 # values.schema.json is generated from the CRD, so Helm rejects unknown fields.
 
-# As a dependency of another chart: `enabled` is accepted for its `condition`.
+# Global values of a parent chart. For the `condition` of a dependency, the value `enabled` is accepted too.
 global:
   # Replaces the registry of image.repository; without that, the image is REGISTRY/quorate/quorate.
   imageRegistry: ""
+  # Secrets for pulling images, as names or as {name: NAME}.
   imagePullSecrets: []
 
 # Secrets in the release's namespace, as names or as {name: NAME}. They are added to global.imagePullSecrets and
@@ -14,8 +15,9 @@ imagePullSecrets: []
 # Name of the cluster. Defaults to the release name.
 name: ""
 
-# Labels and annotations of the QuorateCluster.
+# Labels of the QuorateCluster.
 labels: {}
+# Annotations of the QuorateCluster.
 annotations: {}
 
 # Voting members: 1, 3, 5 or 7; 0 hibernates.
@@ -26,7 +28,7 @@ version: ""
 
 storage:
   size: 8Gi
-  # Retain or Delete
+  # Whether a volume is kept when its member is removed or the cluster is deleted: Retain or Delete.
   retention: Retain
 
 # TLS for the connections of clients and members. Clients use the certificate in the Secret NAME-client.
