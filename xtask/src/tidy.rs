@@ -20,7 +20,7 @@ mod pages;
 mod pure;
 
 use crate::edges::CRATES;
-use crate::{Result, releases, suites};
+use crate::{Result, reference, releases, suites};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -44,6 +44,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(named_tests::check()?);
     problems.extend(files::sizes()?);
     problems.extend(releases::removed_lines()?);
+    problems.extend(reference::check());
     if problems.is_empty() {
         println!(
             "tidy: {} crates, {} packages with their dependencies, no problems",

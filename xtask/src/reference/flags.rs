@@ -1,0 +1,362 @@
+//! Generates `flags.md` from the member's table of flags and the operator's struct for clap.
+
+use std::collections::BTreeSet;
+
+use super::interface::Interface;
+use super::markdown::{code, prose, table};
+use super::source::{Source, literal, literals};
+use crate::Result;
+
+const INTRODUCTION: &str = "\
+# Flags and variables
+
+This page lists the settings of the [member](#member) and of the [operator](#operator).
+
+## Member
+
+These are the flags of `quorate`: all flags of etcd 3.7, and those that begin with `--quorate-`.
+[How settings are read](../flags.md) describes their precedence, special values and the configuration file.
+With the operator, use the [fields of the cluster](../configuration.md) instead.
+
+| support | meaning |
+|---|---|
+| works | the flag takes effect |
+| ignored | the flag is accepted and has no effect |
+| ignored with a warning | the same; a value other than the default causes a warning at the start |
+| rejected | a value other than the default ends the start |
+
+";
+
+const GATES_INTRODUCTION: &str = "\
+### Feature gates
+
+`--feature-gates=NAME=true,…` accepts these names.
+`AllAlpha=true` enables every gate that is off by default and is not named.
+`AllBeta=false` is ignored with a warning.
+
+";
+
+/// Name, default and effect of each feature gate. The code has only the names as data.
+const GATES: &[[&str; 3]] = &[
+    [
+        "CompactHashCheck",
+        "false",
+        "the leader compares the hashes of the members after compactions, every `--compact-hash-check-time`",
+    ],
+    ["FastLeaseKeepAlive", "true", IGNORED],
+    [
+        "InitialCorruptCheck",
+        "false",
+        "a member compares its hash with those of its peers before it serves clients",
+    ],
+    [
+        "LeaseCheckpoint",
+        "false",
+        "the leader replicates the remaining TTL of leases, so that a new leader does not reset it",
+    ],
+    [
+        "LeaseCheckpointPersist",
+        "false",
+        "members store the remaining TTL in the database, whatever the cluster version",
+    ],
+    ["PriorityRequest", "false", IGNORED],
+    ["SetMemberLocalAddr", "false", IGNORED],
+    ["StopGRPCServiceOnDefrag", "false", IGNORED],
+    ["TxnModeWriteWithSharedBuffer", "true", IGNORED],
+];
+
+const IGNORED: &str = "ignored with a warning";
+
+const OPERATOR_INTRODUCTION: &str = "\
+## Operator
+
+These are the flags of `quorate-operator`.
+A flag has precedence over its variable.
+The chart sets flags from its [values](chart-values.md#quorate-operator), and passes `extraArgs` on.
+
+";
+
+/// Name, program and meaning of each variable that belongs to no flag.
+const VARIABLES: &[[&str; 3]] = &[
+    [
+        "GOMEMLIMIT",
+        "member",
+        "The memory of the process, such as `2GiB`, if it is less than that of the machine and the container. The [limits for clients](limits.md#memory) are shares of it.",
+    ],
+    [
+        "NOTIFY_SOCKET",
+        "member",
+        "The socket of systemd, to which the member sends `READY=1`.",
+    ],
+    [
+        "QUORATE_LOG",
+        "operator",
+        "The level of the log: `error`, `warn`, `info` (default), `debug` or `trace`.",
+    ],
+    [
+        "POD_NAME",
+        "operator",
+        "The name of this operator in the lease.",
+    ],
+    [
+        "HOSTNAME",
+        "operator",
+        "The same, if `POD_NAME` is not set.",
+    ],
+];
+
+struct Flag {
+    /// Without dashes.
+    name: String,
+    default: String,
+    help: String,
+}
+
+pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
+    // `ETCD_CONFIG_FILE` has the row of its flag.
+    interface.expect_covered("variable ", |name| {
+        name == "ETCD_CONFIG_FILE" || VARIABLES.iter().any(|row| row[0] == name)
+    })?;
+    let variables: Vec<_> = VARIABLES
+        .iter()
+        .map(|&[name, program, meaning]| [code(name), program.to_owned(), meaning.to_owned()])
+        .collect();
+    Ok([
+        INTRODUCTION,
+        &member(source, interface)?,
+        GATES_INTRODUCTION,
+        &gates(source)?,
+        OPERATOR_INTRODUCTION,
+        &operator(source, interface)?,
+        "## Other variables\n\n",
+        &table(["variable", "program", "meaning"], &variables),
+    ]
+    .concat())
+}
+
+/// The default of a flag of the member.
+pub(super) fn member_default(source: &Source, name: &str) -> Result<String> {
+    let mut flags = member_flags(source)?.into_iter();
+    let found = flags.find(|(flag, _)| flag.name == name);
+    let (flag, _) = found.ok_or_else(|| format!("the member has no flag --{name}"))?;
+    Ok(flag.default)
+}
+
+fn member(source: &Source, interface: &Interface) -> Result<String> {
+    let flags = member_flags(source)?;
+    let names = flags.iter().map(|(flag, _)| flag);
+    expect_flags(interface, "quorate", names)?;
+    let (mut rows, mut obsolete) = (Vec::new(), Vec::new());
+    for (flag, kind) in &flags {
+        let name = code(&format!("--{}", flag.name));
+        if *kind == "Ignored" && flag.help.is_empty() {
+            obsolete.push(name);
+            continue;
+        }
+        let (support, note) = support(source, kind, &flag.help)?;
+        // `ETCD_VERSION` is ignored, and a removed flag is accepted only on the command line.
+        let has_variable = flag.name != "version" && !kind.starts_with("Removed");
+        let variable = has_variable.then(|| variable("ETCD", &flag.name));
+        let meaning = prose(&format!("{} {note}", flag.help));
+        if meaning.is_empty() {
+            return Err(format!("the flag {name} has no help text"));
+        }
+        rows.push([
+            name,
+            code(&variable.unwrap_or_default()),
+            code(&flag.default),
+            support.to_owned(),
+            meaning,
+        ]);
+    }
+    Ok(format!(
+        "{}As in etcd, these obsolete flags are accepted and ignored: {}.\n\n",
+        table(["flag", "variable", "default", "support", "meaning"], &rows),
+        obsolete.join(", ")
+    ))
+}
+
+/// The rows of the member's table, each with the expression of its kind.
+fn member_flags(source: &Source) -> Result<Vec<(Flag, &str)>> {
+    let lines = source.after("node", "= flags! {\n")?.lines().map(str::trim);
+    lines
+        .take_while(|line| *line != "};")
+        .filter(|line| !line.is_empty() && !line.starts_with("//"))
+        .map(|line| member_flag(line).ok_or_else(|| format!("cannot parse the flag `{line}`")))
+        .collect()
+}
+
+/// Parses `"name" Kind, "default", "Help.";`.
+fn member_flag(line: &str) -> Option<(Flag, &str)> {
+    let (name, rest) = literal(line)?;
+    let (kind, rest) = rest.split_once(',')?;
+    let [default, help] = literals(rest).try_into().ok()?;
+    Some((
+        Flag {
+            name,
+            default,
+            help,
+        },
+        kind.trim(),
+    ))
+}
+
+/// Returns the word for the column "support", and a sentence with the reason, if there is one.
+fn support(source: &Source, kind: &str, help: &str) -> Result<(&'static str, String)> {
+    let kind = if kind.chars().all(|c| c.is_ascii_uppercase() || c == '_') {
+        source.constant("node", kind)?.expression
+    } else {
+        kind
+    };
+    let kind = kind.trim_start_matches("Kind::");
+    let (variant, argument) = kind.split_once('(').unwrap_or((kind, ""));
+    let feature = literal(argument).map(|(feature, _)| feature);
+    let unsupported = |feature| format!("Quorate does not support {feature}.");
+    Ok(match (variant, feature) {
+        ("Later", Some(feature)) => ("rejected", unsupported(feature)),
+        ("NoEffect", Some(feature)) => (IGNORED, unsupported(feature)),
+        ("Removed", Some(feature)) => ("rejected", format!("etcd has removed {feature}.")),
+        ("Ignored", None) => ("ignored", String::new()),
+        ("Bool" | "Text" | "Urls" | "Int" | "Unsigned" | "Duration", None) => {
+            let is_ignored = help.starts_with("No effect");
+            (if is_ignored { "ignored" } else { "works" }, String::new())
+        }
+        _ => return Err(format!("the kind of flag `{kind}` is unknown")),
+    })
+}
+
+fn gates(source: &Source) -> Result<String> {
+    let names = literals(source.after("node", "const FEATURE_GATES: &[&str] = &[")?);
+    if !names.iter().eq(GATES.iter().map(|row| row[0])) {
+        return Err(format!(
+            "the member has the feature gates {names:?}; update GATES in xtask/src/reference/flags.rs"
+        ));
+    }
+    let rows: Vec<_> = GATES
+        .iter()
+        .map(|&[name, default, effect]| [code(name), code(default), effect.to_owned()])
+        .collect();
+    Ok(table(["gate", "default", "effect"], &rows))
+}
+
+fn operator(source: &Source, interface: &Interface) -> Result<String> {
+    let flags = operator_flags(source.after("operator", "struct Flags {\n")?)?;
+    expect_flags(interface, "quorate-operator", flags.iter())?;
+    let row = |flag: &Flag| {
+        // A default that depends on other flags is part of the help text.
+        let (help, default) = match flag.help.split_once("[default: ") {
+            Some((help, default)) => (help, prose(default.trim_end_matches(']'))),
+            None => (flag.help.as_str(), code(&flag.default)),
+        };
+        let name = format!("--{}", flag.name);
+        let variable = variable("QUORATE", &flag.name);
+        [code(&name), code(&variable), default, prose(help) + "."]
+    };
+    let rows: Vec<_> = flags.iter().map(row).collect();
+    Ok(table(["flag", "variable", "default", "meaning"], &rows))
+}
+
+/// Parses the fields of a struct that derives clap's `Parser`.
+fn operator_flags(fields: &str) -> Result<Vec<Flag>> {
+    let mut flags = Vec::new();
+    let (mut help, mut attribute) = (String::new(), String::new());
+    for line in fields
+        .lines()
+        .take_while(|line| *line != "}")
+        .map(str::trim)
+    {
+        if let Some(comment) = line.strip_prefix("///") {
+            help += comment;
+        } else if line.starts_with("//") || line.is_empty() {
+        } else if attribute.ends_with(']') {
+            let (help, attribute) = (std::mem::take(&mut help), std::mem::take(&mut attribute));
+            let flag = operator_flag(line, &attribute, help);
+            flags.push(flag.ok_or_else(|| format!("cannot parse the flag `{attribute} {line}`"))?);
+        } else {
+            attribute += line;
+        }
+    }
+    Ok(flags)
+}
+
+fn operator_flag(field: &str, attribute: &str, mut help: String) -> Option<Flag> {
+    if help.is_empty() || !attribute.starts_with("#[arg(long") {
+        return None;
+    }
+    let argument = |key| attribute.split_once(key).map(|(_, rest)| rest);
+    let name = match argument("long = ") {
+        Some(rest) => literal(rest)?.0,
+        None => field
+            .split(':')
+            .next()?
+            .rsplit(' ')
+            .next()?
+            .replace('_', "-"),
+    };
+    let default = match (
+        argument("default_value = \""),
+        argument("default_value_t = "),
+    ) {
+        (Some(rest), _) => rest.split('"').next()?,
+        (None, Some(rest)) => rest.split([',', ')']).next()?,
+        (None, None) => "",
+    };
+    if let Some(rest) = argument("PossibleValuesParser::new([") {
+        let values: Vec<String> = literals(rest).iter().map(|value| code(value)).collect();
+        help += &format!(": {}", values.join(" or "));
+    }
+    let default = default.to_owned();
+    let help = match argument("value_name = \"SECONDS\"") {
+        Some(_) => help + ", in seconds",
+        None => help,
+    };
+    Some(Flag {
+        name,
+        default,
+        help,
+    })
+}
+
+fn expect_flags<'a>(
+    interface: &Interface,
+    program: &str,
+    flags: impl Iterator<Item = &'a Flag>,
+) -> Result<()> {
+    let names: BTreeSet<&str> = flags.map(|flag| flag.name.as_str()).collect();
+    interface.expect_covered(&format!("flag {program} --"), |name| {
+        name == "help" || names.contains(name)
+    })
+}
+
+fn variable(prefix: &str, flag: &str) -> String {
+    format!("{prefix}_{}", flag.to_uppercase().replace('-', "_"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_of_the_member_needs_a_default_and_a_help_text() {
+        let (flag, kind) = member_flag(r#""a-b" Later("c"), "0", "D, e.";"#).unwrap();
+        let found = [&flag.name, kind, &flag.default, &flag.help];
+        assert_eq!(found, ["a-b", r#"Later("c")"#, "0", "D, e."]);
+        assert!(member_flag(r#""a" Text, DEFAULT, "B.";"#).is_none());
+    }
+
+    #[test]
+    fn an_unknown_kind_is_an_error() {
+        let source = Source { files: Vec::new() };
+        assert_eq!(support(&source, "Bool", "A.").unwrap().0, "works");
+        assert_eq!(support(&source, "Bool", "No effect.").unwrap().0, "ignored");
+        assert!(support(&source, "Float", "A.").is_err());
+    }
+
+    #[test]
+    fn a_field_of_the_operator_needs_a_help_text() {
+        let fields = "/// A\n#[arg(\nlong,\ndefault_value_t = 8\n)]\npub a_b: u8,\n}\n";
+        let flags = operator_flags(fields).unwrap();
+        assert_eq!([&flags[0].name, &flags[0].default], ["a-b", "8"]);
+        assert!(operator_flags("#[arg(long)]\npub a: u8,\n}\n").is_err());
+    }
+}
