@@ -63,6 +63,9 @@ fn mentions(line: &str) -> impl Iterator<Item = &str> {
         .map(|word| word.trim_end_matches(['.', ':']))
         // Patterns and format strings are no paths.
         .filter(|word| !word.contains(['{', '}', '*']))
+        // Other names may be those of files that a program writes.
+        .filter(|word| word.contains('/') || word.starts_with(char::is_uppercase))
+        .filter(|word| !word.starts_with("target/"))
         .filter(|word| {
             split(word)
                 .0
@@ -95,17 +98,11 @@ fn link_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str>
     }
 }
 
-/// A mention may be relative to its file or to the root. Code also joins paths at run time, so leading
-/// `../` do not count, and a name without a folder may be that of any page.
+/// A mention may be relative to its file or to the root. Code also joins paths to the folder of its
+/// crate, so leading `../` do not count.
 fn mention_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str> {
     link_problem(files, from, target)?;
-    let target = target.trim_start_matches(['.', '/']);
-    let name = format!("/{}", split(target).0);
-    let mut namesakes = files.keys().filter(|file| file.ends_with(&name));
-    if namesakes.any(|file| link_problem(files, file, target).is_none()) {
-        return None;
-    }
-    link_problem(files, "", target)
+    link_problem(files, "", target.trim_start_matches(['.', '/']))
 }
 
 /// The path and the anchor.
@@ -172,13 +169,13 @@ mod tests {
 
     #[test]
     fn mentions_need_their_files_and_headings() {
-        let good = "// See docs/a.md#one-two. README.md: open(\"a.md\"), join(\"../../../docs/a.md\")\n\
+        let good = "// See docs/a.md#one-two. README.md: write(\"c.md\"), join(\"../../../docs/a.md\")\n\
             // *.md docs/{name}.md https://example.test/docs/c.md [x](../docs/a.md)\n";
         assert_eq!(problems("src/lib.rs", good), [""; 0]);
         for bad in [
             "see docs/c.md.",
             "(docs/a.md#three)",
-            "open(\"c.md\")",
+            "OTHER.md",
             "[x](../c.svg)",
             "[x](./docs/a.md)",
             "url: https://example.test/quorate/blob/main/docs/c.md",
