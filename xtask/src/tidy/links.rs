@@ -6,9 +6,11 @@
 use super::files::Texts;
 use super::markdown;
 
-/// Released files cannot change, and the tests of these checks name pages that do not exist.
+/// Released files cannot change, and the tests of these checks name pages that do not exist. The
+/// links in the generators of the reference are checked in the pages that they write.
 const WITHOUT_MENTIONS: &[&str] = &[
     "tests/released/",
+    "xtask/src/reference/",
     "xtask/src/tidy/links.rs",
     "xtask/src/tidy/markdown.rs",
     "xtask/src/tidy/pages.rs",
