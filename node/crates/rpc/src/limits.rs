@@ -1,4 +1,5 @@
-//! Counts the requests that fail at a limit of SECURITY.md, which their gRPC code does not identify.
+//! Counts the requests that fail at a limit of docs/reference/limits.md, which their gRPC code does
+//! not identify.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
