@@ -110,7 +110,7 @@ pub(crate) struct Stopped {
 }
 
 impl Disk {
-    /// Converts the result of [`offline::survey`].
+    /// Converts the result of [`offline::survey()`].
     pub(crate) fn of(path: &str, survey: Result<offline::Survey, SurveyError>) -> Disk {
         let found = match survey {
             Ok(survey) => Found::Stopped(Box::new(Stopped::of(&survey))),

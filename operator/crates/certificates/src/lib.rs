@@ -9,7 +9,7 @@
 //!
 //! [`next_content`] compares the content of a Secret with its source and returns the next content, one
 //! step at a time. It is a function of its arguments; only keys and serial numbers are random.
-//! Each certificate passes [`check`], the loader and verifier of the members, before it is returned.
+//! Each certificate passes [`check()`], the loader and verifier of the members, before it is returned.
 //!
 //! Keys are ECDSA with P-256, which every TLS library supports. Texts are PEM, times are seconds since
 //! 1970. This crate reads no clock and no API server: `quorate-operator` stores the Secrets.

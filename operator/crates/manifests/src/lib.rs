@@ -19,7 +19,7 @@
 //! from when the operator last updated that member. So an edit of the cluster reaches one member at
 //! a time, and a Pod that is lost during a rolling change is recreated as it was.
 //!
-//! The [`revision`] of a template is a hash of the fields that a user has set, not of the resulting
+//! The [`revision()`] of a template is a hash of the fields that a user has set, not of the resulting
 //! Pod: an operator that adds a label or supports a new field computes the same revision and
 //! restarts no member.
 //!

@@ -28,7 +28,7 @@ pub const MEMBER_LABEL: &str = "quorate.dev/member";
 /// Label on a Pod: `true` for a voter that is not about to be removed. The PodDisruptionBudget and
 /// the client Service select these Pods.
 pub const VOTER_LABEL: &str = "quorate.dev/voter";
-/// Label on a Pod: the [`revision`](crate::revision) from which it was created.
+/// Label on a Pod: the [`revision`](crate::revision()) from which it was created.
 pub const REVISION_LABEL: &str = "quorate.dev/revision";
 /// Label on every object of a cluster but its volume claims. GitOps tools delete objects with this
 /// label that are not in their repository, and a claim has no owner that prevents that.

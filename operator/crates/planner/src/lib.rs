@@ -24,7 +24,7 @@
 //!
 //! **One operation at a time.** Everything that takes more than one action is an [`Operation`]. It
 //! is recorded in the cluster's status before its first action. The next action follows from the
-//! membership and the Pods alone, so [`plan`] also resumes an operation after a restart.
+//! membership and the Pods alone, so [`plan()`] also resumes an operation after a restart.
 //!
 //! **The quorum.** The crate `quorum` decides whether a membership change is safe, and the leader
 //! checks the change again with the same code. This crate only adds refusals: it waits for a voter

@@ -10,7 +10,7 @@ use quorum::{MemberId, Role};
 
 use crate::{Action, Operation};
 
-/// The input of [`plan`](crate::plan).
+/// The input of [`plan`](crate::plan()).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     pub now_ms: u64,

@@ -394,7 +394,7 @@ fn about(member: Option<&str>, since: Option<&crd::Time>, now: Timestamp) -> Str
     }
 }
 
-/// The output as JSON; docs/operations.md describes it.
+/// The output as JSON; docs/plugin.md describes it.
 pub(crate) fn as_json(cluster: &Cluster, members: &[Member]) -> Value {
     let empty = QuorateClusterStatus::default();
     let status = cluster.status.as_ref().unwrap_or(&empty);

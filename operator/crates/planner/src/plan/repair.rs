@@ -230,7 +230,7 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
 }
 
 /// Members with a volume, sorted by term, then by commit index, as in the plugin and in
-/// docs/operations.md. A member that was partitioned in an older term lacks what the others have
+/// docs/quorum-loss.md. A member that was partitioned in an older term lacks what the others have
 /// committed since.
 fn survivors(facts: &Facts<'_>) -> Vec<Survivor> {
     let with_disk = facts.last_voters().filter(|object| match &object.volume {
