@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::{Result, build, edges, reference, runner, rustdoc, steps, suites, tidy};
+use crate::{Result, build, reference, runner, rustdoc, steps, suites, tidy};
 
 /// With `--workspace`, this changes the features of no third-party crate, so none is checked again.
 const FAILPOINTS: &str = "--features=quorate/failpoints";
@@ -53,15 +53,11 @@ pub(crate) fn crds() -> Result<()> {
 }
 
 /// `cargo xtask bless [CRATE..]`: runs the tests with `QUORATE_BLESS=1`, so that they write their
-/// expected output instead of comparing it. `cargo xtask bless edges` only updates the dependency
-/// list in ARCHITECTURE.md, and `cargo xtask bless reference` only the reference pages.
+/// expected output instead of comparing it. `cargo xtask bless reference`, or `edges`, only writes
+/// the reference pages.
 pub(crate) fn bless(crates: &[String]) -> Result<()> {
-    if crates == ["reference"] {
+    if crates == ["reference"] || crates == ["edges"] {
         return reference::write();
-    }
-    edges::write_to_architecture()?;
-    if crates == ["edges"] {
-        return Ok(());
     }
     let built = build::everything()?;
     if let Some(unknown) = crates

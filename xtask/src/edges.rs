@@ -1,13 +1,8 @@
 //! The allowed dependencies between the crates of the workspace, lowest layer first.
 //!
 //! A crate may only use crates above it in this list, so there can be no cycle. `cargo xtask tidy`
-//! compares the list with the manifests and with the copy in ARCHITECTURE.md, which `cargo xtask
-//! bless` writes. A new dependency between crates is rare and needs a decision record in
-//! `docs/decisions/`.
-
-use std::fs;
-
-use crate::{Result, paths};
+//! compares the list with the manifests and with its reference page. A new dependency between crates
+//! is rare and needs a decision record in `docs/decisions/`.
 
 pub(crate) struct Crate {
     pub(crate) name: &'static str,
@@ -213,12 +208,12 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("xtask", &[]),
 ];
 
-const BEGIN: &str = "<!-- edges: written by `cargo xtask bless` from xtask/src/edges.rs, compared by `cargo xtask tidy` -->";
-const END: &str = "<!-- end of edges -->";
-
-/// The list in the format of ARCHITECTURE.md.
-pub(crate) fn rendered() -> String {
-    let mut text = format!("{BEGIN}\n```text\n");
+/// The list as a reference page.
+pub(crate) fn page() -> String {
+    let mut text = "# Dependencies between crates\n\n\
+        Outside of tests, these are the only dependencies; a crate with a star is pure.\n\
+        [The architecture](../../ARCHITECTURE.md#code-map) describes each crate.\n\n```text\n"
+        .to_owned();
     for krate in CRATES {
         let uses = if krate.uses.is_empty() {
             "no other crate".to_owned()
@@ -227,38 +222,9 @@ pub(crate) fn rendered() -> String {
         };
         let mark = if krate.pure { "*" } else { "" };
         let name = format!("{}{mark}", krate.name);
-        text.push_str(&format!("{name:<12} uses {uses}\n"));
+        text.push_str(&format!("{name:<16} uses {uses}\n"));
     }
-    text.push_str(&format!("```\n{END}"));
-    text
-}
-
-/// The part of ARCHITECTURE.md between the two markers, including them.
-pub(crate) fn in_architecture(text: &str) -> Result<&str> {
-    let begin = text
-        .find(BEGIN)
-        .ok_or_else(|| format!("ARCHITECTURE.md: the line {BEGIN:?} is missing"))?;
-    let end = text[begin..]
-        .find(END)
-        .ok_or_else(|| format!("ARCHITECTURE.md: the line {END:?} is missing"))?;
-    Ok(&text[begin..begin + end + END.len()])
-}
-
-pub(crate) fn architecture() -> Result<String> {
-    let file = paths::workspace().join("ARCHITECTURE.md");
-    fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))
-}
-
-pub(crate) fn write_to_architecture() -> Result<()> {
-    let text = architecture()?;
-    let old = in_architecture(&text)?;
-    let new = rendered();
-    if old == new {
-        return Ok(());
-    }
-    let file = paths::workspace().join("ARCHITECTURE.md");
-    fs::write(&file, text.replacen(old, &new, 1))
-        .map_err(|error| format!("cannot write {}: {error}", file.display()))
+    text + "```"
 }
 
 #[cfg(test)]

@@ -100,8 +100,7 @@ cargo xtask COMMAND
                   xtask/linters-exempt.txt does not list
   crds            generate crds/ and the charts' CRDs, values schema and RBAC rules from the operator's types
   bless [CRATE..] record the expected output of tests again, for all crates or the named ones; review the diff;
-                  `bless edges` only updates the dependency list in ARCHITECTURE.md,
-                  `bless reference` only the pages that docs/reference has from the code, without a build
+                  `bless reference` writes only the pages that docs/reference has from the code, without a build
   help            print this text
 
 QUORATE_TESTS=all   treat a skipped test or linter (for example because a tool is missing) as a failure

@@ -18,7 +18,7 @@ mod source;
 
 use std::fs;
 
-use crate::{Result, paths};
+use crate::{Result, edges, paths};
 use interface::Interface;
 use source::Source;
 
@@ -60,6 +60,7 @@ fn pages() -> Result<Vec<(String, String)>> {
         ("crds.md", crds::page(&interface)),
         ("chart-values.md", chart_values::page(&interface)),
         ("limits.md", limits::page(&source, &interface)),
+        ("crates.md", Ok(edges::page())),
     ];
     let finish = |(name, text): (&str, Result<String>)| {
         let file = format!("{FOLDER}/{name}");

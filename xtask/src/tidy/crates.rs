@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::graph::Graph;
 use crate::Result;
-use crate::edges::{self, CRATES};
+use crate::edges::CRATES;
 
 /// The dependencies between the crates are exactly those in `edges.rs`.
 pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
@@ -40,23 +40,14 @@ pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
 }
 
 pub(super) fn architecture() -> Result<Vec<String>> {
-    let text = edges::architecture()?;
-    let mut problems = Vec::new();
-    match edges::in_architecture(&text) {
-        Ok(shown) if shown == edges::rendered() => {}
-        Ok(_) => problems.push("the dependencies in ARCHITECTURE.md differ from xtask/src/edges.rs; run `cargo xtask bless edges`".into()),
-        Err(problem) => problems.push(problem),
-    }
+    let text = std::fs::read_to_string(crate::paths::workspace().join("ARCHITECTURE.md"))
+        .map_err(|error| format!("cannot read ARCHITECTURE.md: {error}"))?;
     let missing = CRATES
         .iter()
-        .filter(|krate| !text.contains(&format!("`{}`", krate.name)));
-    problems.extend(missing.map(|krate| {
-        format!(
-            "ARCHITECTURE.md does not mention the crate `{}`",
-            krate.name
-        )
-    }));
-    Ok(problems)
+        .map(|krate| krate.name)
+        .filter(|name| !text.contains(&format!("`{name}`")));
+    let problem = |name| format!("ARCHITECTURE.md does not mention the crate `{name}`");
+    Ok(missing.map(problem).collect())
 }
 
 pub(super) fn manifests(graph: &Graph) -> Vec<String> {
