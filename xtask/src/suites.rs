@@ -20,8 +20,8 @@ use crate::{Result, paths, speed, steps, tools};
 /// A set of tests with a common budget.
 pub(crate) struct Suite {
     pub(crate) name: &'static str,
-    /// Wall time on two cores of the reference machine, without building. On an idle machine the
-    /// suite needs at most two thirds of it, which leaves time for new tests.
+    /// Wall time on two cores of the reference machine, without building. The budgets add up to
+    /// 20 minutes, so a suite that needs more takes it from another.
     budget_s: u64,
     packages: Packages,
     /// Toolsets of `make tools` (tools.rs). If one is missing, the whole suite is skipped.
@@ -46,7 +46,7 @@ const SUITES: &[Suite] = &[
     // Unit, property, script, crash and simulation tests. They are CPU-bound and use both cores.
     Suite {
         name: "fast",
-        budget_s: 80,
+        budget_s: 85,
         packages: Packages::Rest,
         needs: &[],
         at_once: 2,
@@ -55,7 +55,7 @@ const SUITES: &[Suite] = &[
     // Real members with etcd's tools and kill -9.
     Suite {
         name: "store",
-        budget_s: 175,
+        budget_s: 195,
         packages: Packages::These(&["e2e"]),
         needs: &["etcd", "etcd-3.5.16", "etcd-3.5.35", "etcd-last-release"],
         at_once: 1,
@@ -65,7 +65,7 @@ const SUITES: &[Suite] = &[
     // wait until members count as connected.
     Suite {
         name: "membership",
-        budget_s: 105,
+        budget_s: 80,
         packages: Packages::Modules(&[
             (
                 "e2e",
@@ -80,7 +80,7 @@ const SUITES: &[Suite] = &[
     // One minute of kills; the Porcupine checker verifies that the history is linearizable.
     Suite {
         name: "history",
-        budget_s: 115,
+        budget_s: 90,
         packages: Packages::These(&["robustness"]),
         needs: &["etcd", "history"],
         at_once: 1,
@@ -90,7 +90,7 @@ const SUITES: &[Suite] = &[
     // at a time.
     Suite {
         name: "conformance",
-        budget_s: 120,
+        budget_s: 100,
         packages: Packages::These(&["conformance"]),
         needs: &["etcd", "etcd-common", "etcd-last-release"],
         at_once: 1,
@@ -99,7 +99,7 @@ const SUITES: &[Suite] = &[
     // A Kubernetes API server on three members.
     Suite {
         name: "kube",
-        budget_s: 85,
+        budget_s: 70,
         packages: Packages::These(&["kubetest"]),
         needs: &["etcd", "kube", "kubeload"],
         at_once: 2,
@@ -109,7 +109,7 @@ const SUITES: &[Suite] = &[
     // of the time the tests wait until members have been healthy for five seconds.
     Suite {
         name: "operator",
-        budget_s: 520,
+        budget_s: 580,
         packages: Packages::Modules(&[("kubetest", OPERATOR_MODULES)]),
         needs: &[
             "cert-manager",
