@@ -83,7 +83,8 @@ test-kube: need-rust need-go
 else
 test-kube: kube-tools kube-images
 	@cargo xtask more operator upgrade
-	@$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
+	@$(if $(IMAGES),QUORATE_BIN=$(abspath $(TARGET))/quick/quorate) \
+	$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
 	@$(KUBE_CLUSTER) test --store etcd --plain $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv6,ipv4 install helm_test three_members reach_every_family $(ARGS)
 	@$(KUBE_CLUSTER) test --nodes 1 --ip-families ipv4,ipv6 install helm_test three_members reach_every_family $(ARGS)
