@@ -18,6 +18,9 @@ use crate::walk::walk;
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
+/// No real database has had more commits, and from here the next IDs cannot overflow.
+const TXID_MAX: u64 = u64::MAX / 2;
+
 /// Pages of a new file: two meta pages and the root bucket.
 const NEW_PAGES: u64 = 3;
 
@@ -53,6 +56,15 @@ impl Store {
         options: StoreOptions,
     ) -> Result<(Store, Arc<Tree>), Error> {
         let meta = read_meta(path, &*file)?;
+        // Not a check of one meta page: falling back to the other one would drop a commit.
+        if meta.txid > TXID_MAX {
+            return Err(Error::DamagedPage {
+                file: path.to_path_buf(),
+                page: meta.page(),
+                page_size: meta.page_size.into(),
+                what: format!("transaction ID {}, expected at most {TXID_MAX}", meta.txid),
+            });
+        }
         let page_size = meta.page_size as usize;
         let needed = meta.high_water * page_size as u64;
         let len = file

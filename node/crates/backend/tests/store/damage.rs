@@ -61,6 +61,16 @@ fn invalid_files_are_rejected_with_a_reason() {
         "{text}"
     );
 
+    // The next commit would overflow this ID.
+    let mut last = good.clone();
+    last[4096 + 64..4096 + 72].fill(0xFF);
+    super::fuzz::set_checksum(&mut last[4096..]);
+    let text = open(&last).unwrap();
+    assert!(
+        text.contains("page 1 (offset 4096): transaction ID 18446744073709551615, expected"),
+        "{text}"
+    );
+
     // One valid meta page is enough, also if the page size must be found out to read it.
     for torn in [0, 4096] {
         let mut torn_bytes = good.clone();

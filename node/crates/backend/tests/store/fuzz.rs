@@ -28,12 +28,7 @@ fn a_changed_database_is_rejected_or_can_be_used() {
             overwrite(rng, &mut pages[number][..part]);
         }
         for meta in &mut pages[..2] {
-            let checksum = meta[16..META_BYTES]
-                .iter()
-                .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-                    (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-                });
-            meta[META_BYTES..META_BYTES + 8].copy_from_slice(&checksum.to_le_bytes());
+            set_checksum(meta);
         }
         let disk = disk_with(&bytes);
         disk.set_capacity(Some(64 << 20));
@@ -43,6 +38,16 @@ fn a_changed_database_is_rejected_or_can_be_used() {
         damage::use_everything(store, rng);
         true
     });
+}
+
+/// Makes the checksum of a meta page match its fields.
+pub(super) fn set_checksum(meta: &mut [u8]) {
+    let checksum = meta[16..META_BYTES]
+        .iter()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+    meta[META_BYTES..META_BYTES + 8].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// Has branch pages, overflow pages and free pages.
