@@ -15,7 +15,7 @@ pub(crate) const AT_REST: Duration = Duration::from_secs(15);
 /// Whether a volume still has a node, and why a Pod does not start, is read again after this.
 pub(crate) const DETAILS_MAX_AGE: Duration = Duration::from_secs(10);
 
-/// Back-off after the n-th error in a row: 2^n of these, at most [`BACKOFF_MAX`].
+/// Back-off after the n-th error in a row: 2^(n-1) of these, at most [`BACKOFF_MAX`].
 pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(500);
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
