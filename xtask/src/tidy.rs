@@ -14,7 +14,7 @@ mod graph;
 mod imports;
 mod links;
 mod linters;
-mod markdown;
+pub(crate) mod markdown;
 mod named_tests;
 mod pages;
 mod pure;

@@ -6,9 +6,10 @@ use serde_yaml::Value;
 
 use super::crds;
 use super::interface::Interface;
-use super::markdown::{anchor, code, prose, table};
+use super::markdown::{code, prose, table};
 use super::schema::{self, entries, flow, is_within, items, type_name};
 use crate::Result;
+use crate::tidy::markdown::anchor;
 
 const INTRODUCTION: &str = "\
 # Chart values

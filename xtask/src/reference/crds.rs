@@ -5,9 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 use serde_yaml::Value;
 
 use super::interface::Interface;
-use super::markdown::{anchor, code, prose, table};
+use super::markdown::{code, prose, table};
 use super::schema::{self, element, entries, flow, is_within, items, type_name};
 use crate::Result;
+use crate::tidy::markdown::anchor;
 
 const INTRODUCTION: &str = "\
 # Custom resources

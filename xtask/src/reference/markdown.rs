@@ -31,13 +31,6 @@ pub(super) fn prose(text: &str) -> String {
     parts.join("`")
 }
 
-/// The anchor of a heading, by the rules of GitHub.
-pub(super) fn anchor(heading: &str) -> String {
-    let mut anchor = heading.to_lowercase().replace(' ', "-");
-    anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
-    anchor
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

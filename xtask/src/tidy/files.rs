@@ -14,12 +14,18 @@ pub(super) type Texts = BTreeMap<String, String>;
 
 /// All files of the work tree that git does not ignore.
 pub(super) fn all() -> Result<Texts> {
+    matching(".")
+}
+
+fn matching(pattern: &str) -> Result<Texts> {
     let files = tracked(&[
         "ls-files",
         "-z",
         "--cached",
         "--others",
         "--exclude-standard",
+        "--",
+        pattern,
     ])?;
     let read = |file: String| {
         // A deleted file is listed until the deletion is committed.
@@ -47,25 +53,10 @@ pub(super) fn sizes() -> Result<Vec<String>> {
 
 /// The Rust files of the work tree that match a pattern, with their contents, without generated
 /// ones.
-pub(super) fn sources(pattern: &str) -> Result<Vec<(String, String)>> {
-    let files = tracked(&[
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-        "--",
-        pattern,
-    ])?;
-    let read = |file: String| {
-        if file.contains("/generated") {
-            return None;
-        }
-        // A deleted file is listed until the deletion is committed.
-        let text = fs::read_to_string(paths::workspace().join(&file)).ok()?;
-        Some((file, text))
-    };
-    Ok(files.into_iter().filter_map(read).collect())
+pub(super) fn sources(pattern: &str) -> Result<Texts> {
+    let mut files = matching(pattern)?;
+    files.retain(|file, _| !file.contains("/generated"));
+    Ok(files)
 }
 
 fn tracked(arguments: &[&str]) -> Result<Vec<String>> {

@@ -43,7 +43,7 @@ pub(super) fn anchors(page: &str) -> BTreeSet<String> {
             && (1..=6).contains(&level.len())
             && level.chars().all(|c| c == '#')
         {
-            let first = slug(title);
+            let first = anchor(title);
             let (mut anchor, mut repeats) = (first.clone(), 0);
             while !found.insert(anchor) {
                 repeats += 1;
@@ -57,7 +57,8 @@ pub(super) fn anchors(page: &str) -> BTreeSet<String> {
     found
 }
 
-fn slug(title: &str) -> String {
+/// The anchor of a heading.
+pub(crate) fn anchor(title: &str) -> String {
     // Of a link, only the text counts.
     let mut parts = title.trim().split("](");
     let mut text = parts.next().unwrap_or_default().to_owned();

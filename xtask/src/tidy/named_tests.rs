@@ -12,8 +12,8 @@ const TABLES_OF_TESTS: &[&str] = &["docs/known-differences.md", "tests/requireme
 /// Each row of these tables names at least one test, and these tests exist.
 pub(super) fn check() -> Result<Vec<String>> {
     let tests: BTreeSet<String> = sources("*.rs")?
-        .iter()
-        .flat_map(|(_, text)| tests_in(text))
+        .values()
+        .flat_map(|text| tests_in(text))
         .collect();
     let mut problems = Vec::new();
     for document in TABLES_OF_TESTS {
