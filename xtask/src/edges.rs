@@ -41,6 +41,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("tls", &["dns", "x509"]),
     normal("client", &["tls"]),
     normal("failpoint", &[]),
+    normal("telemetry", &[]),
     // storage
     normal("wal", &["platform", "raftpb"]),
     normal("snap", &["failpoint", "platform", "raftpb"]),
@@ -100,6 +101,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "metrics",
             "mvcc",
             "server",
+            "telemetry",
             "tls",
         ],
     ),
@@ -140,6 +142,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "platform",
             "rpc",
             "server",
+            "telemetry",
             "tls",
         ],
     ),

@@ -10,6 +10,8 @@
 //!   authpb         users and roles                    on the network, in the database
 //!   membershippb   attributes and versions            in the log
 //!   leasepb        leases                             in the database, between members
+//!   v3lockpb       the Lock service
+//!   v3electionpb   the Election service
 //!   health         grpc.health.v1
 //!   Error          every error that a client can receive, with its code
 //! ```
@@ -29,6 +31,9 @@ pub mod nesting;
 mod secret;
 
 pub use error::{Code, Error, QUORATE_PREFIX};
+
+/// The proto files as an encoded `google.protobuf.FileDescriptorSet`, for protobuf's JSON mapping.
+pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 
 macro_rules! package {
     ($(#[$doc:meta])* $name:ident, $file:literal) => {
@@ -74,4 +79,14 @@ package!(
     /// Key-value pairs and events.
     mvccpb,
     "mvccpb"
+);
+package!(
+    /// Elections of a leader among clients.
+    v3electionpb,
+    "v3electionpb"
+);
+package!(
+    /// Locks that are held with a lease.
+    v3lockpb,
+    "v3lockpb"
 );

@@ -24,10 +24,12 @@ const EXCEPTIONS: [&str; 3] = [
     "etcdserverpb.RequestV2",
 ];
 
-const PROTO_FILES: [&str; 7] = [
+const PROTO_FILES: [&str; 9] = [
     "authpb.proto",
+    "election.proto",
     "health.proto",
     "leasepb.proto",
+    "lock.proto",
     "membershippb.proto",
     "mvccpb.proto",
     "raft_internal.proto",
@@ -54,6 +56,12 @@ fn descriptors() -> FileDescriptorSet {
 #[test]
 fn generated_code_matches_the_proto_files() {
     let mut descriptors = descriptors();
+    let dir = tempfile::tempdir().unwrap();
+    let mut bare = descriptors.clone();
+    for file in &mut bare.file {
+        file.source_code_info = None;
+    }
+    fs::write(dir.path().join("descriptors.bin"), bare.encode_to_vec()).unwrap();
     // The proto files keep etcd's names, which JSON uses. In Rust, `peerURLs` would become
     // `peer_ur_ls`.
     for file in &mut descriptors.file {
@@ -63,7 +71,6 @@ fn generated_code_matches_the_proto_files() {
             }
         }
     }
-    let dir = tempfile::tempdir().unwrap();
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
