@@ -4,12 +4,13 @@
 //! [`dispatch`]).
 //!
 //! ```text
-//! "Name" [mark]: function of `invoke` (request) => handler,
+//! "Name" [mark] at "/v3/path" | "/v3/other": function of `invoke` (request) => handler,
 //!     needs: |request| permission, other fields of `Rules` that differ from their default;
 //! ```
 //!
 //! The function of [`invoke`] also gives the label `grpc_type` of the metrics. The optional mark is
-//! [`diagnosis`](Method::diagnosis) or [`uncounted`](Method::uncounted). The rows are in the order of
+//! [`diagnosis`](Method::diagnosis) or [`uncounted`](Method::uncounted). The paths after `at` are those
+//! of the JSON gateway; it does not serve a method without one. The rows are in the order of
 //! `/metrics`, with frequent methods first, since they are searched linearly.
 
 use std::sync::Arc;
@@ -47,17 +48,19 @@ macro_rules! methods {
             $($rare)*);
     };
     (@list $($service:literal {$(
-        $name:literal $([$mark:ident])?: $invoke:ident($request:ty) => $handler:path,
+        $name:literal $([$mark:ident])? $(at $($path:literal)|+)?:
+            $invoke:ident($request:ty) => $handler:path,
             $($rule:ident: $value:expr),+;
     )*})*) => {
         static METHODS: [Method; [$($($name,)*)*].len()] = [$($(
-            Method::new($service, $name, methods!(@kind $invoke))$(.$mark())?,
+            Method::new($service, $name, methods!(@kind $invoke), &[$($($path),+)?])$(.$mark())?,
         )*)*];
     };
     (@function $function:ident,
         |$context:ident, $call:ident, $service_name:ident, $method_name:ident, $front:ident| $other:expr,
         $($service:literal {$(
-            $name:literal $([$mark:ident])?: $invoke:ident($request:ty) => $handler:path,
+            $name:literal $([$mark:ident])? $(at $($path:literal)|+)?:
+            $invoke:ident($request:ty) => $handler:path,
                 needs: $needs:expr $(, $rule:ident: $value:expr)*;
         )*})*
     ) => {
@@ -85,109 +88,139 @@ macro_rules! methods {
 methods! {
     frequent {
         "etcdserverpb.KV" {
-            "Range": unary(pb::RangeRequest) => kv::range,
+            "Range" at "/v3/kv/range": unary(pb::RangeRequest) => kv::range,
                 needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable;
-            "Put": unary(pb::PutRequest) => kv::put,
+            "Put" at "/v3/kv/put": unary(pb::PutRequest) => kv::put,
                 needs: |_| CheckedByHandler, is_write: |_| true;
-            "Txn": unary(pb::TxnRequest) => kv::txn,
+            "Txn" at "/v3/kv/txn": unary(pb::TxnRequest) => kv::txn,
                 needs: |_| CheckedByHandler, is_write: |txn| !apply::is_read_only(txn),
                 check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn;
-            "DeleteRange": unary(pb::DeleteRangeRequest) => kv::delete_range,
+            "DeleteRange" at "/v3/kv/deleterange":
+                unary(pb::DeleteRangeRequest) => kv::delete_range,
                 needs: |_| CheckedByHandler, is_write: |_| true;
-            "Compact": unary(pb::CompactionRequest) => kv::compact,
+            "Compact" at "/v3/kv/compaction": unary(pb::CompactionRequest) => kv::compact,
                 needs: |_| Root(Current);
             "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
                 needs: |_| CheckedByHandler;
         }
         "etcdserverpb.Watch" {
-            "Watch": bidi_stream(()) => watch::watch,
+            "Watch" at "/v3/watch": bidi_stream(()) => watch::watch,
                 needs: |_| CheckedByHandler;
         }
         "etcdserverpb.Lease" {
-            "LeaseKeepAlive": bidi_stream(()) => lease::keep_alive,
+            "LeaseKeepAlive" at "/v3/lease/keepalive": bidi_stream(()) => lease::keep_alive,
                 needs: |_| CheckedByHandler;
-            "LeaseGrant": unary(pb::LeaseGrantRequest) => lease::grant,
+            "LeaseGrant" at "/v3/lease/grant": unary(pb::LeaseGrantRequest) => lease::grant,
                 needs: |_| User(CaughtUp);
-            "LeaseRevoke": unary(pb::LeaseRevokeRequest) => lease::revoke,
+            "LeaseRevoke" at "/v3/lease/revoke" | "/v3/kv/lease/revoke":
+                unary(pb::LeaseRevokeRequest) => lease::revoke,
                 needs: |_| User(CaughtUp);
-            "LeaseTimeToLive": unary(pb::LeaseTimeToLiveRequest) => lease::time_to_live,
+            "LeaseTimeToLive" at "/v3/lease/timetolive" | "/v3/kv/lease/timetolive":
+                unary(pb::LeaseTimeToLiveRequest) => lease::time_to_live,
                 needs: |_| User(Current);
-            "LeaseLeases": unary(pb::LeaseLeasesRequest) => lease::leases,
+            "LeaseLeases" at "/v3/lease/leases" | "/v3/kv/lease/leases":
+                unary(pb::LeaseLeasesRequest) => lease::leases,
                 needs: |_| User(Own);
         }
     }
     rare {
         "etcdserverpb.Cluster" {
-            "MemberAdd": unary_with_options(pb::MemberAddRequest) => cluster::add,
+            "MemberAdd" at "/v3/cluster/member/add":
+                unary_with_options(pb::MemberAddRequest) => cluster::add,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls;
-            "MemberRemove": unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
+            "MemberRemove" at "/v3/cluster/member/remove":
+                unary_with_options(pb::MemberRemoveRequest) => cluster::remove,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true;
-            "MemberUpdate": unary_with_options(pb::MemberUpdateRequest) => cluster::update,
+            "MemberUpdate" at "/v3/cluster/member/update":
+                unary_with_options(pb::MemberUpdateRequest) => cluster::update,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true,
                 check_encoded: cluster::check_encoded_urls;
-            "MemberList" [diagnosis]: unary_with_digest(pb::MemberListRequest) => cluster::list,
+            "MemberList" [diagnosis] at "/v3/cluster/member/list":
+                unary_with_digest(pb::MemberListRequest) => cluster::list,
                 needs: |list| User(if list.linearizable { Current } else { Own });
-            "MemberPromote": unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
+            "MemberPromote" at "/v3/cluster/member/promote":
+                unary_with_options(pb::MemberPromoteRequest) => cluster::promote,
                 needs: |_| MEMBERSHIP_CHANGE, is_write: |_| true;
         }
         "etcdserverpb.Maintenance" {
-            "Alarm": unary(pb::AlarmRequest) => maintenance::alarm,
+            "Alarm" at "/v3/maintenance/alarm": unary(pb::AlarmRequest) => maintenance::alarm,
                 needs: |alarm| match alarm.action() {
                     AlarmAction::Get => User(Current),
                     _ => Root(Current),
                 },
                 is_write: |alarm| alarm.action() != AlarmAction::Get;
-            "Status" [diagnosis]: unary(pb::StatusRequest) => maintenance::status,
+            "Status" [diagnosis] at "/v3/maintenance/status":
+                unary(pb::StatusRequest) => maintenance::status,
                 needs: |_| User(Own), served_by_learner: |_| true;
-            "Defragment": unary(pb::DefragmentRequest) => maintenance::defragment,
+            "Defragment" at "/v3/maintenance/defragment":
+                unary(pb::DefragmentRequest) => maintenance::defragment,
                 needs: |_| Root(Own);
-            "Hash": unary(pb::HashRequest) => maintenance::hash,
+            "Hash" at "/v3/maintenance/hash": unary(pb::HashRequest) => maintenance::hash,
                 needs: |_| Root(Own);
-            "HashKV": unary(pb::HashKvRequest) => maintenance::hash_kv,
+            "HashKV" at "/v3/maintenance/hashkv": unary(pb::HashKvRequest) => maintenance::hash_kv,
                 needs: |_| Root(Own);
-            "Snapshot": server_stream(pb::SnapshotRequest) => maintenance::snapshot,
+            "Snapshot" at "/v3/maintenance/snapshot":
+                server_stream(pb::SnapshotRequest) => maintenance::snapshot,
                 needs: |_| maintenance::SNAPSHOT_NEEDS, served_by_learner: |_| true;
             // Only the leader transfers its leadership, and one that was replaced has none to transfer.
-            "MoveLeader": unary(pb::MoveLeaderRequest) => maintenance::move_leader,
+            "MoveLeader" at "/v3/maintenance/transfer-leadership":
+                unary(pb::MoveLeaderRequest) => maintenance::move_leader,
                 needs: |_| Root(Own);
-            "Downgrade": unary(pb::DowngradeRequest) => maintenance::downgrade,
+            "Downgrade" at "/v3/maintenance/downgrade":
+                unary(pb::DowngradeRequest) => maintenance::downgrade,
                 needs: |_| Root(Current);
         }
         "etcdserverpb.Auth" {
-            "AuthStatus": unary(pb::AuthStatusRequest) => auth::status,
+            "AuthStatus" at "/v3/auth/status": unary(pb::AuthStatusRequest) => auth::status,
                 needs: |_| Nothing;
-            "Authenticate": unary(pb::AuthenticateRequest) => auth::authenticate,
+            "Authenticate" at "/v3/auth/authenticate":
+                unary(pb::AuthenticateRequest) => auth::authenticate,
                 needs: |_| Nothing;
-            "AuthEnable" [uncounted]: unary(pb::AuthEnableRequest) => auth::enable,
+            "AuthEnable" [uncounted] at "/v3/auth/enable":
+                unary(pb::AuthEnableRequest) => auth::enable,
                 needs: |_| CheckedByHandler;
-            "AuthDisable" [uncounted]: unary(pb::AuthDisableRequest) => auth::disable,
+            "AuthDisable" [uncounted] at "/v3/auth/disable":
+                unary(pb::AuthDisableRequest) => auth::disable,
                 needs: |_| CheckedByHandler;
-            "UserAdd" [uncounted]: unary(pb::AuthUserAddRequest) => auth::user_add,
+            "UserAdd" [uncounted] at "/v3/auth/user/add":
+                unary(pb::AuthUserAddRequest) => auth::user_add,
                 needs: |_| CheckedByHandler;
-            "UserGet" [uncounted]: unary(pb::AuthUserGetRequest) => auth::user_get,
+            "UserGet" [uncounted] at "/v3/auth/user/get":
+                unary(pb::AuthUserGetRequest) => auth::user_get,
                 needs: |_| CheckedByHandler;
-            "UserList" [uncounted]: unary(pb::AuthUserListRequest) => auth::user_list,
+            "UserList" [uncounted] at "/v3/auth/user/list":
+                unary(pb::AuthUserListRequest) => auth::user_list,
                 needs: |_| CheckedByHandler;
-            "UserDelete" [uncounted]: unary(pb::AuthUserDeleteRequest) => auth::user_delete,
+            "UserDelete" [uncounted] at "/v3/auth/user/delete":
+                unary(pb::AuthUserDeleteRequest) => auth::user_delete,
                 needs: |_| CheckedByHandler;
-            "UserChangePassword" [uncounted]: unary(pb::AuthUserChangePasswordRequest) => auth::user_change_password,
+            "UserChangePassword" [uncounted] at "/v3/auth/user/changepw":
+                unary(pb::AuthUserChangePasswordRequest) => auth::user_change_password,
                 needs: |_| CheckedByHandler;
-            "UserGrantRole" [uncounted]: unary(pb::AuthUserGrantRoleRequest) => auth::user_grant_role,
+            "UserGrantRole" [uncounted] at "/v3/auth/user/grant":
+                unary(pb::AuthUserGrantRoleRequest) => auth::user_grant_role,
                 needs: |_| CheckedByHandler;
-            "UserRevokeRole" [uncounted]: unary(pb::AuthUserRevokeRoleRequest) => auth::user_revoke_role,
+            "UserRevokeRole" [uncounted] at "/v3/auth/user/revoke":
+                unary(pb::AuthUserRevokeRoleRequest) => auth::user_revoke_role,
                 needs: |_| CheckedByHandler;
-            "RoleAdd" [uncounted]: unary(pb::AuthRoleAddRequest) => auth::role_add,
+            "RoleAdd" [uncounted] at "/v3/auth/role/add":
+                unary(pb::AuthRoleAddRequest) => auth::role_add,
                 needs: |_| CheckedByHandler;
-            "RoleGet" [uncounted]: unary(pb::AuthRoleGetRequest) => auth::role_get,
+            "RoleGet" [uncounted] at "/v3/auth/role/get":
+                unary(pb::AuthRoleGetRequest) => auth::role_get,
                 needs: |_| CheckedByHandler;
-            "RoleList" [uncounted]: unary(pb::AuthRoleListRequest) => auth::role_list,
+            "RoleList" [uncounted] at "/v3/auth/role/list":
+                unary(pb::AuthRoleListRequest) => auth::role_list,
                 needs: |_| CheckedByHandler;
-            "RoleDelete" [uncounted]: unary(pb::AuthRoleDeleteRequest) => auth::role_delete,
+            "RoleDelete" [uncounted] at "/v3/auth/role/delete":
+                unary(pb::AuthRoleDeleteRequest) => auth::role_delete,
                 needs: |_| CheckedByHandler;
-            "RoleGrantPermission" [uncounted]: unary(pb::AuthRoleGrantPermissionRequest) => auth::role_grant_permission,
+            "RoleGrantPermission" [uncounted] at "/v3/auth/role/grant":
+                unary(pb::AuthRoleGrantPermissionRequest) => auth::role_grant_permission,
                 needs: |_| CheckedByHandler;
-            "RoleRevokePermission" [uncounted]: unary(pb::AuthRoleRevokePermissionRequest) => auth::role_revoke_permission,
+            "RoleRevokePermission" [uncounted] at "/v3/auth/role/revoke":
+                unary(pb::AuthRoleRevokePermissionRequest) => auth::role_revoke_permission,
                 needs: |_| CheckedByHandler;
         }
         "grpc.health.v1.Health" {
@@ -204,14 +237,21 @@ methods! {
 /// The part of a row that does not depend on the types of its messages.
 struct Method {
     counters: Counters,
+    gateway_paths: &'static [&'static str],
     is_counted: bool,
     is_diagnosis: bool,
 }
 
 impl Method {
-    const fn new(service: &'static str, name: &'static str, kind: Kind) -> Self {
+    const fn new(
+        service: &'static str,
+        name: &'static str,
+        kind: Kind,
+        gateway_paths: &'static [&'static str],
+    ) -> Self {
         Self {
             counters: Counters::new(service, name, kind),
+            gateway_paths,
             is_counted: true,
             is_diagnosis: false,
         }
@@ -258,6 +298,17 @@ pub(crate) fn counters(service: &str, name: &str) -> Option<&'static Counters> {
 pub(crate) fn all_counters() -> Vec<&'static Counters> {
     let counted = METHODS.iter().filter(|method| method.is_counted);
     counted.map(|method| &method.counters).collect()
+}
+
+/// Each path of the JSON gateway, with the service and the name of its method.
+pub(crate) fn gateway_paths() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    METHODS.iter().flat_map(|method| {
+        let (service, name) = (method.counters.service, method.counters.name);
+        method
+            .gateway_paths
+            .iter()
+            .map(move |path| (*path, service, name))
+    })
 }
 
 /// Whether there is a service with this name.
