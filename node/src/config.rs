@@ -285,7 +285,7 @@ mod tests {
         assert!(text("--initial-cluster-state old").contains("expected new or existing"));
         assert!(text("--auto-compaction-mode x").contains("unknown auto-compaction-mode"));
         assert!(text("--feature-gates Nope=true").contains("unrecognized feature gate: Nope"));
-        assert!(text("--listen-peer-urls unix:///a").contains("by unix sockets"));
+        assert!(text("--listen-peer-urls unix://").contains("path of the socket is missing"));
     }
 
     #[test]

@@ -80,7 +80,7 @@ pub(super) fn advertised(given: &Given, listeners: &Listeners) -> Result<Adverti
     let client = advertised_by(given, "advertise-client-urls", &listeners.client)?;
     for url in &peer {
         ensure!(
-            !url_host(url).is_empty(),
+            url.starts_with("unix") || !url_host(url).is_empty(),
             "--initial-advertise-peer-urls \"{url}\" must be \"host:port\" (unexpected empty host)"
         );
     }
@@ -178,10 +178,6 @@ pub(crate) fn check_url(flag: &str, url: &str) -> Result<String> {
     let scheme = scheme.to_ascii_lowercase();
     let scheme = scheme.as_str();
     if matches!(scheme, "unix" | "unixs") {
-        ensure!(
-            flag.contains("client") || flag.contains("metrics"),
-            "invalid value {url:?} for flag --{flag}: members do not reach each other by unix sockets; use http://host:port or https://host:port"
-        );
         ensure!(
             !rest.trim_start_matches("//").is_empty(),
             "invalid value {url:?} for flag --{flag}: the path of the socket is missing, for example unix:///run/etcd.sock"

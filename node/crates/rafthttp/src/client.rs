@@ -50,7 +50,7 @@ pub(crate) struct Client {
 
 struct Inner {
     dial: Duration,
-    /// For https URLs.
+    /// For https and unixs URLs; it also has the source address of connections.
     tls: Connector,
     write: Duration,
     /// How long an idle connection may be reused; zero: never.
@@ -124,8 +124,8 @@ impl Client {
 
     /// Opens a connection, with TLS if the URL requires it.
     async fn connect(&self, url: &PeerUrl, path: &str) -> Result<PeerStream, Error> {
-        let dialled = dial(url.host(), url.port());
-        let tcp = match tokio::time::timeout(self.inner.dial, dialled).await {
+        let dialled = dial(url, self.inner.tls.local_address());
+        let socket = match tokio::time::timeout(self.inner.dial, dialled).await {
             Err(_) => {
                 return Err(Error::Unreachable {
                     url: url.with(path),
@@ -138,9 +138,8 @@ impl Client {
                     reason: error.to_string(),
                 });
             }
-            Ok(Ok(tcp)) => tcp,
+            Ok(Ok(socket)) => socket,
         };
-        let socket = Socket::Tcp(tcp);
         set_options(&socket, self.inner.user_timeout);
         let stream = DeadlineStream::new(socket, self.inner.write);
         let stream = if url.is_tls() {

@@ -1,24 +1,33 @@
-//! Connects to a host that may have several addresses, as RFC 8305 (Happy Eyeballs) does.
+//! Connects to a unix socket, or to a host that may have several addresses, as RFC 8305 (Happy
+//! Eyeballs) does.
 //!
 //! IPv4 and IPv6 addresses alternate. The next address is tried when the last attempt has failed or
 //! has not succeeded for a short time; attempts continue concurrently, and the first connection is
 //! used. An address that does not respond therefore costs 300 ms and not the whole dial timeout.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tls::Socket;
+use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::task::JoinSet;
+
+use crate::url::{Destination, PeerUrl};
 
 /// How long an attempt may take before the next address is tried too. Go uses the same time, and
 /// RFC 8305 recommends 250 ms.
 const NEXT_ADDRESS: Duration = Duration::from_millis(300);
 
-/// Connects to a host name or address. The caller sets the timeout.
-pub(crate) async fn dial(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses = tokio::net::lookup_host((host, port)).await?.collect();
-    connect_first(alternate_families(addresses)).await
+/// Connects to a peer; a TCP connection has the source address `local`. The caller sets the timeout.
+pub(crate) async fn dial(url: &PeerUrl, local: Option<IpAddr>) -> io::Result<Socket> {
+    let port = match url.destination() {
+        Destination::Port(port) => *port,
+        Destination::Unix(path) => return UnixStream::connect(path).await.map(Socket::Unix),
+    };
+    let addresses = tokio::net::lookup_host((url.host(), port)).await?.collect();
+    let connected = connect_first(alternate_families(addresses), local).await;
+    connected.map(Socket::Tcp)
 }
 
 /// Keeps the resolver's order within each address family.
@@ -41,9 +50,9 @@ fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     }
 }
 
-async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_first(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
     if let [only] = addresses[..] {
-        return TcpStream::connect(only).await;
+        return connect(only, local).await;
     }
     let mut addresses = addresses.into_iter();
     let mut attempts = JoinSet::new();
@@ -52,7 +61,7 @@ async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
         let more = addresses.next();
         let last = more.is_none();
         if let Some(address) = more {
-            attempts.spawn(TcpStream::connect(address));
+            attempts.spawn(connect(address, local));
         }
         tokio::select! {
             ended = attempts.join_next() => match ended {
@@ -66,10 +75,28 @@ async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     }
 }
 
+async fn connect(address: SocketAddr, local: Option<IpAddr>) -> io::Result<TcpStream> {
+    let Some(local) = local else {
+        return TcpStream::connect(address).await;
+    };
+    let connect = async {
+        let socket = match local {
+            IpAddr::V4(_) => TcpSocket::new_v4()?,
+            IpAddr::V6(_) => TcpSocket::new_v6()?,
+        };
+        socket.bind(SocketAddr::new(local, 0))?;
+        socket.connect(address).await
+    };
+    connect.await.map_err(|error| {
+        let text = format!("from {local} (feature gate SetMemberLocalAddr): {error}");
+        io::Error::new(error.kind(), text)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::net::{TcpListener, TcpSocket};
+    use tokio::net::TcpListener;
 
     #[tokio::test]
     async fn an_address_that_does_not_answer_does_not_use_up_the_dial_timeout() {
@@ -88,7 +115,7 @@ mod tests {
         let reachable = reachable.local_addr().expect("its address");
         let connected = tokio::time::timeout(
             Duration::from_secs(10),
-            connect_first(vec![silent, silent, reachable]),
+            connect_first(vec![silent, silent, reachable], None),
         );
         let connected = connected.await.expect("in time").expect("a connection");
         assert_eq!(connected.peer_addr().expect("its address"), reachable);
@@ -101,13 +128,24 @@ mod tests {
         drop(closed);
         let reachable = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
         let address = reachable.local_addr().expect("its address");
-        connect_first(vec![closed_address, address])
+        connect_first(vec![closed_address, address], None)
             .await
             .expect("a connection");
-        let refused = connect_first(vec![closed_address, closed_address]).await;
+        let refused = connect_first(vec![closed_address, closed_address], None).await;
         let error = refused.expect_err("both addresses refuse");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
-        connect_first(vec![]).await.expect_err("no address");
+        connect_first(vec![], None).await.expect_err("no address");
+    }
+
+    #[tokio::test]
+    async fn a_connection_comes_from_the_local_address() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
+        let url = format!("http://{}", listener.local_addr().expect("its address"));
+        let url = PeerUrl::parse(&url).expect("a URL");
+        let local = IpAddr::from([127, 0, 0, 7]);
+        let _socket = dial(&url, Some(local)).await.expect("a connection");
+        let (_, from) = listener.accept().await.expect("the connection");
+        assert_eq!(from.ip(), local);
     }
 
     #[test]

@@ -362,6 +362,11 @@ impl Shared {
             return Ok(());
         }
         let parsed = url::parse_all(urls)?;
+        // These URLs come from a header. A caller on the network must not choose a local socket.
+        let is_unix = |url: &String| PeerUrl::parse(url).is_ok_and(|url| url.is_unix());
+        if parsed.iter().any(PeerUrl::is_unix) && !self.config.peer_urls.iter().any(is_unix) {
+            return Ok(());
+        }
         if let Some(remote) = known {
             // etcd keeps the first URLs, and cannot reach a remote that has moved.
             if remote.move_to(parsed) {

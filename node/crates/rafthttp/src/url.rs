@@ -1,23 +1,28 @@
 //! Peer URLs, and the choice among the URLs of a peer.
 
 use http::Uri;
+use http::uri::Authority;
 
 use crate::error::Error;
 
-/// A peer URL: scheme, host and port.
+/// A peer URL: a host with its port, or a unix socket.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PeerUrl {
-    scheme: Scheme,
+    is_tls: bool,
+    /// The name for which the peer needs a certificate.
     host: String,
-    port: u16,
-    /// `host:port` as written: the Host header.
+    destination: Destination,
+    /// The Host header.
     authority: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Scheme {
-    Http,
-    Https,
+/// Where a connection to a peer goes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Destination {
+    /// A port of the URL's host.
+    Port(u16),
+    /// The path of a unix socket.
+    Unix(String),
 }
 
 impl PeerUrl {
@@ -26,10 +31,16 @@ impl PeerUrl {
             url: text.to_owned(),
             reason,
         };
+        if let Some((scheme @ ("unix" | "unixs"), rest)) = text.trim().split_once(':') {
+            return match rest.strip_prefix("//").unwrap_or(rest) {
+                "" => Err(bad("the path of the socket is missing")),
+                path => Ok(PeerUrl::of_socket(path, scheme == "unixs")),
+            };
+        }
         let uri: Uri = text.trim().parse().map_err(|_| bad("not a URL"))?;
-        let scheme = match uri.scheme_str() {
-            Some("http") => Scheme::Http,
-            Some("https") => Scheme::Https,
+        let is_tls = match uri.scheme_str() {
+            Some("http") => false,
+            Some("https") => true,
             Some(_) => return Err(bad("unknown scheme")),
             None => return Err(bad("the scheme is missing")),
         };
@@ -45,23 +56,41 @@ impl PeerUrl {
             return Err(bad("the host is missing"));
         }
         Ok(PeerUrl {
-            scheme,
+            is_tls,
             host,
-            port,
+            destination: Destination::Port(port),
             authority: authority.as_str().to_owned(),
         })
     }
 
+    /// etcd's sockets are files with the name `host:port` in the working directory. Any other path
+    /// has the host `localhost`.
+    fn of_socket(path: &str, is_tls: bool) -> PeerUrl {
+        let named = path.parse::<Authority>().ok();
+        let named = named.filter(|name| name.port().is_some() && !name.host().is_empty());
+        let authority = named.unwrap_or_else(|| Authority::from_static("localhost"));
+        PeerUrl {
+            is_tls,
+            host: authority.host().trim_matches(['[', ']']).to_owned(),
+            destination: Destination::Unix(path.to_owned()),
+            authority: authority.as_str().to_owned(),
+        }
+    }
+
     pub(crate) fn is_tls(&self) -> bool {
-        self.scheme == Scheme::Https
+        self.is_tls
+    }
+
+    pub(crate) fn is_unix(&self) -> bool {
+        matches!(self.destination, Destination::Unix(_))
     }
 
     pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
-    pub(crate) fn port(&self) -> u16 {
-        self.port
+    pub(crate) fn destination(&self) -> &Destination {
+        &self.destination
     }
 
     pub(crate) fn authority(&self) -> &str {
@@ -70,11 +99,11 @@ impl PeerUrl {
 
     /// The URL with a path, for error texts.
     pub(crate) fn with(&self, path: &str) -> String {
-        let scheme = match self.scheme {
-            Scheme::Http => "http",
-            Scheme::Https => "https",
-        };
-        format!("{scheme}://{}{path}", self.authority)
+        let secure = if self.is_tls { "s" } else { "" };
+        match &self.destination {
+            Destination::Port(_) => format!("http{secure}://{}{path}", self.authority),
+            Destination::Unix(socket) => format!("unix{secure}://{socket}{path}"),
+        }
     }
 }
 
@@ -140,7 +169,8 @@ mod tests {
     #[test]
     fn urls_are_read_strictly() {
         let url = PeerUrl::parse("http://10.0.0.1:2380").unwrap();
-        assert_eq!((url.host(), url.port()), ("10.0.0.1", 2380));
+        assert_eq!(url.host(), "10.0.0.1");
+        assert_eq!(url.destination(), &Destination::Port(2380));
         assert_eq!(url.with("/raft"), "http://10.0.0.1:2380/raft");
         let secure = PeerUrl::parse("https://10.0.0.1:2380").unwrap();
         assert!(secure.is_tls() && !url.is_tls());
@@ -150,12 +180,26 @@ mod tests {
             ("10.0.0.1:2380", "scheme"),
             ("http://10.0.0.1", "port"),
             ("http://10.0.0.1:2380/x", "path"),
-            ("unix://10.0.0.1:2380", "scheme"),
+            ("unix://", "path"),
             ("ftp://10.0.0.1:2380", "scheme"),
             ("", "URL"),
         ] {
             let text = PeerUrl::parse(bad).unwrap_err().to_string();
             assert!(text.contains(words) && text.contains(bad), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_unix_url_is_the_path_of_a_socket() {
+        for (text, path, host, is_tls) in [
+            ("unix://node1:2380", "node1:2380", "node1", false),
+            ("unixs://127.0.0.1:1", "127.0.0.1:1", "127.0.0.1", true),
+            ("unixs:///run/a b.sock", "/run/a b.sock", "localhost", true),
+            ("unix:peer.sock", "peer.sock", "localhost", false),
+        ] {
+            let url = PeerUrl::parse(text).unwrap();
+            assert_eq!(url.destination(), &Destination::Unix(path.to_owned()));
+            assert_eq!((url.host(), url.is_tls()), (host, is_tls), "{text}");
         }
     }
 

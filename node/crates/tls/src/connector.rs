@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -76,6 +76,11 @@ impl Connector {
             settings.server_name = Some(domain.trim_end_matches('.').to_owned());
         }
         Connector::new(settings, self.inner.protocols)
+    }
+
+    /// The source address that connections must have, if any.
+    pub fn local_address(&self) -> Option<IpAddr> {
+        self.inner.settings.local_address
     }
 
     /// Reads the files, so that an invalid one is found before the first connection. The

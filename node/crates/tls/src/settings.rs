@@ -1,6 +1,7 @@
 //! The settings of one port (etcd `transport.TLSInfo`).
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -33,6 +34,8 @@ pub struct Settings {
     pub server_name: Option<String>,
     /// The certificate of a dialled server is not verified.
     pub skip_server_verification: bool,
+    /// The source address of the connections that are dialled, also of those without TLS.
+    pub local_address: Option<IpAddr>,
     pub cipher_suites: CipherSuites,
     pub versions: Versions,
 }

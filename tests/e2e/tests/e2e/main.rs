@@ -30,5 +30,6 @@ mod start;
 mod swap;
 mod tls;
 mod tokens;
+mod unix_peers;
 mod upkeep;
 mod watches;

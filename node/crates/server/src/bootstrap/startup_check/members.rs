@@ -114,8 +114,9 @@ pub(super) fn same_urls(a: &[String], b: &[String]) -> Result<bool, Error> {
     let (mut a, mut b) = (a.to_vec(), b.to_vec());
     a.sort();
     b.sort();
-    if a == b {
-        return Ok(true);
+    // The path of a unix socket is not a name to resolve.
+    if a == b || a.iter().chain(&b).any(|url| url.starts_with("unix")) {
+        return Ok(a == b);
     }
     let resolve_all = |urls: &[String]| {
         let mut addresses = urls
