@@ -6,8 +6,11 @@
 
 pub(crate) mod auth;
 pub(crate) mod cluster;
+pub(crate) mod election;
 pub(crate) mod kv;
 pub(crate) mod lease;
+pub(crate) mod lock;
 pub(crate) mod maintenance;
+mod mutex;
 mod unconfirmed;
 pub(crate) mod watch;

@@ -145,6 +145,32 @@ where
     Ok(F::stream_response(responses))
 }
 
+/// [`server_stream`] for a stream that lasts, and whose handler therefore applies `hasleader` itself.
+pub(crate) async fn lasting_server_stream<F, Q, R, H>(
+    context: Arc<Context>,
+    call: Call,
+    front: F,
+    rules: &Rules<Q>,
+    handler: impl FnOnce(Arc<Context>, Call, Q, Encode<R>) -> H,
+) -> Result<F::Response, Status>
+where
+    F: Front,
+    Q: Message + Default,
+    R: Message,
+    H: Future<Output = Result<Responses, Status>>,
+{
+    admission::wait_for_election(&context, &call).await;
+    let require_leader = call.require_leader;
+    let handler = |context, credentials, request, encode| {
+        let call = Call {
+            require_leader,
+            credentials,
+        };
+        handler(context, call, request, encode)
+    };
+    server_stream(context, call, front, rules, handler).await
+}
+
 /// A call with a stream in each direction. It is admitted before its first request, so its rules
 /// cannot depend on one.
 pub(crate) async fn bidi_stream<F, R, H>(

@@ -16,7 +16,8 @@
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
 //! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
-//! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth and Health.
+//! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election and
+//!   Health.
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
 //! - `methods`: the table of all methods, with their rules, handlers and counters.
 //! - `metadata`: converts between HTTP headers and the metadata of a call.

@@ -14,17 +14,19 @@ pub(crate) enum Limit {
     ArrivalTime,
     PeerUrls,
     Watchers,
+    Locks,
     Headers,
 }
 
 /// The values of the label `limit`, in the order of [`Limit`].
-const LABELS: [&str; 7] = [
+const LABELS: [&str; 8] = [
     "txn_size",
     "txn_keys",
     "txn_results",
     "arrival_time",
     "peer_urls",
     "watchers",
+    "locks",
     "headers",
 ];
 

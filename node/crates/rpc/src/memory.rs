@@ -23,6 +23,7 @@ use bytes::Bytes;
 use metrics::Text;
 use tokio::sync::Notify;
 
+use crate::limits::Limit;
 use crate::status::{Status, TRY_AGAIN};
 use crate::unread;
 
@@ -40,6 +41,15 @@ const CLIENTS_SHARE: usize = 4;
 /// of them must not prevent large requests.
 const WATCHERS_SHARE: usize = 4;
 
+/// Calls of locks and elections may have this share of the memory. They last, as watchers do.
+const LOCKS_SHARE: usize = 8;
+
+/// The memory of a waiting call of `Lock`, `Campaign` or `Observe`, with its HTTP/2 stream.
+const LOCK_CALL_BYTES: usize = 12 * 1024;
+
+/// Such a call holds its name this often: in its request, its key, and both ends of its range.
+const LOCK_NAME_COPIES: usize = 4;
+
 /// A single response may have this share of the memory.
 const RESPONSE_SHARE: usize = 8;
 
@@ -55,6 +65,7 @@ const READ_STEP_BYTES: usize = 64 * 1024;
 
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(PROCESS_BYTES_DEFAULT);
 static HELD: AtomicUsize = AtomicUsize::new(0);
+static LOCKS_HELD: AtomicUsize = AtomicUsize::new(0);
 static REFUSED: AtomicU64 = AtomicU64::new(0);
 
 /// Sets the memory that this process may use.
@@ -219,6 +230,59 @@ fn exhausted(held: usize) -> Status {
     Status::new(Code::ResourceExhausted, text)
 }
 
+/// Memory of locks and elections, until this value is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct LockMemory(usize);
+
+impl LockMemory {
+    /// Counts a call whose name and value have this size. The last quarter of the limit is for calls
+    /// that need not wait, so that the waiters of one lock do not make all others unusable.
+    pub(crate) fn for_call(bytes: usize, must_wait: impl FnOnce() -> bool) -> Result<Self, Status> {
+        let bytes = LOCK_CALL_BYTES + LOCK_NAME_COPIES * bytes;
+        let held = LOCKS_HELD.load(Ordering::Relaxed);
+        let max = locks_bytes_max() / 4 * 3;
+        if held + bytes > max && must_wait() {
+            return Err(too_many_waiters(held, bytes, max));
+        }
+        let mut memory = Self::default();
+        memory.resize(bytes)?;
+        Ok(memory)
+    }
+
+    /// Counts `bytes` in total. Only growth can fail.
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
+        if bytes <= self.0 {
+            LOCKS_HELD.fetch_sub(self.0 - bytes, Ordering::Relaxed);
+        } else {
+            let (more, max) = (bytes - self.0, locks_bytes_max());
+            let add = |held| Some(held + more).filter(|held| *held <= max);
+            LOCKS_HELD
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+                .map_err(|held| too_many_waiters(held, more, max))?;
+        }
+        self.0 = bytes;
+        Ok(())
+    }
+}
+
+impl Drop for LockMemory {
+    fn drop(&mut self) {
+        LOCKS_HELD.fetch_sub(self.0, Ordering::Relaxed);
+    }
+}
+
+fn locks_bytes_max() -> usize {
+    PROCESS_BYTES.load(Ordering::Relaxed) / LOCKS_SHARE
+}
+
+fn too_many_waiters(held: usize, more: usize, max: usize) -> Status {
+    Limit::Locks.count();
+    let text = format!(
+        "quorate: the locks and elections of this member use {held} bytes and need {more} more, at most {max} are allowed: wait with fewer calls, keep other keys out of the prefix of a lock, or give the member more memory"
+    );
+    Status::new(Code::ResourceExhausted, text)
+}
+
 /// The error for a request that has been arriving for long, if clients hold so much that others are
 /// affected.
 pub(crate) fn end_slow_request() -> Option<Status> {
@@ -314,6 +378,11 @@ pub(crate) fn write(text: &mut Text) {
         "quorate_client_held_bytes_max",
         "The limit of quorate_client_held_bytes, a quarter of the memory that the process may use.",
         clients_bytes_max(),
+    );
+    text.gauge(
+        "quorate_client_lock_bytes",
+        "Memory of the calls of Lock, Campaign and Observe in progress, and of the keys that they wait for.",
+        LOCKS_HELD.load(Ordering::Relaxed),
     );
     text.counter(
         "quorate_client_memory_refused_total",

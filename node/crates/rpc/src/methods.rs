@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The function of [`invoke`] also gives the label `grpc_type` of the metrics. The optional mark is
-//! [`diagnosis`](Method::diagnosis) or [`uncounted`](Method::uncounted). The paths after `at` are those
+//! [`diagnosis`](Method::diagnosis). The paths after `at` are those
 //! of the JSON gateway; it does not serve a method without one. The rows are in the order of
 //! `/metrics`, with frequent methods first, since they are searched linearly.
 
@@ -18,10 +18,11 @@ use std::sync::Arc;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::health::{HealthCheckRequest, HealthListRequest};
+use api::{v3electionpb, v3lockpb};
 
 use crate::admission;
 use crate::context::{Call, Context};
-use crate::handlers::{auth, cluster, kv, lease, maintenance, watch};
+use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, watch};
 use crate::invoke::{self, Front};
 use crate::rules::Basis::{CaughtUp, Current, Own};
 use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
@@ -81,6 +82,7 @@ macro_rules! methods {
         }
     };
     (@kind server_stream) => { Kind::ServerStream };
+    (@kind lasting_server_stream) => { Kind::ServerStream };
     (@kind bidi_stream) => { Kind::BidiStream };
     (@kind $unary:ident) => { Kind::Unary };
 }
@@ -124,6 +126,29 @@ methods! {
         }
     }
     rare {
+        "v3lockpb.Lock" {
+            "Lock" at "/v3/lock/lock": unary(v3lockpb::LockRequest) => lock::lock,
+                needs: |_| CheckedByHandler, is_write: |_| true;
+            "Unlock" at "/v3/lock/unlock": unary(v3lockpb::UnlockRequest) => lock::unlock,
+                needs: |_| CheckedByHandler;
+        }
+        "v3electionpb.Election" {
+            "Campaign" at "/v3/election/campaign":
+                unary(v3electionpb::CampaignRequest) => election::campaign,
+                needs: |_| CheckedByHandler, is_write: |_| true;
+            "Proclaim" at "/v3/election/proclaim":
+                unary(v3electionpb::ProclaimRequest) => election::proclaim,
+                needs: |_| CheckedByHandler;
+            "Leader" at "/v3/election/leader":
+                unary(v3electionpb::LeaderRequest) => election::leader,
+                needs: |_| CheckedByHandler;
+            "Observe" at "/v3/election/observe":
+                lasting_server_stream(v3electionpb::LeaderRequest) => election::observe,
+                needs: |_| CheckedByHandler;
+            "Resign" at "/v3/election/resign":
+                unary(v3electionpb::ResignRequest) => election::resign,
+                needs: |_| CheckedByHandler;
+        }
         "etcdserverpb.Cluster" {
             "MemberAdd" at "/v3/cluster/member/add":
                 unary_with_options(pb::MemberAddRequest) => cluster::add,
@@ -177,49 +202,49 @@ methods! {
             "Authenticate" at "/v3/auth/authenticate":
                 unary(pb::AuthenticateRequest) => auth::authenticate,
                 needs: |_| Nothing;
-            "AuthEnable" [uncounted] at "/v3/auth/enable":
+            "AuthEnable" at "/v3/auth/enable":
                 unary(pb::AuthEnableRequest) => auth::enable,
                 needs: |_| CheckedByHandler;
-            "AuthDisable" [uncounted] at "/v3/auth/disable":
+            "AuthDisable" at "/v3/auth/disable":
                 unary(pb::AuthDisableRequest) => auth::disable,
                 needs: |_| CheckedByHandler;
-            "UserAdd" [uncounted] at "/v3/auth/user/add":
+            "UserAdd" at "/v3/auth/user/add":
                 unary(pb::AuthUserAddRequest) => auth::user_add,
                 needs: |_| CheckedByHandler;
-            "UserGet" [uncounted] at "/v3/auth/user/get":
+            "UserGet" at "/v3/auth/user/get":
                 unary(pb::AuthUserGetRequest) => auth::user_get,
                 needs: |_| CheckedByHandler;
-            "UserList" [uncounted] at "/v3/auth/user/list":
+            "UserList" at "/v3/auth/user/list":
                 unary(pb::AuthUserListRequest) => auth::user_list,
                 needs: |_| CheckedByHandler;
-            "UserDelete" [uncounted] at "/v3/auth/user/delete":
+            "UserDelete" at "/v3/auth/user/delete":
                 unary(pb::AuthUserDeleteRequest) => auth::user_delete,
                 needs: |_| CheckedByHandler;
-            "UserChangePassword" [uncounted] at "/v3/auth/user/changepw":
+            "UserChangePassword" at "/v3/auth/user/changepw":
                 unary(pb::AuthUserChangePasswordRequest) => auth::user_change_password,
                 needs: |_| CheckedByHandler;
-            "UserGrantRole" [uncounted] at "/v3/auth/user/grant":
+            "UserGrantRole" at "/v3/auth/user/grant":
                 unary(pb::AuthUserGrantRoleRequest) => auth::user_grant_role,
                 needs: |_| CheckedByHandler;
-            "UserRevokeRole" [uncounted] at "/v3/auth/user/revoke":
+            "UserRevokeRole" at "/v3/auth/user/revoke":
                 unary(pb::AuthUserRevokeRoleRequest) => auth::user_revoke_role,
                 needs: |_| CheckedByHandler;
-            "RoleAdd" [uncounted] at "/v3/auth/role/add":
+            "RoleAdd" at "/v3/auth/role/add":
                 unary(pb::AuthRoleAddRequest) => auth::role_add,
                 needs: |_| CheckedByHandler;
-            "RoleGet" [uncounted] at "/v3/auth/role/get":
+            "RoleGet" at "/v3/auth/role/get":
                 unary(pb::AuthRoleGetRequest) => auth::role_get,
                 needs: |_| CheckedByHandler;
-            "RoleList" [uncounted] at "/v3/auth/role/list":
+            "RoleList" at "/v3/auth/role/list":
                 unary(pb::AuthRoleListRequest) => auth::role_list,
                 needs: |_| CheckedByHandler;
-            "RoleDelete" [uncounted] at "/v3/auth/role/delete":
+            "RoleDelete" at "/v3/auth/role/delete":
                 unary(pb::AuthRoleDeleteRequest) => auth::role_delete,
                 needs: |_| CheckedByHandler;
-            "RoleGrantPermission" [uncounted] at "/v3/auth/role/grant":
+            "RoleGrantPermission" at "/v3/auth/role/grant":
                 unary(pb::AuthRoleGrantPermissionRequest) => auth::role_grant_permission,
                 needs: |_| CheckedByHandler;
-            "RoleRevokePermission" [uncounted] at "/v3/auth/role/revoke":
+            "RoleRevokePermission" at "/v3/auth/role/revoke":
                 unary(pb::AuthRoleRevokePermissionRequest) => auth::role_revoke_permission,
                 needs: |_| CheckedByHandler;
         }
@@ -238,7 +263,6 @@ methods! {
 struct Method {
     counters: Counters,
     gateway_paths: &'static [&'static str],
-    is_counted: bool,
     is_diagnosis: bool,
 }
 
@@ -252,15 +276,8 @@ impl Method {
         Self {
             counters: Counters::new(service, name, kind),
             gateway_paths,
-            is_counted: true,
             is_diagnosis: false,
         }
-    }
-
-    /// The method is in neither the metrics nor the log of requests.
-    const fn uncounted(mut self) -> Self {
-        self.is_counted = false;
-        self
     }
 
     /// The member answers before it has published itself, so that `quorate explain` and the operator
@@ -288,16 +305,14 @@ pub(crate) async fn dispatch<F: Front>(
     dispatch_frequent(context, call, service, name, front).await
 }
 
-/// The counters of a method; `None` if it is unknown or not counted.
+/// The counters of a method; `None` if it is unknown.
 pub(crate) fn counters(service: &str, name: &str) -> Option<&'static Counters> {
-    let method = find(service, name)?;
-    method.is_counted.then_some(&method.counters)
+    find(service, name).map(|method| &method.counters)
 }
 
-/// The counters of all methods that are counted.
+/// The counters of all methods.
 pub(crate) fn all_counters() -> Vec<&'static Counters> {
-    let counted = METHODS.iter().filter(|method| method.is_counted);
-    counted.map(|method| &method.counters).collect()
+    METHODS.iter().map(|method| &method.counters).collect()
 }
 
 /// Each path of the JSON gateway, with the service and the name of its method.

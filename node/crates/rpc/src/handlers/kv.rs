@@ -442,7 +442,8 @@ fn next_chunk(
         .map_err(|error| server::from_mvcc(&error))
 }
 
-fn unexpected(what: &str, response: &apply::Response) -> Status {
+/// The error for a response of the applier that does not belong to its request.
+pub(super) fn unexpected(what: &str, response: &apply::Response) -> Status {
     Status::new(
         api::Code::Internal,
         format!("{what} was answered by {response:?}"),
