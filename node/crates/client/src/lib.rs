@@ -302,7 +302,7 @@ impl Exchange {
 
 /// Reads `/metrics` of an endpoint of [`Security::endpoint`].
 pub async fn metrics(endpoint: &str, security: &Security) -> std::io::Result<String> {
-    let mut socket = security.connect(endpoint, Protocol::Http1).await?;
+    let mut socket = security.connect_http1(endpoint).await?;
     // HTTP 1.0, so that the response is not chunked.
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {endpoint}\r\n\r\n");
     socket.write_all(request.as_bytes()).await?;

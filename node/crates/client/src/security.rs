@@ -82,6 +82,11 @@ impl Security {
         }
     }
 
+    /// Opens a socket for HTTP/1 to an endpoint of [`Security::endpoint`].
+    pub async fn connect_http1(&self, endpoint: &str) -> std::io::Result<Stream<TcpStream>> {
+        self.connect(endpoint, Protocol::Http1).await
+    }
+
     /// Connects to `host:port` or `https://host:port`.
     pub(crate) async fn connect(
         &self,

@@ -6,20 +6,24 @@ use api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, PutRequest, RangeRequest,
     RequestOp, TxnRequest, request_op,
 };
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use cli::number;
 use client::{Security, framed};
+use serde_json::json;
 
 use crate::load::{self, Access, Call, Outcome, Plan, User, Workload};
 use crate::watch::{self, WatchLatency};
+use crate::{gateway, lock};
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
 /// The same TTL as in etcd's tool.
 const LEASE_TTL_S: i64 = 100;
@@ -42,6 +46,8 @@ pub(crate) enum Case {
     WatchLatency(WatchLatency),
     /// Lease keep-alives, each on a new stream
     LeaseKeepalive(LeaseKeepalive),
+    /// Hand-overs of one lock, for which all clients wait
+    Lock(Lock),
 }
 
 /// Flags of every case, named as in etcd's tool.
@@ -109,6 +115,9 @@ pub(crate) struct Put {
     /// Use the keys in order instead of at random
     #[arg(long)]
     sequential_keys: bool,
+    /// Use the JSON gateway, with one HTTP/1.1 connection for each client
+    #[arg(long)]
+    gateway: bool,
     #[command(flatten)]
     amount: Amount,
     #[command(flatten)]
@@ -133,6 +142,9 @@ pub(crate) struct Range {
     /// Use the RangeStream method
     #[arg(long)]
     stream: bool,
+    /// Use the JSON gateway, with one HTTP/1.1 connection for each client
+    #[arg(long, conflicts_with = "stream")]
+    gateway: bool,
     #[command(flatten)]
     amount: Amount,
     #[command(flatten)]
@@ -169,6 +181,17 @@ pub(crate) struct LeaseKeepalive {
     common: Common,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct Lock {
+    /// The name of the lock
+    #[arg(default_value = "bench-lock")]
+    name: String,
+    #[command(flatten)]
+    amount: Amount,
+    #[command(flatten)]
+    common: Common,
+}
+
 impl Case {
     pub(crate) fn common(&self) -> &Common {
         match self {
@@ -177,6 +200,7 @@ impl Case {
             Self::TxnMixed(flags) => &flags.common,
             Self::WatchLatency(flags) => &flags.common,
             Self::LeaseKeepalive(flags) => &flags.common,
+            Self::Lock(flags) => &flags.common,
         }
     }
 
@@ -185,6 +209,7 @@ impl Case {
             Self::Put(Put { amount, .. })
             | Self::Range(Range { amount, .. })
             | Self::TxnMixed(TxnMixed { amount, .. })
+            | Self::Lock(Lock { amount, .. })
             | Self::LeaseKeepalive(LeaseKeepalive { amount, .. }) => (amount.total, amount.rate),
             // It has its own loop.
             Self::WatchLatency(_) => (0, 0.0),
@@ -215,6 +240,7 @@ impl Case {
             Self::TxnMixed(flags) => txn_mixed(flags, &plan, show),
             Self::WatchLatency(flags) => watch::run(flags, &plan, show),
             Self::LeaseKeepalive(_) => keep_alive(&plan, show),
+            Self::Lock(flags) => lock::run(&flags.name, &plan, show),
         }
     }
 }
@@ -224,13 +250,19 @@ fn put(flags: &Put, plan: &Plan, show: bool) -> Result<Outcome> {
     let value = value(flags.keys.val_size);
     let sequential = flags.sequential_keys;
     let mut random = Random::new();
-    let mut next = |number, _client| {
-        let key = keys.key(if sequential { number } else { random.next() });
-        Call {
-            method: 0,
-            kind: 0,
-            request: put_request(key, &value),
-        }
+    let mut key = |number| keys.key(if sequential { number } else { random.next() });
+    if flags.gateway {
+        let value = STANDARD.encode(&value);
+        let body = |number| {
+            let key = STANDARD.encode(key(number));
+            format!(r#"{{"key":"{key}","value":"{value}"}}"#).into()
+        };
+        return gateway::run(plan, "put", body, show);
+    }
+    let mut next = |number, _client| Call {
+        method: 0,
+        kind: 0,
+        request: put_request(key(number), &value),
     };
     let workload = Workload {
         name: "put",
@@ -250,6 +282,21 @@ fn put_request(key: Vec<u8>, value: &Bytes) -> Bytes {
 }
 
 fn range(flags: &Range, plan: &Plan, show: bool) -> Result<Outcome> {
+    if flags.gateway {
+        let mut fields = json!({
+            "key": STANDARD.encode(&flags.key),
+            "range_end": STANDARD.encode(&flags.end),
+            "limit": flags.limit,
+            "serializable": flags.consistency == Consistency::S,
+            "count_only": flags.count_only,
+        });
+        // Clients omit what they do not set.
+        if let Some(fields) = fields.as_object_mut() {
+            fields.retain(|_, value| *value != "" && *value != 0 && *value != false);
+        }
+        let body = Bytes::from(fields.to_string());
+        return gateway::run(plan, "range", |_| body.clone(), show);
+    }
     let request = framed(&RangeRequest {
         key: Bytes::copy_from_slice(flags.key.as_bytes()),
         range_end: Bytes::copy_from_slice(flags.end.as_bytes()),

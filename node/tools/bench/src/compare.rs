@@ -4,7 +4,7 @@
 //!   round 1: etcd  rows …  memory  rows at a fixed rate │ quorate  the same │ round 2: etcd … │ …
 //! ```
 //!
-//! Rows with TLS or auth follow after these, each [`Mode`] on a cluster of its own.
+//! The other rows follow after these, each [`Mode`] on a cluster of its own.
 //!
 //! The two clusters run one after the other, each with new data directories, because on a small
 //! machine they would compete for the CPU. Other load on the machine differs between rounds.

@@ -6,6 +6,8 @@
 //! ```text
 //!   main ── selects the command
 //!     ├── cases     put, range, txn-mixed, lease-keepalive: build the next request
+//!     │     ├── gateway the same put and range as JSON over HTTP/1.1
+//!     │     ├── lock    hand-overs of a lock
 //!     │     └── load    concurrent clients on one thread and few connections ──▶ Outcome
 //!     ├── watch     watch-latency: time from a put to its events
 //!     ├── report    Outcome as text or JSON
@@ -30,7 +32,9 @@
 
 mod cases;
 mod compare;
+mod gateway;
 mod load;
+mod lock;
 mod proc;
 mod progress;
 mod report;
@@ -173,6 +177,20 @@ mod tests {
             "{:?}",
             kept.errors
         );
+
+        let json_put =
+            run("put --gateway --key-space-size=50 --val-size=300 --clients=3 --total=30");
+        assert_eq!(json_put.answered(), 30, "{:?}", json_put.errors);
+        let json_range = run("range \0 \u{7f} --gateway --limit=10 --clients=3 --total=20");
+        assert_eq!(json_range.answered(), 20, "{:?}", json_range.errors);
+        let refused = run("put --gateway --val-size=2000000 --total=1");
+        assert_eq!(
+            refused.errors.keys().collect::<Vec<_>>(),
+            ["etcdserver: request is too large (code 3)"]
+        );
+
+        let locked = run("lock --clients=5 --conns=2 --total=30");
+        assert_eq!(locked.answered(), 30, "{:?}", locked.errors);
 
         let watched = run(
             "watch-latency --streams=3 --watchers-per-stream=2 --put-total=20 --put-rate=1000 --prevkv",

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use bytes::Bytes;
-use client::{Connection, Error, Security};
+use client::{Connection, Error, Reply, Security};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hdrhistogram::Histogram;
@@ -26,7 +26,7 @@ const LATENCY_NS_RANGE: (u64, u64) = (1_000, 600_000_000_000);
 /// Significant digits of the latency histograms: 12.3 ms and 12.4 ms are distinguished.
 const LATENCY_DIGITS: u8 = 3;
 /// Pause after a failed attempt to reopen a connection.
-const REOPEN_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// How clients identify themselves and the members.
 #[derive(Debug, Clone, Default)]
@@ -60,7 +60,8 @@ impl User {
         })
     }
 
-    async fn log_in(&self, connection: &mut Connection) -> Result<String> {
+    /// Returns a token.
+    pub(crate) async fn log_in(&self, connection: &mut Connection) -> Result<String> {
         let request = AuthenticateRequest {
             name: self.name.clone(),
             password: self.password.clone(),
@@ -102,6 +103,23 @@ pub(crate) struct Call {
     pub(crate) kind: usize,
     /// The message with its gRPC frame header.
     pub(crate) request: Bytes,
+}
+
+/// A client with one operation in flight.
+pub(crate) trait Client {
+    /// Performs the operation with this number.
+    async fn operate(&mut self, number: u64) -> Result<Done, Error>;
+
+    /// Replaces a broken connection.
+    async fn reopen(&mut self);
+}
+
+/// A successful operation.
+pub(crate) struct Done {
+    /// An index of the kinds of the load.
+    pub(crate) kind: usize,
+    /// Size of its responses.
+    pub(crate) bytes: u64,
 }
 
 /// The measurements of a load.
@@ -186,7 +204,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
 
 /// An endpoint that does not respond within this time is an error. The load is not moved to the
 /// others, because that would be another measurement.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens `count` connections, distributed over the endpoints round-robin, and logs in.
 pub(crate) async fn connect(
@@ -217,30 +235,51 @@ pub(crate) async fn connect(
 }
 
 async fn drive(plan: &Plan, workload: Workload<'_>, show: bool) -> Result<Outcome> {
-    let mut connections = Vec::new();
-    let opened = connect(&plan.endpoints, &plan.access, plan.conns.min(plan.clients)).await?;
-    for (connection, endpoint) in opened.into_iter().zip(plan.endpoints.iter().cycle()) {
-        connections.push(SharedConnection::new(
-            endpoint,
-            &plan.access.security,
-            connection,
-            workload.methods,
-        )?);
-    }
+    let connections = share_connections(plan, workload.methods).await?;
+    let next = RefCell::new(workload.next);
+    let clients = connections.iter().cycle().take(plan.clients).enumerate();
+    let clients = clients.map(|(index, shared)| GrpcClient {
+        index,
+        next: &next,
+        shared,
+        handle: shared.handle(),
+    });
     let outcome = Outcome::new(workload.name, workload.kinds);
+    measure(plan, outcome, clients.collect(), show).await
+}
+
+/// Opens the connections of a plan, for calls of these methods.
+pub(crate) async fn share_connections(
+    plan: &Plan,
+    methods: &[&'static str],
+) -> Result<Vec<SharedConnection>> {
+    let opened = connect(&plan.endpoints, &plan.access, plan.conns.min(plan.clients)).await?;
+    let opened = opened.into_iter().zip(plan.endpoints.iter().cycle());
+    opened
+        .map(|(connection, endpoint)| {
+            SharedConnection::new(endpoint, &plan.access.security, connection, methods)
+        })
+        .collect()
+}
+
+/// Runs the clients until the operations of the plan are finished, and adds them to `outcome`.
+pub(crate) async fn measure(
+    plan: &Plan,
+    outcome: Outcome,
+    clients: Vec<impl Client>,
+    show: bool,
+) -> Result<Outcome> {
+    let mut progress = Progress::new(outcome.name, plan.total, show);
     let shared = Shared {
         total: plan.total,
         taken: Cell::new(0),
-        next: RefCell::new(workload.next),
         outcome: RefCell::new(outcome),
         start: Instant::now(),
         interval_s: plan.rate.map(f64::recip),
     };
     let cpu = proc::own_cpu()?;
-    let mut clients: FuturesUnordered<_> = (0..plan.clients)
-        .map(|index| client(&shared, &connections[index % connections.len()], index))
-        .collect();
-    let mut progress = Progress::new(workload.name, plan.total, show);
+    let clients = clients.into_iter().map(|client| work(&shared, client));
+    let mut clients: FuturesUnordered<_> = clients.collect();
     loop {
         tokio::select! {
             biased;
@@ -257,17 +296,16 @@ async fn drive(plan: &Plan, workload: Workload<'_>, show: bool) -> Result<Outcom
 }
 
 /// State that all clients share.
-struct Shared<'a> {
+struct Shared {
     total: u64,
     taken: Cell<u64>,
-    next: RefCell<&'a mut dyn FnMut(u64, usize) -> Call>,
     outcome: RefCell<Outcome>,
     start: Instant,
     /// Time between two requests if the rate is limited.
     interval_s: Option<f64>,
 }
 
-impl Shared<'_> {
+impl Shared {
     /// Returns the number of the next request, or `None` after the last one.
     fn take(&self) -> Option<u64> {
         let number = self.taken.get();
@@ -293,33 +331,50 @@ impl Shared<'_> {
     }
 }
 
-async fn client(shared: &Shared<'_>, connection: &SharedConnection, index: usize) {
-    let mut handle = connection.handle();
+async fn work(shared: &Shared, mut client: impl Client) {
     while let Some(number) = shared.take() {
         let start = shared.due(number).await;
-        let call = (shared.next.borrow_mut())(number, index);
-        let method = handle.methods[call.method].clone();
-        let result = handle.connection.call(method, call.request, false).await;
-        let latency = start.elapsed();
-        let broken = result.as_ref().is_err_and(Error::is_broken);
-        {
-            let mut outcome = shared.outcome.borrow_mut();
-            match result {
-                Ok(reply) => {
-                    outcome.bytes += reply.bytes;
-                    outcome.record(call.kind, latency);
-                }
-                Err(error) => outcome.count_error(&error),
+        match client.operate(number).await {
+            Ok(done) => {
+                let mut outcome = shared.outcome.borrow_mut();
+                outcome.bytes += done.bytes;
+                outcome.record(done.kind, start.elapsed());
             }
-        }
-        if broken {
-            handle = connection.reopen(handle.generation).await;
+            Err(error) => {
+                shared.outcome.borrow_mut().count_error(&error);
+                if error.is_broken() {
+                    client.reopen().await;
+                }
+            }
         }
     }
 }
 
+/// Sends the calls of a [`Workload`].
+struct GrpcClient<'a, 'w> {
+    index: usize,
+    next: &'a RefCell<&'w mut dyn FnMut(u64, usize) -> Call>,
+    shared: &'a SharedConnection,
+    handle: Handle,
+}
+
+impl Client for GrpcClient<'_, '_> {
+    async fn operate(&mut self, number: u64) -> Result<Done, Error> {
+        let call = (self.next.borrow_mut())(number, self.index);
+        let reply = self.handle.call(call.method, call.request, false).await?;
+        Ok(Done {
+            kind: call.kind,
+            bytes: reply.bytes,
+        })
+    }
+
+    async fn reopen(&mut self) {
+        self.shared.reopen(&mut self.handle).await;
+    }
+}
+
 /// A connection that several clients share and that is reopened after an error.
-struct SharedConnection {
+pub(crate) struct SharedConnection {
     endpoint: String,
     security: Security,
     current: RefCell<Handle>,
@@ -328,11 +383,24 @@ struct SharedConnection {
 
 /// A client's copy of the current connection.
 #[derive(Clone)]
-struct Handle {
+pub(crate) struct Handle {
     connection: Connection,
     /// Requests without a message, with the token if there is a user.
     methods: Vec<Request<()>>,
     generation: u64,
+}
+
+impl Handle {
+    /// Calls the method with this index; see [`Connection::call`].
+    pub(crate) async fn call(
+        &mut self,
+        method: usize,
+        request: Bytes,
+        keep: bool,
+    ) -> Result<Reply, Error> {
+        let method = self.methods[method].clone();
+        self.connection.call(method, request, keep).await
+    }
 }
 
 impl SharedConnection {
@@ -358,15 +426,15 @@ impl SharedConnection {
         })
     }
 
-    fn handle(&self) -> Handle {
+    pub(crate) fn handle(&self) -> Handle {
         self.current.borrow().clone()
     }
 
-    /// Reopens the connection unless another client has already replaced the generation `broken`.
-    /// If that fails, returns the old connection after a pause.
-    async fn reopen(&self, broken: u64) -> Handle {
+    /// Updates a handle whose connection is broken. Reopens the connection unless another client has
+    /// already replaced it; if that fails, the handle keeps the old one after a pause.
+    pub(crate) async fn reopen(&self, broken: &mut Handle) {
         let _guard = self.reopening.lock().await;
-        if self.current.borrow().generation == broken {
+        if self.current.borrow().generation == broken.generation {
             match Connection::open_within(&self.endpoint, &self.security, CONNECT_TIMEOUT).await {
                 Ok(connection) => {
                     let mut current = self.current.borrow_mut();
@@ -376,6 +444,6 @@ impl SharedConnection {
                 Err(_) => tokio::time::sleep(REOPEN_PAUSE).await,
             }
         }
-        self.handle()
+        *broken = self.handle();
     }
 }

@@ -25,6 +25,8 @@ use crate::load::{self, Access, User};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Plain,
+    /// As `Plain`, for the gateway and the Lock service.
+    Services,
     /// TLS on both ports. Members have client certificates, clients have none.
     Tls,
     /// TLS on both ports, with client certificates.
@@ -51,7 +53,13 @@ const USER: &str = "bench";
 const KEYS: (&[u8], &[u8]) = (&[0], b"1");
 
 impl Mode {
-    pub(crate) const ALL: [Mode; 4] = [Mode::Plain, Mode::Tls, Mode::MutualTls, Mode::Auth];
+    pub(crate) const ALL: [Mode; 5] = [
+        Mode::Plain,
+        Mode::Services,
+        Mode::Tls,
+        Mode::MutualTls,
+        Mode::Auth,
+    ];
 
     pub(crate) fn has_tls(self) -> bool {
         matches!(self, Mode::Tls | Mode::MutualTls)

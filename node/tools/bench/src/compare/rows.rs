@@ -63,6 +63,7 @@ const PUT: &str =
 const RANGE: &str = "range 00000001 --conns=100 --clients=1000 --consistency=l --total=100000";
 
 const TLS_TARGETS: &[Target] = &[at_most(Figure::Cpu, 0.35)];
+const SERVICE_TARGETS: &[Target] = &[at_most(Figure::Cpu, 0.25)];
 
 /// One of the two loads above with TLS or auth.
 const fn secure_row(
@@ -80,6 +81,14 @@ const fn secure_row(
         without_auth: None,
         at_rate: false,
         targets: TLS_TARGETS,
+    }
+}
+
+/// A load on the gateway or the Lock service.
+const fn service_row(name: &'static str, about: &'static str, command: &'static str) -> Row {
+    Row {
+        targets: SERVICE_TARGETS,
+        ..secure_row(name, about, Mode::Services, command)
     }
 }
 
@@ -152,6 +161,21 @@ pub(crate) const ROWS: &[Row] = &[
         at_rate: false,
         targets: &[at_most(Figure::Cpu, 0.3)],
     },
+    service_row(
+        "put-json",
+        "put through the JSON gateway, 300 clients",
+        "put --gateway --clients=300 --key-size=8 --sequential-keys --val-size=256 --total=30000",
+    ),
+    service_row(
+        "range-json",
+        "linearizable range of one key through the JSON gateway, same clients",
+        "range 00000001 --gateway --clients=300 --consistency=l --total=40000",
+    ),
+    service_row(
+        "lock",
+        "hand-over of a lock among 100 waiters",
+        "lock --conns=100 --clients=100 --total=2000",
+    ),
     secure_row("put-tls", "put over TLS", Mode::Tls, PUT),
     secure_row("range-tls", "linearizable range over TLS", Mode::Tls, RANGE),
     secure_row(

@@ -1,0 +1,115 @@
+//! Load through the JSON gateway, sent as its clients do: HTTP/1.1 on connections that stay open.
+
+use std::cell::RefCell;
+use std::fmt::Display;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use client::{Connection, Error, Security};
+use http::{HeaderValue, Request, header};
+use http_body_util::{BodyExt as _, Full};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+
+use crate::load::{self, CONNECT_TIMEOUT, Client, Done, Outcome, Plan, REOPEN_PAUSE};
+
+/// Posts to `/v3/kv/NAME`; `body` returns the JSON of the request with a number.
+pub(crate) fn run(
+    plan: &Plan,
+    name: &'static str,
+    body: impl FnMut(u64) -> Bytes,
+    show: bool,
+) -> Result<Outcome> {
+    ensure!(
+        !plan.endpoints.is_empty(),
+        "--endpoints is empty, expected host:port"
+    );
+    let body = RefCell::new(body);
+    let security = &plan.access.security;
+    load::runtime()?.block_on(async {
+        let mut heads = Vec::new();
+        for endpoint in &plan.endpoints {
+            heads.push((endpoint, head(plan, endpoint, name).await?));
+        }
+        let mut clients = Vec::new();
+        for (endpoint, head) in heads.iter().cycle().take(plan.clients) {
+            clients.push(JsonClient {
+                endpoint,
+                security,
+                head,
+                body: &body,
+                sender: open(endpoint, security).await?,
+            });
+        }
+        load::measure(plan, Outcome::new(name, &[name]), clients, show).await
+    })
+}
+
+/// The request without its body, with a token of this endpoint if there is a user.
+async fn head(plan: &Plan, endpoint: &str, name: &str) -> Result<Request<()>> {
+    let mut head = Request::post(format!("/v3/kv/{name}"))
+        .header(header::HOST, endpoint.trim_start_matches("https://"))
+        .header(header::CONTENT_TYPE, "application/json")
+        .body(())?;
+    if let Some(user) = &plan.access.user {
+        let mut connection =
+            Connection::open_within(endpoint, &plan.access.security, CONNECT_TIMEOUT).await?;
+        let token = HeaderValue::try_from(user.log_in(&mut connection).await?)?;
+        head.headers_mut().insert(header::AUTHORIZATION, token);
+    }
+    Ok(head)
+}
+
+async fn open(endpoint: &str, security: &Security) -> Result<SendRequest<Full<Bytes>>, Error> {
+    let failed =
+        |error: &dyn Display| Error::Broken(format!("cannot connect to {endpoint}: {error}"));
+    let socket = tokio::time::timeout(CONNECT_TIMEOUT, security.connect_http1(endpoint)).await;
+    let socket = socket.map_err(|error| failed(&error))?;
+    let socket = socket.map_err(|error| failed(&error))?;
+    let opened = http1::handshake(TokioIo::new(socket)).await;
+    let (sender, driver) = opened.map_err(|error| failed(&error))?;
+    // If the driver ends, the next request returns an error.
+    tokio::spawn(driver);
+    Ok(sender)
+}
+
+struct JsonClient<'a, B> {
+    endpoint: &'a str,
+    security: &'a Security,
+    head: &'a Request<()>,
+    body: &'a RefCell<B>,
+    sender: SendRequest<Full<Bytes>>,
+}
+
+impl<B: FnMut(u64) -> Bytes> Client for JsonClient<'_, B> {
+    async fn operate(&mut self, number: u64) -> Result<Done, Error> {
+        let broken = |error: hyper::Error| Error::Broken(format!("no response: {error}"));
+        let body = (self.body.borrow_mut())(number);
+        let request = self.head.clone().map(|()| Full::new(body));
+        self.sender.ready().await.map_err(broken)?;
+        let response = self.sender.send_request(request).await.map_err(broken)?;
+        let status = response.status();
+        let body = response.collect().await.map_err(broken)?.to_bytes();
+        if status.is_success() {
+            let bytes = body.len() as u64;
+            return Ok(Done { kind: 0, bytes });
+        }
+        let error: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let code = error["code"].as_u64().and_then(|code| code.try_into().ok());
+        Err(match (code, error["message"].as_str()) {
+            (Some(code), Some(text)) => Error::Status {
+                code,
+                text: text.to_owned(),
+            },
+            _ => Error::Broken(format!("HTTP status {status}, expected 200")),
+        })
+    }
+
+    async fn reopen(&mut self) {
+        match open(self.endpoint, self.security).await {
+            Ok(sender) => self.sender = sender,
+            Err(_) => tokio::time::sleep(REOPEN_PAUSE).await,
+        }
+    }
+}
