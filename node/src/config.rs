@@ -209,6 +209,11 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
             Duration::from_millis(300),
         ),
         cors: given.list("cors"),
+        enable_gateway: given.bool("enable-grpc-gateway"),
+        gateway_origins: match given.is_set("cors") {
+            true => given.list("cors"),
+            false => Vec::new(),
+        },
         host_whitelist: given.list("host-whitelist"),
         watch_progress_notify_interval: requests.watch_progress_notify_interval,
         extensive_metrics,

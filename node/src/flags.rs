@@ -83,7 +83,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "max-txn-ops" Unsigned, "128", "Maximum number of operations permitted in a transaction.";
     "max-request-bytes" Unsigned, "1572864", "Maximum client request size in bytes the server will accept.";
     "max-concurrent-streams" Unsigned, "4294967295", "Maximum concurrent streams that each client can open at a time (0 is the default).";
-    "enable-grpc-gateway" Bool, "true", "No effect: the JSON gateway is not supported yet. The flag is accepted for compatibility with etcd.";
+    "enable-grpc-gateway" Bool, "true", "Serve the API as JSON over HTTP and websockets, under /v3/ on the client port.";
     "grpc-keepalive-min-time" Duration, "5s", "No effect: every ping of a client is answered. A warning is logged at the start.";
     "grpc-keepalive-interval" Duration, "2h", "Frequency of server-to-client ping to check if a connection is alive (0 to disable).";
     "grpc-keepalive-timeout" Duration, "20s", "Additional duration of wait before closing a non-responsive connection (0 to disable).";
@@ -143,7 +143,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "cipher-suites" Text, "", "Comma-separated list of supported TLS cipher suites between client/server and peers.";
     "tls-min-version" Text, "TLS1.2", "Minimum TLS version supported: TLS1.2 or TLS1.3.";
     "tls-max-version" Text, "", "Maximum TLS version supported: TLS1.2 or TLS1.3.";
-    "cors" Text, "*", "Whitelist of origins for CORS, or cross-origin resource sharing.";
+    "cors" Text, "*", "Whitelist of origins for CORS, or cross-origin resource sharing. Web pages can use the JSON gateway only if this flag is given and has their origin or *.";
     "host-whitelist" Text, "*", "Acceptable hostnames from HTTP client requests, if server is not secure.";
     "auth-token" Text, "simple", "Specify a v3 authentication token type and its options.";
     "bcrypt-cost" Unsigned, "10", "The cost / strength of the bcrypt algorithm for hashing auth passwords.";
@@ -217,13 +217,10 @@ pub(crate) const FEATURE_GATES: &[&str] = &[
 
 /// Flags that are validated and have no effect, because no value would make a difference.
 #[cfg(test)]
-pub(crate) const WITHOUT_EFFECT: &[(&str, &str)] = &[
-    ("enable-grpc-gateway", "there is no gateway to disable"),
-    (
-        "socket-reuse-address",
-        "the listeners of Go and of Quorate always have this option",
-    ),
-];
+pub(crate) const WITHOUT_EFFECT: &[(&str, &str)] = &[(
+    "socket-reuse-address",
+    "the listeners of Go and of Quorate always have this option",
+)];
 
 /// The given values by the names of their flags.
 #[derive(Debug, Default)]

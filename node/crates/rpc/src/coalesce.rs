@@ -12,6 +12,8 @@
 //!    ── poll_read  ──▶ owed? write the buffer, then read
 //! ```
 //!
+//! HTTP/1 and websockets do not always read when they are woken, so their flush writes at once.
+//!
 //! No write is delayed for longer than one pass of the runtime over its task queue. With TLS, the
 //! whole buffer is encrypted at once: one record of up to 16 KiB instead of one for each response.
 
@@ -35,6 +37,8 @@ pub(crate) struct Coalesce<T> {
     owed: bool,
     /// TLS may hold bytes that the socket did not accept; they need a flush.
     unflushed: bool,
+    /// Known after the first write: a server's first bytes in HTTP/2 are never text.
+    is_http1: Option<bool>,
 }
 
 impl<T> Coalesce<T> {
@@ -46,7 +50,19 @@ impl<T> Coalesce<T> {
             written: 0,
             owed: false,
             unflushed: false,
+            is_http1: None,
         }
+    }
+
+    /// Buffers the beginning of `bytes`, and returns its length. The rest stays with the caller, where
+    /// its memory is counted.
+    fn append(&mut self, bytes: &[u8]) -> usize {
+        let length = bytes.len().min(BUFFER_BYTES_MAX);
+        if self.is_http1.is_none() && length > 0 {
+            self.is_http1 = Some(bytes.starts_with(b"HTTP/"));
+        }
+        self.buffer.extend_from_slice(&bytes[..length]);
+        length
     }
 }
 
@@ -115,8 +131,7 @@ impl<T: Write + Unpin> Write for Coalesce<T> {
                 Poll::Pending => return Poll::Pending,
             }
         }
-        self.buffer.extend_from_slice(buf);
-        Poll::Ready(Ok(buf.len()))
+        Poll::Ready(Ok(self.append(buf)))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -137,14 +152,16 @@ impl<T: Write + Unpin> Write for Coalesce<T> {
         }
         let mut total = 0;
         for slice in bufs {
-            self.buffer.extend_from_slice(slice);
-            total += slice.len();
+            total += self.append(slice);
+            if total >= BUFFER_BYTES_MAX {
+                break;
+            }
         }
         Poll::Ready(Ok(total))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.buffer.len() - self.written >= BUFFER_BYTES_MAX {
+        if self.is_http1 == Some(true) || self.buffer.len() - self.written >= BUFFER_BYTES_MAX {
             return self.poll_drain(cx);
         }
         if self.written < self.buffer.len() && !self.owed {
@@ -205,6 +222,17 @@ mod tests {
         fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
             Poll::Ready(Ok(()))
         }
+    }
+
+    #[test]
+    fn a_flush_of_http1_writes_at_once() {
+        let mut stream = Coalesce::new(Records::default());
+        let mut cx = Context::from_waker(Waker::noop());
+        for bytes in [&b"HTTP/1.1 200 OK"[..], b"chunk"] {
+            assert!(Pin::new(&mut stream).poll_write(&mut cx, bytes).is_ready());
+            assert!(Pin::new(&mut stream).poll_flush(&mut cx).is_ready());
+        }
+        assert_eq!(stream.inner.sizes, [15, 5]);
     }
 
     #[test]

@@ -22,6 +22,10 @@ pub struct Config {
     pub warning_unary_request_duration: Duration,
     /// `--cors`: allowed origins of browsers; `*` for all.
     pub cors: Vec<String>,
+    /// `--enable-grpc-gateway`
+    pub enable_gateway: bool,
+    /// The origins whose web pages may use the gateway: `--cors` if it was given, otherwise none.
+    pub gateway_origins: Vec<String>,
     /// `--host-whitelist`: accepted Host headers of plain HTTP; `*` for all.
     pub host_whitelist: Vec<String>,
     /// `--watch-progress-notify-interval`

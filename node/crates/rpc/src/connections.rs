@@ -5,10 +5,11 @@
 //! connections are closed, the oldest first, and new ones are accepted only when there is room.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use metrics::Text;
 use parking_lot::Mutex;
 use tls::{Aborted, Endpoint, Remote};
@@ -73,13 +74,15 @@ pub fn set_open_files(limit: u64) {
 }
 
 /// The client end of a connection.
-#[derive(Debug, Clone)]
 pub(crate) struct Connection {
     pub remote: Remote,
     pub is_tls: bool,
     /// The common name of the client's certificate, which was verified; empty if it has none. `None`
     /// without `--client-cert-auth`.
     pub common_name: Option<Arc<str>>,
+    pub activity: Weak<Activity>,
+    /// The call that takes the socket over after the response to a websocket's handshake.
+    pub after_upgrade: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 /// The activity of a connection. Each call has a reference to this value until its response begins.

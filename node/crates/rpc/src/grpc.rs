@@ -129,7 +129,7 @@ fn open<'a>(
     logged: Option<&'a OnceLock<Bytes>>,
 ) -> Result<(Call, Grpc<'a>), Status> {
     let headers = &head.headers;
-    let call = metadata::read_call(headers, connection)?;
+    let call = metadata::read_call(headers, connection.common_name.clone())?;
     let encoding = headers.get("grpc-encoding");
     let mut messages = Messages::new(body, encoding, config.message_bytes_max())?;
     if let Some(counters) = counters {

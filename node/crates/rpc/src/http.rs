@@ -7,11 +7,11 @@ mod health;
 pub(crate) mod response;
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 
 use self::health::{LIVEZ, READYZ};
-use self::response::{error, method_not_allowed, plain};
-use crate::config::Serves;
+use self::response::{JSON, error, method_not_allowed, plain};
+use crate::config::{Config, Serves};
 use crate::connections::{self, Connection};
 use crate::context::Context;
 use crate::{limits, memory, methods, stats, unread};
@@ -19,58 +19,65 @@ use crate::{limits, memory, methods, stats, unread};
 /// The text format of Prometheus, with the parameters that its Go library sends.
 const METRICS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// Answers a request that is not gRPC, after checking its Host header (etcd `accessController`).
-/// With TLS, the certificate protects against DNS rebinding.
-pub(crate) async fn answer<B>(
-    context: &Context,
-    serves: Serves,
+/// The response to a request whose Host header is not allowed (etcd `accessController`). With TLS, the
+/// certificate protects against DNS rebinding.
+pub(crate) fn refusal<B>(
+    config: &Config,
     connection: &Connection,
-    request: Request<B>,
-) -> Response<Bytes> {
-    let listed = |list: &[String], name: &str| {
-        list.is_empty() || list.iter().any(|listed| listed == "*" || listed == name)
-    };
-    let host = host_name(&request);
-    if !connection.is_tls && !host.is_empty() && !listed(&context.config.host_whitelist, &host) {
-        tracing::warn!(
-            host,
-            "rejecting HTTP request to prevent DNS rebinding attacks"
-        );
-        return error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(&host));
+    request: &Request<B>,
+) -> Option<Response<Bytes>> {
+    if connection.is_tls || is_listed(&config.host_whitelist, "*") {
+        return None;
     }
-    let origin = request.headers().get(header::ORIGIN).cloned();
-    let allowed = if listed(&context.config.cors, "*") {
-        Some(HeaderValue::from_static("*"))
-    } else {
-        origin.filter(|origin| listed(&context.config.cors, origin.to_str().unwrap_or_default()))
-    };
+    let host = host_name(request);
+    if host.is_empty() || is_listed(&config.host_whitelist, &host) {
+        return None;
+    }
+    tracing::warn!(
+        host,
+        "rejecting HTTP request to prevent DNS rebinding attacks"
+    );
+    Some(error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(&host)))
+}
+
+/// The origin whose pages may read the response to this request, for [`allow_origin`].
+pub(crate) fn allowed_origin<B>(
+    config: &Config,
+    serves: Serves,
+    request: &Request<B>,
+) -> Option<HeaderValue> {
     // A browser asks with OPTIONS whether a web page may send a request. If it may send gRPC, it can
     // read and write every key; `--cors` is meant for the HTTP API.
     let asks_for_grpc = serves != Serves::Http
         && request.method() == Method::OPTIONS
         && methods::names(request.uri().path())
             .is_some_and(|(service, _)| methods::is_service(service));
-    let allowed = allowed.filter(|_| !asks_for_grpc);
-    let mut response = if request.method() == Method::OPTIONS {
-        Response::new(Bytes::new())
-    } else {
-        route(context, request).await
-    };
-    if let Some(origin) = allowed {
-        let headers = response.headers_mut();
-        let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
-        headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
-        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        let allowed = HeaderValue::from_static("accept, content-type, authorization");
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+    if asks_for_grpc {
+        return None;
     }
-    response
+    if is_listed(&config.cors, "*") {
+        return Some(HeaderValue::from_static("*"));
+    }
+    let origin = request.headers().get(header::ORIGIN)?;
+    is_listed(&config.cors, origin.to_str().unwrap_or_default()).then(|| origin.clone())
+}
+
+/// Writes the headers of CORS.
+pub(crate) fn allow_origin(headers: &mut HeaderMap, origin: HeaderValue) {
+    let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    let allowed = HeaderValue::from_static("accept, content-type, authorization");
+    headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+}
+
+fn is_listed(list: &[String], name: &str) -> bool {
+    list.is_empty() || list.iter().any(|listed| listed == "*" || listed == name)
 }
 
 /// The routes of the client port.
-async fn route<B>(context: &Context, request: Request<B>) -> Response<Bytes> {
+pub(crate) async fn route<B>(context: &Context, request: Request<B>) -> Response<Bytes> {
     match request.uri().path() {
         "/version" => version(context, &request),
         _ => metrics_or_health(context, request).await,

@@ -1,10 +1,11 @@
-//! The client port: gRPC and plain HTTP.
+//! The client port: gRPC, its JSON gateway, and plain HTTP.
 //!
-//! Both are served on one port or on separate ones. This crate decodes, validates and answers
+//! gRPC and HTTP are served on one port or on separate ones. This crate decodes, validates and answers
 //! requests; the member (`server`) and the state crates execute them.
 //!
 //! ```text
-//! socket ─ serve ─ router ┬ grpc ─ methods ─ invoke ─ handlers ─ member, raft client
+//! socket ─ serve ─ router ┬ grpc ────┬ methods ─ invoke ─ handlers ─ member, raft client
+//!                         ├ gateway ─┘
 //!                         └ http (health, metrics, version)
 //! ```
 //!
@@ -12,7 +13,8 @@
 //!
 //! - `config`, `status`: the configuration, and the error of a call.
 //! - `limits`, `stats`, `request_stats`, `counted`: the metrics and the log of calls.
-//! - `connections`, `unread`, `memory`: the file descriptors and the memory that clients may use.
+//! - `connections`, `unread`, `memory`, `arrival`: the file descriptors, the memory and the time that
+//!   clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
 //! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
@@ -23,7 +25,8 @@
 //! - `metadata`: converts between HTTP headers and the metadata of a call.
 //! - `grpc`: gRPC's framing, deadlines and compression.
 //! - `http`: the Host check, CORS, and the routes of plain HTTP.
-//! - `router`: passes a request to `grpc` or `http`.
+//! - `gateway`: the methods in JSON, over HTTP and websockets.
+//! - `router`: passes a request to `grpc`, `gateway` or `http`.
 //! - `coalesce`, `serve`: listeners, connections, and the settings of HTTP/2.
 //!
 //! The modules from `context` to `methods` use no type of HTTP. A protocol reaches them by
@@ -36,11 +39,13 @@
 #![forbid(unsafe_code)]
 
 mod admission;
+mod arrival;
 mod coalesce;
 mod config;
 mod connections;
 mod context;
 mod counted;
+mod gateway;
 mod grpc;
 mod handlers;
 mod http;

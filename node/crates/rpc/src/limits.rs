@@ -16,10 +16,15 @@ pub(crate) enum Limit {
     Watchers,
     Locks,
     Headers,
+    JsonSize,
+    JsonDepth,
+    JsonValues,
+    /// A request to the gateway from a web page that `--cors` does not list.
+    WebPage,
 }
 
 /// The values of the label `limit`, in the order of [`Limit`].
-const LABELS: [&str; 8] = [
+const LABELS: [&str; 12] = [
     "txn_size",
     "txn_keys",
     "txn_results",
@@ -28,6 +33,10 @@ const LABELS: [&str; 8] = [
     "watchers",
     "locks",
     "headers",
+    "json_size",
+    "json_depth",
+    "json_values",
+    "web_page",
 ];
 
 static EXCEEDED: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];

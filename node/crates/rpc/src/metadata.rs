@@ -1,10 +1,11 @@
 //! The metadata of calls: converts between HTTP headers and the values that handlers use.
 
+use std::sync::Arc;
+
 use http::{HeaderMap, HeaderName, HeaderValue};
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 
-use crate::connections::Connection;
 use crate::context::{Call, ChangeOptions};
 use crate::status::Status;
 
@@ -22,8 +23,11 @@ pub(crate) fn client_version(headers: &HeaderMap) -> &str {
     version.unwrap_or("unknown")
 }
 
-/// Reads the metadata that every call can have.
-pub(crate) fn read_call(headers: &HeaderMap, connection: &Connection) -> Result<Call, Status> {
+/// Reads the metadata that every call can have. `common_name` is that of the client's certificate.
+pub(crate) fn read_call(
+    headers: &HeaderMap,
+    common_name: Option<Arc<str>>,
+) -> Result<Call, Status> {
     if let Some(version) = headers.get("client-api-version")
         && std::str::from_utf8(version.as_bytes()).is_err()
     {
@@ -34,7 +38,7 @@ pub(crate) fn read_call(headers: &HeaderMap, connection: &Connection) -> Result<
         .is_some_and(|value| value == "true");
     Ok(Call {
         require_leader,
-        credentials: Credentials::new(headers, connection.common_name.clone()),
+        credentials: Credentials::new(headers, common_name),
     })
 }
 
@@ -65,6 +69,13 @@ fn expected(headers: &HeaderMap) -> Result<Option<Digest>, Status> {
             ),
         )),
     }
+}
+
+/// A text as the value of metadata, which client libraries do not decode.
+pub(crate) fn printable(text: &str) -> HeaderValue {
+    let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
+    let text: String = text.chars().map(printable).collect();
+    HeaderValue::try_from(text).expect("the text is printable ASCII")
 }
 
 /// Adds the digest of the membership to the metadata of a response.

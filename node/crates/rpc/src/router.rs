@@ -1,9 +1,9 @@
-//! Passes each request of the client port to its protocol, gRPC or plain HTTP.
+//! Passes each request of the client port to its protocol: gRPC, the gateway or plain HTTP.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, Version};
+use http::{Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 
 use crate::config::Serves;
@@ -11,7 +11,7 @@ use crate::connections::{self, Connection};
 use crate::context::Context;
 use crate::grpc::headers::{self, ContentType};
 use crate::grpc::response::{ReplyBody, error_response};
-use crate::{grpc, http as plain_http};
+use crate::{gateway, grpc, http as plain_http};
 
 /// Answers a request on a listener that serves these protocols.
 pub(crate) async fn answer(
@@ -28,19 +28,19 @@ pub(crate) async fn answer(
         };
     }
     // Plain HTTP is boxed, so that the tasks of gRPC calls stay small.
-    let answer_http = |request| Box::pin(plain_http::answer(context, serves, connection, request));
+    let as_http = |request| Box::pin(answer_http(context, serves, connection, request));
     let content_type = match (serves, headers::content_type(request.headers())) {
         (Serves::Metrics, _) => {
             return full(Box::pin(plain_http::metrics_or_health(context, request)).await);
         }
-        (Serves::Http, _) => return full(answer_http(request).await),
+        (Serves::Http, _) => return as_http(request).await,
         // gRPC needs HTTP/2, which browsers do not use without TLS. Over HTTP/1.1 a web page
         // could send such a request, past the check of the Host header.
         (Serves::All, _) if request.version() < Version::HTTP_2 => {
-            return full(answer_http(request).await);
+            return as_http(request).await;
         }
         (_, ContentType::Grpc(content_type)) => content_type,
-        (Serves::All, ContentType::Other) => return full(answer_http(request).await),
+        (Serves::All, ContentType::Other) => return as_http(request).await,
         (_, ContentType::Bad | ContentType::Other) => {
             return grpc::bad_content_type(request.headers());
         }
@@ -48,8 +48,37 @@ pub(crate) async fn answer(
     grpc::answer(context, connection, request, content_type).await
 }
 
+/// Answers a request that is not gRPC, in the order of etcd's `accessController`.
+async fn answer_http(
+    context: &Arc<Context>,
+    serves: Serves,
+    connection: &Connection,
+    request: Request<Incoming>,
+) -> Response<ReplyBody> {
+    let config = &context.config;
+    let target =
+        (config.enable_gateway.then_some(request.uri().path())).and_then(gateway::Target::of);
+    let refusal = plain_http::refusal(config, connection, &request).or_else(|| {
+        (target.as_ref()).and_then(|_| gateway::refusal(context, connection, request.headers()))
+    });
+    if let Some(refusal) = refusal {
+        gateway::discard(request.into_body());
+        return full(refusal);
+    }
+    let origin = plain_http::allowed_origin(config, serves, &request);
+    let mut response = match target {
+        _ if request.method() == Method::OPTIONS => full(Response::new(Bytes::new())),
+        Some(target) => gateway::answer(context, connection, target, request).await,
+        None => full(plain_http::route(context, request.map(gateway::discard)).await),
+    };
+    if let Some(origin) = origin {
+        plain_http::allow_origin(response.headers_mut(), origin);
+    }
+    response
+}
+
 fn full(response: Response<Bytes>) -> Response<ReplyBody> {
-    response.map(|body| ReplyBody::Full(Some(body)))
+    response.map(ReplyBody::from)
 }
 
 #[cfg(test)]

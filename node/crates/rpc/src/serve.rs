@@ -8,9 +8,11 @@
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::server::conn::http1;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::sync::watch;
@@ -67,6 +69,10 @@ const FLUSH: Duration = Duration::from_millis(500);
 /// The time for a connection to end after GOAWAY, when its file descriptor or its memory is needed.
 const GOAWAY: Duration = Duration::from_secs(1);
 
+/// An HTTP/1 connection is closed if the headers of its next request take longer, as in etcd. This
+/// includes the pause between requests, so it is well above the intervals of clients that poll.
+const HTTP1_HEADERS_TIME_MAX: Duration = Duration::from_secs(300);
+
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -115,12 +121,14 @@ pub async fn serve(
             (!settings.keepalive_interval.is_zero()).then_some(settings.keepalive_interval),
         )
         .keep_alive_timeout(settings.keepalive_timeout);
-    builder.http1().timer(TokioTimer::new()).keep_alive(true);
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HTTP1_HEADERS_TIME_MAX);
     // A connection with the other protocol is closed, as by etcd.
     let builder = Arc::new(match serves {
-        Serves::All => builder,
         Serves::Grpc => builder.http2_only(),
-        Serves::Http | Serves::Metrics => builder.http1_only(),
+        _ => builder,
     });
     let tasks = tokio_util::task::TaskTracker::new();
     loop {
@@ -158,6 +166,8 @@ pub async fn serve(
                 remote: peer,
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),
                 common_name: opened.common_name,
+                activity: Arc::downgrade(&open.activity()),
+                after_upgrade: Default::default(),
             });
             let service = hyper::service::service_fn(|request: http::Request<_>| {
                 let (context, client) = (context.clone(), client.clone());
@@ -171,35 +181,34 @@ pub async fn serve(
                 })
             });
             let stream = Coalesce::new(TokioIo::new(opened.stream));
-            let connection = builder.serve_connection(stream, service);
-            tokio::pin!(connection);
-            let result = tokio::select! {
-                biased;
-                () = stopped(&mut stop) => {
-                    connection.as_mut().graceful_shutdown();
-                    let answered = async {
-                        let _ = tokio::time::timeout(grace, open.calls_ended()).await;
-                        tokio::time::sleep(FLUSH).await;
-                    };
-                    tokio::select! {
-                        result = connection.as_mut() => result,
-                        () = answered => return,
-                    }
+            // With upgrades, `auto` accepts both protocols whatever its settings.
+            let result = match serves {
+                Serves::All => {
+                    let connection = builder.serve_connection_with_upgrades(stream, service);
+                    drive(connection, |it| it.graceful_shutdown(), &open, &mut stop, grace).await
                 }
-                () = open.must_close() => {
-                    connection.as_mut().graceful_shutdown();
-                    let _ = tokio::time::timeout(GOAWAY, connection.as_mut()).await;
-                    return;
+                Serves::Grpc => {
+                    let connection = builder.serve_connection(stream, service);
+                    drive(connection, |it| it.graceful_shutdown(), &open, &mut stop, grace).await
                 }
-                result = connection.as_mut() => result,
+                Serves::Http | Serves::Metrics => {
+                    let connection = http1::Builder::new()
+                        .timer(TokioTimer::new())
+                        .header_read_timeout(HTTP1_HEADERS_TIME_MAX)
+                        .serve_connection(stream, service)
+                        .with_upgrades();
+                    let result = drive(connection, |it| it.graceful_shutdown(), &open, &mut stop, grace).await;
+                    result.map(|result| result.map_err(Box::from))
+                }
             };
             match result {
-                Err(error) if is_over_limit(error.as_ref()) => {
+                Some(Err(error)) if is_over_limit(error.as_ref()) => {
                     stats::count_over_limit();
                     tracing::warn!(?error, %peer, "closed a client connection that reached a limit of HTTP/2");
                 }
-                Err(error) => tracing::debug!(%error, %peer, "client connection ended"),
-                Ok(()) => {}
+                Some(Err(error)) => tracing::debug!(%error, %peer, "client connection ended"),
+                Some(Ok(())) => Box::pin(serve_upgraded(&client, &open, &mut stop)).await,
+                None => {}
             }
         });
         // Otherwise a flood of connections delays all requests by a hundred accepts at a time.
@@ -209,6 +218,54 @@ pub async fn serve(
     tasks.close();
     let _ = tokio::time::timeout(grace, tasks.wait()).await;
     Ok(())
+}
+
+/// Serves a connection until it ends. Returns `None` if it must be closed before.
+async fn drive<C: Future>(
+    connection: C,
+    shut_down: fn(Pin<&mut C>),
+    open: &OpenConnection,
+    stop: &mut watch::Receiver<Option<String>>,
+    grace: Duration,
+) -> Option<C::Output> {
+    let mut connection = pin!(connection);
+    tokio::select! {
+        biased;
+        () = stopped(stop) => {
+            shut_down(connection.as_mut());
+            let answered = async {
+                let _ = tokio::time::timeout(grace, open.calls_ended()).await;
+                tokio::time::sleep(FLUSH).await;
+            };
+            tokio::select! {
+                result = connection => Some(result),
+                () = answered => None,
+            }
+        }
+        () = open.must_close() => {
+            shut_down(connection.as_mut());
+            let _ = tokio::time::timeout(GOAWAY, connection).await;
+            None
+        }
+        result = connection.as_mut() => Some(result),
+    }
+}
+
+/// Serves the websocket that a connection has become, if any. It still counts as open.
+async fn serve_upgraded(
+    client: &Connection,
+    open: &OpenConnection,
+    stop: &mut watch::Receiver<Option<String>>,
+) {
+    let Some(mut websocket) = client.after_upgrade.lock().take() else {
+        return;
+    };
+    tokio::select! {
+        () = &mut websocket => {}
+        () = open.must_close() => {}
+        // A stream ends at the same signal, with an error for the client.
+        () = stopped(stop) => drop(tokio::time::timeout(FLUSH, websocket).await),
+    }
 }
 
 /// Whether `h2` closed the connection because the client reached one of the limits above.

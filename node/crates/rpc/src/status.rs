@@ -40,6 +40,12 @@ impl Status {
         Self::new(Code::Unimplemented, format!("unknown service {service}"))
     }
 
+    /// grpc-go's error for a request of `bytes` that exceeds the size limit.
+    pub(crate) fn too_large(bytes: usize, max: usize) -> Self {
+        let text = format!("grpc: received message larger than max ({bytes} vs. {max})");
+        Self::new(Code::ResourceExhausted, text)
+    }
+
     /// grpc-go's error for a unary request that is not valid protobuf.
     pub(crate) fn undecodable() -> Self {
         let text = format!("grpc: error unmarshalling request: {UNREADABLE}");

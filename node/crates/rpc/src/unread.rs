@@ -40,7 +40,17 @@ impl Recipient {
     }
 
     pub(crate) fn set(&self, connection: &Arc<Activity>) {
-        let _ = self.0.set(Arc::downgrade(connection));
+        self.set_weak(&Arc::downgrade(connection));
+    }
+
+    pub(crate) fn set_weak(&self, connection: &Weak<Activity>) {
+        let _ = self.0.set(connection.clone());
+    }
+}
+
+impl From<&Weak<Activity>> for Recipient {
+    fn from(connection: &Weak<Activity>) -> Self {
+        Self(Arc::new(connection.clone().into()))
     }
 }
 

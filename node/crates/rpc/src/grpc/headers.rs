@@ -70,24 +70,26 @@ pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
         return Err(malformed(format!("timeout string is too long: {text:?}")));
     }
     let (digits, unit) = text.split_at(text.len() - 1);
-    let nanos: u64 = match unit {
-        "H" => 3_600_000_000_000,
-        "M" => 60_000_000_000,
-        "S" => 1_000_000_000,
-        "m" => 1_000_000,
-        "u" => 1000,
-        "n" => 1,
-        _ => {
-            return Err(malformed(format!(
-                "timeout unit is not recognized: {text:?}"
-            )));
-        }
-    };
+    let nanos = unit_nanos(unit)
+        .ok_or_else(|| malformed(format!("timeout unit is not recognized: {text:?}")))?;
     let count: u64 = digits.parse().map_err(|_| {
         let why = format!("strconv.ParseUint: parsing {digits:?}: invalid syntax");
         Status::new(Code::Internal, format!("malformed grpc-timeout: {why}"))
     })?;
     Ok(Some(Duration::from_nanos(count.saturating_mul(nanos))))
+}
+
+/// The nanoseconds of the last letter of a timeout.
+pub(crate) fn unit_nanos(unit: &str) -> Option<u64> {
+    match unit {
+        "H" => Some(3_600_000_000_000),
+        "M" => Some(60_000_000_000),
+        "S" => Some(1_000_000_000),
+        "m" => Some(1_000_000),
+        "u" => Some(1000),
+        "n" => Some(1),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

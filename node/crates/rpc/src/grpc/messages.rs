@@ -1,8 +1,7 @@
 //! Reads the messages of a request: framing, decompression, decoding, and the limits on their size
 //! and on the time that they take to arrive.
 
-use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::Code;
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -13,23 +12,11 @@ use hyper::body::Incoming;
 use prost::Message;
 
 use super::response::PREFIX_BYTES;
-use crate::limits::Limit;
+use crate::arrival::{self, REFUSED_READ, REQUEST_ARRIVAL_MAX};
 use crate::memory::{self, Held};
 use crate::stats::Counters;
 use crate::status::Status;
 use crate::stream::Requests;
-
-/// How long the rest of a rejected request is read, see [`Messages::only`].
-const REFUSED_READ: Duration = Duration::from_secs(10);
-
-/// A unary request must arrive within this time, or it fails with `DeadlineExceeded`. Unfinished
-/// requests take memory, and a client that has lost interest would never end them. A request of the
-/// default size limit needs 25 KB/s.
-const REQUEST_ARRIVAL_MAX: Duration = Duration::from_secs(60);
-
-/// A client has at least this time to send a unary request, even if others need the memory that it
-/// holds.
-const ARRIVAL_MIN: Duration = Duration::from_secs(5);
 
 /// A message that is still arriving gets memory for what it has, and at least this much more.
 const RECEIVE_STEP_BYTES: usize = 64 * 1024;
@@ -133,36 +120,8 @@ impl Messages {
     ) -> Result<(M, Bytes), Status> {
         let arrival_max = self.arrival_max;
         let payload = {
-            let mut reading = std::pin::pin!(self.read_only());
-            // Most requests have arrived already and need no timer.
-            let poll_once = std::future::poll_fn(|cx| Poll::Ready(reading.as_mut().poll(cx)));
-            match poll_once.await {
-                Poll::Ready(message) => message,
-                Poll::Pending => {
-                    let time_limit = arrival_max.min(ARRIVAL_MIN);
-                    let began = Instant::now();
-                    loop {
-                        let next = tokio::time::timeout(time_limit, reading.as_mut());
-                        match next.await {
-                            Ok(message) => break message,
-                            Err(_) if began.elapsed() >= arrival_max => {
-                                Limit::ArrivalTime.count();
-                                break Err(Status::new(
-                                    Code::DeadlineExceeded,
-                                    format!(
-                                        "quorate: the request did not arrive within {arrival_max:?}"
-                                    ),
-                                ));
-                            }
-                            Err(_) => {
-                                if let Some(status) = memory::end_slow_request() {
-                                    break Err(status);
-                                }
-                            }
-                        }
-                    }
-                }
-            }
+            let reading = std::pin::pin!(self.read_only());
+            arrival::in_time(reading, arrival_max).await
         };
         let payload = match payload {
             Err(status) if !self.body.is_end_stream() => {
@@ -249,19 +208,9 @@ impl Messages {
         prefix.advance(1);
         let length = prefix.get_u32() as usize;
         if length > self.message_bytes_max {
-            return Err(self.too_large(length));
+            return Err(Status::too_large(length, self.message_bytes_max));
         }
         Ok(length)
-    }
-
-    fn too_large(&self, length: usize) -> Status {
-        Status::new(
-            Code::ResourceExhausted,
-            format!(
-                "grpc: received message larger than max ({length} vs. {})",
-                self.message_bytes_max
-            ),
-        )
     }
 
     fn payload(&self, compressed: u8, payload: Bytes) -> Result<Bytes, Status> {

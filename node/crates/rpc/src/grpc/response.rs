@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use api::Code;
 use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::stream::{BoxStream, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::Frame;
 use prost::Message;
@@ -15,13 +16,13 @@ use tokio::time::Sleep;
 
 use crate::connections::Activity;
 use crate::memory::{self, Held};
-use crate::stats;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
 use crate::unread::{self, Recipient};
+use crate::{metadata, stats};
 
 /// Bytes before each message.
-pub(super) const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// Larger messages are encoded on another thread, so that other clients and health checks do not
 /// wait. Encoding a message of this size takes less than a millisecond.
@@ -47,13 +48,7 @@ fn write_status(status: &Status, headers: &mut HeaderMap) {
         );
     }
     if let Some(reason) = &status.reason {
-        // Client libraries decode only the message.
-        let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
-        let text: String = reason.chars().map(printable).collect();
-        headers.insert(
-            REASON,
-            HeaderValue::from_str(&text).expect("the text is printable ASCII"),
-        );
+        headers.insert(REASON, metadata::printable(reason));
     }
 }
 
@@ -81,6 +76,8 @@ pub(crate) enum ReplyBody {
     },
     /// Plain HTTP.
     Full(Option<Bytes>),
+    /// Plain HTTP of unknown length.
+    Pieces(BoxStream<'static, Bytes>),
     /// A stream of gRPC messages, then the status.
     Stream {
         /// The first message, see [`begin_stream`].
@@ -120,6 +117,12 @@ impl ReplyBody {
     }
 }
 
+impl From<Bytes> for ReplyBody {
+    fn from(body: Bytes) -> Self {
+        Self::Full(Some(body))
+    }
+}
+
 impl http_body::Body for ReplyBody {
     type Data = Bytes;
     type Error = std::convert::Infallible;
@@ -136,6 +139,9 @@ impl http_body::Body for ReplyBody {
                     .map(|trailers| Ok(Frame::trailers(trailers))),
             }),
             Self::Full(data) => Poll::Ready(data.take().map(|data| Ok(Frame::data(data)))),
+            Self::Pieces(pieces) => pieces
+                .poll_next_unpin(cx)
+                .map(|piece| piece.map(|piece| Ok(Frame::data(piece)))),
             Self::Stream {
                 first,
                 receiver,
@@ -208,7 +214,7 @@ impl http_body::Body for ReplyBody {
         match self {
             Self::Unary { data, trailers } => data.is_none() && trailers.is_none(),
             Self::Full(data) => data.is_none(),
-            Self::Stream { .. } => false,
+            Self::Pieces(_) | Self::Stream { .. } => false,
         }
     }
 }
@@ -225,7 +231,7 @@ fn trailers(result: Result<(), Status>) -> HeaderMap {
 }
 
 /// Encodes a message of this length with its prefix.
-pub(super) fn encode<R: Message>(message: &R, length: usize, held: Held) -> Bytes {
+pub(crate) fn encode<R: Message>(message: &R, length: usize, held: Held) -> Bytes {
     let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + length);
     buffer.put_u8(0);
     buffer.put_u32(length as u32);
@@ -264,7 +270,8 @@ pub(super) async fn unary_response(
     }
 }
 
-async fn encode_response(message: impl Message + 'static) -> Result<Bytes, Status> {
+/// Encodes the message of a unary response with its prefix, and counts its memory.
+pub(crate) async fn encode_response(message: impl Message + 'static) -> Result<Bytes, Status> {
     let length = message.encoded_len();
     if length <= memory::SMALL_BYTES_MAX {
         return Ok(encode(&message, length, Held::default()));

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
+pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub(super) const NO_SNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 
 pub(super) fn plain(status: StatusCode, body: String) -> Response<Bytes> {

@@ -1,0 +1,49 @@
+//! The time that a request may take to arrive, in any protocol.
+
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use api::Code;
+
+use crate::limits::Limit;
+use crate::memory;
+use crate::status::Status;
+
+/// A unary request must arrive within this time, or it fails with `DeadlineExceeded`. Unfinished
+/// requests take memory, and a client that has lost interest would never end them. A request of the
+/// default size limit needs 25 KB/s.
+pub(crate) const REQUEST_ARRIVAL_MAX: Duration = Duration::from_secs(60);
+
+/// A client has at least this time to send a unary request, even if others need the memory that it
+/// holds.
+const ARRIVAL_MIN: Duration = Duration::from_secs(5);
+
+/// How long the rest of a rejected request is read and dropped.
+pub(crate) const REFUSED_READ: Duration = Duration::from_secs(10);
+
+/// Waits for `reading` for at most `arrival_max`, and for less while clients hold much memory.
+pub(crate) async fn in_time<T>(
+    mut reading: Pin<&mut impl Future<Output = Result<T, Status>>>,
+    arrival_max: Duration,
+) -> Result<T, Status> {
+    // Most requests have arrived already and need no timer.
+    let poll_once = std::future::poll_fn(|cx| Poll::Ready(reading.as_mut().poll(cx)));
+    if let Poll::Ready(result) = poll_once.await {
+        return result;
+    }
+    let (began, interval) = (Instant::now(), arrival_max.min(ARRIVAL_MIN));
+    loop {
+        if let Ok(result) = tokio::time::timeout(interval, reading.as_mut()).await {
+            return result;
+        }
+        if began.elapsed() >= arrival_max {
+            Limit::ArrivalTime.count();
+            let text = format!("quorate: the request did not arrive within {arrival_max:?}");
+            return Err(Status::new(Code::DeadlineExceeded, text));
+        }
+        if let Some(status) = memory::end_slow_request() {
+            return Err(status);
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! One call through the gateway, as a [`Front`] of the methods. HTTP and websockets share it.
+
+use std::pin::pin;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use api::Code;
+use bytes::Bytes;
+use http::HeaderMap;
+use prost::Message;
+use server::reconfig_check::digest::Digest;
+use tls::Remote;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::requests::Reader;
+use super::routes::Route;
+use super::to_json::{self, Json};
+use crate::config::Config;
+use crate::connections::Activity;
+use crate::context::{ChangeOptions, Context};
+use crate::counted::Counted;
+use crate::grpc::response::{self, PREFIX_BYTES};
+use crate::invoke::Front;
+use crate::memory::{self, Held};
+use crate::rules::Rules;
+use crate::status::Status;
+use crate::stream::{Outgoing, Responses};
+use crate::unread::{self, Recipient};
+use crate::{metadata, methods, stats};
+
+/// The client of a call, and what its headers request.
+pub(super) struct Client {
+    pub remote: Remote,
+    pub activity: Weak<Activity>,
+    pub metadata: HeaderMap,
+    pub timeout: Option<Duration>,
+}
+
+/// The beginning of a call's response.
+pub(super) enum Reply {
+    Message(Json, Option<Digest>),
+    Stream(Box<Lines>),
+    /// A unary call has failed, or the request was not valid.
+    Failed(Status),
+    /// A streaming call has failed before its first message.
+    StreamFailed(Status),
+}
+
+/// Runs and counts a call until its response begins. Dropping the future cancels the call.
+pub(super) async fn run(
+    context: &Arc<Context>,
+    client: &Client,
+    route: &'static Route,
+    mut reader: Reader,
+) -> Reply {
+    let deadline = client.timeout.map(|timeout| Instant::now() + timeout);
+    // As in etcd, invalid JSON is no call, and is not counted.
+    let payload = match route.streams_requests {
+        true => Bytes::new(),
+        false => match reader.only().await {
+            Ok(payload) => payload,
+            Err(status) => return Reply::Failed(status),
+        },
+    };
+    let mut counted = route.counters.map(|counters| {
+        let version = metadata::client_version(&client.metadata);
+        Counted::start(counters, version, client.remote, &context.config)
+    });
+    let result = {
+        let front = Gateway {
+            metadata: &client.metadata,
+            reader,
+            payload,
+            logged: counted.as_ref().map(|counted| &counted.request),
+        };
+        let answer = pin!(async {
+            // A certificate never identifies the user of the gateway.
+            let call = metadata::read_call(&client.metadata, None)?;
+            let (service, name) = (route.service, route.name);
+            match methods::dispatch(context.clone(), call, service, name, front).await?? {
+                Answer::Stream(mut responses, _) => {
+                    responses.recipient.set_weak(&client.activity);
+                    match responses.receiver.recv().await {
+                        Some(Outgoing::End(Err(status))) => Err(status),
+                        first => Ok(Answer::Stream(responses, first)),
+                    }
+                }
+                unary @ Answer::Unary(..) => Ok(unary),
+            }
+        });
+        before(deadline, answer).await.flatten()
+    };
+    match result {
+        Ok(Answer::Unary(mut message, digest)) => {
+            if let Some(counted) = &mut counted {
+                counted.end(Code::OK, Some(&message));
+            }
+            if message.len() > memory::SMALL_BYTES_MAX {
+                message = unread::until_received(message, Recipient::from(&client.activity));
+            }
+            Reply::Message(Json::new(&route.response, message), digest)
+        }
+        Ok(Answer::Stream(responses, first)) => Reply::Stream(Box::new(Lines {
+            route,
+            first,
+            receiver: Some(responses.receiver),
+            call: counted.and_then(Counted::into_stream),
+            client: client.activity.clone(),
+            deadline,
+        })),
+        Err(status) => {
+            if let Some(counted) = &mut counted {
+                counted.end(status.code, None);
+            }
+            match route.streams_responses {
+                true => Reply::StreamFailed(status),
+                false => Reply::Failed(status),
+            }
+        }
+    }
+}
+
+/// Fails with `DeadlineExceeded` unless `work` ends before the deadline.
+async fn before<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Status> {
+    let too_late = || api::Error::ContextDeadlineExceeded.into();
+    match deadline {
+        None => Ok(work.await),
+        Some(deadline) if deadline <= Instant::now() => Err(too_late()),
+        Some(deadline) => (tokio::time::timeout_at(deadline, work).await).map_err(|_| too_late()),
+    }
+}
+
+/// The response of a streaming call. Dropping it cancels the call.
+pub(super) struct Lines {
+    route: &'static Route,
+    first: Option<Outgoing>,
+    /// `None` after the end.
+    receiver: Option<mpsc::Receiver<Outgoing>>,
+    call: Option<stats::Call>,
+    client: Weak<Activity>,
+    deadline: Option<Instant>,
+}
+
+impl Lines {
+    /// Whether the call has ended without a message or an error; it is then counted.
+    pub(super) fn has_ended_empty(&mut self) -> bool {
+        let is_empty = matches!(self.first, Some(Outgoing::End(Ok(()))));
+        if is_empty {
+            self.end(Code::OK);
+        }
+        is_empty
+    }
+
+    /// The next `{"result":…}`, or a last `{"error":…}`, with a newline.
+    pub(super) async fn next(&mut self) -> Option<Bytes> {
+        let receiver = self.receiver.as_mut()?;
+        let next = match self.first.take() {
+            Some(first) => Ok(Some(first)),
+            None => before(self.deadline, receiver.recv()).await,
+        };
+        let status = match next {
+            Ok(Some(Outgoing::Message(message))) => {
+                let message = without_prefix(message);
+                if let Some(call) = &self.call {
+                    call.send(message.len());
+                }
+                let json = Json::new(&self.route.response, message);
+                match json.whole((r#"{"result":"#, "}\n"), &self.client).await {
+                    Ok(line) => return Some(line),
+                    Err(status) => status,
+                }
+            }
+            Ok(Some(Outgoing::End(Ok(())))) => {
+                self.end(Code::OK);
+                return None;
+            }
+            Ok(Some(Outgoing::End(Err(status)))) | Err(status) => status,
+            Ok(None) => api::Error::Stopped.into(),
+        };
+        self.end(status.code);
+        Some(to_json::error_line(&status))
+    }
+
+    fn end(&mut self, code: Code) {
+        self.receiver = None;
+        if let Some(call) = &mut self.call {
+            call.end(code);
+        }
+    }
+}
+
+/// Messages are encoded by the functions of gRPC, whose framing is of no use here.
+fn without_prefix(mut message: Bytes) -> Bytes {
+    bytes::Buf::advance(&mut message, PREFIX_BYTES);
+    message
+}
+
+/// A call whose handler has not begun.
+struct Gateway<'a> {
+    metadata: &'a HeaderMap,
+    reader: Reader,
+    /// The request of a method that has only one.
+    payload: Bytes,
+    /// See [`Counted::request`].
+    logged: Option<&'a OnceLock<Bytes>>,
+}
+
+/// The result of a handler, as protobuf.
+enum Answer {
+    Unary(Bytes, Option<Digest>),
+    /// With the first item, once it is received.
+    Stream(Responses, Option<Outgoing>),
+}
+
+impl Front for Gateway<'_> {
+    type Response = Result<Answer, Status>;
+    type Requests = Reader;
+
+    fn change_options(&self) -> Result<ChangeOptions, Status> {
+        metadata::read_change_options(self.metadata)
+    }
+
+    async fn request<Q: Message + Default>(
+        self,
+        rules: &Rules<Q>,
+        config: &Config,
+    ) -> Result<Q, Status> {
+        let payload = self.reader.admit(self.payload)?;
+        (rules.check_encoded)(&payload, config)?;
+        let request = Q::decode(payload.clone()).map_err(|_| {
+            (rules.explain_undecodable)(&payload).unwrap_or_else(Status::undecodable)
+        })?;
+        if let Some(logged) = self.logged {
+            let _ = logged.set(payload);
+        }
+        Ok(request)
+    }
+
+    fn requests(self) -> Reader {
+        self.reader
+    }
+
+    async fn unary_response<R: Message + 'static>(message: R, is_write: bool) -> Self::Response {
+        match response::encode_response(message).await {
+            Ok(message) => Ok(Answer::Unary(without_prefix(message), None)),
+            Err(status) if is_write => Err(status.after_write()),
+            Err(status) => Err(status),
+        }
+    }
+
+    fn add_digest(response: &mut Self::Response, digest: Digest) {
+        if let Ok(Answer::Unary(_, added)) = response {
+            *added = Some(digest);
+        }
+    }
+
+    fn encode<R: Message>(message: &R, length: usize, held: Held) -> Bytes {
+        response::encode(message, length, held)
+    }
+
+    fn stream_response(responses: Responses) -> Self::Response {
+        Ok(Answer::Stream(responses, None))
+    }
+}

@@ -1,0 +1,217 @@
+//! Reads the requests of a call from its body or its websocket, and returns them as protobuf.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use api::Code;
+use bytes::Bytes;
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use prost::Message;
+use tokio::sync::mpsc;
+
+use super::from_json;
+use super::routes::Route;
+use super::split::{self, Object, Rejected, Splitter};
+use crate::arrival::{self, REFUSED_READ, REQUEST_ARRIVAL_MAX};
+use crate::config::Config;
+use crate::memory::{self, Held};
+use crate::status::Status;
+use crate::stream::Requests;
+
+/// Where the text of the requests comes from.
+pub(super) enum Source {
+    Body(Incoming),
+    /// The messages of a websocket.
+    Messages(mpsc::Receiver<Result<Bytes, Status>>),
+    Ended,
+}
+
+/// The requests of one call.
+pub(super) struct Reader {
+    source: Source,
+    route: &'static Route,
+    splitter: Splitter,
+    /// Received, and not passed to the splitter yet.
+    part: Bytes,
+    /// The bytes that a call with one request may still send, also before and after its object.
+    bytes_left: usize,
+    json_bytes_max: usize,
+    message_bytes_max: usize,
+    has_read_one: bool,
+}
+
+impl Reader {
+    pub(super) fn new(source: Source, route: &'static Route, config: &Config) -> Self {
+        let json_bytes_max = split::json_bytes_max(config);
+        Self {
+            source,
+            route,
+            splitter: Splitter::new(json_bytes_max, split::json_values_max(config)),
+            part: Bytes::new(),
+            bytes_left: json_bytes_max,
+            json_bytes_max,
+            message_bytes_max: config.message_bytes_max(),
+            has_read_one: false,
+        }
+    }
+
+    /// Reads the request of a method that has only one. As in etcd, an empty body is an empty message,
+    /// and text after the first object is ignored.
+    pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
+        let object = {
+            let reading = pin!(async {
+                let object = self.next_object().await?;
+                // hyper notices that a client disconnects only after the end of its body.
+                while matches!(self.source, Source::Body(_)) && self.receive().await? {}
+                Ok(object)
+            });
+            arrival::in_time(reading, REQUEST_ARRIVAL_MAX).await?
+        };
+        self.part = Bytes::new();
+        match object {
+            Some(object) => Ok(from_json::convert(&self.route.request, object).await?),
+            None => Ok(Bytes::new()),
+        }
+    }
+
+    /// Applies gRPC's size limit to a request, and counts it and its memory.
+    pub(super) fn admit(&self, payload: Bytes) -> Result<Bytes, Status> {
+        if payload.len() > self.message_bytes_max {
+            return Err(Status::too_large(payload.len(), self.message_bytes_max));
+        }
+        if let Some(counters) = self.route.counters {
+            counters.receive(payload.len());
+        }
+        let mut held = Held::default();
+        if payload.len() > memory::SMALL_BYTES_MAX {
+            held.grow_to(payload.len())?;
+        }
+        Ok(held.attach_to(payload))
+    }
+
+    async fn next_payload(&mut self) -> Result<Option<Bytes>, Rejected> {
+        // A stream may pause between its requests, but not within one.
+        let object = loop {
+            if let Some(object) = self.splitter.take(&mut self.part)? {
+                break Some(object);
+            }
+            if self.splitter.is_within_object() {
+                let rest = pin!(async { Ok(self.next_object().await) });
+                break arrival::in_time(rest, REQUEST_ARRIVAL_MAX).await??;
+            }
+            if !self.receive().await? {
+                break None;
+            }
+        };
+        match object {
+            Some(object) => from_json::convert(&self.route.request, object)
+                .await
+                .map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn next_object(&mut self) -> Result<Option<Object>, Rejected> {
+        loop {
+            if let Some(object) = self.splitter.take(&mut self.part)? {
+                return Ok(Some(object));
+            }
+            if self.receive().await? {
+                continue;
+            }
+            return match self.splitter.is_within_object() {
+                // Go's text.
+                true => Err(Rejected::Invalid(Status::new(
+                    Code::InvalidArgument,
+                    "unexpected EOF",
+                ))),
+                false => Ok(None),
+            };
+        }
+    }
+
+    /// Replaces `part` with the next one. Returns false at the end.
+    async fn receive(&mut self) -> Result<bool, Status> {
+        // Even when it is empty, it keeps the memory of the whole part.
+        self.part = Bytes::new();
+        let next = match &mut self.source {
+            Source::Body(body) if !body.is_end_stream() => body.frame().await.map(|frame| {
+                let cancelled =
+                    |error| Status::new(Code::Canceled, format!("context canceled: {error}"));
+                Ok(frame.map_err(cancelled)?.into_data().unwrap_or_default())
+            }),
+            Source::Messages(messages) => messages.recv().await,
+            Source::Body(_) | Source::Ended => None,
+        };
+        let Some(part) = next.transpose()? else {
+            self.source = Source::Ended;
+            return Ok(false);
+        };
+        if !self.route.streams_requests {
+            let left = self.bytes_left.checked_sub(part.len());
+            self.bytes_left = left.ok_or_else(|| split::too_large(self.json_bytes_max))?;
+        }
+        self.part = part;
+        Ok(true)
+    }
+
+    fn discard_rest(&mut self, time_limit: Duration) {
+        self.part = Bytes::new();
+        self.splitter = Splitter::default();
+        if let Source::Body(body) = std::mem::replace(&mut self.source, Source::Ended) {
+            discard_within(body, time_limit);
+        }
+    }
+}
+
+impl Requests for Reader {
+    async fn next<Q: Message + Default>(&mut self) -> Result<Option<Q>, Status> {
+        // Requests that have arrived together must not delay other clients.
+        tokio::task::consume_budget().await;
+        match self.next_payload().await {
+            Ok(Some(payload)) => {
+                self.has_read_one = true;
+                let request = Q::decode(self.admit(payload)?);
+                request
+                    .map(Some)
+                    .map_err(|_| Status::undecodable_in_stream())
+            }
+            Ok(None) => Ok(None),
+            // As in etcd, the watches of the stream continue: clients send text to keep it open.
+            Err(Rejected::Invalid(status)) if self.has_read_one => {
+                tracing::debug!(
+                    error = status.message,
+                    "ignoring the rest of a stream's requests"
+                );
+                self.discard_rest(Duration::MAX);
+                Ok(None)
+            }
+            Err(rejected) => Err(rejected.into()),
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.discard_rest(REFUSED_READ);
+    }
+}
+
+/// Reads and drops the body of a request that is answered without it. Otherwise the connection would
+/// be reset, and a client that is still sending might never see the response.
+pub(crate) fn discard(body: Incoming) {
+    discard_within(body, REFUSED_READ);
+}
+
+fn discard_within(mut body: Incoming, time_limit: Duration) {
+    if !body.is_end_stream()
+        && let Ok(runtime) = tokio::runtime::Handle::try_current()
+    {
+        runtime.spawn(async move {
+            let rest = async { while let Some(Ok(_)) = body.frame().await {} };
+            let _ = tokio::time::timeout(time_limit, rest).await;
+        });
+    }
+}
