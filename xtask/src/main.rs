@@ -12,6 +12,7 @@
 //! bench-operator → resource use of the operator, and write outages during its work (bench_operator.rs)
 //! tools → etcd, its tools and Kubernetes, built from Go modules into the user's cache
 //! images → release programs and their shared libraries, as OCI layouts in target/images
+//! release → archives, .deb and .rpm for amd64 and arm64, in target/dist
 //! ```
 #![forbid(unsafe_code)]
 #![expect(
@@ -31,6 +32,7 @@ mod moto;
 mod paths;
 mod prometheus;
 mod reference;
+mod release;
 mod releases;
 mod runner;
 mod rustdoc;
@@ -64,6 +66,7 @@ fn run(arguments: &[String]) -> Result<()> {
     match command {
         "tools" => tools::command(rest),
         "images" => images::command(rest),
+        "release" => release::command(rest),
         "check" => check::command(),
         "ci" => suites::command(rest),
         "more" => more::command(rest),
@@ -76,7 +79,7 @@ fn run(arguments: &[String]) -> Result<()> {
             Ok(())
         }
         other => Err(format!(
-            "unknown command {other:?}, expected one of tools, images, check, ci, more, bench-operator, tidy, crds, bless, help"
+            "unknown command {other:?}, expected one of tools, images, release, check, ci, more, bench-operator, tidy, crds, bless, help"
         )),
     }
 }
@@ -90,6 +93,8 @@ cargo xtask COMMAND
                   release-5da4480, release-6400519
   images [NAME..] write an OCI layout and a tar of quorate and quorate-operator to target/images (= make images);
                   QUORATE_VERSION sets the version and the tag; --twice builds again in a clone and compares
+  release [ARCH..] write archives, .deb and .rpm for amd64 and arm64 to target/dist (= make release);
+                  --quick builds without optimisation
   check           cargo fmt --check, clippy (also with failpoints) and cargo doc without warnings, tidy
   ci [SUITE..]    build the tools, then run all suites or the named ones (= make test)
   more [SUITE..]  run the long suites; BUDGET_S=600 in the environment or as an argument stops after 600 seconds

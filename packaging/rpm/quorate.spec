@@ -1,0 +1,85 @@
+# Packs the files that `cargo xtask release` has put into the directory `tree`.
+
+# The programs stay as they were built: no stripping, no debug package, no links to build IDs.
+%global __os_install_post %{nil}
+%global debug_package %{nil}
+%global _build_id_links none
+
+# Exists only during a transaction: the state of the unit before it.
+%global state /run/quorate-rpm
+
+Name: quorate
+Version: @VERSION@
+Release: 1
+Summary: Replicated key-value store that replaces etcd
+License: Apache-2.0
+AutoReqProv: no
+Requires: libc.so.6(GLIBC_@GLIBC@)(64bit), libgcc_s.so.1()(64bit)
+Requires(posttrans): /usr/bin/getent, /usr/bin/install, /usr/sbin/groupadd, /usr/sbin/useradd
+Provides: etcd = @ETCD_VERSION@
+# Quorate does not start on the data of a later version.
+Obsoletes: etcd < 3.8
+
+%description
+Quorate has the client API, the peer protocol and the files of etcd.
+This package takes the place of the package etcd, with its unit, user, settings
+and data. It contains etcdctl and etcdutl of the etcd project.
+
+%install
+cp -a "%{tree}/." "%{buildroot}"
+install -D /dev/null "%{buildroot}/etc/etcd/etcd.conf"
+
+# rpm erases a replaced etcd between this script and the next, and its scripts stop and disable the unit.
+%pre
+rm -rf %{state}
+mkdir -p %{state}
+if [ "$(systemctl is-enabled etcd.service 2>/dev/null)" = enabled ]; then
+    touch %{state}/enabled
+fi
+if [ -d /run/systemd/system ]; then
+    case $(systemctl is-active etcd.service) in
+    active | activating) touch %{state}/active ;;
+    esac
+fi
+
+%posttrans
+getent group etcd >/dev/null || groupadd --system etcd
+getent passwd etcd >/dev/null || useradd --system --gid etcd --home-dir /var/lib/etcd --shell /sbin/nologin etcd
+[ -e /var/lib/etcd ] || install -d -m 700 -o etcd -g etcd /var/lib/etcd
+[ -e /etc/etcd/etcd.conf ] || install -D -m 644 /usr/share/quorate/settings /etc/etcd/etcd.conf
+if [ -e %{state}/enabled ]; then
+    systemctl --quiet --no-reload enable etcd.service
+fi
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload
+fi
+if [ -e %{state}/active ]; then
+    # The start waits for a quorum, and goes on after the time limit.
+    timeout 30 systemctl restart etcd.service || echo "etcd.service is not ready; see: journalctl --unit etcd" >&2
+fi
+rm -rf %{state}
+
+# The data, its user and its settings stay.
+%preun
+if [ "$1" = 0 ]; then
+    systemctl --quiet --no-reload disable etcd.service || true
+    if [ -d /run/systemd/system ]; then
+        systemctl stop etcd.service || true
+    fi
+fi
+
+%postun
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || true
+fi
+
+%files
+%defattr(-, root, root, -)
+/usr/bin/*
+/usr/lib/systemd/system/etcd.service
+/usr/share/quorate
+%license /usr/share/doc/quorate/LICENSE*
+%doc /usr/share/doc/quorate/standalone.md
+%dir /usr/share/doc/quorate
+# Listed so that it stays when etcd is erased. rpm neither writes nor removes it.
+%ghost %config(noreplace) %attr(644, root, root) /etc/etcd/etcd.conf

@@ -1,0 +1,88 @@
+//! `release`: builds the archives and packages for amd64 and arm64.
+//!
+//! ```text
+//! target/dist/quorate-v0.1.0-linux-amd64.tar.gz   laid out like etcd's archive
+//! target/dist/quorate_0.1.0_amd64.deb             replaces etcd-server and etcd-client
+//! target/dist/quorate-0.1.0-1.x86_64.rpm          replaces etcd
+//! target/dist/SHA256SUMS
+//! ```
+//!
+//! `toolchain` installs the linkers, `programs` builds, `licenses` collects the licences, and
+//! `packages` packs. `make test-release` checks the results (`tests/release`).
+
+mod licenses;
+mod packages;
+pub(crate) mod programs;
+pub(crate) mod toolchain;
+
+use std::path::Path;
+use std::process::Command;
+
+use self::packages::Packer;
+use self::toolchain::{Architecture, Toolchain};
+use crate::{Result, paths, steps};
+
+/// `cargo xtask release [--quick] [ARCHITECTURE..]`: builds the files of the named architectures, or
+/// of both. With `--quick`, `quorate` is built like that of `make run`.
+pub(crate) fn command(arguments: &[String]) -> Result<()> {
+    let quick = arguments.iter().any(|argument| argument == "--quick");
+    let profile = if quick { "quick" } else { "release" };
+    let names = arguments.iter().filter(|argument| *argument != "--quick");
+    let mut architectures = names
+        .map(|name| Architecture::named(name))
+        .collect::<Result<Vec<_>>>()?;
+    if architectures.is_empty() {
+        architectures.extend(Architecture::ALL);
+    }
+    // Everything that may be missing comes before the first long build.
+    packages::check_packers()?;
+    for architecture in &architectures {
+        Toolchain::ensure(*architecture)?;
+    }
+    let (version, etcd_version) = (version(), programs::etcd_version()?);
+    let time_s = commit_time_s()?;
+    let output = programs::target().join("dist");
+    packages::recreate(&output)?;
+    for architecture in architectures {
+        let packer = Packer {
+            programs: &programs::build(architecture, profile)?,
+            architecture,
+            version: &version,
+            etcd_version: &etcd_version,
+            time_s: &time_s,
+            output: &output,
+        };
+        packer.archive()?;
+        packer.deb()?;
+        packer.rpm()?;
+    }
+    write_checksums(&output)
+}
+
+/// The version of the programs: `QUORATE_VERSION`, or that of the workspace.
+pub(crate) fn version() -> String {
+    std::env::var("QUORATE_VERSION").unwrap_or_else(|_| env!("CARGO_PKG_VERSION").to_owned())
+}
+
+/// `SOURCE_DATE_EPOCH`, or the time of the commit.
+fn commit_time_s() -> Result<String> {
+    std::env::var("SOURCE_DATE_EPOCH").or_else(|_| {
+        let mut git = Command::new("git");
+        git.current_dir(paths::workspace())
+            .args(["log", "-1", "--format=%ct"]);
+        let time_s = steps::output(&mut git)
+            .map_err(|error| format!("{error}; without git, set SOURCE_DATE_EPOCH"))?;
+        Ok(time_s.trim().to_owned())
+    })
+}
+
+fn write_checksums(output: &Path) -> Result<()> {
+    let mut shell = Command::new("sh");
+    shell
+        .current_dir(output)
+        .env("LC_ALL", "C")
+        .args(["-ec", "sha256sum quorate* > SHA256SUMS; cat SHA256SUMS"]);
+    print!("{}", steps::output(&mut shell)?);
+    println!("release: {}", output.display());
+    Ok(())
+}

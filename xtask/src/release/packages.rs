@@ -1,0 +1,208 @@
+//! Packs the programs of one architecture as an archive, a `.deb` and an `.rpm`.
+//!
+//! The units and scripts of the packages are in `packaging/`. All files get the time of the commit
+//! and belong to root, so the same programs always give the same checksums.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::programs::{self, Programs};
+use super::toolchain::{Architecture, GLIBC};
+use crate::{Result, paths, steps};
+
+/// The programs that pack, with the Debian packages that have them.
+const PACKERS: [(&str, &str); 4] = [
+    ("tar", "tar"),
+    ("sha256sum", "coreutils"),
+    ("dpkg-deb", "dpkg"),
+    ("rpmbuild", "rpm"),
+];
+
+const MANUAL: &str = "docs/standalone.md";
+
+/// What the files of one architecture have in common.
+pub(super) struct Packer<'a> {
+    pub(super) programs: &'a Programs,
+    pub(super) architecture: Architecture,
+    pub(super) version: &'a str,
+    pub(super) etcd_version: &'a str,
+    /// The time of all files, in seconds since 1970.
+    pub(super) time_s: &'a str,
+    /// The directory for the results.
+    pub(super) output: &'a Path,
+}
+
+/// A directory with the files to pack.
+struct Tree(PathBuf);
+
+/// Returns an error if a program that packs is missing, so that no build is in vain.
+pub(super) fn check_packers() -> Result<()> {
+    for (program, package) in PACKERS {
+        steps::output(Command::new(program).arg("--version"))
+            .map_err(|error| format!("{error}; install it: apt-get install {package}"))?;
+    }
+    Ok(())
+}
+
+impl Packer<'_> {
+    /// Writes the archive. Its folder has the name of etcd's, which installers such as Kubespray
+    /// derive from the version of etcd.
+    pub(super) fn archive(&self) -> Result<()> {
+        let platform = format!("linux-{}", self.architecture.name);
+        let folder = format!("etcd-v{}-{platform}", self.etcd_version);
+        let tree = Tree::empty()?;
+        for file in self.programs.executables.iter().chain(&self.documents()) {
+            tree.copy_into(&folder, file)?;
+        }
+        // Not a symbolic link: installers move single programs out of the folder.
+        let quorate = tree.0.join(&folder).join("quorate");
+        tree.create(&format!("{folder}/etcd"), |at| fs::hard_link(&quorate, at))?;
+        let archive = format!("quorate-v{}-{platform}.tar.gz", self.version);
+        let mut tar = Command::new("tar");
+        tar.current_dir(&tree.0)
+            .args(["--create", "--gzip", "--sort=name", "--format=ustar"])
+            .args(["--owner=0", "--group=0", "--numeric-owner"])
+            .arg(format!("--mtime=@{}", self.time_s))
+            .arg("--file")
+            .arg(self.output.join(&archive))
+            .arg(folder);
+        self.pack(&archive, &tree, &mut tar)
+    }
+
+    /// Writes the package for Debian and Ubuntu.
+    pub(super) fn deb(&self) -> Result<()> {
+        let tree = self.installed_files("deb")?;
+        // postinst explains the second copy.
+        tree.copy_into("usr/share/quorate", &packaging("deb/etcd.service"))?;
+        for script in ["preinst", "postinst", "prerm", "postrm"] {
+            tree.copy_into("DEBIAN", &packaging("deb").join(script))?;
+        }
+        let control = self.filled_in("deb/control")?;
+        tree.create("DEBIAN/control", |at| fs::write(at, control))?;
+        let (version, architecture) = (self.package_version(), self.architecture.name);
+        let package = format!("quorate_{version}_{architecture}.deb");
+        let mut dpkg = Command::new("dpkg-deb");
+        dpkg.args(["--build", "--root-owner-group", "-Zgzip", "-z6"])
+            .arg(&tree.0)
+            .arg(self.output.join(&package));
+        self.pack(&package, &tree, &mut dpkg)
+    }
+
+    /// Writes the package for RHEL, Fedora and their relatives.
+    pub(super) fn rpm(&self) -> Result<()> {
+        let tree = self.installed_files("rpm")?;
+        let top = Tree(tree.0.with_file_name("rpmbuild"));
+        let spec = self.filled_in("rpm/quorate.spec")?;
+        top.create("quorate.spec", |at| fs::write(at, spec))?;
+        let (version, machine) = (self.package_version(), self.architecture.machine);
+        let package = format!("quorate-{version}-1.{machine}.rpm");
+        let mut rpmbuild = Command::new("rpmbuild");
+        rpmbuild
+            .args(["-bb", "--quiet", &format!("--target={machine}-linux")])
+            .arg(top.0.join("quorate.spec"));
+        for definition in [
+            format!("tree {}", tree.0.display()),
+            format!("_topdir {}", top.0.display()),
+            format!("_dbpath {}/database", top.0.display()),
+            format!("_rpmdir {}", self.output.display()),
+            format!("_rpmfilename {package}"),
+            "_binary_payload w6.gzdio".into(),
+            "_buildhost quorate".into(),
+            "use_source_date_epoch_as_buildtime 1".into(),
+            "clamp_mtime_to_source_date_epoch 1".into(),
+        ] {
+            rpmbuild.args(["--define", &definition]);
+        }
+        self.pack(&package, &tree, &mut rpmbuild)
+    }
+
+    /// The files that a package of the format `deb` or `rpm` installs.
+    fn installed_files(&self, format: &str) -> Result<Tree> {
+        let tree = Tree::empty()?;
+        for file in &self.programs.executables {
+            tree.copy_into("usr/bin", file)?;
+        }
+        tree.create("usr/bin/etcd", |at| symlink("quorate", at))?;
+        for file in &self.documents() {
+            tree.copy_into("usr/share/doc/quorate", file)?;
+        }
+        let own = packaging(format);
+        tree.copy_into("usr/lib/systemd/system", &own.join("etcd.service"))?;
+        tree.copy_into("usr/share/quorate", &own.join("settings"))?;
+        Ok(tree)
+    }
+
+    fn documents(&self) -> Vec<PathBuf> {
+        let mut documents = self.programs.licenses.to_vec();
+        documents.push(paths::workspace().join(MANUAL));
+        documents
+    }
+
+    /// dpkg and rpm mark a prerelease with `~`, and sort it before the release.
+    fn package_version(&self) -> String {
+        self.version.replace('-', "~")
+    }
+
+    /// A file of `packaging/` with values in the place of its `@NAMES@`.
+    fn filled_in(&self, template: &str) -> Result<String> {
+        let file = packaging(template);
+        let text = fs::read_to_string(&file)
+            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        let files = self.programs.executables.iter();
+        let bytes: u64 = files.flat_map(fs::metadata).map(|file| file.len()).sum();
+        Ok(text
+            .replace("@VERSION@", &self.package_version())
+            .replace("@ETCD_VERSION@", self.etcd_version)
+            .replace("@ARCHITECTURE@", self.architecture.name)
+            .replace("@GLIBC@", GLIBC)
+            .replace("@SIZE_KIB@", &bytes.div_ceil(1024).to_string()))
+    }
+
+    fn pack(&self, name: &str, tree: &Tree, packer: &mut Command) -> Result<()> {
+        // The modes must not depend on the umask.
+        let mut chmod = Command::new("chmod");
+        steps::output(chmod.args(["-R", "u=rwX,go=rX,a-s"]).arg(&tree.0))?;
+        packer.env("SOURCE_DATE_EPOCH", self.time_s);
+        steps::step(&format!("pack {name}"), packer)
+    }
+}
+
+impl Tree {
+    /// Replaces the previous tree.
+    fn empty() -> Result<Tree> {
+        let folder = programs::target().join("packing/tree");
+        recreate(&folder)?;
+        Ok(Tree(folder))
+    }
+
+    /// Copies a file under its own name. It stays executable if it is.
+    fn copy_into(&self, folder: &str, file: &Path) -> Result<()> {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        self.create(&format!("{folder}/{name}"), |at| {
+            fs::copy(file, at).map(drop)
+        })
+    }
+
+    fn create(&self, path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> Result<()> {
+        let at = self.0.join(path);
+        fs::create_dir_all(at.with_file_name(""))
+            .and_then(|()| create(&at))
+            .map_err(|error| format!("cannot create {}: {error}", at.display()))
+    }
+}
+
+/// Creates an empty directory in the place of an existing one.
+pub(super) fn recreate(folder: &Path) -> Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => fs::create_dir_all(folder),
+    }
+    .map_err(|error| format!("cannot create {}: {error}", folder.display()))
+}
+
+fn packaging(path: &str) -> PathBuf {
+    paths::workspace().join("packaging").join(path)
+}

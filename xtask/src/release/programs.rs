@@ -1,0 +1,150 @@
+//! Builds the released programs of one architecture: `quorate`, and etcd's `etcdctl` and `etcdutl`.
+//!
+//! Archives, packages and the image with etcd's conventions contain these same files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::licenses;
+use super::toolchain::{Architecture, Toolchain};
+use crate::{Result, paths, steps};
+
+/// The cargo features of the released program.
+pub(super) const FEATURES: &str = "opentelemetry";
+
+/// The Go module that pins the version of etcd's tools.
+const ETCD_MODULE: &str = "tests/tools/etcd";
+
+const ETCD_TOOLS: [&str; 2] = ["go.etcd.io/etcd/etcdctl/v3", "go.etcd.io/etcd/etcdutl/v3"];
+
+/// The built files. Each has the name under which it is installed.
+pub(crate) struct Programs {
+    /// `quorate`, which needs glibc and libgcc, and `etcdctl` and `etcdutl`, which are static.
+    pub(crate) executables: [PathBuf; 3],
+    /// Quorate's licence, those of its libraries, and those of etcd's tools and their modules.
+    pub(crate) licenses: [PathBuf; 3],
+}
+
+/// Builds the programs with the cargo profile `release` or `quick`.
+pub(crate) fn build(architecture: Architecture, profile: &str) -> Result<Programs> {
+    let built = target().join(architecture.triple()).join(profile);
+    let folder = built.join("released");
+    fs::create_dir_all(&folder)
+        .map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+    let programs = Programs {
+        executables: ["quorate", "etcdctl", "etcdutl"].map(|name| folder.join(name)),
+        licenses: ["LICENSE", "LICENSES-libraries", "LICENSES-etcd"].map(|name| folder.join(name)),
+    };
+    let toolchain = Toolchain::ensure(architecture)?;
+    let texts = [
+        licenses::own()?,
+        licenses::of_crates(&architecture.triple(), FEATURES)?,
+        licenses::of_go_packages(|| go(architecture), &ETCD_TOOLS)?,
+    ];
+    for (file, text) in programs.licenses.iter().zip(texts) {
+        fs::write(file, text)
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    }
+    build_etcd_tools(architecture, &folder)?;
+    build_quorate(architecture, profile, &toolchain)?;
+
+    // Debug information has paths of this machine. Backtraces and profiles need the symbol table.
+    let quorate = &programs.executables[0];
+    let mut strip = Command::new(toolchain.program("strip"));
+    strip.args(["--strip-debug", "--remove-section=.note.gnu.build-id", "-o"]);
+    steps::output(strip.arg(quorate).arg(built.join("quorate")))?;
+    toolchain.check_libraries(quorate)?;
+    check_paths(quorate, &toolchain)?;
+    Ok(programs)
+}
+
+/// The version of `etcdctl` and `etcdutl`, such as `3.7.3`.
+pub(crate) fn etcd_version() -> Result<String> {
+    let mut go = go(Architecture::ALL[0]);
+    go.args(["list", "-m", "-f={{.Version}}", ETCD_TOOLS[0]]);
+    Ok(steps::output(&mut go)?.trim().replace('v', ""))
+}
+
+/// Cargo's target directory.
+pub(crate) fn target() -> PathBuf {
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    paths::workspace().join(target)
+}
+
+/// The directories of this machine, with the names that they have in the program. If several match,
+/// the last one applies: the target directory may be inside the workspace.
+fn machine_paths(toolchain: &Toolchain) -> Vec<(PathBuf, &'static str)> {
+    let cargo_home = std::env::var_os("CARGO_HOME")
+        .map(PathBuf::from)
+        .or_else(|| std::env::home_dir().map(|home| home.join(".cargo")));
+    let mut paths = vec![
+        (paths::workspace(), "/quorate"),
+        (target(), "/target"),
+        (toolchain.home.clone(), "/toolchain"),
+    ];
+    paths.extend(cargo_home.map(|home| (home, "/cargo")));
+    paths
+}
+
+fn build_quorate(architecture: Architecture, profile: &str, toolchain: &Toolchain) -> Result<()> {
+    let triple = architecture.triple();
+    let gcc = toolchain.program("gcc");
+    // With --target these flags do not apply to build scripts, so both architectures share them.
+    let mut flags = vec![format!("-Clinker={}", gcc.display())];
+    for (from, to) in machine_paths(toolchain) {
+        flags.push(format!("--remap-path-prefix={}={to}", from.display()));
+    }
+    let mut cargo = steps::cargo(&["build", "--package=quorate", "--bin=quorate"]);
+    cargo
+        .args(["--features", FEATURES, "--profile", profile])
+        .args(["--target", &triple])
+        .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"))
+        // For the C and assembly code of ring.
+        .env(format!("CC_{}", triple.replace('-', "_")), gcc)
+        .env(
+            format!("AR_{}", triple.replace('-', "_")),
+            toolchain.program("ar"),
+        );
+    let name = format!("build quorate for {}", architecture.name);
+    steps::step(&name, &mut cargo)
+}
+
+fn go(architecture: Architecture) -> Command {
+    let mut go = Command::new("go");
+    go.current_dir(paths::workspace().join(ETCD_MODULE))
+        .env("CGO_ENABLED", "0")
+        .env("GOOS", "linux")
+        .env("GOARCH", architecture.name)
+        .env("GOGC", "400");
+    go
+}
+
+fn build_etcd_tools(architecture: Architecture, folder: &Path) -> Result<()> {
+    let mut go = go(architecture);
+    // The compiler's flags are those of `tools`, so that both use the same entries of Go's cache.
+    go.args(["build", "-mod=readonly", "-trimpath", "-buildvcs=false"])
+        .args(["-gcflags=all=-dwarf=false", "-ldflags=-s -w", "-o"])
+        .arg(folder)
+        .args(ETCD_TOOLS);
+    let name = format!("build etcdctl and etcdutl for {}", architecture.name);
+    steps::step(&name, &mut go)
+}
+
+/// Returns an error if the program contains a path of this machine, because then its checksum would
+/// depend on where it was built.
+fn check_paths(program: &Path, toolchain: &Toolchain) -> Result<()> {
+    let bytes =
+        fs::read(program).map_err(|error| format!("cannot read {}: {error}", program.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    for (path, _) in machine_paths(toolchain) {
+        if text.contains(&format!("{}/", path.display())) {
+            return Err(format!(
+                "{} contains the path {}",
+                program.display(),
+                path.display()
+            ));
+        }
+    }
+    Ok(())
+}
