@@ -24,6 +24,12 @@ impl Committer {
         Committer { shared, store }
     }
 
+    /// Locks a further part of the file in memory, if one is left. To be called between commits,
+    /// since the file grows and a defragmentation replaces it.
+    pub fn lock_in_memory(&mut self) -> Result<(), Error> {
+        self.store.lock_in_memory()
+    }
+
     /// Records that the open file was renamed. A received database is opened before it replaces the
     /// previous one.
     pub fn renamed(&mut self, path: &Path) {

@@ -21,6 +21,9 @@ use crate::{CONSISTENT_INDEX_KEY, Options, TERM_KEY};
 /// Maximum bytes of consecutive pages collected for one write. A larger buffer would not be faster.
 const WRITE_BYTES: usize = 1 << 20;
 
+/// Bytes that are locked in memory at a time. They may have to be read, which delays the next commit.
+const LOCK_STEP_BYTES: u64 = 32 << 20;
+
 /// The file and its free pages. Owned by the committer.
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -31,6 +34,8 @@ pub(crate) struct Store {
     pub(crate) options: StoreOptions,
     file_bytes: u64,
     mapping: Arc<dyn Mapping>,
+    /// This much of the start of `mapping` is locked in memory.
+    locked_bytes: u64,
     high_water: u64,
     free: PageSet,
     /// Previous trees that readers may still use, by transaction.
@@ -115,6 +120,7 @@ impl Store {
             options,
             file_bytes,
             mapping: Arc::clone(&pages.mapping),
+            locked_bytes: 0,
             high_water: pages.high_water,
             free,
             trees_in_use: VecDeque::new(),
@@ -412,6 +418,19 @@ impl Store {
         let needed = high_water * self.page_size as u64;
         if needed > self.mapping.len() {
             self.mapping = map(&self.path, &*self.file, needed, self.options.map_bytes)?;
+            self.locked_bytes = 0;
+        }
+        Ok(())
+    }
+
+    /// Locks the next pages below the high water mark in memory.
+    pub(crate) fn lock_in_memory(&mut self) -> Result<(), Error> {
+        let used = (self.high_water * self.page_size as u64).min(self.file_bytes);
+        let len = used.saturating_sub(self.locked_bytes).min(LOCK_STEP_BYTES);
+        if len > 0 {
+            let locked = self.mapping.lock(self.locked_bytes, len as usize);
+            locked.map_err(|source| Error::io(&self.path, "mlock", source))?;
+            self.locked_bytes += len;
         }
         Ok(())
     }

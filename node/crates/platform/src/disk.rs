@@ -129,6 +129,11 @@ pub trait Mapping: Send + Sync + Debug {
     /// Returns bytes `offset..offset + len` that keep the mapping alive. Fails with `InvalidInput`
     /// outside the mapping.
     fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<MapSlice>;
+    /// Reads bytes `offset..offset + len` of the file into memory, and keeps them there as long as
+    /// the mapping exists (mlock). A disk in memory has nothing to do.
+    fn lock(&self, _offset: u64, _len: usize) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Bytes of a mapping, which stays mapped while they exist.

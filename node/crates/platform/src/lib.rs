@@ -17,8 +17,8 @@
 //! uses a seed to choose, sector by sector, which part of that survives.
 //!
 //! This crate contains no file formats and no paths, does not log, and is not async: all calls
-//! block. Unsafe code is limited to `mmap.rs` and single calls in `memory.rs`, `open_files.rs` and
-//! `space.rs`.
+//! block. Unsafe code is limited to `mmap.rs` and single calls in `memory.rs`, `open_files.rs`,
+//! `space.rs` and `time_zone.rs`.
 #![deny(unsafe_code)]
 
 mod clock;
@@ -27,7 +27,7 @@ mod memdisk;
 mod memory;
 #[expect(
     unsafe_code,
-    reason = "system calls that std does not offer: mmap, fallocate, OFD locks, sigaction, getrandom"
+    reason = "system calls that std does not offer: mmap, mlock, fallocate, OFD locks, sigaction, getrandom"
 )]
 mod mmap;
 mod open_files;
@@ -35,6 +35,7 @@ mod real;
 mod rng;
 mod seeds;
 mod space;
+mod time_zone;
 
 pub use clock::{Clock, ManualClock, RealClock};
 pub use disk::{Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, read_all};
@@ -46,3 +47,4 @@ pub use real::RealDisk;
 pub use rng::{RealRng, Rng, SeededRng};
 pub use seeds::{Seeds, seeds};
 pub use space::free_bytes;
+pub use time_zone::local_offset_seconds;

@@ -102,6 +102,15 @@ impl Drop for MappedRegion {
     }
 }
 
+/// Calls mlock(2) for the pages of these bytes.
+pub(crate) fn lock(bytes: &[u8]) -> io::Result<()> {
+    // SAFETY: the range is mapped while it is borrowed, and mlock does not change its content.
+    match unsafe { libc::mlock(bytes.as_ptr().cast(), bytes.len()) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// Mappings for which the fault handler can print the file. A member has one database, which is
 /// mapped again when it grows; old mappings exist as long as their readers. Mappings beyond this
 /// number work, but a fault in them is reported without the file.

@@ -199,4 +199,9 @@ impl Mapping for RealMapping {
         let offset = self.check(offset, len)?;
         Ok(MapSlice::mapped(self.region.clone(), offset, len))
     }
+
+    fn lock(&self, offset: u64, len: usize) -> io::Result<()> {
+        let offset = self.check(offset, len)?;
+        mmap::lock(self.region.bytes(offset, len))
+    }
 }
