@@ -53,7 +53,7 @@ pub(crate) struct Config {
 
 /// Validates the settings and builds the configuration. Warnings are added to `warn`.
 pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
-    let log = log::settings(given)?;
+    let log = log::settings(given, warn)?;
     let listeners = urls::listeners(given)?;
     let advertised = urls::advertised(given, &listeners)?;
     let is_new = member::is_new_cluster(given)?;
@@ -65,9 +65,9 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
     let discovery = discover::settings(given, warn)?;
     let data_dir = member::data_dir(given, warn);
     let (client_security, peer_security) = port_security(given, &listeners, &data_dir, warn)?;
-    let transport = member::transport(given, &peer_security);
     warn_of_risks(given, warn);
     let features = member::features(given, warn)?;
+    let transport = member::transport(given, &peer_security, &advertised, &features, warn);
     let compact_hash_check_time = member::compact_hash_check_time(given)?;
     let extensive_metrics = has_extensive_metrics(given)?;
     warn_of_keepalive_min_time(given, warn);
@@ -413,6 +413,12 @@ mod tests {
             ("logger", "capnslog", ""),
             ("log-level", "debug", ""),
             ("log-format", "console", ""),
+            ("enable-log-rotation", "true", "--log-outputs=a.log"),
+            (
+                "log-rotation-config-json",
+                r#"{"maxage":7}"#,
+                "--enable-log-rotation --log-outputs=a.log",
+            ),
             ("feature-gates", "LeaseCheckpoint=true", ""),
             ("quorate-membership-rule", "etcd", ""),
             ("client-cert-file", "other", CLIENT_TLS),
@@ -439,7 +445,9 @@ mod tests {
         for flag in FLAGS {
             let listed = VALUES.iter().find(|(name, ..)| *name == flag.name);
             let value = match (listed, flag.kind) {
-                (_, Kind::Ignored | Kind::Later(_) | Kind::Removed(_)) => continue,
+                // `flags::former` has the tests of these.
+                (_, Kind::Ignored | Kind::Removed(_) | Kind::Renamed | Kind::Gate(_)) => continue,
+                (_, Kind::Later(_)) => continue,
                 (None, Kind::NoEffect(_)) => "1",
                 (Some((_, value, _)), _) => value,
                 (None, Kind::Bool) if flag.default == "true" => "false",

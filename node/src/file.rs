@@ -226,13 +226,19 @@ fn flag_of(key: &str) -> Option<&'static Flag> {
     match IN_SECTIONS.iter().find(|(name, _)| *name == key) {
         Some((_, name)) if *name == CLIENT_NAMES.name => Some(&CLIENT_NAMES),
         Some((_, name)) => flags::find(name),
+        // The key of etcd 3.5 and 3.6 differs from their flag.
+        None if key == "experimental-snapshot-catch-up-entries" => {
+            flags::find("experimental-snapshot-catchup-entries")
+        }
         None => flags::find(key),
     }
 }
 
 fn set(given: &mut Given, flag: &'static Flag, value: &Value) -> Result<()> {
     match value {
-        _ if flag.kind == Kind::Ignored => {}
+        _ if matches!(flag.kind, Kind::Ignored | Kind::Removed(_)) => {
+            given.set(flag, String::new())?;
+        }
         Value::Scalar(scalar) => {
             if let Some(text) = as_flag(flag, scalar) {
                 given.set(flag, text)?;
@@ -287,8 +293,9 @@ mod tests {
 
     fn read(text: &str) -> (Given, Vec<String>) {
         let mut warnings = Vec::new();
-        let given = parse(text.as_bytes(), &mut warnings)
+        let mut given = parse(text.as_bytes(), &mut warnings)
             .unwrap_or_else(|error| panic!("{text}: {error:#}"));
+        given.replace_former_names(&mut warnings).expect(text);
         (given, warnings)
     }
 
@@ -336,17 +343,18 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_other_versions_are_ignored_with_a_warning() {
+    fn settings_of_other_versions_cause_a_warning() {
         let (given, warnings) = read(
-            "proxy: 'off'\nenable-v2: true\nexperimental-corrupt-check-time: 1h\nsnapshot-cuont: 7\nno-longer:\nclient-transport-security:\n  cert-file:\n  auto-tls: no\n  key-size: 7\n",
+            "proxy: 'off'\nenable-v2: true\nexperimental-snapshot-catch-up-entries: 1e2\nsnapshot-cuont: 7\nno-longer:\nclient-transport-security:\n  cert-file:\n  auto-tls: no\n  key-size: 7\n",
         );
-        assert!(!given.is_set("snapshot-count") && !given.is_set("corrupt-check-time"));
+        assert!(!given.is_set("snapshot-count"));
+        assert_eq!(given.int("snapshot-catchup-entries"), 100);
         let ends = [
-            "\"enable-v2\" in the configuration file is ignored",
-            "the most similar setting is --corrupt-check-time",
-            "\"proxy\" in the configuration file is ignored",
             "the most similar setting is --snapshot-count",
             "\"client-transport-security.key-size\" in the configuration file is ignored",
+            "use --snapshot-catchup-entries instead",
+            "--enable-v2 has no effect: etcd has removed the v2 API",
+            "--proxy has no effect: etcd has removed the v2 proxy",
         ];
         assert_eq!(warnings.len(), ends.len(), "{warnings:?}");
         for (warning, end) in warnings.iter().zip(ends) {
@@ -444,7 +452,7 @@ mod tests {
         assert!(!config.member.cluster.strict_reconfig_check);
         assert_eq!(config.log.outputs, ["stderr"]);
         let all = warnings.join("\n");
-        for part in ["\"proxy\"", "--enable-pprof=true"] {
+        for part in ["--proxy has no effect", "--enable-pprof=true"] {
             assert!(all.contains(part), "{part}: {all}");
         }
     }

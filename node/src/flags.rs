@@ -4,6 +4,8 @@
 //! The table contains every flag of etcd 3.7.3 and whether Quorate supports it. A flag that needs
 //! an unsupported feature is rejected; one that only has no effect causes a warning at the start.
 
+mod former;
+
 use std::collections::BTreeMap;
 
 /// The kind of a flag's value.
@@ -19,15 +21,19 @@ pub(crate) enum Kind {
     Unsigned,
     /// A Go duration such as `1m30s`.
     Duration,
-    /// Has no effect, as in etcd.
+    /// Has no effect with any value: accepted with a warning.
     Ignored,
     /// Needs a feature of etcd that is not supported yet: rejected, except with the default value.
     Later(&'static str),
     /// Has an effect only with such a feature: accepted with a warning.
     NoEffect(&'static str),
-    /// Belonged to a feature that etcd has removed: only an empty value on the command line is
-    /// accepted.
+    /// Switched on a feature that etcd has removed: accepted with a warning. As in etcd 3.7, the
+    /// command line cannot request the feature.
     Removed(&'static str),
+    /// The name in etcd 3.5 or 3.6 of the flag without the prefix `experimental-`.
+    Renamed,
+    /// The flag in etcd 3.5 or 3.6 for this feature gate.
+    Gate(&'static str),
 }
 
 pub(crate) struct Flag {
@@ -44,6 +50,8 @@ impl Flag {
         match (self.kind, self.default) {
             (Later(_) | NoEffect(_), "true" | "false") => Bool,
             (Later(_) | NoEffect(_), "0") => Int,
+            (Gate(_), _) | (Removed(_), "false") => Bool,
+            (Renamed, _) => self.successor().value_kind(),
             (kind, _) => kind,
         }
     }
@@ -58,9 +66,11 @@ macro_rules! flags {
     };
 }
 
-use Kind::{Bool, Duration, Ignored, Int, Later, NoEffect, Removed, Text, Unsigned, Urls};
+use Kind::{
+    Bool, Duration, Gate, Ignored, Int, Later, NoEffect, Removed, Renamed, Text, Unsigned, Urls,
+};
 
-/// Every flag of etcd 3.7.3, in etcd's order of help.
+/// Every flag of etcd 3.7.3, in etcd's order of help, and those that only 3.5 and 3.6 have.
 pub(crate) const FLAGS: &[Flag] = flags! {
     "name" Text, "default", "Human-readable name for this member.";
     "data-dir" Text, "", "Path to the data directory (default ${name}.etcd).";
@@ -91,7 +101,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "socket-reuse-address" Bool, "false", "No effect: as in etcd, listeners always have the socket option SO_REUSEADDR.";
     "raft-read-timeout" Duration, "5s", "Read timeout set on each rafthttp connection.";
     "raft-write-timeout" Duration, "5s", "Write timeout set on each rafthttp connection.";
-    "memory-mlock" Later("locking memory"), "false", "Enable to enforce etcd pages to stay in RAM.";
+    "memory-mlock" Bool, "false", "Lock the database in memory, so that reads never wait for the disk.";
     "initial-advertise-peer-urls" Urls, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster.";
     "initial-cluster" Text, "", "Initial cluster configuration for bootstrapping (default name=peer URLs).";
     "initial-cluster-state" Text, "new", "Initial cluster state ('new' when bootstrapping a new cluster or 'existing' when adding new members to an existing cluster).";
@@ -102,7 +112,6 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "auto-compaction-retention" Text, "0", "Auto compaction retention length. 0 means disable auto compaction.";
     "auto-compaction-mode" Text, "periodic", "Interpret 'auto-compaction-retention' one of: periodic|revision.";
     "v2-deprecation" Text, "write-only", "No effect, as in etcd 3.7.";
-    "discovery" Removed("v2 discovery"), "", "";
     "discovery-srv" Text, "", "DNS domain whose SRV records list the members of the new cluster, in place of --initial-cluster.";
     "discovery-srv-name" Text, "", "Suffix of the service name of the SRV records.";
     "discovery-fallback" Text, "exit", "Expected behavior when discovery services fails.";
@@ -154,8 +163,8 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "log-outputs" Text, "default", "'systemd/journal', or a list of 'stdout', 'stderr' and files.";
     "log-level" Text, "info", "Log level: debug, info, warn, error, panic, or fatal.";
     "log-format" Text, "json", "Log format: json or console.";
-    "enable-log-rotation" Later("log rotation"), "false", "Enable log rotation of a single log-outputs file target.";
-    "log-rotation-config-json" NoEffect("log rotation"), "", "Log rotation configuration.";
+    "enable-log-rotation" Bool, "false", "Enable log rotation of a single log-outputs file target.";
+    "log-rotation-config-json" Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", "Log rotation: the size of a file in MiB, the age in days and the number of backups to keep (0 is unlimited), local time in their names, and gzip.";
     "enable-distributed-tracing" TRACING, "false", "Enable distributed tracing.";
     "distributed-tracing-address" WITH_TRACING, "localhost:4317", "Distributed tracing collector address.";
     "distributed-tracing-service-name" WITH_TRACING, "etcd", "Distributed tracing service name.";
@@ -177,6 +186,39 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "quorate-membership-rule" Text, "strict", "Which membership changes --strict-reconfig-check rejects: 'strict' (those that etcd rejects, and those that would make a further crash fatal while a voter is unhealthy) or 'etcd' (only those that etcd rejects).";
     "config-file" Text, "", "Path to the server configuration file; other flags and the environment are then ignored.";
     "version" Bool, "false", "Print the version and exit.";
+    "experimental-bootstrap-defrag-threshold-megabytes" Renamed, "", "";
+    "experimental-compact-hash-check-time" Renamed, "", "";
+    "experimental-compaction-batch-limit" Renamed, "", "";
+    "experimental-compaction-sleep-interval" Renamed, "", "";
+    "experimental-corrupt-check-time" Renamed, "", "";
+    "experimental-distributed-tracing-address" Renamed, "", "";
+    "experimental-distributed-tracing-instance-id" Renamed, "", "";
+    "experimental-distributed-tracing-sampling-rate" Renamed, "", "";
+    "experimental-distributed-tracing-service-name" Renamed, "", "";
+    "experimental-downgrade-check-time" Renamed, "", "";
+    "experimental-enable-distributed-tracing" Renamed, "", "";
+    "experimental-memory-mlock" Renamed, "", "";
+    "experimental-peer-skip-client-san-verification" Renamed, "", "";
+    "experimental-snapshot-catchup-entries" Renamed, "", "";
+    "experimental-warning-apply-duration" Renamed, "", "";
+    "experimental-warning-unary-request-duration" Renamed, "", "";
+    "experimental-watch-progress-notify-interval" Renamed, "", "";
+    "experimental-compact-hash-check-enabled" Gate("CompactHashCheck"), "", "";
+    "experimental-enable-lease-checkpoint" Gate("LeaseCheckpoint"), "", "";
+    "experimental-enable-lease-checkpoint-persist" Gate("LeaseCheckpointPersist"), "", "";
+    "experimental-initial-corrupt-check" Gate("InitialCorruptCheck"), "", "";
+    "experimental-stop-grpc-service-on-defrag" Gate("StopGRPCServiceOnDefrag"), "", "";
+    "experimental-txn-mode-write-with-shared-buffer" Gate("TxnModeWriteWithSharedBuffer"), "", "";
+    "discovery" Removed("v2 discovery"), "", "";
+    "enable-v2" Removed("the v2 API"), "false", "";
+    "experimental-enable-v2v3" Removed("the v2 API"), "", "";
+    "proxy" Removed("the v2 proxy"), "off", "";
+    "discovery-proxy" Ignored, "", "";
+    "proxy-dial-timeout" Ignored, "", "";
+    "proxy-failure-wait" Ignored, "", "";
+    "proxy-read-timeout" Ignored, "", "";
+    "proxy-refresh-interval" Ignored, "", "";
+    "proxy-write-timeout" Ignored, "", "";
     "cluster-active-size" Ignored, "", "";
     "cluster-remove-delay" Ignored, "", "";
     "cluster-sync-interval" Ignored, "", "";
@@ -256,6 +298,18 @@ pub(crate) enum Error {
         /// The unsupported feature.
         what: &'static str,
     },
+    /// The texts of etcd 3.6 for a setting that is given under its former and its present name.
+    #[error("cannot set --experimental-{0} and --{0} at the same time, please use --{0} only")]
+    BothNames(&'static str),
+    #[error(
+        "cannot specify both flags: --{flag}={value} and --feature-gates={gate} at the same time, please just use --feature-gates={gate}"
+    )]
+    FlagAndGate {
+        flag: &'static str,
+        value: String,
+        /// As `Name=value`.
+        gate: String,
+    },
     #[error("environment variable {variable}: {error}")]
     Variable { variable: String, error: Box<Error> },
     #[error("{0:?} is not a valid flag; flags begin with - or --")]
@@ -265,10 +319,9 @@ pub(crate) enum Error {
     Help,
 }
 
-/// Finds a flag of etcd 3.7 or of Quorate by its name.
+/// Finds a flag by its name.
 pub(crate) fn find(name: &str) -> Option<&'static Flag> {
-    let mut flags = FLAGS.iter();
-    flags.find(|flag| flag.name == name && !matches!(flag.kind, Removed(_)))
+    FLAGS.iter().find(|flag| flag.name == name)
 }
 
 impl Given {
@@ -294,8 +347,7 @@ impl Given {
             if name == "h" || name == "help" {
                 return Err(Error::Help);
             }
-            let flag = FLAGS.iter().find(|flag| flag.name == name);
-            let flag = flag.ok_or_else(|| Error::Unknown(name.to_owned()))?;
+            let flag = find(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
             let value = match value {
                 Some(value) => value,
                 None if flag.value_kind() == Bool => "true".to_owned(),
@@ -309,6 +361,15 @@ impl Given {
                     .cloned()
                     .ok_or_else(|| Error::NoValue(name.to_owned()))?,
             };
+            if let Removed(what) = flag.kind
+                && !means(&value, flag.default)
+            {
+                return Err(Error::Bad {
+                    flag: flag.name,
+                    value,
+                    why: format!("etcd has removed {what}; remove the flag"),
+                });
+            }
             given.set(flag, value)?;
         }
         Ok(given)
@@ -351,6 +412,8 @@ impl Given {
     /// Sets a value after checking its kind; for flags, environment and file.
     pub(crate) fn set(&mut self, flag: &'static Flag, value: String) -> Result<(), Error> {
         let expected = match flag.value_kind() {
+            // etcd 3.7 does not read such a variable or key.
+            _ if matches!(flag.kind, Removed(_)) => None,
             Bool if parse_bool(&value).is_none() => Some("expected true or false"),
             kind @ (Int | Unsigned) => match parse_int(&value) {
                 None => Some("expected a whole number"),
@@ -361,9 +424,6 @@ impl Given {
             },
             Duration if parse_duration(&value).is_none() => {
                 Some("expected a duration such as 100ms, 5s or 1m30s, of at most 292 years")
-            }
-            Removed(_) if !value.is_empty() => {
-                Some("etcd has removed this feature; remove the flag")
             }
             _ => None,
         };
@@ -475,7 +535,7 @@ pub(crate) fn nearest(unknown: &str) -> String {
     let unknown = unknown.strip_prefix("experimental-").unwrap_or(&unknown);
     let flags = FLAGS
         .iter()
-        .filter(|flag| !matches!(flag.kind, Ignored | Removed(_)));
+        .filter(|flag| !matches!(flag.kind, Ignored | Removed(_) | Renamed | Gate(_)));
     let flags = flags.map(|flag| {
         (
             strsim::normalized_levenshtein(unknown, flag.name),
@@ -594,10 +654,12 @@ pub(crate) fn help() -> String {
     let mut text = String::from(
         "Usage:\n\n  quorate [flags]\n    Start a member, as etcd does.\n\n  quorate local|bench|util|explain --help\n    Run a local cluster, measure the performance, inspect and repair data directories,\n    or diagnose a cluster.\n\n  quorate --version\n    Show the version.\n\nFlags (also accepted as environment variables ETCD_<FLAG>):\n",
     );
-    for flag in FLAGS
-        .iter()
-        .filter(|f| !matches!(f.kind, Ignored | Later(_) | NoEffect(_) | Removed(_)))
-    {
+    for flag in FLAGS.iter().filter(|f| {
+        !matches!(
+            f.kind,
+            Ignored | Later(_) | NoEffect(_) | Removed(_) | Renamed | Gate(_)
+        )
+    }) {
         let line = if flag.default.is_empty() {
             format!("  --{}\n        {}\n", flag.name, flag.help)
         } else {
@@ -608,9 +670,19 @@ pub(crate) fn help() -> String {
         };
         text.push_str(&line);
     }
+    text.push_str("\nFlags of etcd 3.5 and 3.6:\n");
+    for flag in FLAGS {
+        let meaning = match flag.kind {
+            Renamed => format!("the same as --{}", flag.successor().name),
+            Gate(gate) => format!("the feature gate {gate}"),
+            Removed(what) => format!("no effect: etcd has removed {what}"),
+            _ => continue,
+        };
+        text.push_str(&format!("  --{} ({meaning})\n", flag.name));
+    }
     text.push_str("\nFlags of etcd that are not supported yet and are rejected:\n");
     for flag in FLAGS {
-        if let Later(what) | Removed(what) = flag.kind {
+        if let Later(what) = flag.kind {
             text.push_str(&format!("  --{} ({what})\n", flag.name));
         }
     }
@@ -653,9 +725,6 @@ mod tests {
         ] {
             assert_eq!(given(line).expect(line).text("name"), "a", "{line}");
         }
-        assert!(given("--discovery=http://a:1").is_err());
-        let (_, warnings) = from_environment("", &[("ETCD_DISCOVERY", "http://a:1")]);
-        assert!(warnings[0].starts_with("unrecognized"), "{warnings:?}");
     }
 
     #[test]
@@ -668,7 +737,6 @@ mod tests {
         assert!(text("--nope").starts_with("flag provided but not defined: -nope"));
         assert!(text("--name").starts_with("flag needs an argument: -name"));
         assert!(text("member").contains("is not a valid flag"));
-        assert!(text("--memory-mlock").contains("--memory-mlock=true requires locking memory"));
     }
 
     /// The values from the environment, and the warnings.
@@ -698,7 +766,7 @@ mod tests {
         let variables = [
             ("ETCD_VERSION", "v3.7.3"),
             ("ETCD_PORT", "tcp://10.0.0.1:2379"),
-            ("ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK", "true"),
+            ("ETCD_INITIAL_CORRUPT_CHECK", "true"),
             ("ETCD_SNAPSHOT_CUONT", "5"),
             ("ETCD_UNSUPPORTED_ARCH", ""),
         ];
@@ -738,12 +806,6 @@ mod tests {
         ] {
             let given = given(fine).unwrap_or_else(|error| panic!("{fine}: {error}"));
             assert_eq!(given.without_effect(), [""; 0], "{fine}");
-        }
-        for refused in ["--memory-mlock=1", "--memory-mlock"] {
-            assert!(
-                matches!(given(refused), Err(Error::Later { .. })),
-                "{refused}"
-            );
         }
         let warnings = given("--enable-pprof=true").unwrap().without_effect();
         assert!(

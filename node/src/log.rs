@@ -16,6 +16,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::config::log::Log;
 use crate::journal::{self, Journal};
+use crate::rotation::RotatedFile;
 
 /// Starts logging.
 pub(crate) fn start(log: &Log) -> Result<()> {
@@ -36,6 +37,10 @@ pub(crate) fn start(log: &Log) -> Result<()> {
                     journal::SOCKET
                 )
             })?),
+            path if let Some(rotation) = log.rotation => Output::Rotated(
+                RotatedFile::new(path.into(), rotation)
+                    .context("the thread that removes old log files cannot start")?,
+            ),
             path => Output::File(
                 std::fs::OpenOptions::new()
                     .create(true)
@@ -64,6 +69,7 @@ enum Output {
     Stdout,
     Journal(Journal),
     File(std::sync::Arc<std::fs::File>),
+    Rotated(RotatedFile),
 }
 
 struct Lines {
@@ -107,6 +113,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
                 Output::Stdout => writeln!(std::io::stdout(), "{line}"),
                 Output::Journal(journal) => journal
                     .send(*metadata.level(), metadata.target(), &line)
+                    .or_else(|_| writeln!(std::io::stderr(), "{line}")),
+                Output::Rotated(file) => file
+                    .write(format!("{line}\n").as_bytes())
                     .or_else(|_| writeln!(std::io::stderr(), "{line}")),
                 Output::File(file) => writeln!(file.make_writer(), "{line}"),
             };

@@ -9,6 +9,7 @@ mod journal;
 mod log;
 mod ports;
 mod process_limits;
+mod rotation;
 mod run;
 mod security;
 
@@ -34,6 +35,9 @@ fn main() -> ExitCode {
         Some("explain") => command(explain::main(&arguments[1..]), 2),
         // Like every other error of this command.
         Some("util") => command(offline::main(&arguments[1..]), 1),
+        Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(
+            "the command {name} is not part of Quorate; run `etcd {name} start` with etcd's own program, which works in front of Quorate members"
+        )),
         _ => member(&arguments),
     }
 }
@@ -163,6 +167,7 @@ fn read(given: &mut flags::Given, warnings: &mut Vec<String>) -> anyhow::Result<
             "loaded server configuration from {file}, other configuration command line flags and environment variables will be ignored if provided"
         ));
     }
+    given.replace_former_names(warnings)?;
     config::build(given, warnings)
 }
 

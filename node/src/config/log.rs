@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::flags::Given;
 use crate::journal;
+use crate::rotation::Rotation;
 
 /// `--log-*`
 #[derive(Debug, Clone)]
@@ -16,10 +17,12 @@ pub(crate) struct Log {
     pub json: bool,
     /// `--log-outputs`
     pub outputs: Vec<String>,
+    /// `--enable-log-rotation`, for the only file among the outputs.
+    pub rotation: Option<Rotation>,
 }
 
 /// `--log-*` and `--logger`
-pub(super) fn settings(given: &Given) -> Result<Log> {
+pub(super) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Log> {
     let level = match given.text("log-level").to_ascii_lowercase().as_str() {
         "" => "info".to_owned(),
         "warning" => "warn".to_owned(),
@@ -51,6 +54,7 @@ pub(super) fn settings(given: &Given) -> Result<Log> {
     if outputs.is_empty() {
         outputs.push("default".to_owned());
     }
+    let rotation = rotation(given, &outputs, warn)?;
     for output in &outputs {
         if output == journal::OUTPUT {
             ensure!(
@@ -60,12 +64,12 @@ pub(super) fn settings(given: &Given) -> Result<Log> {
             );
             continue;
         }
-        // Checked before the first file is created.
+        // Checked before the first file is created. Rotation creates the directory, as in etcd.
         let folder = Path::new(output)
             .parent()
             .filter(|folder| !folder.as_os_str().is_empty());
         ensure!(
-            folder.is_none_or(Path::is_dir),
+            rotation.is_some() || folder.is_none_or(Path::is_dir),
             "invalid value {output:?} for flag --log-outputs: its directory does not exist; create it first"
         );
     }
@@ -73,5 +77,33 @@ pub(super) fn settings(given: &Given) -> Result<Log> {
         level,
         json: format != "console",
         outputs,
+        rotation,
     })
+}
+
+/// `--enable-log-rotation` and `--log-rotation-config-json`
+fn rotation(given: &Given, outputs: &[String], warn: &mut Vec<String>) -> Result<Option<Rotation>> {
+    if !given.bool("enable-log-rotation") {
+        if given.is_set("log-rotation-config-json") {
+            warn.push(
+                "--log-rotation-config-json has no effect without --enable-log-rotation".to_owned(),
+            );
+        }
+        return Ok(None);
+    }
+    let is_stream = |output: &&String| matches!(output.as_str(), "default" | "stderr" | "stdout");
+    let files = outputs.iter().filter(|output| !is_stream(output)).count();
+    // etcd accepts the journal, and several streams, in place of the file.
+    ensure!(
+        files == 1 || (files == 0 && outputs.len() > 1),
+        "--log-outputs requires a single file path when --log-rotate-config-json is defined: with --enable-log-rotation, --log-outputs={} must have exactly one file",
+        outputs.join(",")
+    );
+    let json = given.text("log-rotation-config-json");
+    let rotation = Rotation::from_json(json)
+        .with_context(|| format!("invalid value {json:?} for flag --log-rotation-config-json"))?;
+    if files == 0 || outputs == [journal::OUTPUT] {
+        warn.push("--enable-log-rotation has no effect: --log-outputs has no file".to_owned());
+    }
+    Ok(Some(rotation))
 }

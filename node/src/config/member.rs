@@ -1,6 +1,7 @@
 //! Builds the parts of [`server::config::Config`], with one function for each part.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,12 +140,36 @@ pub(super) fn raft(given: &Given) -> Result<Raft> {
 }
 
 /// The connections to peers.
-pub(super) fn transport(given: &Given, peer_security: &Security) -> Transport {
+pub(super) fn transport(
+    given: &Given,
+    peer_security: &Security,
+    advertised: &Advertised,
+    features: &Features,
+    warn: &mut Vec<String>,
+) -> Transport {
+    let mut settings = peer_security.settings.clone();
+    if features.set_member_local_addr {
+        settings.local_address = local_address(&advertised.peer, warn);
+    }
     Transport {
-        peer_tls: Connector::new(peer_security.settings.clone(), Protocols::Http1),
+        peer_tls: Connector::new(settings, Protocols::Http1),
         raft_read_timeout: given.duration("raft-read-timeout").max(RAFT_TIMEOUT_MIN),
         raft_write_timeout: given.duration("raft-write-timeout").max(RAFT_TIMEOUT_MIN),
     }
+}
+
+/// The source address of connections to peers, for `SetMemberLocalAddr`.
+fn local_address(peer_urls: &[String], warn: &mut Vec<String>) -> Option<IpAddr> {
+    let hosts = peer_urls.iter().map(|url| urls::url_host(url));
+    let mut addresses = hosts.filter_map(|host| host.parse::<IpAddr>().ok());
+    let address = addresses.find(|address| !address.is_loopback() && !address.is_unspecified());
+    if address.is_none() {
+        warn.push(format!(
+            "unable to set a member local address due to lack of suitable local addresses: SetMemberLocalAddr needs an IP address other than loopback in --initial-advertise-peer-urls={}",
+            peer_urls.join(",")
+        ));
+    }
+    address
 }
 
 /// `--data-dir`, or its default, which follows from the name.
@@ -167,6 +192,7 @@ pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
             .filter(|d| !d.is_empty())
             .map(PathBuf::from),
         unsafe_no_fsync: given.bool("unsafe-no-fsync"),
+        memory_mlock: given.bool("memory-mlock"),
         snapshot_count: match positive(given, "snapshot-count")? {
             0 => 10_000,
             count => count,
@@ -352,32 +378,24 @@ fn feature_gates(text: &str, warn: &mut Vec<String>) -> Result<Features> {
         );
         named.insert(name.to_owned(), on);
     }
-    // A gate that is named has precedence over `AllAlpha`, in any order.
+    // A gate that is named has precedence over `AllAlpha` and `AllBeta`, in any order.
     let alpha = |name: &str| named.get(name).or(named.get("AllAlpha")) == Some(&true);
-    // This build implements only the defaults of these gates.
-    for name in [
-        "StopGRPCServiceOnDefrag",
-        "SetMemberLocalAddr",
-        "PriorityRequest",
-    ] {
-        if alpha(name) {
-            warn.push(format!("feature gate {name}=true has no effect"));
-        }
-    }
-    for name in [
-        "AllBeta",
-        "TxnModeWriteWithSharedBuffer",
-        "FastLeaseKeepAlive",
-    ] {
-        if named.get(name) == Some(&false) {
-            warn.push(format!("feature gate {name}=false has no effect"));
-        }
+    let beta = |name: &str| named.get(name).or(named.get("AllBeta")) != Some(&false);
+    if !beta("TxnModeWriteWithSharedBuffer") {
+        warn.push(
+            "feature gate TxnModeWriteWithSharedBuffer=false has no effect: transactions have no read buffer to copy"
+                .to_owned(),
+        );
     }
     Ok(Features {
         initial_corrupt_check: alpha("InitialCorruptCheck"),
         compact_hash_check: alpha("CompactHashCheck"),
         lease_checkpoint: alpha("LeaseCheckpoint"),
         lease_checkpoint_persist: alpha("LeaseCheckpointPersist"),
+        slow_lease_keep_alive: !beta("FastLeaseKeepAlive"),
+        priority_request: alpha("PriorityRequest"),
+        set_member_local_addr: alpha("SetMemberLocalAddr"),
+        stop_grpc_service_on_defrag: alpha("StopGRPCServiceOnDefrag"),
     })
 }
 
@@ -386,27 +404,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_feature_gate_without_effect_causes_a_warning() {
-        let warnings_of = |gates: &str| {
+    fn every_feature_gate_has_an_effect_or_causes_a_warning() {
+        let outcome = |gate: &str, on: bool| {
             let mut warnings = Vec::new();
-            feature_gates(gates, &mut warnings).unwrap();
-            warnings
+            let features = feature_gates(&format!("{gate}={on}"), &mut warnings).unwrap();
+            (format!("{features:?}"), warnings)
         };
-        for gate in [
-            "FastLeaseKeepAlive=false",
-            "TxnModeWriteWithSharedBuffer=false",
-            "AllBeta=false",
-            "StopGRPCServiceOnDefrag=true",
-            "SetMemberLocalAddr=true",
-            "PriorityRequest=true",
-        ] {
-            let text = format!("feature gate {gate} has no effect");
-            assert_eq!(warnings_of(gate), [text]);
+        for gate in flags::FEATURE_GATES.iter().chain(&["AllAlpha", "AllBeta"]) {
+            assert_ne!(outcome(gate, true), outcome(gate, false), "{gate}");
+            assert_eq!(outcome(gate, true).1, [""; 0], "{gate}");
         }
-        assert_eq!(warnings_of("AllAlpha=true").len(), 3);
-        let defaults = "FastLeaseKeepAlive=true,TxnModeWriteWithSharedBuffer=true,AllBeta=true,\
-            StopGRPCServiceOnDefrag=false,SetMemberLocalAddr=false,PriorityRequest=false,\
-            AllAlpha=false,LeaseCheckpoint=true,CompactHashCheck=true";
-        assert_eq!(warnings_of(defaults), [""; 0]);
+    }
+
+    #[test]
+    fn the_local_address_is_the_first_advertised_one_of_the_network() {
+        let urls = [
+            "http://node1:2380",
+            "http://127.0.0.1:2380",
+            "http://0.0.0.0:2380",
+            "https://[fd00::1]:2380",
+            "http://10.0.0.1:2380",
+        ]
+        .map(str::to_owned);
+        let mut warnings = Vec::new();
+        assert_eq!(local_address(&urls, &mut warnings), "fd00::1".parse().ok());
+        assert_eq!(warnings, [""; 0]);
+        assert_eq!(local_address(&urls[..3], &mut warnings), None);
+        assert_eq!(warnings.len(), 1);
     }
 }

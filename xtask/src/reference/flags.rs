@@ -27,12 +27,19 @@ With the operator, use the [fields of the cluster](../configuration.md) instead.
 
 ";
 
+const FORMER_INTRODUCTION: &str = "\
+### Flags of etcd 3.5 and 3.6
+
+These names [are accepted with a warning](../flags.md#flags-of-etcd-35-and-36), also as variables and in the configuration file.
+
+";
+
 const GATES_INTRODUCTION: &str = "\
 ### Feature gates
 
 `--feature-gates=NAME=true,…` accepts these names.
 `AllAlpha=true` enables every gate that is off by default and is not named.
-`AllBeta=false` is ignored with a warning.
+`AllBeta=false` disables every gate that is on by default and is not named.
 
 ";
 
@@ -43,7 +50,11 @@ const GATES: &[[&str; 3]] = &[
         "false",
         "the leader compares the hashes of the members after compactions, every `--compact-hash-check-time`",
     ],
-    ["FastLeaseKeepAlive", "true", IGNORED],
+    [
+        "FastLeaseKeepAlive",
+        "true",
+        "the leader renews a lease without waiting until the committed entries are applied",
+    ],
     [
         "InitialCorruptCheck",
         "false",
@@ -59,9 +70,21 @@ const GATES: &[[&str; 3]] = &[
         "false",
         "members store the remaining TTL in the database, whatever the cluster version",
     ],
-    ["PriorityRequest", "false", IGNORED],
-    ["SetMemberLocalAddr", "false", IGNORED],
-    ["StopGRPCServiceOnDefrag", "false", IGNORED],
+    [
+        "PriorityRequest",
+        "false",
+        "revocations of leases are accepted with twice as many unapplied entries as other writes",
+    ],
+    [
+        "SetMemberLocalAddr",
+        "false",
+        "connections to peers come from the first IP address in `--initial-advertise-peer-urls` that is not a loopback address",
+    ],
+    [
+        "StopGRPCServiceOnDefrag",
+        "false",
+        "the gRPC health service reports `NOT_SERVING` during a defragmentation",
+    ],
     ["TxnModeWriteWithSharedBuffer", "true", IGNORED],
 ];
 
@@ -146,16 +169,20 @@ fn member(source: &Source, interface: &Interface) -> Result<String> {
     let flags = member_flags(source)?;
     let names = flags.iter().map(|(flag, _)| flag);
     expect_flags(interface, "quorate", names)?;
-    let (mut rows, mut obsolete) = (Vec::new(), Vec::new());
+    let (mut rows, mut former, mut obsolete) = (Vec::new(), Vec::new(), Vec::new());
     for (flag, kind) in &flags {
         let name = code(&format!("--{}", flag.name));
+        if let Some(meaning) = former_meaning(&flag.name, kind) {
+            former.push([name, meaning]);
+            continue;
+        }
         if *kind == "Ignored" && flag.help.is_empty() {
             obsolete.push(name);
             continue;
         }
         let (support, note) = support(source, kind, &flag.help)?;
-        // `ETCD_VERSION` is ignored, and a removed flag is accepted only on the command line.
-        let has_variable = flag.name != "version" && !kind.starts_with("Removed");
+        // `ETCD_VERSION` is ignored.
+        let has_variable = flag.name != "version";
         let variable = has_variable.then(|| variable("ETCD", &flag.name));
         let meaning = prose(&format!("{} {note}", flag.help));
         if meaning.is_empty() {
@@ -170,10 +197,25 @@ fn member(source: &Source, interface: &Interface) -> Result<String> {
         ]);
     }
     Ok(format!(
-        "{}As in etcd, these obsolete flags are accepted and ignored: {}.\n\n",
+        "{}{FORMER_INTRODUCTION}{}These obsolete flags are ignored with a warning: {}.\n\n",
         table(["flag", "variable", "default", "support", "meaning"], &rows),
+        table(["flag", "meaning"], &former),
         obsolete.join(", ")
     ))
+}
+
+/// The meaning of a flag that only etcd 3.5 or 3.6 has; `None` for other flags.
+fn former_meaning(name: &str, kind: &str) -> Option<String> {
+    if kind == "Renamed" {
+        return Some(format!("`--{}`", name.strip_prefix("experimental-")?));
+    }
+    let (variant, argument) = kind.split_once('(')?;
+    let (argument, _) = literal(argument)?;
+    match variant {
+        "Gate" => Some(format!("the feature gate `{argument}`")),
+        "Removed" => Some(format!("none: etcd has removed {argument}")),
+        _ => None,
+    }
 }
 
 /// The rows of the member's table, each with the expression of its kind.
@@ -215,8 +257,7 @@ fn support(source: &Source, kind: &str, help: &str) -> Result<(&'static str, Str
     Ok(match (variant, feature) {
         ("Later", Some(feature)) => ("rejected", unsupported(feature)),
         ("NoEffect", Some(feature)) => (IGNORED, unsupported(feature)),
-        ("Removed", Some(feature)) => ("rejected", format!("etcd has removed {feature}.")),
-        ("Ignored", None) => ("ignored", String::new()),
+        ("Ignored", None) => (IGNORED, String::new()),
         ("Bool" | "Text" | "Urls" | "Int" | "Unsigned" | "Duration", None) => {
             let is_ignored = help.starts_with("No effect");
             (if is_ignored { "ignored" } else { "works" }, String::new())

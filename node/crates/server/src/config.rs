@@ -103,6 +103,8 @@ pub struct Storage {
     pub wal_dir: Option<PathBuf>,
     /// `--unsafe-no-fsync`
     pub unsafe_no_fsync: bool,
+    /// `--memory-mlock`
+    pub memory_mlock: bool,
     /// `--snapshot-count`
     pub snapshot_count: u64,
     /// `--snapshot-catchup-entries`
@@ -173,6 +175,14 @@ pub struct Features {
     pub lease_checkpoint: bool,
     /// `LeaseCheckpointPersist`
     pub lease_checkpoint_persist: bool,
+    /// `FastLeaseKeepAlive=false`: a renewal waits until the committed entries are applied.
+    pub slow_lease_keep_alive: bool,
+    /// `PriorityRequest`
+    pub priority_request: bool,
+    /// `SetMemberLocalAddr`; the address is part of [`Transport::peer_tls`].
+    pub set_member_local_addr: bool,
+    /// `StopGRPCServiceOnDefrag`
+    pub stop_grpc_service_on_defrag: bool,
 }
 
 /// `--auto-compaction-mode` with its retention.
@@ -313,6 +323,7 @@ impl Default for Storage {
             data_dir: "default.etcd".into(),
             wal_dir: None,
             unsafe_no_fsync: false,
+            memory_mlock: false,
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,
             max_snapshots: 5,

@@ -119,14 +119,7 @@ pub fn start(
     // The previous process may have ended before the snapshot that a downgrade needs.
     let forced = applier.cluster().get().downgrade().enabled && recovered.applied > last_snapshot;
 
-    let shared = Shared::new(
-        id,
-        cluster_id,
-        &config.raft,
-        &applier,
-        &recovered,
-        surroundings,
-    );
+    let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings);
     let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
     let node = raft_node(&config.raft, id, recovered, &checker)?;
 
@@ -216,11 +209,12 @@ impl Shared {
     fn new(
         id: MemberId,
         cluster_id: u64,
-        raft: &config::Raft,
+        config: &Config,
         applier: &Applier,
         recovered: &Recovered,
         surroundings: &Surroundings,
     ) -> Shared {
+        let raft = &config.raft;
         let (raft_inbox, member) = (Arc::default(), Arc::default());
         let serving = surroundings.serving_runtimes;
         let raft_clients = Arc::new(raft_clients(raft, id, serving, &raft_inbox, &member));
@@ -240,7 +234,7 @@ impl Shared {
             raft_inbox,
             wal_inbox: Arc::default(),
             applier_inbox: Arc::default(),
-            committer: Arc::default(),
+            committer: Arc::new(committer::Control::new(config.storage.memory_mlock)),
             peer_diagnostics: Arc::default(),
             stats: Arc::default(),
             wal_metrics: Arc::default(),

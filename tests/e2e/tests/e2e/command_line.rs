@@ -283,6 +283,20 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
             &[],
             &["--auto-compaction-retention", "\"-1\"", "of revisions"],
         ),
+        (
+            &["--enable-log-rotation"],
+            &[],
+            &["--log-outputs requires a single file path"],
+        ),
+        (
+            &[
+                "--enable-log-rotation",
+                "--log-outputs=made/a.log",
+                "--log-rotation-config-json={",
+            ],
+            &[],
+            &["--log-rotation-config-json", "improperly formatted"],
+        ),
         // The environment.
         (
             &[],
@@ -291,8 +305,8 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         ),
         (
             &[],
-            &[("ETCD_MEMORY_MLOCK", "true")],
-            &["ETCD_MEMORY_MLOCK", "--memory-mlock=true", "memory"],
+            &[("ETCD_EXPERIMENTAL_MEMORY_MLOCK", "maybe")],
+            &["ETCD_EXPERIMENTAL_MEMORY_MLOCK", "expected true or false"],
         ),
         // Files.
         (
@@ -304,6 +318,16 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         (&[&no_yaml], &[], &["broken.json", "mapping"]),
         (&[&missing], &[], &["none", "cannot be read"]),
         // Subcommands.
+        (
+            &["grpc-proxy", "start"],
+            &[],
+            &["`etcd grpc-proxy start` with etcd's own program"],
+        ),
+        (
+            &["gateway", "start"],
+            &[],
+            &["`etcd gateway start` with etcd's own program"],
+        ),
         (
             &["local", "--no-such-flag"],
             &[],

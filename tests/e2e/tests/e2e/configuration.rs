@@ -60,7 +60,8 @@ fn compare(test: &str, cases: fn() -> Vec<Case>) {
         let listed = listed.find(|(name, _)| documented::matches(&case.name, name));
         let expected = listed.map_or("none", |(_, difference)| difference);
         eprintln!("{} => {found} ({})", case.name, ours.start());
-        if !documented::matches(&found, expected) {
+        let must_serve = case.name.starts_with("installer: ");
+        if !documented::matches(&found, expected) || (must_serve && ours.start() != "serves") {
             let failure = format!(
                 "{} => {found}\n  expected: {expected}\n  etcd: {}\n  Quorate: {}",
                 case.name, theirs.last_line, ours.last_line

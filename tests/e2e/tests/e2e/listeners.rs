@@ -194,7 +194,7 @@ fn put(endpoint: &str) -> Option<tonic::Code> {
 fn flags_without_effect_are_logged_and_pings_are_not_limited() {
     let flags = [
         "--grpc-keepalive-min-time=7s",
-        "--feature-gates=FastLeaseKeepAlive=false,TxnModeWriteWithSharedBuffer=false,PriorityRequest=true",
+        "--feature-gates=TxnModeWriteWithSharedBuffer=false",
         // The URLs are http.
         "--cert-file=a.pem",
         "--key-file=a.key",
@@ -211,9 +211,7 @@ fn flags_without_effect_are_logged_and_pings_are_not_limited() {
     let log = quorate.members[0].log_text();
     for words in [
         "--grpc-keepalive-min-time=7s has no effect",
-        "feature gate FastLeaseKeepAlive=false has no effect",
         "feature gate TxnModeWriteWithSharedBuffer=false has no effect",
-        "feature gate PriorityRequest=true has no effect",
         "scheme is http or unix while key and cert files are present; ignoring key and cert files",
     ] {
         let is_logged = |line: &&str| line.contains("\"level\":\"warn\"") && line.contains(words);

@@ -277,27 +277,23 @@ fn read_and_hash(
 
 /// `grpc.health.v1.Health/Check`
 pub(crate) async fn health_check(
-    _: Arc<Context>,
+    context: Arc<Context>,
     _: Credentials,
     request: api::health::HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
     if !request.service.is_empty() {
         return Err(Status::new(api::Code::NotFound, "unknown service"));
     }
-    Ok(HealthCheckResponse {
-        status: ServingStatus::Serving as i32,
-    })
+    Ok(health(&context))
 }
 
 /// `grpc.health.v1.Health/List`: the only service is the whole server.
 pub(crate) async fn health_list(
-    _: Arc<Context>,
+    context: Arc<Context>,
     _: Credentials,
     _: api::health::HealthListRequest,
 ) -> Result<api::health::HealthListResponse, Status> {
-    let whole = HealthCheckResponse {
-        status: ServingStatus::Serving as i32,
-    };
+    let whole = health(&context);
     Ok(api::health::HealthListResponse {
         statuses: [(String::new(), whole)].into(),
     })
@@ -310,24 +306,41 @@ pub(crate) async fn health_watch(
     request: api::health::HealthCheckRequest,
     encode: Encode<HealthCheckResponse>,
 ) -> Result<Responses, Status> {
-    let status = if request.service.is_empty() {
-        ServingStatus::Serving
-    } else {
-        ServingStatus::ServiceUnknown
-    };
     let (sender, responses) = Sender::new(1, encode);
     let mut stopping = context.member.lifecycle.stopping();
+    let mut defragmenting = context.member.committer.defragmenting.subscribe();
     tokio::spawn(async move {
-        let message = HealthCheckResponse {
-            status: status as i32,
-        };
-        if !sender.message(&message).await {
-            return;
-        }
-        tokio::select! {
-            () = sender.closed() => {}
-            _ = stopping.wait_for(Option::is_some) => {}
+        let mut sent = None;
+        loop {
+            let mut message = health(&context);
+            if !request.service.is_empty() {
+                message.status = ServingStatus::ServiceUnknown as i32;
+            }
+            let is_new = sent.replace(message.status) != Some(message.status);
+            if is_new && !sender.message(&message).await {
+                return;
+            }
+            tokio::select! {
+                () = sender.closed() => return,
+                _ = stopping.wait_for(Option::is_some) => return,
+                Ok(()) = defragmenting.changed() => {}
+            }
         }
     });
     Ok(responses)
+}
+
+/// The status of the whole server. `StopGRPCServiceOnDefrag` makes clients that check it use another
+/// member during a defragmentation.
+fn health(context: &Context) -> HealthCheckResponse {
+    let member = &context.member;
+    let is_stopped = member.config.features.stop_grpc_service_on_defrag
+        && *member.committer.defragmenting.borrow();
+    let status = match is_stopped {
+        true => ServingStatus::NotServing,
+        false => ServingStatus::Serving,
+    };
+    HealthCheckResponse {
+        status: status as i32,
+    }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use backend::Committer;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use metrics::Histogram;
 
@@ -36,6 +36,8 @@ type DefragmentDone = oneshot::Sender<Result<backend::Defragmented, backend::Err
 /// Requests to the thread, and its state.
 pub struct Control {
     stop: AtomicBool,
+    /// `--memory-mlock`
+    locks_memory: bool,
     defragment: Waiters<DefragmentDone>,
     committed: Waiters<oneshot::Sender<()>>,
     progress: Mutex<Progress>,
@@ -44,20 +46,21 @@ pub struct Control {
     /// `etcd_disk_backend_defrag_duration_seconds`
     pub(crate) defragment_seconds: Histogram,
     /// `etcd_disk_defrag_inflight`. The client that requested it may have disconnected.
-    pub(crate) defragmenting: AtomicBool,
+    pub defragmenting: watch::Sender<bool>,
 }
 
 impl Default for Control {
     fn default() -> Self {
         Self {
             stop: AtomicBool::default(),
+            locks_memory: false,
             defragment: Waiters::default(),
             committed: Waiters::default(),
             progress: Mutex::default(),
             commit_seconds: Histogram::default(),
             // etcd's buckets: from 100 ms to 409.6 s.
             defragment_seconds: Histogram::doubling(Duration::from_millis(100), 13),
-            defragmenting: AtomicBool::default(),
+            defragmenting: watch::Sender::new(false),
         }
     }
 }
@@ -71,6 +74,14 @@ struct Progress {
 }
 
 impl Control {
+    /// With `locks_memory`, the thread keeps the database in memory.
+    pub(crate) fn new(locks_memory: bool) -> Control {
+        Control {
+            locks_memory,
+            ..Control::default()
+        }
+    }
+
     /// The reason why the database cannot be written now, if there is one.
     pub fn failure(&self) -> Option<String> {
         let progress = self.progress.lock();
@@ -255,7 +266,15 @@ fn run(
     let mut released = Instant::now();
     let mut committed = false;
     let mut logged = None;
+    let mut lock_has_failed = false;
     loop {
+        if control.locks_memory {
+            let locked = committer.lock_in_memory();
+            if let (Err(error), false) = (&locked, lock_has_failed) {
+                tracing::error!(%error, "--memory-mlock: a part of the database is not locked; raise the limit of locked memory (`ulimit -l`, LimitMEMLOCK), or grant CAP_IPC_LOCK");
+            }
+            lock_has_failed = locked.is_err();
+        }
         if committed && released.elapsed() >= RELEASE_INTERVAL {
             platform::release_unused_memory();
             released = Instant::now();
@@ -323,9 +342,9 @@ fn run(
         }
         for done in control.defragment.take() {
             let began = Instant::now();
-            control.defragmenting.store(true, Ordering::Relaxed);
+            control.defragmenting.send_replace(true);
             let result = committer.defragment();
-            control.defragmenting.store(false, Ordering::Relaxed);
+            control.defragmenting.send_replace(false);
             control.defragment_seconds.observe(began.elapsed());
             let _ = done.send(result);
         }

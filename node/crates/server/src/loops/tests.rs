@@ -251,6 +251,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
         shared.progress.admit_proposal(),
         Err(api::Error::TooManyRequests)
     );
+    assert_eq!(shared.progress.admit_priority_proposal(), Ok(()));
 
     // All entries are passed on once, in the order of the log.
     let mut jobs = VecDeque::new();

@@ -57,7 +57,7 @@ impl Member {
         }
         let state = self.state.get();
         let id = LeaseId(id);
-        if !state.lessor.contains(id) {
+        if self.config.features.slow_lease_keep_alive || !state.lessor.contains(id) {
             // Its grant may be committed but not applied yet.
             self.wait_applied(raft_client).await?;
         }

@@ -140,7 +140,7 @@ impl Member {
         text.gauge(
             "etcd_disk_defrag_inflight",
             "Whether or not defrag is active on the member. 1 means active, 0 means not.",
-            u8::from(self.committer.defragmenting.load(Ordering::Relaxed)),
+            u8::from(*self.committer.defragmenting.borrow()),
         );
         text.gauge(
             "etcd_mvcc_db_total_size_in_bytes",

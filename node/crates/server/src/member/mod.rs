@@ -114,7 +114,7 @@ impl Member {
         raft_client: &RaftClient,
         request: pb::InternalRaftRequest,
     ) -> impl Future<Output = Reply> {
-        let admitted = self.progress.admit_proposal();
+        let admitted = self.admit(&request);
         let request_type = apply::request_type(&request);
         let reply = raft_client.propose(request, self.config.requests.max_request_bytes);
         async move {
@@ -143,13 +143,24 @@ impl Member {
         request: pb::InternalRaftRequest,
         term: u64,
     ) -> impl Future<Output = Reply> {
-        let admitted = self.progress.admit_proposal();
+        let admitted = self.admit(&request);
         let request_type = apply::request_type(&request);
         let reply = raft_client.propose_here(request, self.config.requests.max_request_bytes, term);
         async move {
             admitted?;
             self.timed(request_type, reply).await
         }
+    }
+
+    /// With the feature gate `PriorityRequest`, leases are still revoked while other requests are
+    /// rejected, so that their keys do not accumulate under overload.
+    fn admit(&self, request: &pb::InternalRaftRequest) -> Result<(), api::Error> {
+        self.progress.admit_proposal().or_else(|error| {
+            match self.config.features.priority_request && request.lease_revoke.is_some() {
+                true => self.progress.admit_priority_proposal(),
+                false => Err(error),
+            }
+        })
     }
 
     /// Waits for the reply, and records its duration.

@@ -559,7 +559,7 @@ fn write_features(text: &mut Text, config: &config::Features) {
         ("AllAlpha", "ALPHA", false),
         ("AllBeta", "BETA", false),
         ("CompactHashCheck", "ALPHA", config.compact_hash_check),
-        ("FastLeaseKeepAlive", "BETA", true),
+        ("FastLeaseKeepAlive", "BETA", !config.slow_lease_keep_alive),
         ("InitialCorruptCheck", "ALPHA", config.initial_corrupt_check),
         ("LeaseCheckpoint", "ALPHA", config.lease_checkpoint),
         (
@@ -567,9 +567,13 @@ fn write_features(text: &mut Text, config: &config::Features) {
             "ALPHA",
             config.lease_checkpoint_persist,
         ),
-        ("PriorityRequest", "ALPHA", false),
-        ("SetMemberLocalAddr", "ALPHA", false),
-        ("StopGRPCServiceOnDefrag", "ALPHA", false),
+        ("PriorityRequest", "ALPHA", config.priority_request),
+        ("SetMemberLocalAddr", "ALPHA", config.set_member_local_addr),
+        (
+            "StopGRPCServiceOnDefrag",
+            "ALPHA",
+            config.stop_grpc_service_on_defrag,
+        ),
         ("TxnModeWriteWithSharedBuffer", "BETA", true),
     ]
     .map(|(name, stage, on)| {

@@ -135,7 +135,16 @@ impl RaftProgress {
 
     /// Rejects a new proposal if the applier is too far behind.
     pub(crate) fn admit_proposal(&self) -> Result<(), api::Error> {
-        let is_behind = self.committed() > self.applied() + UNAPPLIED_MAX;
+        self.admit_within(UNAPPLIED_MAX)
+    }
+
+    /// The same for a proposal with priority, which may follow twice as many entries, as in etcd.
+    pub(crate) fn admit_priority_proposal(&self) -> Result<(), api::Error> {
+        self.admit_within(2 * UNAPPLIED_MAX)
+    }
+
+    fn admit_within(&self, unapplied_max: u64) -> Result<(), api::Error> {
+        let is_behind = self.committed() > self.applied() + unapplied_max;
         if is_behind || self.is_overloaded() {
             return Err(api::Error::TooManyRequests);
         }

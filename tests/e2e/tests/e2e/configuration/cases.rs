@@ -225,8 +225,8 @@ fn flags() -> BTreeMap<String, Type> {
             let default = default.trim().trim_matches('\'');
             let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
             let kind = match default {
-                // Not supported, so the type is that of etcd's help.
-                _ if default.starts_with('(') && flags.contains_key(name) => continue,
+                // A flag of a former version, which etcd does not have.
+                _ if default.starts_with('(') => continue,
                 _ if name == "version" || name.starts_with("quorate-") => continue,
                 "true" | "false" => Type::Switch,
                 _ if name == "memory-mlock" => Type::Switch,
