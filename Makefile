@@ -12,6 +12,9 @@
 #   make bench-backup
 #                 backup and restore of 1 GB next to etcd's tools
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
+#   make release  archives, .deb and .rpm for amd64 and arm64, at target/dist; ARGS="--quick amd64" builds faster
+#   make test-release
+#                 checks the files in target/dist, the packages under systemd in containers; needs Debian and root
 #
 # These start a whole Kubernetes of three nodes on this machine, and remove it afterwards. They need Linux and root.
 #
@@ -24,7 +27,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test tools more chaos-membership bench bench-operator bench-backup need-rust need-go
+.PHONY: help run test tools more chaos-membership bench bench-operator bench-backup release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -72,6 +75,13 @@ bench-backup: need-rust need-go
 
 images: need-rust
 	@cargo xtask images
+
+release: need-rust need-go
+	@cargo xtask release $(ARGS)
+
+test-release: need-rust need-go
+	@cargo xtask tools etcd-last-release
+	@tests/release/run.sh $(TARGET) $(ARGS)
 
 # Only a KUBECONFIG on make's own command line is used: one from the environment may point to a cluster that must not
 # be used for tests.

@@ -1,0 +1,144 @@
+"""The files of the release, and clusters of the programs in them."""
+
+import json
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from machine import Machine
+from support import CACHED_TOOLS, DIST, HOSTS, TARGET, eventually, released, run
+
+MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
+PROGRAMS = ["etcd", "etcdctl", "etcdutl", "quorate"]
+DOCUMENTS = ["LICENSE", "LICENSES-etcd", "LICENSES-libraries", "standalone.md"]
+
+
+def unpacked(architecture: str) -> Path:
+    """The one folder in the archive."""
+    to = Path(tempfile.gettempdir()) / architecture
+    if not to.exists():
+        to.mkdir()
+        run("tar", "-xf", released(f"*-linux-{architecture}.tar.gz"), cwd=to)
+    (folder,) = to.iterdir()
+    return folder
+
+
+def old_system(architecture: str) -> Path:
+    """A root directory with only glibc 2.28, libgcc, a hosts file and `etcd`."""
+    (toolchain,) = CACHED_TOOLS.glob(f"gcc-*-glibc-2.28-{architecture}")
+    (glibc,) = toolchain.glob("*-conda-linux-gnu/sysroot/lib64")
+    root = Path(tempfile.mkdtemp())
+    (root / "lib64").mkdir()
+    (root / "lib").symlink_to("lib64")
+    libraries = list(toolchain.glob("lib/gcc/*/*/libgcc_s.so.1"))
+    for name in ["ld-linux*", "libc", "libm", "libdl", "librt", "libpthread"]:
+        libraries += glibc.glob(f"{name}.so.?")
+    for library in [*libraries, glibc / "libnss_files.so.2"]:
+        shutil.copy(library, root / "lib64")
+    (root / "etc").mkdir()
+    (root / "etc/hosts").write_text(HOSTS)
+    (root / "etc/nsswitch.conf").write_text("hosts: files\n")
+    shutil.copy(unpacked(architecture) / "etcd", root)
+    return root
+
+
+class Files(unittest.TestCase):
+    def test_every_file_has_its_checksum(self) -> None:
+        checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=DIST)
+        files = sorted(DIST.glob("quorate*"))
+        self.assertEqual(len(files), 6)
+        self.assertEqual(checked.split("\n"), [f"{file.name}: OK" for file in files])
+
+    def test_the_archives_are_laid_out_like_those_of_etcd(self) -> None:
+        programs = unpacked("amd64")
+        version = run(programs / "etcd", "--version").split()[2]
+        for tool in ["etcdctl", "etcdutl"]:
+            self.assertIn(f"{tool} version: {version}", run(programs / tool, "version"))
+        for architecture in MACHINES:
+            folder = unpacked(architecture)
+            self.assertEqual(folder.name, f"etcd-v{version}-linux-{architecture}")
+            names = sorted(file.name for file in folder.iterdir())
+            self.assertEqual(names, sorted(PROGRAMS + DOCUMENTS))
+            self.assertIn("etcdctl/v3", (folder / "LICENSES-etcd").read_text())
+            self.assertIn("\nring v", (folder / "LICENSES-libraries").read_text())
+            self.assertIn("quorate::main", run("nm", "--demangle", folder / "quorate"))
+
+    def test_the_packages_have_the_programs_of_the_archives(self) -> None:
+        for architecture, machine in MACHINES.items():
+            deb, rpm = released(f"*_{architecture}.deb"), released(f"*.{machine}.rpm")
+            self.assertEqual(run("dpkg-deb", "-f", deb, "Architecture"), architecture)
+            query = ["rpm", "--dbpath", tempfile.mkdtemp(), "-qp", rpm, "--qf"]
+            self.assertEqual(run(*query, "%{ARCH}"), machine)
+            digests = run(*query, "[%{FILEDIGESTS}  %{FILENAMES}\n]")
+            with tempfile.TemporaryDirectory() as root:
+                run("dpkg-deb", "--extract", deb, root)
+                for name in PROGRAMS:
+                    program = unpacked(architecture) / name
+                    run("cmp", program, f"{root}/usr/bin/{name}")
+                    self.assertIn(run("sha256sum", program).split()[0], digests)
+
+
+class Clusters(unittest.TestCase):
+    def test_arm64_under_qemu(self) -> None:
+        root = old_system("arm64")
+        qemu = ["qemu-aarch64", "-L", root]
+        self.survive_the_leader([*qemu, root / "etcd"])
+        for tool in ["etcdctl", "etcdutl"]:
+            run(*qemu, unpacked("arm64") / tool, "version")
+
+    def test_amd64_with_glibc_2_28(self) -> None:
+        self.survive_the_leader(["chroot", old_system("amd64"), "/etcd"])
+
+    def test_the_program_of_cargo_install(self) -> None:
+        hosts = Path(tempfile.mkdtemp()) / "hosts"
+        hosts.write_text(HOSTS)
+        script = 'mount --bind "$0" /etc/hosts; exec "$@"'
+        with_hosts = ["unshare", "--mount", "sh", "-ec", script, hosts]
+        self.survive_the_leader([*with_hosts, TARGET / "installed/bin/quorate"])
+
+    def test_names_resolve_through_the_modules_of_the_machine(self) -> None:
+        machine = Machine(self)
+        machine.upload(unpacked("amd64") / "etcd")
+        # Only nss-myhostname resolves these names. The member starts if both have the same addresses.
+        machine.run(
+            "systemd-run --service-type=notify /root/etcd --data-dir=/root/data"
+            " --initial-advertise-peer-urls=http://a.localhost:2380"
+            " --initial-cluster=default=http://b.localhost:2380"
+        )
+
+    def survive_the_leader(self, command: list[str | Path]) -> None:
+        """Three members, which reach each other by name, keep a key when their leader is killed."""
+        run("ip", "link", "set", "lo", "up")
+        folder = Path(tempfile.mkdtemp())
+        peers = {n: f"http://m{n}.test:{n}2380" for n in (1, 2, 3)}
+        cluster = ",".join(f"m{n}={url}" for n, url in peers.items())
+        members = {}
+        for n, peer in peers.items():
+            client = f"http://127.0.0.1:{n}2379"
+            flags = [f"--name=m{n}", f"--initial-cluster={cluster}"]
+            flags += [f"--initial-advertise-peer-urls={peer}", "--log-level=error"]
+            flags += [f"--listen-peer-urls=http://127.0.0.1:{n}2380"]
+            flags += [
+                f"--{kind}-client-urls={client}" for kind in ("listen", "advertise")
+            ]
+            members[client] = subprocess.Popen([*command, *flags], cwd=folder)
+            self.addCleanup(members[client].wait)
+            self.addCleanup(members[client].kill)
+
+        def etcdctl(*arguments: str) -> str:
+            endpoints = "--endpoints=" + ",".join(members)
+            return run(unpacked("amd64") / "etcdctl", endpoints, *arguments)
+
+        def leader() -> str:
+            for member in json.loads(etcdctl("endpoint", "status", "-w", "json")):
+                status = member["Status"]
+                if status.get("leader") == status["header"]["member_id"]:
+                    return member["Endpoint"]
+            raise AssertionError("the cluster has no leader")
+
+        eventually(lambda: etcdctl("put", "key", "before"))
+        members.pop(eventually(leader)).kill()
+        self.assertEqual(eventually(lambda: etcdctl("get", "key")), "key\nbefore")
+        eventually(lambda: etcdctl("put", "key", "after"))
