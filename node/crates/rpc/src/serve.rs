@@ -73,6 +73,10 @@ const GOAWAY: Duration = Duration::from_secs(1);
 /// includes the pause between requests, so it is well above the intervals of clients that poll.
 const HTTP1_HEADERS_TIME_MAX: Duration = Duration::from_secs(300);
 
+/// The read buffer of an HTTP/1 connection, which an idle one keeps. Larger headers get the status 431
+/// without a cause, so this too is well above the limit of [`connections::check_headers`].
+const HTTP1_BUFFER_BYTES_MAX: usize = 128 * 1024;
+
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -124,6 +128,7 @@ pub async fn serve(
     builder
         .http1()
         .timer(TokioTimer::new())
+        .max_buf_size(HTTP1_BUFFER_BYTES_MAX)
         .header_read_timeout(HTTP1_HEADERS_TIME_MAX);
     // A connection with the other protocol is closed, as by etcd.
     let builder = Arc::new(match serves {
@@ -195,6 +200,7 @@ pub async fn serve(
                     let connection = http1::Builder::new()
                         .timer(TokioTimer::new())
                         .header_read_timeout(HTTP1_HEADERS_TIME_MAX)
+                        .max_buf_size(HTTP1_BUFFER_BYTES_MAX)
                         .serve_connection(stream, service)
                         .with_upgrades();
                     let result = drive(connection, |it| it.graceful_shutdown(), &open, &mut stop, grace).await;

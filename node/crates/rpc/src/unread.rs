@@ -36,7 +36,7 @@ pub(crate) struct Recipient(Arc<OnceLock<Weak<Activity>>>);
 
 impl Recipient {
     pub(crate) fn of(connection: &Arc<Activity>) -> Self {
-        Self(Arc::new(Arc::downgrade(connection).into()))
+        Self::from(&Arc::downgrade(connection))
     }
 
     pub(crate) fn set(&self, connection: &Arc<Activity>) {

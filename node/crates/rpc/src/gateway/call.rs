@@ -63,16 +63,14 @@ pub(super) async fn run(
             Err(status) => return Reply::Failed(status),
         },
     };
-    let mut counted = route.counters.map(|counters| {
-        let version = metadata::client_version(&client.metadata);
-        Counted::start(counters, version, client.remote, &context.config)
-    });
+    let version = metadata::client_version(&client.metadata);
+    let mut counted = Counted::start(route.counters, version, client.remote, &context.config);
     let result = {
         let front = Gateway {
             metadata: &client.metadata,
             reader,
             payload,
-            logged: counted.as_ref().map(|counted| &counted.request),
+            logged: &counted.request,
         };
         let answer = pin!(async {
             // A certificate never identifies the user of the gateway.
@@ -93,9 +91,7 @@ pub(super) async fn run(
     };
     match result {
         Ok(Answer::Unary(mut message, digest)) => {
-            if let Some(counted) = &mut counted {
-                counted.end(Code::OK, Some(&message));
-            }
+            counted.end(Code::OK, Some(&message));
             if message.len() > memory::SMALL_BYTES_MAX {
                 message = unread::until_received(message, Recipient::from(&client.activity));
             }
@@ -105,14 +101,12 @@ pub(super) async fn run(
             route,
             first,
             receiver: Some(responses.receiver),
-            call: counted.and_then(Counted::into_stream),
+            call: counted.into_stream(),
             client: client.activity.clone(),
             deadline,
         })),
         Err(status) => {
-            if let Some(counted) = &mut counted {
-                counted.end(status.code, None);
-            }
+            counted.end(status.code, None);
             match route.streams_responses {
                 true => Reply::StreamFailed(status),
                 false => Reply::Failed(status),
@@ -203,7 +197,7 @@ struct Gateway<'a> {
     /// The request of a method that has only one.
     payload: Bytes,
     /// See [`Counted::request`].
-    logged: Option<&'a OnceLock<Bytes>>,
+    logged: &'a OnceLock<Bytes>,
 }
 
 /// The result of a handler, as protobuf.
@@ -231,9 +225,7 @@ impl Front for Gateway<'_> {
         let request = Q::decode(payload.clone()).map_err(|_| {
             (rules.explain_undecodable)(&payload).unwrap_or_else(Status::undecodable)
         })?;
-        if let Some(logged) = self.logged {
-            let _ = logged.set(payload);
-        }
+        let _ = self.logged.set(payload);
         Ok(request)
     }
 

@@ -87,7 +87,7 @@ fn field(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
 }
 
 /// Rewrites values that only `protojson` accepts: base64 with line breaks, as the program `base64`
-/// writes it, and integers in strings with a fraction or an exponent.
+/// writes it, and a fraction or an exponent in a quoted integer or in an enumeration.
 fn respell(kind: &Kind, value: &mut Value) {
     match (kind, &mut *value) {
         (_, Value::Array(items)) => items.iter_mut().for_each(|item| respell(kind, item)),
@@ -102,6 +102,11 @@ fn respell(kind: &Kind, value: &mut Value) {
         (Kind::Int64 | Kind::Uint64, Value::String(text)) => {
             if let Ok(number) = text.parse() {
                 *value = Value::Number(number);
+            }
+        }
+        (Kind::Enum(_), Value::Number(number)) => {
+            if let Some(whole) = number.as_f64().filter(|number| number.fract() == 0.0) {
+                *value = Value::from(whole as i64);
             }
         }
         _ => {}

@@ -1,7 +1,6 @@
 //! Reads the requests of a call from its body or its websocket, and returns them as protobuf.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use api::Code;
 use bytes::Bytes;
@@ -81,9 +80,7 @@ impl Reader {
         if payload.len() > self.message_bytes_max {
             return Err(Status::too_large(payload.len(), self.message_bytes_max));
         }
-        if let Some(counters) = self.route.counters {
-            counters.receive(payload.len());
-        }
+        self.route.counters.receive(payload.len());
         let mut held = Held::default();
         if payload.len() > memory::SMALL_BYTES_MAX {
             held.grow_to(payload.len())?;
@@ -156,14 +153,6 @@ impl Reader {
         self.part = part;
         Ok(true)
     }
-
-    fn discard_rest(&mut self, time_limit: Duration) {
-        self.part = Bytes::new();
-        self.splitter = Splitter::default();
-        if let Source::Body(body) = std::mem::replace(&mut self.source, Source::Ended) {
-            discard_within(body, time_limit);
-        }
-    }
 }
 
 impl Requests for Reader {
@@ -185,7 +174,10 @@ impl Requests for Reader {
                     error = status.message,
                     "ignoring the rest of a stream's requests"
                 );
-                self.discard_rest(Duration::MAX);
+                self.splitter = Splitter::default();
+                // A watch outlasts its requests, and hyper reports only to the reader of an open body
+                // that the client has disconnected.
+                while self.route.name == "Watch" && self.receive().await? {}
                 Ok(None)
             }
             Err(rejected) => Err(rejected.into()),
@@ -195,23 +187,21 @@ impl Requests for Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.discard_rest(REFUSED_READ);
+        if let Source::Body(body) = std::mem::replace(&mut self.source, Source::Ended) {
+            discard(body);
+        }
     }
 }
 
 /// Reads and drops the body of a request that is answered without it. Otherwise the connection would
 /// be reset, and a client that is still sending might never see the response.
-pub(crate) fn discard(body: Incoming) {
-    discard_within(body, REFUSED_READ);
-}
-
-fn discard_within(mut body: Incoming, time_limit: Duration) {
+pub(crate) fn discard(mut body: Incoming) {
     if !body.is_end_stream()
         && let Ok(runtime) = tokio::runtime::Handle::try_current()
     {
         runtime.spawn(async move {
             let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-            let _ = tokio::time::timeout(time_limit, rest).await;
+            let _ = tokio::time::timeout(REFUSED_READ, rest).await;
         });
     }
 }

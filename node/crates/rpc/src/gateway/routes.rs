@@ -21,7 +21,7 @@ static ROUTES: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {
         let route = Route {
             service,
             name,
-            counters: methods::counters(service, name),
+            counters: methods::counters(service, name).expect("it is in the table"),
             request: method.input(),
             response: method.output(),
             streams_requests: method.is_client_streaming(),
@@ -36,7 +36,7 @@ static ROUTES: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {
 pub(crate) struct Route {
     pub service: &'static str,
     pub name: &'static str,
-    pub counters: Option<&'static Counters>,
+    pub counters: &'static Counters,
     pub request: MessageDescriptor,
     pub response: MessageDescriptor,
     pub streams_requests: bool,

@@ -249,6 +249,9 @@ async fn receive(
         let message = match message {
             Some(Ok(message)) => message,
             Some(Err(Error::Capacity(_))) => return Err(split::too_large(bytes_max)),
+            Some(Err(Error::Io(error))) if error.kind() == io::ErrorKind::OutOfMemory => {
+                return Err(Status::new(Code::ResourceExhausted, error.to_string()));
+            }
             Some(Err(error)) => {
                 let text = format!("quorate: reading the websocket failed: {error}");
                 return Err(Status::new(Code::Canceled, text));
@@ -324,7 +327,7 @@ impl AsyncRead for Metered<'_> {
         let unfinished = self.unfinished.fetch_add(read, Ordering::Relaxed) + read;
         if unfinished > UNCOUNTED_BYTES_MAX {
             let grown = self.held.grow_to(unfinished);
-            grown.map_err(|status| io::Error::other(status.message))?;
+            grown.map_err(|status| io::Error::new(io::ErrorKind::OutOfMemory, status.message))?;
             let client = Recipient::from(self.client);
             (self.closable).get_or_insert_with(|| unread::until_received(Bytes::new(), client));
         }
