@@ -96,6 +96,7 @@ const LONG_SUITES: &[LongSuite] = &[
             "e2e",
             "quorate-backup",
             "rafthttp",
+            "rpc",
             "snap",
             "wal",
             "x509",

@@ -15,6 +15,7 @@ mod faults;
 mod flags;
 mod full_disk;
 mod fuzz;
+mod gateway_limits;
 mod hostile_peers;
 mod leases;
 mod listeners;

@@ -395,7 +395,7 @@ impl World {
             ("GET", "/health", "503"),
             ("GET", "/debug/vars", "404"),
             ("GET", "/members", "404"),
-            ("POST", "/v3/kv/range", "404"),
+            ("GET", "/v3/kv/range", "501"),
         ] {
             let response = http1(&member.endpoint(), method, path);
             assert_eq!(
