@@ -5,6 +5,7 @@
 
 mod health;
 pub(crate) mod response;
+mod scrapes;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -109,6 +110,7 @@ pub(crate) async fn metrics_or_health<B>(
 
 /// `/metrics`
 fn metrics(context: &Context) -> Response<Bytes> {
+    let scrape = scrapes::Scrape::begin();
     let methods = methods::all_counters();
     let mut text = metrics::Text::default();
     stats::write(&mut text, &methods);
@@ -121,6 +123,7 @@ fn metrics(context: &Context) -> Response<Bytes> {
     );
     memory::write(&mut text);
     unread::write(&mut text);
+    scrape.write(&mut text);
     if context.config.extensive_metrics {
         stats::write_took(&mut text, &methods);
     }

@@ -316,7 +316,7 @@ fn compare_metrics(etcd: &str, quorate: &str) -> Vec<String> {
             .collect()
     };
     let (etcd, quorate) = (types(etcd), types(quorate));
-    let of_go = |name: &String| name.starts_with("go_") || name.starts_with("promhttp_");
+    let of_go = |name: &String| name.starts_with("go_");
     assert!(etcd.keys().any(of_go), "etcd has metrics of the Go runtime");
     assert!(
         !quorate.keys().any(of_go),

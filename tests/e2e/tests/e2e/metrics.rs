@@ -213,7 +213,7 @@ fn a_cluster_has_the_metrics_of_etcd_after_a_snapshot() {
     };
     let (etcd, quorate) = (shape(&etcd), shape(&quorate));
     assert!(etcd.contains_key("etcd_network_snapshot_receive_success"));
-    let of_go = |name: &str| name.starts_with("go_") || name.starts_with("promhttp_");
+    let of_go = |name: &str| name.starts_with("go_");
     let missing: Vec<String> = etcd
         .iter()
         .filter(|(name, _)| !of_go(name))

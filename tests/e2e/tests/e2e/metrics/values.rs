@@ -36,7 +36,11 @@ enum Rule {
 /// the reason.
 const RULES: &[(&str, Rule, &str)] = &[
     ("go_", Rule::Differs, "quorate has no Go runtime"),
-    ("promhttp_", Rule::Differs, "quorate has no Go runtime"),
+    (
+        "promhttp_metric_handler_requests_total{code=\"200\"",
+        Rule::Differs,
+        "the test polls the metrics",
+    ),
     (
         "etcd_server_go_version",
         Rule::Differs,
