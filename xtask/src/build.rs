@@ -81,6 +81,7 @@ pub(crate) fn with_failpoints() -> Result<Built> {
             "--package=quorate",
             "--package=conformance",
             "--bin=quorate",
+            "--test=conformance",
             "--test=robustness",
             "--features=quorate/failpoints",
             "--target-dir",

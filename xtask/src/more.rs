@@ -204,17 +204,17 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
-    // etcd's own suites in all variants.
+    // etcd's suite `common`, on all its kinds of clusters.
     LongSuite {
         name: "common",
         packages: &["conformance"],
-        only: &[],
+        only: &["common::"],
         seeds: Seeds::None,
         cases: 0,
-        environment: &[("QUORATE_COMMON", "whole")],
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
         at_once: 1,
         rounds: 1,
-        test_max_s: 450,
+        test_max_s: 900,
         only_without_budget: false,
         failpoints: false,
     },
@@ -314,6 +314,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
+    // etcd's suite `e2e`, whole. As in etcd's own CI, the members have failpoints.
+    LongSuite {
+        name: "etcd-e2e",
+        packages: &["conformance"],
+        only: &["e2e::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[("QUORATE_ETCD_TESTS", "all")],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 2_400,
+        only_without_budget: true,
+        failpoints: true,
+    },
     // etcd's suite `robustness`: load, a random failpoint, and a check of the whole history. Each
     // round has eight clusters.
     LongSuite {
@@ -333,7 +347,7 @@ const LONG_SUITES: &[LongSuite] = &[
     LongSuite {
         name: "etcd-regressions",
         packages: &["conformance"],
-        only: &["failpoints::", "functions_of_e2e", "regressions", "suite::"],
+        only: &["failpoints::", "regressions", "suite::a_case"],
         seeds: Seeds::None,
         cases: 0,
         environment: &[],

@@ -86,8 +86,7 @@ const SUITES: &[Suite] = &[
         at_once: 1,
         threads: 1,
     },
-    // etcd's own suite, each function in its fastest variant. Its ports are fixed, so one test runs
-    // at a time.
+    // The quick functions of etcd's own suites. Each of the two tests runs several of them at once.
     Suite {
         name: "conformance",
         budget_s: 100,
@@ -661,7 +660,7 @@ mod tests {
             ("e2e", "membership::table::c"),
             ("robustness", "a_history"),
             ("robustness", "walks::d"),
-            ("conformance", "alarm"),
+            ("conformance", "common::e"),
         ] {
             let runs_it =
                 |suite: &&Suite| part_of(suite, package).is_some_and(|part| part.matches(test));

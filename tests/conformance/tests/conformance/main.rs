@@ -1,27 +1,21 @@
-//! Runs etcd's own test suites against Quorate.
+//! Runs etcd's own suites `common` and `e2e` against Quorate.
 //!
-//! A suite starts members as processes and uses them through etcdctl. It finds its programs in one
-//! directory, in which `quorate` has the name `etcd`. `etcd-last-release` is etcd 3.6, so that the
-//! clusters of mixed versions in the suites consist of members of both programs; `make more` builds
-//! it, and without it they consist of Quorate members only. Functions that compare two programs get
-//! etcd 3.7 as the last release.
+//! A suite starts members as processes, on fixed ports, and uses them through etcdctl, curl and the
+//! Go client. Each of its functions runs in a process and in namespaces of its own (`sandbox`), so
+//! several run at once (`suite`). Every case must pass, except those in `exceptions.yaml`, which must
+//! end as that file describes (`exceptions`).
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `QUORATE_ETCD_TESTS` | `all`, or a regular expression for the names of functions; by default the quick ones |
+//! | `QUORATE_ETCD_PROGRAM=etcd` | the members are etcd itself, which shows whether a failure is Quorate's |
 //!
 //! ```text
-//! target/tools/etcd-common-test ── -bin-dir ─▶ etcd                quorate
-//! target/tools/etcd-e2e-test                   etcd-last-release   etcd 3.6
-//!                                              etcdctl, etcdutl    etcd's own
-//!   -test.run  one function
+//! QUORATE_ETCD_TESTS=TestCurl cargo test -p conformance functions_of_e2e -- --nocapture
 //! ```
-//!
-//! Every function of `common`, and every function of `e2e` that tests members, auth, TLS or
-//! discovery, either runs here or is listed in `later.toml` with a reason; a test verifies this.
-//! `make test` runs a part of them, each in its quickest configuration. `QUORATE_COMMON=whole`,
-//! which `make more` sets, runs everything.
 
-mod auth;
 mod common;
 mod e2e;
-mod etcd_suites;
-mod later;
+mod exceptions;
+mod sandbox;
 mod suite;
-mod tls;

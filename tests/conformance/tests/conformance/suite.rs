@@ -1,272 +1,283 @@
-//! Runs the functions of etcd's suites and evaluates their output.
+//! Selects the functions of a suite, runs several of them at once, and reports the results.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
+use std::sync::Mutex;
+use std::thread;
+use std::time::Instant;
 
-use testkit::{quorate, report_skipped_test, tool};
+use conformance::{Case, publish};
+use testkit::report_skipped_test;
 
-use crate::etcd_suites::{Suite, lock_ports, module, publish};
+use crate::exceptions::{Exceptions, Verdict, is_in};
+use crate::sandbox::Sandbox;
 
-/// Time limit of a Go function, after which Go prints all goroutines and exits. The longest
-/// function, TestMemberAdd, takes two minutes, most of which it sleeps.
-const TIMEOUT: &str = "5m";
+/// Functions that run at once for each core. A function waits most of the time, for elections and
+/// for members to count as connected; with more of them, their time limits expire.
+const AT_ONCE_PER_CORE: usize = 3;
 
-/// Reasons for which a subtest may skip itself. Any other reason is a failure.
-const MAY_SKIP: [&str; 3] = [
-    "RangeStream is not supported by this cluster",
-    "Skipping test for single-member cluster",
-    "options not supported by RangeStream",
-];
+/// One of etcd's suites. Its lists only affect when a function runs: one that is in none of them runs
+/// in `make test` too. A name that ends with `*` stands for all functions that begin with it.
+pub(crate) struct Suite {
+    /// The directory in etcd's repository.
+    pub name: &'static str,
+    /// Functions that take too long for `make test`, the longest first, as they are started. If a
+    /// subtest follows the name (`TestA/b`), `make test` runs that subtest.
+    pub long: &'static [&'static str],
+    /// Functions that measure times or need all cores. They run one at a time after the others, and
+    /// not in `make test`.
+    pub alone: &'static [&'static str],
+}
 
-const MISSING: &str = "the suite is not built; run `make tools`";
-
-/// Tests that etcd runs against any kind of cluster.
-pub(crate) const COMMON: Suite = Suite {
-    name: "common",
-    program: "etcd-common-test",
-};
-
-/// Whether to run all functions in all configurations.
-pub(crate) fn whole() -> bool {
-    std::env::var("QUORATE_COMMON").is_ok_and(|value| value == "whole")
+/// The result of a function.
+struct Report {
+    verdicts: Vec<Verdict>,
+    /// What has not ended as expected, with the lines of the output that explain it.
+    problems: Vec<String>,
 }
 
 impl Suite {
-    /// Panics if a function of the suite for which `is_relevant` returns true is neither in `run` nor
-    /// in `later.toml`.
-    pub(crate) fn assert_complete(
-        &self,
-        test: &str,
-        run: &[&str],
-        later: &BTreeSet<String>,
-        is_relevant: impl Fn(&str) -> bool,
-    ) {
-        let Some(suite) = tool(self.program) else {
-            return report_skipped_test(test, MISSING);
+    /// Runs the functions that `QUORATE_ETCD_TESTS` selects. Panics if one does not end as expected.
+    pub(crate) fn run(&self) {
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let member = variable("QUORATE_ETCD_PROGRAM");
+        let test = format!("conformance::functions_of_{}", self.name);
+        let sandbox = match Sandbox::new(&format!("etcd-{}-test", self.name), member.as_deref()) {
+            Ok(sandbox) => sandbox,
+            Err(reason) => return report_skipped_test(&test, &reason),
         };
-        let run: BTreeSet<String> = run.iter().map(|&name| name.to_owned()).collect();
-        let both: Vec<_> = run.intersection(later).collect();
+        let exceptions = Exceptions::read(self.name, member.is_some());
+        let all = sandbox.functions(".");
+        self.assert_names_exist(&all, &exceptions);
+        let (together, alone) = match variable("QUORATE_ETCD_TESTS").as_deref() {
+            None => (self.slice(&all), Vec::new()),
+            Some("all") => self.order(all),
+            Some(pattern) => self.order(sandbox.functions(pattern)),
+        };
+
+        let start = Instant::now();
+        let run = |test: &str| self.run_one(test, &sandbox, &exceptions);
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let mut reports = in_parallel(&together, AT_ONCE_PER_CORE * cores, run);
+        reports.extend(alone.iter().map(|test| run(test)));
         assert!(
-            both.is_empty(),
-            "run, but also listed in later.toml: {both:?}"
+            !reports.is_empty(),
+            "QUORATE_ETCD_TESTS matches no function of the suite {}",
+            self.name
         );
 
-        let listed = Command::new(suite)
-            .args(["-test.list", "^Test"])
-            .output()
-            .expect("the suite starts");
-        let listed = String::from_utf8_lossy(&listed.stdout);
-        let available: BTreeSet<String> = listed
-            .lines()
-            .filter(|line| line.starts_with("Test") && is_relevant(line))
-            .map(str::to_owned)
-            .collect();
-        let covered: BTreeSet<String> = run.union(later).cloned().collect();
-        let missing: Vec<_> = available.difference(&covered).collect();
-        let unknown: Vec<_> = covered.difference(&available).collect();
-        assert!(
-            missing.is_empty(),
-            "neither run nor listed in later.toml: {missing:?}"
-        );
-        assert!(
-            unknown.is_empty(),
-            "listed, but not in the suite: {unknown:?}"
-        );
-    }
-
-    /// Runs one function, with `short` only that subtest of it. Panics with the output of the suite
-    /// if it fails.
-    pub(crate) fn run(&self, function: &str, short: &str) {
-        let Some(last_release) = tool("etcd-last-release") else {
-            return report_skipped_test(&format!("conformance::{function}"), MISSING);
-        };
-        if let Err(failure) = self.attempt(function, short, &last_release) {
-            panic!("{failure}");
-        }
-    }
-
-    /// Runs the first one of these functions in `make test`, and all in `make more`. All together
-    /// must end within the time limit of a test.
-    pub(crate) fn run_group(&self, functions: &[&str]) {
-        let count = if whole() { functions.len() } else { 1 };
-        for function in &functions[..count] {
-            self.run(function, "");
-        }
-    }
-
-    /// Like [`Suite::run`], with etcd itself as the last release, for functions that compare two
-    /// programs.
-    pub(crate) fn run_with_etcd(&self, function: &str) {
-        let Some(etcd) = tool("etcd") else {
-            return report_skipped_test(&format!("conformance::{function}"), MISSING);
-        };
-        if let Err(failure) = self.attempt(function, "", &etcd) {
-            panic!("{failure}");
-        }
-    }
-
-    /// Fails with the output of the suite.
-    fn attempt(&self, function: &str, short: &str, last_release: &Path) -> Result<(), String> {
-        let (Some(suite), Some(etcdctl), Some(etcdutl)) =
-            (tool(self.program), tool("etcdctl"), tool("etcdutl"))
-        else {
-            report_skipped_test(&format!("conformance::{function}"), MISSING);
-            return Ok(());
-        };
-        let _ports = lock_ports();
-        let folder = tempfile::tempdir().expect("a temporary directory can be created");
-        let node = fs::canonicalize(quorate()).expect("the program was found");
-        let last_release = fs::canonicalize(last_release).expect("the program was found");
-        for (name, program) in [
-            ("etcd", &node),
-            ("etcd-last-release", &last_release),
-            ("etcdctl", &etcdctl),
-            ("etcdutl", &etcdutl),
-        ] {
-            symlink(program, folder.path().join(name))
-                .expect("the temporary directory is writable");
-        }
-        // The suites look for keys and certificates in `../fixtures`. Without Go, the functions that
-        // need them report a missing file.
-        let current = folder.path().join("suite");
-        fs::create_dir(&current).expect("the temporary directory is writable");
-        if let Some(module) = module() {
-            symlink(module.join("fixtures"), folder.path().join("fixtures"))
-                .expect("the temporary directory is writable");
-        }
-        let whole = whole();
-        let output = Command::new(suite)
-            .current_dir(&current)
-            .args(["-test.v", "-test.timeout", TIMEOUT])
-            .args([
-                "-test.run",
-                &pattern(function, if whole { "" } else { short }),
-            ])
-            .arg("-bin-dir")
-            .arg(folder.path())
-            .output()
-            .expect("the suite starts");
-        let output_text =
-            String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        let results = Results::read(&output_text);
-        if whole {
-            publish(&format!(
-                "{}: {function}: {} cases passed, {} skipped",
-                self.name,
-                results.passed.len(),
-                results.skipped
-            ));
-        }
-        let passed = output.status.success()
-            && !results.passed.is_empty()
-            && results.skipped == results.skipped_with_reason;
-        if passed {
-            return Ok(());
-        }
-        let log = write_log(self.name, function, &output_text);
-        Err(format!(
-            "{function} ended with {}: {} cases passed, {} of {} skipped cases had a known reason\n\
-             {}\nfull output: {}",
-            output.status,
-            results.passed.len(),
-            results.skipped_with_reason,
-            results.skipped,
-            extract(&output_text),
-            log.display()
-        ))
-    }
-}
-
-/// Returns `^TestCompact$/^Physical$` for `TestCompact` and `Physical`.
-fn pattern(function: &str, short: &str) -> String {
-    let whole = |part: &str| format!("^{part}$");
-    let mut parts = vec![whole(function)];
-    parts.extend(short.split('/').filter(|part| !part.is_empty()).map(whole));
-    parts.join("/")
-}
-
-/// The results in the output of a suite. A case is a test without subtests.
-#[derive(Debug, Default)]
-struct Results {
-    passed: Vec<String>,
-    skipped: usize,
-    skipped_with_reason: usize,
-}
-
-impl Results {
-    fn read(output: &str) -> Results {
-        let named = |result: &str| -> Vec<String> {
-            output
-                .lines()
-                .filter_map(|line| line.trim_start().strip_prefix(result))
-                .map(|rest| {
-                    rest.rsplit_once(" (")
-                        .map_or(rest, |(name, _)| name)
-                        .to_owned()
-                })
-                .collect()
-        };
-        let all = named("--- PASS: ");
-        let skipped = named("--- SKIP: ");
-        let is_case = |name: &String| {
-            let below = format!("{name}/");
-            all.iter()
-                .chain(&skipped)
-                .all(|other| !other.starts_with(&below))
-        };
-        Results {
-            passed: all.iter().filter(|name| is_case(name)).cloned().collect(),
-            skipped: skipped.len(),
-            skipped_with_reason: output
-                .lines()
-                .filter(|line| MAY_SKIP.iter().any(|reason| line.ends_with(reason)))
-                .count(),
-        }
-    }
-}
-
-/// The lines that report failures. The logs of the members between them are long.
-fn extract(output: &str) -> String {
-    const LINES_MAX: usize = 100;
-    let is_failure = |line: &&str| {
-        let line = line.trim_start();
-        ["--- FAIL", "Error", "panic:", "match not found"]
+        let functions: Vec<Verdict> = reports.iter().map(Report::verdict).collect();
+        let cases: Vec<Verdict> = reports
             .iter()
-            .any(|word| line.starts_with(word))
-            || line.contains("_test.go:")
-            || line.contains("cluster.go:")
+            .flat_map(|one| one.verdicts.clone())
+            .collect();
+        publish(&format!(
+            "{name}: {} functions in {:.0} s: {}\n{name}: {} cases: {}",
+            functions.len(),
+            start.elapsed().as_secs_f64(),
+            count(&functions),
+            cases.len(),
+            count(&cases),
+            name = self.name,
+        ));
+        // The etcd of the tools never has failpoints.
+        if cases.contains(&Verdict::NeedsFailpoints) && member.is_none() {
+            let reason = "some cases need a build with failpoints; run `make more SUITES=etcd-e2e`";
+            report_skipped_test(&test, reason);
+        }
+        let problems: Vec<String> = reports.into_iter().flat_map(|one| one.problems).collect();
+        assert!(problems.is_empty(), "{}", problems.join("\n"));
+    }
+
+    fn assert_names_exist(&self, all: &[String], exceptions: &Exceptions) {
+        let scheduled = self.long.iter().chain(self.alone).copied();
+        let unknown: Vec<&str> = scheduled
+            .chain(exceptions.tests())
+            .filter(|entry| !all.iter().any(|function| names(entry, function)))
+            .collect();
+        assert!(unknown.is_empty(), "not in the suite: {unknown:?}");
+    }
+
+    /// The functions and subtests of `make test`.
+    fn slice(&self, all: &[String]) -> Vec<String> {
+        let subtests = self.long.iter().filter(|entry| entry.contains('/'));
+        let quick = all.iter().filter(|function| {
+            position(self.long, function).is_none() && position(self.alone, function).is_none()
+        });
+        let subtests = subtests.map(|&test| test.to_owned());
+        subtests.chain(quick.cloned()).collect()
+    }
+
+    /// The functions that run together, the longest first, and those that run alone.
+    fn order(&self, mut functions: Vec<String>) -> (Vec<String>, Vec<String>) {
+        functions.sort_by_key(|function| position(self.long, function).unwrap_or(usize::MAX));
+        let functions = functions.into_iter();
+        functions.partition(|function| position(self.alone, function).is_none())
+    }
+
+    /// Runs a function or a subtest and prints one line. Its log is kept only if it has failed.
+    fn run_one(&self, test: &str, sandbox: &Sandbox, exceptions: &Exceptions) -> Report {
+        if exceptions.excludes(test) {
+            publish(&format!("{}: {test}: listed, not run", self.name));
+            return Report {
+                verdicts: vec![Verdict::Listed],
+                problems: Vec::new(),
+            };
+        }
+        let name = format!("{}-{}.log", self.name, function_of(test));
+        let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let start = Instant::now();
+        let status = sandbox.run(test, &log);
+        let output = fs::read(&log).expect("the log was written");
+        let output = String::from_utf8_lossy(&output);
+        let mut report = Report::new(test, &output, exceptions);
+        if report.problems.is_empty() {
+            fs::remove_file(&log).expect("the target directory is writable");
+        } else {
+            let end = format!("{test} ended with {status}; its output: {}", log.display());
+            report.problems.push(end);
+        }
+        publish(&format!(
+            "{}: {test}: {} ({:.0} s)",
+            self.name,
+            count(&report.verdicts),
+            start.elapsed().as_secs_f64()
+        ));
+        report
+    }
+}
+
+impl Report {
+    /// Judges the output of a function. Its exit status is not used: that is also 1 if the function
+    /// has passed, but has stopped a member without waiting for the end of its output.
+    fn new(test: &str, output: &str, exceptions: &Exceptions) -> Report {
+        let mut report = Report {
+            verdicts: Vec::new(),
+            problems: Vec::new(),
+        };
+        let cases = Case::all(output);
+        for case in &cases {
+            match exceptions.judge(case) {
+                Ok(verdict) => report.verdicts.push(verdict),
+                Err(problem) => report.fail(format!("{problem}\n{}", extract(&case.output))),
+            }
+        }
+        if !output.lines().any(|line| line == "PASS" || line == "FAIL") {
+            report.fail(format!("{test} has crashed or hung\n{}", extract(output)));
+            return report;
+        }
+        // Go reports no error if a pattern matches no subtest.
+        let listed = exceptions.tests().filter(|listed| is_in(listed, test));
+        for expected in listed.chain([test]).collect::<BTreeSet<_>>() {
+            if !cases.iter().any(|case| is_in(&case.name, expected)) {
+                report.fail(format!("{expected} has not run; correct its name"));
+            }
+        }
+        report
+    }
+
+    fn fail(&mut self, problem: String) {
+        self.verdicts.push(Verdict::Failed);
+        self.problems.push(problem);
+    }
+
+    fn verdict(&self) -> Verdict {
+        *self.verdicts.iter().max().expect("no case is a failure")
+    }
+}
+
+/// Calls `run` for each test, in their order, on `threads` threads.
+fn in_parallel(
+    tests: &[String],
+    threads: usize,
+    run: impl Fn(&str) -> Report + Sync,
+) -> Vec<Report> {
+    let queue = Mutex::new(tests.iter());
+    let next = || queue.lock().expect("no thread panics with the lock").next();
+    let work = || {
+        std::iter::from_fn(next)
+            .map(|test| run(test))
+            .collect::<Vec<_>>()
     };
-    output
-        .lines()
-        .filter(is_failure)
-        .take(LINES_MAX)
-        .collect::<Vec<_>>()
-        .join("\n")
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+        let threads = threads.into_iter();
+        threads
+            .flat_map(|thread| thread.join().expect("the functions can be started"))
+            .collect()
+    })
 }
 
-fn write_log(suite: &str, function: &str, output: &str) -> PathBuf {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{suite}-{function}.log"));
-    fs::write(&file, output).expect("the target directory is writable");
-    file
+fn position(list: &[&str], function: &str) -> Option<usize> {
+    list.iter().position(|entry| names(entry, function))
+}
+
+/// Whether an entry of a list names this function or one of its subtests.
+fn names(entry: &str, function: &str) -> bool {
+    match entry.strip_suffix('*') {
+        Some(prefix) => function.starts_with(prefix),
+        None => function_of(entry) == function,
+    }
+}
+
+fn function_of(test: &str) -> &str {
+    test.split_once('/').map_or(test, |(function, _)| function)
+}
+
+/// For example `5 passed, 1 listed`.
+fn count(verdicts: &[Verdict]) -> String {
+    let counts = [
+        (Verdict::Passed, "passed"),
+        (Verdict::NotApplicable, "not applicable"),
+        (Verdict::Listed, "listed"),
+        (Verdict::NeedsFailpoints, "not run without failpoints"),
+        (Verdict::Failed, "FAILED"),
+    ]
+    .into_iter()
+    .filter_map(|(kind, words)| {
+        let count = verdicts.iter().filter(|verdict| **verdict == kind).count();
+        (count > 0).then(|| format!("{count} {words}"))
+    });
+    counts.collect::<Vec<_>>().join(", ")
+}
+
+/// The last messages of a test. The logs of the framework and the stacks between them are long.
+fn extract(output: &str) -> String {
+    const LINES_MAX: usize = 8;
+    const LINE_CHARACTERS_MAX: usize = 400;
+    let is_message = |line: &&str| {
+        ["_test.go:", "Error:", "Messages:", "panic:"]
+            .iter()
+            .any(|word| line.contains(word))
+            && !line.contains(" +0x")
+    };
+    let lines: Vec<&str> = output.lines().filter(is_message).collect();
+    let shorten = |line: &&str| {
+        let line: String = line.trim().chars().take(LINE_CHARACTERS_MAX).collect();
+        format!("    {line}")
+    };
+    let last = lines[lines.len().saturating_sub(LINES_MAX)..].iter();
+    last.map(shorten).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn patterns_have_the_form_of_go() {
-    assert_eq!(pattern("TestAlarm", ""), "^TestAlarm$");
-    assert_eq!(pattern("TestA", "b/c d"), "^TestA$/^b$/^c d$");
-}
-
-#[test]
-fn counts_only_cases_without_subtests() {
-    let output = "=== RUN   TestA\n    a_test.go:1: Skipping test for single-member cluster\n\
-                --- PASS: TestA (1.00s)\n    --- SKIP: TestA/one (0.00s)\n    --- PASS: TestA/two (1.00s)\n";
-    let results = Results::read(output);
-    assert_eq!(results.passed, ["TestA/two"]);
-    assert_eq!((results.skipped, results.skipped_with_reason), (1, 1));
-    // A function whose cases were all skipped has no passed case.
-    let output = "--- PASS: TestA (1.00s)\n    --- SKIP: TestA/one (0.00s)\n";
-    assert!(Results::read(output).passed.is_empty());
+fn a_function_fails_if_it_crashes_or_an_expected_subtest_does_not_run() {
+    let list = "entries: [{tests: [TestB/gone], outcome: fail, output: x, reason: y}]";
+    let exceptions: Exceptions = serde_yaml::from_str(list).expect("the list is valid");
+    let verdict = |test, output| Report::new(test, output, &exceptions).verdict();
+    let passed = "--- PASS: TestA (1.00s)\nPASS\n";
+    assert_eq!(verdict("TestA", passed), Verdict::Passed);
+    for (test, output) in [
+        (
+            "TestA",
+            "=== RUN   TestA\npanic: test timed out after 6m0s\n",
+        ),
+        ("TestA", "--- PASS: TestA (1.00s)\npanic: in a goroutine\n"),
+        ("TestA", "testing: warning: no tests to run\nPASS\n"),
+        ("TestA/renamed", passed),
+        ("TestB", "--- PASS: TestB (1.00s)\nPASS\n"),
+    ] {
+        assert_eq!(verdict(test, output), Verdict::Failed, "{test}: {output}");
+    }
 }

@@ -18,52 +18,18 @@
 //! off until it is 150 revisions behind, but a peer replaces the silent connection after five
 //! seconds. At less than 90 revisions per second the suite reports "failed triggering failpoint".
 
-#[path = "../conformance/etcd_suites.rs"]
-mod etcd_suites;
 mod failpoints;
 mod suite;
-
-use etcd_suites::E2E;
-use suite::ROBUSTNESS;
 
 /// Each kind of load on one and on three members, with a random failpoint. `make more` repeats this
 /// test.
 #[test]
 fn exploratory() {
-    suite::run(&ROBUSTNESS, "TestRobustnessExploratory");
+    suite::run("TestRobustnessExploratory");
 }
 
 /// The situations in which etcd once lost or reordered data.
 #[test]
 fn regressions() {
-    suite::run(&ROBUSTNESS, "TestRobustnessRegression");
-}
-
-/// The functions of etcd's suite `e2e` that use failpoints. Those that expect what Quorate does
-/// differently on purpose are left out:
-///
-/// | function | expects that |
-/// |---|---|
-/// | `TestFailoverOnDefrag` | a defragmentation blocks requests |
-/// | `TestReproduce19406` | a compaction pauses after records that it keeps |
-/// | [`suite::BLOCKED_READS`] | a slow write blocks reads |
-#[test]
-fn functions_of_e2e() {
-    let functions = [
-        "TestCompactHashCheckDetectCorruptionInterrupt",
-        "TestCtlV3ConsistentMemberList",
-        "TestDefragNoSpace",
-        "TestHTTPHealthHandler",
-        "TestHTTPLivezReadyzHandler",
-        "TestIssue20271",
-        "TestLeaseRevokeDuringRenew",
-        "TestLeaseRevoke_ClientSwitchToOtherMember",
-        "TestLeaseRevoke_IgnoreOldLeader",
-        "TestRecoverSnapshotBackend",
-        "TestReproduce17780",
-        "TestResumeCompactionOnTombstone",
-        "TestSnapDBDirSyncErrorRecovery",
-        "TestSnapDBReceiveCrashWindow",
-    ];
-    suite::run(&E2E, &functions.join("|"));
+    suite::run("TestRobustnessRegression");
 }

@@ -1,31 +1,19 @@
 //! Runs a function of the suite, and reports which failpoint fired in each of its cases.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
+use conformance::{Case, Outcome, module, publish};
 use testkit::{quorate, tool};
-
-use crate::etcd_suites::{Suite, lock_ports, module, publish};
 
 /// Time limit of a function, after which Go prints all goroutines and exits. A case takes from 10 s
 /// to six minutes, and a function has at most ten.
 const TIMEOUT: &str = "1h";
 
-pub(crate) const ROBUSTNESS: Suite = Suite {
-    name: "robustness",
-    program: "etcd-robustness-test",
-};
-
-/// A case of `TestHTTPHealthHandler` that is left out, because it expects that a slow write blocks
-/// reads.
-pub(crate) const BLOCKED_READS: &str =
-    "^TestHTTPHealthHandler$/^slow_buffer_write_back_with_auth_enabled$";
-
-/// Runs functions, separated by `|`. Panics if one of their cases fails or is skipped.
-pub(crate) fn run(suite: &Suite, functions: &str) {
+/// Runs a function. Panics if one of its cases fails or is skipped.
+pub(crate) fn run(function: &str) {
     let program = |name: &str| {
         tool(name).unwrap_or_else(|| {
             panic!("{name} is missing; run `cargo xtask more etcd-regressions`, which builds it")
@@ -42,18 +30,16 @@ pub(crate) fn run(suite: &Suite, functions: &str) {
         let file = fs::canonicalize(file).expect("the program was found");
         symlink(file, folder.path().join(name)).expect("the temporary directory is writable");
     }
-    let results = Path::new(env!("CARGO_TARGET_TMPDIR")).join(suite.name);
+    let results = Path::new(env!("CARGO_TARGET_TMPDIR")).join("robustness");
     fs::create_dir_all(&results).expect("the target directory is writable");
-    let first = functions.split('|').next().unwrap_or_default();
-    let log = results.join(format!("{first}.log"));
+    let log = results.join(format!("{function}.log"));
     let output = File::create(&log).expect("the target directory is writable");
     let module = module().expect("go, which has built the suite, returns the folder of its module");
-    let status = Command::new(program(suite.program))
+    let status = Command::new(program("etcd-robustness-test"))
         // The suite finds its certificates at ../fixtures.
-        .current_dir(module.join(suite.name))
+        .current_dir(module.join("robustness"))
         .args(["-test.v", "-test.timeout", TIMEOUT])
-        .args(["-test.run", &format!("^({functions})$")])
-        .args(["-test.skip", BLOCKED_READS])
+        .args(["-test.run", &format!("^{function}$")])
         .arg("-bin-dir")
         .arg(folder.path())
         // For each failed case, its history and the data directories.
@@ -68,80 +54,36 @@ pub(crate) fn run(suite: &Suite, functions: &str) {
         .expect("the suite starts");
     let output = fs::read(&log).expect("the log was written");
     let cases = Case::all(&String::from_utf8_lossy(&output));
-    let report: Vec<String> = cases.iter().map(Case::to_string).collect();
+    let report: Vec<String> = cases.iter().map(describe).collect();
     let report = report.join("\n");
     publish(&report);
-    let passed = |case: &Case| case.result == "PASS";
+    let passed = |case: &Case| case.outcome == Outcome::Pass;
     assert!(
         status.success() && !cases.is_empty() && cases.iter().all(passed),
-        "{functions} ended with {status}:\n{report}\nfull output: {}",
+        "{function} ended with {status}:\n{report}\nfull output: {}",
         log.display()
     );
 }
 
-/// A test without subtests.
-#[derive(Debug, PartialEq)]
-struct Case {
-    name: String,
-    /// `PASS`, `FAIL` or `SKIP`.
-    result: String,
-    duration: String,
-    /// What the suite did to the cluster; `None` if that failed, or if the suite does not report it.
-    failpoint: Option<String>,
+/// Locks the ports of the suite, which are fixed and begin at 20000. So only one function runs at
+/// a time, even if two test processes run on one machine. Closing the file releases the lock.
+fn lock_ports() -> File {
+    let file = std::env::temp_dir().join("quorate-common-ports.lock");
+    let file = File::create(&file)
+        .unwrap_or_else(|error| panic!("cannot create {}: {error}", file.display()));
+    file.lock().expect("the temporary directory supports locks");
+    file
 }
 
-impl std::fmt::Display for Case {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Case {
-            name,
-            result,
-            duration,
-            failpoint,
-        } = self;
-        write!(f, "{result} {name}, {duration}")?;
-        match failpoint {
-            Some(failpoint) => write!(f, ", fired {failpoint}"),
-            None => Ok(()),
-        }
+/// The result of a case, and what the suite did to the cluster, if it reports that.
+fn describe(case: &Case) -> String {
+    let result = format!("{:?} {}, {}", case.outcome, case.name, case.duration);
+    let fired = case.output.split_once("Finished triggering failpoint");
+    // zap's fields: {"failpoint": "beforeCommit=panic"}
+    match fired.and_then(|(_, fields)| fields.split('"').nth(3)) {
+        Some(failpoint) => format!("{result}, fired {failpoint}"),
+        None => result,
     }
-}
-
-impl Case {
-    fn all(output: &str) -> Vec<Case> {
-        let mut cases: Vec<Case> = Vec::new();
-        let mut running = "";
-        // By test. A repeated test replaces its entry before its result is printed.
-        let mut fired = BTreeMap::new();
-        let mut parent = String::new();
-        for line in output.lines() {
-            if let Some(name) = line.strip_prefix("=== RUN   ") {
-                running = name;
-            } else if let Some((_, fields)) = line.split_once("Finished triggering failpoint") {
-                // zap's fields: {"failpoint": "beforeCommit=panic"}
-                fired.insert(running, fields.split('"').nth(3).unwrap_or_default());
-            } else if let Some((result, name, duration)) = result(line) {
-                // Go prints a test directly before its subtests.
-                if name.starts_with(&parent) && !parent.is_empty() {
-                    cases.pop();
-                }
-                parent = format!("{name}/");
-                cases.push(Case {
-                    name: name.to_owned(),
-                    result: result.to_owned(),
-                    duration: duration.to_owned(),
-                    failpoint: fired.remove(name).map(str::to_owned),
-                });
-            }
-        }
-        cases
-    }
-}
-
-/// Parses `--- PASS: TestA/b (1.00s)`.
-fn result(line: &str) -> Option<(&str, &str, &str)> {
-    let (result, rest) = line.trim_start().strip_prefix("--- ")?.split_once(": ")?;
-    let (name, duration) = rest.rsplit_once(" (")?;
-    Some((result, name, duration.trim_end_matches(')')))
 }
 
 #[test]
@@ -150,12 +92,7 @@ fn a_case_has_its_result_and_the_failpoint_that_fired() {
                   logger.go:146: INFO\tFinished triggering failpoint\t{\"failpoint\": \"c=panic\"}\n\
                   === RUN   TestA/d\n--- FAIL: TestA (3.00s)\n    --- PASS: TestA/b (2.00s)\n        \
                   --- PASS: TestA/b/c=panic (2.00s)\n    --- SKIP: TestA/d (1.00s)\n";
-    let cases: Vec<String> = Case::all(output).iter().map(Case::to_string).collect();
-    assert_eq!(
-        cases,
-        [
-            "PASS TestA/b/c=panic, 2.00s, fired c=panic",
-            "SKIP TestA/d, 1.00s"
-        ]
-    );
+    let cases: Vec<String> = Case::all(output).iter().map(describe).collect();
+    assert!(cases.contains(&"Pass TestA/b/c=panic, 2.00s, fired c=panic".to_owned()));
+    assert!(cases.contains(&"Skip TestA/d, 1.00s".to_owned()));
 }

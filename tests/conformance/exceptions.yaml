@@ -1,0 +1,80 @@
+# The cases of etcd's suites that do not pass with Quorate. Every other case must pass.
+#
+# entries          cases that run, and must end as described. A run fails if one of them passes.
+#   tests            functions or subtests, each with all its subtests; as narrow as possible
+#   outcome          fail or skip
+#   output           a text that each of these cases prints, so that another failure is not hidden
+#   also_with_etcd   etcd has the same outcome
+# not_run          functions that cannot pass and do not fail reliably either, with the reason
+# not_applicable   messages with which a suite skips a combination of its own parameters, as with etcd
+
+e2e:
+  entries:
+    - tests: [TestNoMetricsMissing]
+      outcome: fail
+      output: >-
+        Some metrics are missing: [go_gc_duration_seconds go_gc_gogc_percent go_gc_gomemlimit_bytes go_goroutines
+        go_info go_memstats_alloc_bytes go_memstats_alloc_bytes_total go_memstats_buck_hash_sys_bytes
+        go_memstats_frees_total go_memstats_gc_sys_bytes go_memstats_heap_alloc_bytes go_memstats_heap_idle_bytes
+        go_memstats_heap_inuse_bytes go_memstats_heap_objects go_memstats_heap_released_bytes
+        go_memstats_heap_sys_bytes go_memstats_last_gc_time_seconds go_memstats_mallocs_total
+        go_memstats_mcache_inuse_bytes go_memstats_mcache_sys_bytes go_memstats_mspan_inuse_bytes
+        go_memstats_mspan_sys_bytes go_memstats_next_gc_bytes go_memstats_other_sys_bytes
+        go_memstats_stack_inuse_bytes go_memstats_stack_sys_bytes go_memstats_sys_bytes go_sched_gomaxprocs_threads
+        go_threads]
+      reason: These metrics describe Go's runtime and its garbage collector. All others of the test are present.
+
+    - tests:
+        - TestFailoverOnDefrag/defrag_blocks_one-third_of_requests_with_stopGRPCServiceOnDefrag_set_to_false
+        - TestFailoverOnDefrag/defrag_blocks_one-third_of_requests_with_stopGRPCServiceOnDefrag_set_to_true_and_client_health_check_disabled
+        - TestFailoverOnDefrag/defrag_blocks_one-third_of_requests_with_StopGRPCServiceOnDefrag_feature_gate_set_to_false
+        - TestFailoverOnDefrag/defrag_blocks_one-third_of_requests_with_StopGRPCServiceOnDefrag_feature_gate_set_to_true_and_client_health_check_disabled
+      outcome: fail
+      output: is not greater than or equal to "0.25"
+      reason: >-
+        They require that a quarter of the reads fail while one member is defragmented. Quorate serves reads during a
+        defragmentation. The cases that require that reads succeed pass.
+
+    - tests: [TestHTTPHealthHandler/slow_buffer_write_back_with_auth_enabled]
+      outcome: fail
+      output: "actual  : 200"
+      reason: >-
+        It requires that a serializable read hangs behind a write that holds the lock of etcd's read buffer. Quorate
+        serves the read from the state before that write.
+
+    - tests: [TestReproduce19406]
+      outcome: fail
+      output: expect total compact sleep interval larger than
+      reason: >-
+        It requires one pause of a compaction for each of 21 records that remain, because etcd scans all records.
+        Quorate finds the records to delete in its index, and there are none, so it needs fewer steps.
+
+common:
+  not_applicable:
+    - RangeStream is not supported by this cluster
+    - Skipping test for single-member cluster
+    - options not supported by RangeStream
+
+  not_run:
+    TestAuthority: >-
+      It tests the header `:authority` of etcd's client, which it reads from the debug log of Go's HTTP/2 library in
+      the member. Without that log, its goroutine outlives the subtest, which can crash the suite.
+
+  entries:
+    - tests:
+        - TestDowngradeWithNoAuth
+        - TestDowngradeWithInvalidAuth
+        - TestDowngradeWithRootAuth
+        - TestDowngradeWithUserAuth
+        - TestMoveLeaderWithNoAuth
+        - TestMoveLeaderWithInvalidAuth
+        - TestMoveLeaderWithRootAuth
+        - TestMoveLeaderWithUserAuth
+        - TestSnapshotWithNoAuth
+        - TestSnapshotWithInvalidAuth
+        - TestSnapshotWithRootAuth
+        - TestSnapshotWithUserAuth
+      outcome: skip
+      output: "maintenance_auth_test.go:"
+      also_with_etcd: true
+      reason: The suite has not implemented them; each consists of a call of Skip.
