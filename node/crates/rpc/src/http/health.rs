@@ -116,7 +116,9 @@ async fn health_failure(
             });
         }
     }
-    if !serializable {
+    let result = if serializable {
+        read(context, true).await
+    } else {
         if context.member.progress.leader() == 0 {
             return Some("RAFT NO LEADER".to_owned());
         }
@@ -124,11 +126,9 @@ async fn health_failure(
         if let Some(failure) = context.member.apply_failure() {
             return Some(format!("APPLY ERROR:{failure}"));
         }
-        if let Err(error) = linearizable_read(context).await {
-            return Some(format!("RANGE ERROR:{error}"));
-        }
-    }
-    None
+        linearizable_read(context).await
+    };
+    result.err().map(|error| format!("RANGE ERROR:{error}"))
 }
 
 /// A member is healthy only once it serves clients and the cluster version is decided, so that
