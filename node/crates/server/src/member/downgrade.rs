@@ -19,9 +19,8 @@ impl Member {
         target: &str,
     ) -> Result<String, api::Error> {
         let target = target_version(target)?;
-        let version = self.version_or_error()?;
         self.may_downgrade_to(raft_client, &target).await?;
-        Ok(version)
+        self.version_or_error()
     }
 
     /// Starts a downgrade to this version. Returns the cluster version.
@@ -41,7 +40,7 @@ impl Member {
     /// also if there is no downgrade.
     pub async fn downgrade_cancel(&self, raft_client: &RaftClient) -> Result<String, api::Error> {
         let cancelled = async {
-            raft_client.linearizable_read().await?;
+            self.wait_decisions(raft_client).await?;
             if !self.state.get().cluster.get().downgrade().enabled {
                 return Err(api::Error::NoInflightDowngrade);
             }
@@ -59,8 +58,7 @@ impl Member {
         raft_client: &RaftClient,
         target: &Version,
     ) -> Result<(), api::Error> {
-        // Waits until this member has applied earlier decisions.
-        raft_client.linearizable_read().await?;
+        self.wait_decisions(raft_client).await?;
         let cluster = self.state.get().cluster.get();
         let version = cluster
             .version()
@@ -70,6 +68,16 @@ impl Member {
         }
         if cluster.downgrade().enabled {
             return Err(api::Error::DowngradeInProcess);
+        }
+        Ok(())
+    }
+
+    /// Waits until this member has applied earlier decisions. A new cluster can serve clients a moment
+    /// before it has a version.
+    async fn wait_decisions(&self, raft_client: &RaftClient) -> Result<(), api::Error> {
+        raft_client.linearizable_read().await?;
+        if self.state.get().cluster.get().version().is_none() {
+            self.wait_version_decided().await?;
         }
         Ok(())
     }
