@@ -35,13 +35,6 @@ e2e:
         They require that a quarter of the reads fail while one member is defragmented. Quorate serves reads during a
         defragmentation. The cases that require that reads succeed pass.
 
-    - tests: [TestHTTPHealthHandler/slow_buffer_write_back_with_auth_enabled]
-      outcome: fail
-      output: "actual  : 200"
-      reason: >-
-        It requires that a serializable read hangs behind a write that holds the lock of etcd's read buffer. Quorate
-        serves the read from the state before that write.
-
     - tests: [TestReproduce19406]
       outcome: fail
       output: expect total compact sleep interval larger than

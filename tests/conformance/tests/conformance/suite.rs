@@ -244,10 +244,12 @@ fn count(verdicts: &[Verdict]) -> String {
 
 /// The last messages of a test. The logs of the framework and the stacks between them are long.
 fn extract(output: &str) -> String {
+    /// The indentation of the further lines of an error of testify.
+    const CONTINUED: &str = "\t            \t";
     const LINES_MAX: usize = 8;
     const LINE_CHARACTERS_MAX: usize = 400;
     let is_message = |line: &&str| {
-        ["_test.go:", "Error:", "Messages:", "panic:"]
+        ["_test.go:", "Error:", "Messages:", "panic:", CONTINUED]
             .iter()
             .any(|word| line.contains(word))
             && !line.contains(" +0x")
