@@ -45,7 +45,7 @@ const WATCHERS_SHARE: usize = 4;
 const LOCKS_SHARE: usize = 8;
 
 /// The memory of a waiting call of `Lock`, `Campaign` or `Observe`, with its HTTP/2 stream.
-const LOCK_CALL_BYTES: usize = 12 * 1024;
+const LOCK_CALL_BYTES: usize = 16 * 1024;
 
 /// Such a call holds its name this often: in its request, its key, and both ends of its range.
 const LOCK_NAME_COPIES: usize = 4;
