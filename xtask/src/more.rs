@@ -171,6 +171,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
+    // Other sequences of calls of locks and elections next to etcd, and ten thousand waiters.
+    LongSuite {
+        name: "locks",
+        packages: &["e2e"],
+        only: &["locks::"],
+        seeds: Seeds::Usual { most: 1 },
+        cases: 0,
+        environment: &[("QUORATE_LOCK_WAITERS", "10000")],
+        at_once: 2,
+        rounds: 5,
+        test_max_s: 200,
+        only_without_budget: false,
+        failpoints: false,
+    },
     // The planner's model with two faults and two user requests, until the time limit.
     LongSuite {
         name: "planner",

@@ -20,6 +20,7 @@ mod hostile_peers;
 mod leases;
 mod listeners;
 mod load;
+mod locks;
 mod logs;
 mod membership;
 mod metrics;

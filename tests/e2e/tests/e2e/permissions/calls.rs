@@ -1,6 +1,7 @@
 //! One request for every method, and a client that reduces a response to its verdict.
 
 use api::etcdserverpb as pb;
+use api::v3electionpb::LeaderKey;
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
@@ -58,13 +59,14 @@ pub(super) struct Targets {
 pub(super) fn methods(targets: &Targets) -> Vec<Method> {
     let mut all = Vec::new();
     macro_rules! add {
-        ($service:literal: $($name:expr => $message:ident { $($field:ident: $value:expr),* };)*) => {$(
+        ($service:literal: $($rows:tt)*) => { add! { etcdserverpb.$service: $($rows)* } };
+        ($package:ident.$service:literal: $($name:expr => $message:ident { $($field:ident: $value:expr),* };)*) => {$(
             #[allow(clippy::needless_update)]
-            let message = pb::$message { $($field: $value,)* ..Default::default() };
+            let message = api::$package::$message { $($field: $value,)* ..Default::default() };
             let method = $name.split(',').next().expect("a name");
             all.push(Method {
                 name: $name,
-                path: format!("/etcdserverpb.{}/{method}", $service),
+                path: format!("/{}.{}/{method}", stringify!($package), $service),
                 message: framed(&message),
             });
         )*};
@@ -137,6 +139,25 @@ pub(super) fn methods(targets: &Targets) -> Vec<Method> {
         "Snapshot" => SnapshotRequest {};
         "MoveLeader" => MoveLeaderRequest { target_id: 1 };
         "Downgrade" => DowngradeRequest { version: "3.6".to_owned() };
+    }
+    // The lease does not exist, so no call waits. `Observe` does not report a refusal.
+    add! { v3lockpb."Lock":
+        "Lock" => LockRequest { name: SECRET.into(), lease: LEASE + 1 };
+        "Unlock" => UnlockRequest { key: "written".into() };
+    }
+    let leader = || {
+        Some(LeaderKey {
+            name: SECRET.into(),
+            key: "written".into(),
+            rev: 1,
+            lease: LEASE + 1,
+        })
+    };
+    add! { v3electionpb."Election":
+        "Campaign" => CampaignRequest { name: SECRET.into(), lease: LEASE + 1 };
+        "Proclaim" => ProclaimRequest { leader: leader() };
+        "Leader" => LeaderRequest { name: SECRET.into() };
+        "Resign" => ResignRequest { leader: leader() };
     }
     // Where a change names a user that does not exist, its error would look like a refusal.
     add! { "Auth":
