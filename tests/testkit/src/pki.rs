@@ -105,6 +105,8 @@ impl Authority {
         let mut params = CertificateParams::new(hosts).expect("valid hosts");
         params.distinguished_name = subject(request.common_name);
         params.serial_number = Some(SerialNumber::from(request.serial));
+        // Python 3.13 rejects a certificate without it.
+        params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
