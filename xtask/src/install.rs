@@ -1,75 +1,132 @@
-//! Installs programs from Debian's and Python's packages into the user's cache, without root.
+//! Installs packages of Debian, Python and Java into the user's cache, without root.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::{Result, paths, steps};
 
-/// Downloads and unpacks the package `$0` in the current directory. The package lists of the system
-/// may be missing or old, and only root may update them, so apt gets its own.
-const UNPACK: &str = r#"
-mkdir -p lists/partial
-set -- -qq -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD/lists" -o APT::Sandbox::User="$(id -un)"
+/// Defines `apt` for the next two scripts. The package lists of the system may be missing or old, and
+/// only root may update them, so apt gets its own.
+const APT: &str = r#"
+mkdir -p lists/partial cache/archives/partial
+apt() {
+    apt-get -qq -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD/cache" \
+        -o APT::Sandbox::User="$(id -un)" -o Debug::NoLocking=true "$@"
+}
 # A source that cannot be reached need not be the one with the package.
-apt-get "$@" update || true
-apt-get "$@" download "$0"
-dpkg-deb --extract "$0"_*.deb package
-"package/usr/bin/$0" --version > /dev/null
+apt update || true
 "#;
 
-/// The copy of the requirements marks a complete installation.
+/// Makes `result` the program of the package `$1`.
+const UNPACK_PROGRAM: &str = r#"
+apt download "$1"
+dpkg-deb --extract "$1"_*.deb package
+"package/usr/bin/$1" --version > /dev/null
+mv "package/usr/bin/$1" result
+"#;
+
+/// Makes `result` a directory with the packages `$@`, and their dependencies that the machine lacks.
+const UNPACK_ROOT: &str = r#"
+apt install --download-only --reinstall --no-install-recommends "$@"
+for file in cache/archives/*.deb; do dpkg-deb --extract "$file" result; done
+"#;
+
 const PIP_INSTALL: &str = r#"
 python3 -m venv --clear "$1"
-"$1/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$2"
-cp "$2" "$1/"
+"$1/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$2/requirements.txt"
+"#;
+
+const MAVEN_COPY: &str = r#"
+rm -rf "$1/jars"
+mvn --batch-mode --quiet --file "$2/pom.xml" dependency:copy-dependencies -DoutputDirectory="$1/jars"
 "#;
 
 /// Returns the program on `PATH`, or else the one from Debian's package of the same name. The package
 /// is only unpacked, which starts no service as an installation would.
 pub(crate) fn debian(name: &str) -> Result<PathBuf> {
-    let links = paths::tools_dir();
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let others = std::env::split_paths(&path).filter(|dir| *dir != links);
-    match others.map(|dir| dir.join(name)).find(|file| file.is_file()) {
-        Some(installed) => Ok(installed),
-        None => unpacked(name).map_err(|error| {
-            format!("{error}; without apt-get, install {name} so that it is on PATH")
-        }),
-    }
+    on_path(name).map_or_else(|| unpacked(name, UNPACK_PROGRAM, &[name], name), Ok)
+}
+
+/// Returns a directory into which Debian's `packages` are unpacked, for a `program` that needs more
+/// than its own file.
+pub(crate) fn debian_root(name: &str, packages: &[&str], program: &str) -> Result<PathBuf> {
+    unpacked(name, UNPACK_ROOT, packages, program)
 }
 
 /// Returns a virtual environment with the versions that `tests/tools/NAME/requirements.txt` pins.
 pub(crate) fn python(name: &str) -> Result<PathBuf> {
-    let requirements = paths::workspace().join(format!("tests/tools/{name}/requirements.txt"));
+    pinned(name, &["requirements.txt"], PIP_INSTALL, |_| Ok(())).map_err(|error| {
+        format!("{error}; install Python 3.11 or newer: apt-get install python3-venv")
+    })
+}
+
+/// Returns a directory whose `jars` has the dependencies of `tests/tools/NAME/pom.xml`.
+pub(crate) fn maven(name: &str) -> Result<PathBuf> {
+    pinned(name, &["pom.xml"], MAVEN_COPY, |_| Ok(())).map_err(|error| {
+        format!("{error}; install Maven and a JDK: apt-get install maven default-jdk-headless")
+    })
+}
+
+/// Returns the directory of the cache that `script` has filled, and runs it again if one of the
+/// `sources` in `tests/tools/NAME` has changed. The script receives both directories as `$1` and `$2`.
+pub(crate) fn pinned(
+    name: &str,
+    sources: &[&str],
+    script: &str,
+    prepare: impl FnOnce(&mut Command) -> Result<()>,
+) -> Result<PathBuf> {
+    let folder = paths::workspace().join("tests/tools").join(name);
     let home = paths::cache()?.join("tools").join(name);
-    if fs::read(home.join("requirements.txt")).ok() != fs::read(&requirements).ok() {
-        let mut shell = Command::new("sh");
-        shell
-            .args(["-euc", PIP_INSTALL, name])
-            .args([&home, &requirements]);
-        steps::step(&format!("install {name}"), &mut shell).map_err(|error| {
-            format!("{error}; install Python 3.11 or newer: apt-get install python3-venv")
-        })?;
+    let mut contents = Vec::new();
+    for source in sources.iter().map(|source| folder.join(source)) {
+        contents.extend(fs::read(&source).map_err(|error| cannot("read", &source, &error))?);
     }
+    // The copy of the sources marks a complete installation.
+    let mark = home.join(sources[0]);
+    if fs::read(&mark).is_ok_and(|installed| installed == contents) {
+        return Ok(home);
+    }
+    let _ = fs::remove_file(&mark);
+    let mut shell = Command::new("sh");
+    shell.args(["-euc", script, name]).args([&home, &folder]);
+    prepare(&mut shell)?;
+    steps::step(&format!("install {name}"), &mut shell)?;
+    fs::write(&mark, contents).map_err(|error| cannot("write", &mark, &error))?;
     Ok(home)
 }
 
-fn unpacked(name: &str) -> Result<PathBuf> {
-    let program = paths::cache()?.join("tools").join(name);
-    if program.is_file() {
-        return Ok(program);
+/// Finds a program on `PATH`, outside of `target/tools`.
+pub(crate) fn on_path(name: &str) -> Option<PathBuf> {
+    let links = paths::tools_dir();
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let others = std::env::split_paths(&path).filter(|dir| *dir != links);
+    others.map(|dir| dir.join(name)).find(|file| file.is_file())
+}
+
+fn unpacked(name: &str, script: &str, packages: &[&str], program: &str) -> Result<PathBuf> {
+    let result = paths::cache()?.join("tools").join(name);
+    if result.exists() {
+        return Ok(result);
     }
-    let unfinished = program.with_extension(format!("unfinished-{}", std::process::id()));
-    fs::create_dir_all(&unfinished)
-        .map_err(|error| format!("cannot create {}: {error}", unfinished.display()))?;
+    let unfinished = result.with_extension(format!("unfinished-{}", std::process::id()));
+    fs::create_dir_all(&unfinished).map_err(|error| cannot("create", &unfinished, &error))?;
     let mut shell = Command::new("sh");
-    shell.args(["-euc", UNPACK, name]).current_dir(&unfinished);
+    shell
+        .args(["-euc", &format!("{APT}{script}"), name])
+        .args(packages)
+        .current_dir(&unfinished);
     let done = steps::step(&format!("unpack {name}"), &mut shell).and_then(|()| {
-        fs::rename(unfinished.join("package/usr/bin").join(name), &program)
-            .map_err(|error| format!("cannot create {}: {error}", program.display()))
+        fs::rename(unfinished.join("result"), &result)
+            .map_err(|error| cannot("create", &result, &error))
     });
     // What remains only takes space.
     let _ = fs::remove_dir_all(&unfinished);
-    done.map(|()| program)
+    done.map(|()| result).map_err(|error| {
+        format!("{error}; without apt-get, install {program} so that it is on PATH")
+    })
+}
+
+fn cannot(action: &str, path: &Path, error: &std::io::Error) -> String {
+    format!("cannot {action} {}: {error}", path.display())
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::build::{self, Built, Part, TestProgram};
 use crate::runner::{self, Settings};
-use crate::{Result, releases, speed, steps, suites, tools};
+use crate::{Result, packaged, releases, speed, steps, suites, tools};
 
 struct LongSuite {
     name: &'static str,
@@ -279,6 +279,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
+    // Patroni, OpenStack's libraries, jetcd and other real clients.
+    LongSuite {
+        name: APPLICATIONS,
+        packages: &["e2e"],
+        only: &["applications::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 2,
+        rounds: 1,
+        test_max_s: 600,
+        only_without_budget: true,
+        failpoints: false,
+    },
     // The operator and the members of the latest release are upgraded under load.
     LongSuite {
         name: UPGRADE,
@@ -376,6 +390,9 @@ const LONG_SUITES: &[LongSuite] = &[
 /// The suite that needs the programs of the latest release.
 const UPGRADE: &str = "upgrade";
 
+/// The suite that needs [`packaged::APPLICATIONS`].
+const APPLICATIONS: &str = "applications";
+
 /// No round starts if less than this is left of the budget.
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
 
@@ -388,9 +405,16 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
             suite.failpoints == failpoints && !(suite.only_without_budget && budget.is_some())
         })
     };
-    if budget.is_none() && order(0, &chosen).iter().any(|suite| suite.name == UPGRADE) {
+    let runs = |name| budget.is_none() && order(0, &chosen).iter().any(|suite| suite.name == name);
+    if runs(UPGRADE) {
         let [.., latest] = releases::NAMES;
         releases::ensure(latest)?;
+    }
+    if runs(APPLICATIONS) {
+        // A test without its tool is reported as skipped.
+        for (name, reason) in tools::ensure(packaged::APPLICATIONS) {
+            println!("== tools: {name}: {reason}");
+        }
     }
     let built = needs(false).then(everything).transpose()?;
     let with_failpoints = needs(true).then(with_failpoints).transpose()?;

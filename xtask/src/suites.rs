@@ -40,8 +40,11 @@ enum Packages {
     Modules(&'static [(&'static str, &'static [&'static str])]),
 }
 
-/// Each test of the workspace is in exactly one suite. Naming a package that does not exist is an
-/// error.
+/// Modules that only `make more` runs, because `make test` does not install their tools.
+const ONLY_LONG: &[(&str, &str)] = &[("e2e", "applications::")];
+
+/// Each other test of the workspace is in exactly one suite. Naming a package that does not exist is
+/// an error.
 const SUITES: &[Suite] = &[
     // Unit, property, script, crash and simulation tests. They are CPU-bound and use both cores.
     Suite {
@@ -388,10 +391,12 @@ fn part_of(suite: &Suite, package: &str) -> Option<Part> {
             (!named).then_some(Part::ALL)
         }
         Packages::These(names) => names.contains(&package).then(|| {
+            let long = ONLY_LONG.iter().filter(|(name, _)| *name == package);
             Part::AllBut(
                 SUITES
                     .iter()
                     .flat_map(|suite| modules_of(suite, package))
+                    .chain(long.map(|(_, module)| *module))
                     .collect(),
             )
         }),
@@ -650,6 +655,17 @@ mod tests {
         };
         assert_eq!(close(0), Ok(()));
         assert_eq!(close(1), Err("tests failed".into()));
+    }
+
+    #[test]
+    fn the_applications_are_neither_run_nor_installed() {
+        for part in SUITES.iter().filter_map(|suite| part_of(suite, "e2e")) {
+            assert!(!part.matches("applications::patroni::a"), "{part:?}");
+        }
+        let installed = tools_of(&[]);
+        for name in crate::packaged::APPLICATIONS {
+            assert!(!installed.contains(name), "{name}");
+        }
     }
 
     #[test]

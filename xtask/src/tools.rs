@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Result, gofail, moto, paths, prometheus, releases, steps};
+use crate::{Result, gofail, packaged, paths, releases, steps};
 
 /// Programs of one Go module that are built together.
 struct Toolset {
@@ -78,8 +78,8 @@ pub(crate) const QUICK: &[&str] = &[
     "benchmark",
     "history",
     "certificates",
-    prometheus::NAME,
-    moto::NAME,
+    "prometheus",
+    "moto",
 ];
 
 struct Program {
@@ -418,12 +418,13 @@ enum Kind {
     Failpoints,
 }
 
-/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`] and the releases.
+/// `cargo xtask tools [NAME..]`: builds the named toolsets, or all except [`NODE`], the applications
+/// and the releases.
 pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let names: Vec<&str> = TOOLSETS
         .iter()
         .map(|set| set.name)
-        .chain([prometheus::NAME, moto::NAME])
+        .chain(packaged::names())
         .chain(releases::NAMES)
         .collect();
     if let Some(unknown) = chosen.iter().find(|name| !names.contains(&name.as_str())) {
@@ -437,6 +438,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
         [] => names
             .into_iter()
             .filter(|name| !NODE.contains(name) && !releases::NAMES.contains(name))
+            .filter(|name| !packaged::APPLICATIONS.contains(name))
             .collect(),
         _ => chosen.iter().map(String::as_str).collect(),
     };
@@ -455,8 +457,6 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
 /// ones that are missing, with the reasons.
 pub(crate) fn ensure(wanted: &[&str]) -> BTreeMap<&'static str, String> {
     let go = go_version();
-    let unpacked = wanted.contains(&prometheus::NAME).then(prometheus::ensure);
-    let installed = wanted.contains(&moto::NAME).then(moto::ensure);
     let released = releases::NAMES
         .into_iter()
         .filter(|name| wanted.contains(name));
@@ -464,8 +464,7 @@ pub(crate) fn ensure(wanted: &[&str]) -> BTreeMap<&'static str, String> {
         .iter()
         .filter(|set| wanted.contains(&set.name))
         .filter_map(|set| Some((set.name, ensure_one(set, &go).err()?)))
-        .chain(unpacked.and_then(|result| Some((prometheus::NAME, result.err()?))))
-        .chain(installed.and_then(|result| Some((moto::NAME, result.err()?))))
+        .chain(packaged::ensure(wanted))
         .chain(released.filter_map(|name| Some((name, releases::ensure(name).err()?))))
         .collect()
 }

@@ -1,6 +1,7 @@
 //! End-to-end tests: Quorate's members next to real etcd members, with etcd's own tools.
 
 mod api;
+mod applications;
 mod auth;
 mod clock;
 mod cluster;

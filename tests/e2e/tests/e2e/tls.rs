@@ -81,7 +81,7 @@ impl Pki {
 }
 
 /// Changes the URLs of the client port, or of both ports, to https, and adds flags.
-fn secure(cluster: &mut Cluster, only_clients: bool, flags: &[String]) {
+pub(crate) fn secure(cluster: &mut Cluster, only_clients: bool, flags: &[String]) {
     for member in &mut cluster.members {
         member.client_url = member.client_url.replace("http:", "https:");
         for flag in &mut member.flags {

@@ -1,0 +1,285 @@
+//! Real applications and client libraries on three members.
+//!
+//! Only `make more SUITES=applications` runs these tests and installs their tools. The programs
+//! with the calls and the assertions are in `tests/tools`. All tests pass with etcd as
+//! `QUORATE_BIN`.
+
+mod patroni;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use tempfile::NamedTempFile;
+use testkit::pki::{Authority, Files, Request};
+use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, tool};
+
+use crate::tls::secure;
+
+/// Timeout of a program or of a step of a failover, on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The user of a store with auth; `like_apisix.py` has the same values.
+const USER: &str = "application";
+const PASSWORD: &str = "secret";
+
+#[test]
+fn etcd3gw_uses_keys_leases_locks_and_watches() {
+    run_on_all_members(script("use_etcd3gw.py"));
+}
+
+#[test]
+fn tooz_coordinates_with_locks_and_groups() {
+    run_on_all_members(script("use_tooz.py"));
+}
+
+#[test]
+fn a_websocket_watch_serves_vitastors_monitor() {
+    run_on_all_members(script("like_vitastor.py"));
+}
+
+#[test]
+fn jetcd_contends_for_a_lock_and_in_an_election() {
+    run_on_all_members(installed("jetcd").map(|jetcd| {
+        let mut java = Command::new("java");
+        // The optimising compiler only costs time in such a short run.
+        java.args(["-XX:TieredStopAtLevel=1", "--class-path"])
+            .arg(jetcd.join("jars/*"))
+            .arg(source("jetcd/Contention.java"));
+        java
+    }));
+}
+
+#[test]
+fn the_rust_client_contends_for_a_lock_and_in_an_election() {
+    run_on_all_members(installed("etcd-client").map(Command::new));
+}
+
+#[test]
+fn apisix_initializes_changes_and_watches_its_configuration() {
+    apisix("plain", Store::plain(&[]));
+}
+
+#[test]
+fn apisix_works_with_tls_and_a_password() {
+    apisix("with_auth", Store::secure("/apisix", ""));
+}
+
+#[test]
+fn apisix_detects_a_disabled_gateway() {
+    let store = Store::plain(&["--enable-grpc-gateway=false"]);
+    apisix("without_gateway", store);
+}
+
+#[test]
+fn apisix_detects_a_certificate_with_a_common_name() {
+    apisix("with_common_name", Store::secure("/apisix", USER));
+}
+
+fn run_on_all_members(command: Option<Command>) {
+    if let Some(mut command) = command
+        && let Some(store) = Store::plain(&[])
+    {
+        let members = store.cluster.members.iter();
+        run(command.args(members.map(|member| &member.client_url)));
+    }
+}
+
+fn apisix(scenario: &str, store: Option<Store>) {
+    let (Some(store), Some(mut command)) = (store, script("like_apisix.py")) else {
+        return;
+    };
+    command.args([scenario, &store.cluster.members[0].client_url]);
+    if let Some((authority, client)) = &store.tls {
+        command.args([authority.cert(), client.cert(), client.key()]);
+    }
+    run(&mut command);
+}
+
+/// Three members with a leader.
+struct Store {
+    cluster: Cluster,
+    /// The authority of the members, and the certificate of the application.
+    tls: Option<(Authority, Files)>,
+}
+
+impl Store {
+    fn plain(flags: &[&str]) -> Option<Self> {
+        let mut store = Self::prepare(flags)?;
+        store.cluster.start_all();
+        store.leader();
+        Some(store)
+    }
+
+    /// With mutual TLS on both ports, and auth: [`USER`] may use the keys with `prefix`. The gateway
+    /// accepts the application's certificate only if its `common_name` is empty.
+    fn secure(prefix: &str, common_name: &str) -> Option<Self> {
+        let mut store = Self::prepare(&["--bcrypt-cost=4"])?;
+        let authority = Authority::new(store.cluster.dir(), "ca");
+        let issue = |file, common_name| {
+            authority.issue(&Request {
+                file,
+                common_name,
+                ..Request::default()
+            })
+        };
+        let (member, client) = (issue("member", "member"), issue("client", common_name));
+        let flags = ["", "peer-"].map(|port| {
+            [
+                format!("--{port}cert-file={}", member.cert()),
+                format!("--{port}key-file={}", member.key()),
+                format!("--{port}trusted-ca-file={}", authority.cert()),
+                format!("--{port}client-cert-auth"),
+            ]
+        });
+        secure(&mut store.cluster, false, flags.as_flattened());
+        store.tls = Some((authority, client));
+        store.cluster.start_all();
+        let etcdctl = store.etcdctl(store.leader());
+        for command in [
+            "user add root:root",
+            "user grant-role root root",
+            &format!("user add {USER}:{PASSWORD}"),
+            &format!("role add {USER}"),
+            &format!("role grant-permission {USER} --prefix readwrite {prefix}"),
+            &format!("user grant-role {USER} {USER}"),
+            "auth enable",
+        ] {
+            etcdctl.ok(&command.split(' ').collect::<Vec<_>>());
+        }
+        // A linearizable read returns when the member has applied all of this.
+        for index in 0..3 {
+            store.etcdctl(index).ok(&["get", "any"]);
+        }
+        Some(store)
+    }
+
+    fn prepare(flags: &[&str]) -> Option<Self> {
+        installed("etcdctl")?;
+        let spec = Spec::of(Kind::Quorate, 3);
+        let cluster = Cluster::prepare(&flags.iter().fold(spec, |spec, flag| spec.flag(flag)))?;
+        Some(Self { cluster, tls: None })
+    }
+
+    /// The index of the leader.
+    fn leader(&self) -> usize {
+        eventually("an election", TIMEOUT, || {
+            let is_leader = |&index: &usize| {
+                let output = self.etcdctl(index).run(&["endpoint", "status", "-w=json"]);
+                serde_json::from_slice::<serde_json::Value>(&output.stdout).is_ok_and(|json| {
+                    let status = &json[0]["Status"];
+                    status["leader"].is_u64() && status["leader"] == status["header"]["member_id"]
+                })
+            };
+            (0..3).find(is_leader).ok_or("no leader".to_owned())
+        })
+    }
+
+    /// etcdctl for one member, as root.
+    fn etcdctl(&self, index: usize) -> Etcdctl {
+        let etcdctl = self.cluster.members[index].etcdctl();
+        let etcdctl = etcdctl
+            .flag("--dial-timeout", "30s")
+            .flag("--command-timeout", "30s");
+        match &self.tls {
+            None => etcdctl,
+            Some((authority, client)) => etcdctl
+                .flag("--cacert", authority.cert())
+                .flag("--cert", client.cert())
+                .flag("--key", client.key())
+                .flag("--user", "root:root"),
+        }
+    }
+}
+
+/// The path of a tool. If it is missing, the test is reported as skipped.
+fn installed(name: &str) -> Option<PathBuf> {
+    let path = tool(name);
+    if path.is_none() {
+        let reason = format!("{name} is missing; run `make more SUITES=applications`");
+        report_skipped_test("applications", &reason);
+    }
+    path
+}
+
+fn source(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../tools")
+        .join(path)
+}
+
+fn script(name: &str) -> Option<Command> {
+    let mut command = python(&[], "python")?;
+    command.arg(source("applications").join(name));
+    Some(command)
+}
+
+/// A program of the virtual environment, behind a `launcher` as in [`testkit::launch`].
+fn python(launcher: &[String], program: &str) -> Option<Command> {
+    let environment = installed("applications")?;
+    let mut command = testkit::launch(launcher, &environment.join("bin").join(program));
+    command
+        // Otherwise Python writes compiled modules into the repository.
+        .env("PYTHONPYCACHEPREFIX", environment.join("compiled"))
+        .env("no_proxy", "127.0.0.1")
+        .env_remove("PYTHONOPTIMIZE");
+    Some(command)
+}
+
+/// Runs a program that must succeed.
+fn run(command: &mut Command) {
+    let mut process = Process::start(command);
+    let status = eventually("the exit of the program", TIMEOUT, || {
+        let status = process.child.try_wait().expect("it is a child process");
+        status.ok_or_else(|| format!("{command:?} is running"))
+    });
+    assert!(status.success(), "{command:?}: {status}");
+}
+
+/// A process that is killed when it is dropped. If the test fails, its output is printed.
+struct Process {
+    child: Child,
+    output: NamedTempFile,
+}
+
+impl Process {
+    fn start(command: &mut Command) -> Self {
+        let output = NamedTempFile::new().expect("a temporary file can be created");
+        let append = || {
+            File::options()
+                .append(true)
+                .open(&output)
+                .expect("it exists")
+        };
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(append())
+            .stderr(append())
+            .spawn()
+            .unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+        Self { child, output }
+    }
+
+    fn output(&self) -> String {
+        String::from_utf8_lossy(&fs::read(&self.output).unwrap_or_default()).into_owned()
+    }
+
+    fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+        if std::thread::panicking() {
+            eprintln!(
+                "--- output of process {}\n{}",
+                self.child.id(),
+                self.output()
+            );
+        }
+    }
+}

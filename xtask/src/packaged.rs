@@ -1,0 +1,83 @@
+//! The tools that come from packages of Debian, Python, Java or Rust.
+//!
+//! `target/tools/NAME` links to the program, or to the directory of the installation.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::{Result, install, paths, tools};
+
+/// Returns the target of the link.
+type Install = fn(&str) -> Result<PathBuf>;
+
+/// By their names in `cargo xtask tools`.
+const TOOLS: &[(&str, Install)] = &[
+    // For the tests of the alerts and the dashboard. A build from its source takes minutes.
+    ("prometheus", install::debian),
+    // Stands in for IAM, STS and S3 of AWS in the test of a workload identity.
+    ("moto", install::python),
+    // Patroni and the client libraries in Python.
+    ("applications", install::python),
+    ("postgresql", postgresql),
+    ("jetcd", install::maven),
+    ("etcd-client", etcd_client),
+];
+
+/// The tools that only the long suite `applications` needs. They are installed only if they are named.
+pub(crate) const APPLICATIONS: &[&str] = &["applications", "postgresql", "jetcd", "etcd-client"];
+
+const CARGO_BUILD: &str = r#"
+"${CARGO:-cargo}" build --locked --manifest-path "$2/Cargo.toml" --target-dir "$1"
+"#;
+
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    TOOLS.iter().map(|(name, _)| *name)
+}
+
+/// Installs the wanted tools if necessary. Returns the ones that are missing, with the reasons.
+pub(crate) fn ensure(wanted: &[&str]) -> Vec<(&'static str, String)> {
+    let failure = |&(name, install): &(&'static str, Install)| {
+        let link = |target: PathBuf| tools::link(&target, &paths::tools_dir().join(name));
+        Some((name, install(name).and_then(link).err()?))
+    };
+    let chosen = TOOLS.iter().filter(|(name, _)| wanted.contains(name));
+    chosen.filter_map(failure).collect()
+}
+
+/// The directory whose `bin` has PostgreSQL's programs. Debian does not put the server on `PATH`.
+fn postgresql(name: &str) -> Result<PathBuf> {
+    let under = |root: &Path| {
+        let versions = fs::read_dir(root.join("usr/lib/postgresql")).ok()?;
+        let versions = versions.flatten().map(|entry| entry.path());
+        versions
+            .filter(|dir| dir.join("bin/initdb").is_file())
+            .max()
+    };
+    let on_path = || {
+        let initdb = install::on_path("initdb")?.canonicalize().ok()?;
+        Some(initdb.parent()?.parent()?.to_owned())
+    };
+    if let Some(installed) = on_path().or_else(|| under(Path::new("/"))) {
+        return Ok(installed);
+    }
+    let root = install::debian_root(name, &[name], "initdb")?;
+    under(&root).ok_or_else(|| format!("{} has no initdb; remove it and try again", root.display()))
+}
+
+/// The program of `tests/tools/etcd-client`.
+fn etcd_client(name: &str) -> Result<PathBuf> {
+    let sources = ["Cargo.toml", "Cargo.lock", "src/main.rs"];
+    let home = install::pinned(name, &sources, CARGO_BUILD, |shell| {
+        if install::on_path("protoc").is_none() {
+            // The second package has the files that `.proto` files import.
+            let packages = ["protobuf-compiler", "libprotobuf-dev"];
+            let root = install::debian_root("protoc", &packages, "protoc")?;
+            let libraries = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+            shell
+                .env("PROTOC", root.join("usr/bin/protoc"))
+                .env("LD_LIBRARY_PATH", root.join(libraries));
+        }
+        Ok(())
+    })?;
+    Ok(home.join("debug/contention"))
+}
