@@ -237,20 +237,30 @@ fn write_decimal(mut number: usize) {
 /// Calls fallocate(2) without flags: reserves blocks and extends the file. Returns `Unsupported` if
 /// the file system does not support it.
 pub(crate) fn fallocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
-    let (Ok(offset), Ok(len)) = (libc::off_t::try_from(offset), libc::off_t::try_from(len)) else {
+    let (Ok(mut offset), Ok(mut left)) =
+        (libc::off_t::try_from(offset), libc::off_t::try_from(len))
+    else {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!("cannot allocate {offset}+{len}"),
         ));
     };
+    let mut step = left;
     loop {
+        step = step.min(left);
         // SAFETY: plain numbers and a descriptor that is open while `file` is borrowed.
-        if unsafe { libc::fallocate(file.as_raw_fd(), 0, offset, len) } == 0 {
-            return Ok(());
+        if unsafe { libc::fallocate(file.as_raw_fd(), 0, offset, step) } == 0 {
+            (offset, left) = (offset + step, left - step);
+            if left == 0 {
+                return Ok(());
+            }
+            continue;
         }
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
-            Some(libc::EINTR) => {}
+            // tmpfs undoes an interrupted call, so with the signals of a CPU profile a large one may
+            // never succeed.
+            Some(libc::EINTR) => step -= step / 2,
             Some(libc::EOPNOTSUPP | libc::ENOSYS) => return Err(io::ErrorKind::Unsupported.into()),
             _ => return Err(error),
         }
