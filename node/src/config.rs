@@ -4,6 +4,7 @@
 //!
 //! [`build`] is the list of the steps. Their order is the order of the errors and warnings.
 
+pub(crate) mod diagnostics;
 pub(crate) mod log;
 pub(crate) mod member;
 pub(crate) mod urls;
@@ -47,6 +48,8 @@ pub(crate) struct Config {
     /// `--bootstrap-defrag-threshold-megabytes` in bytes: the database is defragmented at the start
     /// if it has at least this much free space.
     pub defragment_free_bytes_min: Option<u64>,
+    /// `--enable-distributed-tracing`
+    pub tracing: Option<telemetry::trace::Settings>,
     pub rpc: rpc::Config,
     pub log: Log,
 }
@@ -95,6 +98,7 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
         client_security,
         peer_security,
         defragment_free_bytes_min,
+        tracing: diagnostics::tracing(given)?,
         rpc,
         log,
     })
@@ -194,6 +198,7 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
     Ok(rpc::Config {
         max_request_bytes: requests.max_request_bytes,
         max_txn_ops: requests.max_txn_ops,
+        has_profiles: diagnostics::has_profiles(given),
         max_concurrent_streams: match u32::try_from(given.int("max-concurrent-streams")) {
             Ok(0) => u32::MAX,
             Ok(streams) => streams,
@@ -286,6 +291,8 @@ mod tests {
         assert!(text("--election-timeout 100").contains("at least as 5 times"));
         assert!(text("--listen-peer-urls http://node1:2380").contains("expected IP in URL"));
         assert!(text("--listen-peer-urls 127.0.0.1:2380").contains("URL scheme"));
+        let rate = "--enable-distributed-tracing --distributed-tracing-sampling-rate=1000001";
+        assert!(text(rate).contains("\"1000001\""));
         assert!(text("--initial-cluster a").contains("name=peerURL"));
         assert!(text("--initial-cluster-state old").contains("expected new or existing"));
         assert!(text("--auto-compaction-mode x").contains("unknown auto-compaction-mode"));
@@ -367,6 +374,7 @@ mod tests {
         const SERVICE: &str = "--discovery-endpoints=a:1 --discovery-token=t";
         const CLIENT_TLS: &str = "--cert-file=c --key-file=k \
             --listen-client-urls=https://127.0.0.1:7 --advertise-client-urls=https://a:1";
+        const TRACING: &str = "--enable-distributed-tracing";
         const PEER_TLS: &str = "--peer-cert-file=c --peer-key-file=k";
         /// Flags for which the rule below returns no valid other value, with the flags that they
         /// require.
@@ -409,6 +417,10 @@ mod tests {
                 "--discovery-endpoints=a:1 --discovery-token=t --discovery-user=u",
             ),
             ("v2-deprecation", "gone", ""),
+            ("distributed-tracing-address", "a:1", TRACING),
+            ("distributed-tracing-service-name", "other", TRACING),
+            ("distributed-tracing-instance-id", "other", TRACING),
+            ("distributed-tracing-sampling-rate", "7", TRACING),
             ("metrics", "extensive", ""),
             ("logger", "capnslog", ""),
             ("log-level", "debug", ""),

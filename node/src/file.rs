@@ -452,8 +452,7 @@ mod tests {
         assert!(!config.member.cluster.strict_reconfig_check);
         assert_eq!(config.log.outputs, ["stderr"]);
         let all = warnings.join("\n");
-        for part in ["--proxy has no effect", "--enable-pprof=true"] {
-            assert!(all.contains(part), "{part}: {all}");
-        }
+        assert!(all.contains("--proxy has no effect"), "{all}");
+        assert!(config.rpc.has_profiles);
     }
 }

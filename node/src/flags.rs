@@ -57,9 +57,6 @@ impl Flag {
     }
 }
 
-const TRACING: Kind = Kind::Later("distributed tracing");
-const WITH_TRACING: Kind = Kind::NoEffect("distributed tracing");
-
 macro_rules! flags {
     ($($name:literal $kind:expr, $default:literal, $help:literal;)*) => {
         &[$(Flag { name: $name, kind: $kind, default: $default, help: $help }),*]
@@ -157,7 +154,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "auth-token" Text, "simple", "Specify a v3 authentication token type and its options.";
     "bcrypt-cost" Unsigned, "10", "The cost / strength of the bcrypt algorithm for hashing auth passwords.";
     "auth-token-ttl" Unsigned, "300", "Time (in seconds) of the auth-token-ttl.";
-    "enable-pprof" NoEffect("runtime profiling"), "false", "Enable runtime profiling data via HTTP server.";
+    "enable-pprof" Bool, "false", "Serve CPU profiles at /debug/pprof/profile of the client URLs.";
     "metrics" Text, "basic", "Set level of detail for exported metrics, 'extensive' to include server side grpc histogram metrics.";
     "logger" Text, "zap", "Logger type; the only value is zap.";
     "log-outputs" Text, "default", "'systemd/journal', or a list of 'stdout', 'stderr' and files.";
@@ -165,11 +162,11 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "log-format" Text, "json", "Log format: json or console.";
     "enable-log-rotation" Bool, "false", "Enable log rotation of a single log-outputs file target.";
     "log-rotation-config-json" Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", "Log rotation: the size of a file in MiB, the age in days and the number of backups to keep (0 is unlimited), local time in their names, and gzip.";
-    "enable-distributed-tracing" TRACING, "false", "Enable distributed tracing.";
-    "distributed-tracing-address" WITH_TRACING, "localhost:4317", "Distributed tracing collector address.";
-    "distributed-tracing-service-name" WITH_TRACING, "etcd", "Distributed tracing service name.";
-    "distributed-tracing-instance-id" WITH_TRACING, "", "Distributed tracing instance ID.";
-    "distributed-tracing-sampling-rate" WITH_TRACING, "0", "Number of samples to collect per million spans.";
+    "enable-distributed-tracing" Bool, "false", "Send spans of calls to an OpenTelemetry collector.";
+    "distributed-tracing-address" Text, "localhost:4317", "Distributed tracing collector address.";
+    "distributed-tracing-service-name" Text, "etcd", "Distributed tracing service name.";
+    "distributed-tracing-instance-id" Text, "", "Distributed tracing instance ID.";
+    "distributed-tracing-sampling-rate" Int, "0", "Number of samples to collect per million spans.";
     "corrupt-check-time" Duration, "0s", "Duration of time between cluster corruption check passes.";
     "compact-hash-check-time" Duration, "1m0s", "Duration of time between leader checks followers compaction hashes.";
     "compaction-batch-limit" Int, "0", "Sets the maximum revisions deleted in each compaction batch (0 defaults to 1000).";
@@ -807,11 +804,6 @@ mod tests {
             let given = given(fine).unwrap_or_else(|error| panic!("{fine}: {error}"));
             assert_eq!(given.without_effect(), [""; 0], "{fine}");
         }
-        let warnings = given("--enable-pprof=true").unwrap().without_effect();
-        assert!(
-            matches!(&warnings[..], [one] if one.ends_with("runtime profiling is not supported yet")),
-            "{warnings:?}"
-        );
     }
 
     #[test]

@@ -40,6 +40,12 @@ const POOL_THREADS_MAX: usize = 8;
 pub(crate) fn run(mut config: Config) -> Result<()> {
     platform::install_fault_handler().context("the handler for faults on the database mapping")?;
     process_limits::apply();
+    // Dropped last, which sends the remaining spans.
+    let exporter = config.tracing.as_ref().map(telemetry::trace::start);
+    let _exporter = exporter.transpose().context("the exporter of spans")?;
+    if config.rpc.has_profiles {
+        tracing::info!(path = "/debug/pprof", "pprof is enabled");
+    }
     let peers_runtime = runtime().context("the peers' runtime")?;
     let surroundings = Surroundings {
         disk: Arc::new(RealDisk),

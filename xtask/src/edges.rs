@@ -41,7 +41,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("tls", &["dns", "x509"]),
     normal("client", &["tls"]),
     normal("failpoint", &[]),
-    normal("telemetry", &[]),
+    normal("telemetry", &["platform"]),
     // storage
     normal("wal", &["platform", "raftpb"]),
     normal("snap", &["failpoint", "platform", "raftpb"]),

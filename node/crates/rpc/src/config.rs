@@ -12,6 +12,8 @@ pub struct Config {
     pub max_request_bytes: usize,
     /// `--max-txn-ops`
     pub max_txn_ops: usize,
+    /// `--enable-pprof`: serve `/debug/pprof/`.
+    pub has_profiles: bool,
     /// `--max-concurrent-streams`
     pub max_concurrent_streams: u32,
     /// `--grpc-keepalive-interval`

@@ -1,1 +1,12 @@
-//! Distributed tracing and CPU profiles.
+//! Distributed tracing and CPU profiles of a member (`docs/profiling.md`).
+//!
+//! - [`trace`] records spans and sends them to an OpenTelemetry collector.
+//! - [`profile`] samples the stacks of all threads, and encodes them for `go tool pprof`.
+//!
+//! Neither starts a thread, installs a signal handler or allocates until it is used.
+//!
+//! Not in this crate: flags, HTTP routes, and the names and attributes of spans.
+#![forbid(unsafe_code)]
+
+pub mod profile;
+pub mod trace;
