@@ -62,7 +62,6 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
     let is_new = member::is_new_cluster(given)?;
     discovery_fallback(given, warn)?;
     deprecated(given, warn)?;
-    warn.extend(given.without_effect());
     let is_strict = member::is_rule_strict(given)?;
     let raft = member::raft(given)?;
     let discovery = discover::settings(given, warn)?;
@@ -459,8 +458,6 @@ mod tests {
             let value = match (listed, flag.kind) {
                 // `flags::former` has the tests of these.
                 (_, Kind::Ignored | Kind::Removed(_) | Kind::Renamed | Kind::Gate(_)) => continue,
-                (_, Kind::Later(_)) => continue,
-                (None, Kind::NoEffect(_)) => "1",
                 (Some((_, value, _)), _) => value,
                 (None, Kind::Bool) if flag.default == "true" => "false",
                 (None, Kind::Bool) => "true",

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! A file may be older than the program, so an unknown key is ignored with a warning, except where
-//! that could leave a port open ([`ports`]). An invalid value, or one that needs an unsupported
-//! feature, is an error.
+//! that could leave a port open ([`ports`]). An invalid value is an error.
 
 mod events;
 mod ports;

@@ -1,8 +1,7 @@
 //! Command-line flags with the syntax of Go's `flag` package, as in etcd: `-x` and `--x`, `-x=v`
 //! and `-x v`, booleans only as `-x` or `-x=v`; the first argument that is not a flag ends them.
 //!
-//! The table contains every flag of etcd 3.7.3 and whether Quorate supports it. A flag that needs
-//! an unsupported feature is rejected; one that only has no effect causes a warning at the start.
+//! The table contains every flag of etcd 3.7.3. One that has no effect causes a warning at the start.
 
 mod former;
 
@@ -23,10 +22,6 @@ pub(crate) enum Kind {
     Duration,
     /// Has no effect with any value: accepted with a warning.
     Ignored,
-    /// Needs a feature of etcd that is not supported yet: rejected, except with the default value.
-    Later(&'static str),
-    /// Has an effect only with such a feature: accepted with a warning.
-    NoEffect(&'static str),
     /// Switched on a feature that etcd has removed: accepted with a warning. As in etcd 3.7, the
     /// command line cannot request the feature.
     Removed(&'static str),
@@ -45,11 +40,9 @@ pub(crate) struct Flag {
 }
 
 impl Flag {
-    /// The kind of the value; for an unsupported flag it is that of its default.
+    /// The kind of the value, also for a flag of an earlier version.
     pub(crate) fn value_kind(&self) -> Kind {
         match (self.kind, self.default) {
-            (Later(_) | NoEffect(_), "true" | "false") => Bool,
-            (Later(_) | NoEffect(_), "0") => Int,
             (Gate(_), _) | (Removed(_), "false") => Bool,
             (Renamed, _) => self.successor().value_kind(),
             (kind, _) => kind,
@@ -63,9 +56,7 @@ macro_rules! flags {
     };
 }
 
-use Kind::{
-    Bool, Duration, Gate, Ignored, Int, Later, NoEffect, Removed, Renamed, Text, Unsigned, Urls,
-};
+use Kind::{Bool, Duration, Gate, Ignored, Int, Removed, Renamed, Text, Unsigned, Urls};
 
 /// Every flag of etcd 3.7.3, in etcd's order of help, and those that only 3.5 and 3.6 have.
 pub(crate) const FLAGS: &[Flag] = flags! {
@@ -286,15 +277,6 @@ pub(crate) enum Error {
         /// The expected value.
         why: String,
     },
-    /// A flag that needs an unsupported feature.
-    #[error("flag --{flag}={value} requires {what}, which is not supported yet; remove the flag")]
-    Later {
-        /// The name without dashes.
-        flag: &'static str,
-        value: String,
-        /// The unsupported feature.
-        what: &'static str,
-    },
     /// The texts of etcd 3.6 for a setting that is given under its former and its present name.
     #[error("cannot set --experimental-{0} and --{0} at the same time, please use --{0} only")]
     BothNames(&'static str),
@@ -431,12 +413,6 @@ impl Given {
                 why: why.to_owned(),
             });
         }
-        if let Later(what) = flag.kind
-            && !means(&value, flag.default)
-        {
-            let flag = flag.name;
-            return Err(Error::Later { flag, value, what });
-        }
         let value = match self.values.get(flag.name) {
             _ if flag.kind == Urls && value.is_empty() => self.text(flag.name).to_owned(),
             Some(earlier) if flag.name == "feature-gates" => format!("{earlier},{value}"),
@@ -458,23 +434,6 @@ impl Given {
             self.names.insert(flag.name, items);
         }
         Ok(())
-    }
-
-    /// The warnings for flags that have an effect only with an unsupported feature.
-    pub(crate) fn without_effect(&self) -> Vec<String> {
-        let given = FLAGS.iter().filter_map(|flag| {
-            let (Kind::NoEffect(what), Some(value)) = (flag.kind, self.values.get(flag.name))
-            else {
-                return None;
-            };
-            (!means(value, flag.default)).then(|| {
-                format!(
-                    "--{}={value} has no effect: {what} is not supported yet",
-                    flag.name
-                )
-            })
-        });
-        given.collect()
     }
 
     /// Whether the flag was given at all.
@@ -651,12 +610,10 @@ pub(crate) fn help() -> String {
     let mut text = String::from(
         "Usage:\n\n  quorate [flags]\n    Start a member, as etcd does.\n\n  quorate local|bench|util|explain --help\n    Run a local cluster, measure the performance, inspect and repair data directories,\n    or diagnose a cluster.\n\n  quorate --version\n    Show the version.\n\nFlags (also accepted as environment variables ETCD_<FLAG>):\n",
     );
-    for flag in FLAGS.iter().filter(|f| {
-        !matches!(
-            f.kind,
-            Ignored | Later(_) | NoEffect(_) | Removed(_) | Renamed | Gate(_)
-        )
-    }) {
+    for flag in FLAGS
+        .iter()
+        .filter(|f| !matches!(f.kind, Ignored | Removed(_) | Renamed | Gate(_)))
+    {
         let line = if flag.default.is_empty() {
             format!("  --{}\n        {}\n", flag.name, flag.help)
         } else {
@@ -676,18 +633,6 @@ pub(crate) fn help() -> String {
             _ => continue,
         };
         text.push_str(&format!("  --{} ({meaning})\n", flag.name));
-    }
-    text.push_str("\nFlags of etcd that are not supported yet and are rejected:\n");
-    for flag in FLAGS {
-        if let Later(what) = flag.kind {
-            text.push_str(&format!("  --{} ({what})\n", flag.name));
-        }
-    }
-    text.push_str("\nFlags of etcd that have no effect and cause a warning:\n");
-    for flag in FLAGS {
-        if let NoEffect(what) = flag.kind {
-            text.push_str(&format!("  --{} ({what})\n", flag.name));
-        }
     }
     text
 }
@@ -787,23 +732,6 @@ mod tests {
             "{}",
             warnings[3]
         );
-    }
-
-    #[test]
-    fn a_default_in_another_form_is_accepted() {
-        for fine in [
-            "--auto-tls=False",
-            "--auto-tls=0",
-            "--peer-auto-tls=f",
-            "--memory-mlock=F",
-            "--auth-token=simple",
-            "--enable-distributed-tracing=false",
-            "--client-cert-auth=0",
-            "--self-signed-cert-validity=0x1",
-        ] {
-            let given = given(fine).unwrap_or_else(|error| panic!("{fine}: {error}"));
-            assert_eq!(given.without_effect(), [""; 0], "{fine}");
-        }
     }
 
     #[test]

@@ -22,8 +22,7 @@ With the operator, use the [fields of the cluster](../configuration.md) instead.
 |---|---|
 | works | the flag takes effect |
 | ignored | the flag is accepted and has no effect |
-| ignored with a warning | the same; a value other than the default causes a warning at the start |
-| rejected | a value other than the default ends the start |
+| ignored with a warning | the same; the member logs a warning at the start |
 
 ";
 
@@ -180,11 +179,11 @@ fn member(source: &Source, interface: &Interface) -> Result<String> {
             obsolete.push(name);
             continue;
         }
-        let (support, note) = support(source, kind, &flag.help)?;
+        let support = support(kind, &flag.help)?;
         // `ETCD_VERSION` is ignored.
         let has_variable = flag.name != "version";
         let variable = has_variable.then(|| variable("ETCD", &flag.name));
-        let meaning = prose(&format!("{} {note}", flag.help));
+        let meaning = prose(&flag.help);
         if meaning.is_empty() {
             return Err(format!("the flag {name} has no help text"));
         }
@@ -243,24 +242,13 @@ fn member_flag(line: &str) -> Option<(Flag, &str)> {
     ))
 }
 
-/// Returns the word for the column "support", and a sentence with the reason, if there is one.
-fn support(source: &Source, kind: &str, help: &str) -> Result<(&'static str, String)> {
-    let kind = if kind.chars().all(|c| c.is_ascii_uppercase() || c == '_') {
-        source.constant("node", kind)?.expression
-    } else {
-        kind
-    };
-    let kind = kind.trim_start_matches("Kind::");
-    let (variant, argument) = kind.split_once('(').unwrap_or((kind, ""));
-    let feature = literal(argument).map(|(feature, _)| feature);
-    let unsupported = |feature| format!("Quorate does not support {feature}.");
-    Ok(match (variant, feature) {
-        ("Later", Some(feature)) => ("rejected", unsupported(feature)),
-        ("NoEffect", Some(feature)) => (IGNORED, unsupported(feature)),
-        ("Ignored", None) => (IGNORED, String::new()),
-        ("Bool" | "Text" | "Urls" | "Int" | "Unsigned" | "Duration", None) => {
+/// Returns the word for the column "support".
+fn support(kind: &str, help: &str) -> Result<&'static str> {
+    Ok(match kind {
+        "Ignored" => IGNORED,
+        "Bool" | "Text" | "Urls" | "Int" | "Unsigned" | "Duration" => {
             let is_ignored = help.starts_with("No effect");
-            (if is_ignored { "ignored" } else { "works" }, String::new())
+            if is_ignored { "ignored" } else { "works" }
         }
         _ => return Err(format!("the kind of flag `{kind}` is unknown")),
     })
@@ -379,18 +367,17 @@ mod tests {
 
     #[test]
     fn a_row_of_the_member_needs_a_default_and_a_help_text() {
-        let (flag, kind) = member_flag(r#""a-b" Later("c"), "0", "D, e.";"#).unwrap();
+        let (flag, kind) = member_flag(r#""a-b" Gate("c"), "0", "D, e.";"#).unwrap();
         let found = [&flag.name, kind, &flag.default, &flag.help];
-        assert_eq!(found, ["a-b", r#"Later("c")"#, "0", "D, e."]);
+        assert_eq!(found, ["a-b", r#"Gate("c")"#, "0", "D, e."]);
         assert!(member_flag(r#""a" Text, DEFAULT, "B.";"#).is_none());
     }
 
     #[test]
     fn an_unknown_kind_is_an_error() {
-        let source = Source { files: Vec::new() };
-        assert_eq!(support(&source, "Bool", "A.").unwrap().0, "works");
-        assert_eq!(support(&source, "Bool", "No effect.").unwrap().0, "ignored");
-        assert!(support(&source, "Float", "A.").is_err());
+        assert_eq!(support("Bool", "A.").unwrap(), "works");
+        assert_eq!(support("Bool", "No effect.").unwrap(), "ignored");
+        assert!(support("Float", "A.").is_err());
     }
 
     #[test]
