@@ -5,6 +5,7 @@
 //! connections are closed, the oldest first, and new ones are accepted only when there is room.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -73,9 +74,16 @@ pub fn set_open_files(limit: u64) {
     CONNECTIONS_MAX.store(limit - reserved, Ordering::Relaxed);
 }
 
+/// The value of [`set_open_files`].
+pub(crate) fn open_files() -> u64 {
+    OPEN_FILES.load(Ordering::Relaxed)
+}
+
 /// The client end of a connection.
 pub(crate) struct Connection {
     pub remote: Remote,
+    /// The address of the member, for spans; `None` without tracing, and for a unix socket.
+    pub local: Option<SocketAddr>,
     pub is_tls: bool,
     /// The common name of the client's certificate, which was verified; empty if it has none. `None`
     /// without `--client-cert-auth`.

@@ -6,6 +6,7 @@ use api::etcdserverpb as pb;
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use server::{Member, RaftClient};
+use telemetry::trace::Span;
 
 use crate::config::Config;
 
@@ -23,6 +24,8 @@ pub(crate) struct Call {
     pub require_leader: bool,
     /// The token or certificate name as the client sent it. The token is not verified yet.
     pub credentials: Credentials,
+    /// The parent of the spans of its requests.
+    pub span: Span,
 }
 
 /// The additional metadata of a call that changes the membership.

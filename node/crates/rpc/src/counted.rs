@@ -1,15 +1,18 @@
-//! Counts a call in the metrics, and logs it if it is unary and slow.
+//! Counts a call in the metrics, traces it, and logs it if it is unary and slow.
 
+use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use api::Code;
 use bytes::Bytes;
+use http::HeaderMap;
+use telemetry::trace::Span;
 use tls::Remote;
 
 use crate::config::Config;
-use crate::request_stats;
 use crate::stats::{self, Counters};
+use crate::{request_stats, spans};
 
 /// A call until its response begins. If it is dropped before, the client has cancelled it.
 pub(crate) struct Counted {
@@ -35,6 +38,18 @@ impl Counted {
             slow: config.warning_unary_request_duration,
             request: OnceLock::new(),
             call: Some(method.start(client_version, config.extensive_metrics)),
+        }
+    }
+
+    /// Starts the span of the call, which has arrived at the address `local`.
+    pub(crate) fn trace(&mut self, metadata: &HeaderMap, local: Option<SocketAddr>) -> Span {
+        match &mut self.call {
+            Some(call) if telemetry::trace::is_on() => {
+                let method = call.method();
+                call.span = spans::of_call(method.service, method.name, metadata, local);
+                call.span.clone()
+            }
+            _ => Span::default(),
         }
     }
 

@@ -91,6 +91,7 @@ pub(crate) async fn answer(
     };
     let client = Client {
         remote: connection.remote,
+        local: connection.local,
         activity: connection.activity.clone(),
         metadata: headers::metadata(&head.headers),
         timeout,

@@ -22,12 +22,13 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use prost::Message;
 use server::reconfig_check::digest::Digest;
+use telemetry::trace::Span;
 
 use self::messages::Messages;
 use self::response::{ReplyBody, error_response};
 use crate::config::Config;
 use crate::connections::Connection;
-use crate::context::{Call, ChangeOptions, Context};
+use crate::context::{ChangeOptions, Context};
 use crate::counted::Counted;
 use crate::invoke::Front;
 use crate::memory::Held;
@@ -35,7 +36,7 @@ use crate::rules::Rules;
 use crate::stats::Counters;
 use crate::status::Status;
 use crate::stream::Responses;
-use crate::{metadata, methods};
+use crate::{metadata, methods, spans};
 
 /// Answers a gRPC request within its `grpc-timeout`, and counts it. `content_type` is that of the
 /// response.
@@ -60,15 +61,20 @@ pub(crate) async fn answer(
     let names = methods::names(path);
     let counters = names.and_then(|(service, name)| methods::counters(service, name));
     let began = Instant::now();
-    let counted = counters.map(|counters| {
+    let mut counted = counters.map(|counters| {
         let version = metadata::client_version(&head.headers);
         Counted::start(counters, version, connection.remote, &context.config)
+    });
+    let span = (counted.as_mut()).map_or_else(Span::default, |counted| {
+        counted.trace(&head.headers, connection.local)
     });
     let mut response = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
             let logged = counted.as_ref().map(|counted| &counted.request);
-            let (call, front) = open(&context.config, connection, &head, body, counters, logged)?;
+            let common_name = connection.common_name.clone();
+            let call = metadata::read_call(&head.headers, common_name, span.clone())?;
+            let front = open(&context.config, &head, body, counters, logged)?;
             let (service, name) = names.ok_or_else(|| headers::malformed_path(path))?;
             let response = methods::dispatch(context.clone(), call, service, name, front).await?;
             response::begin_stream(response).await
@@ -84,7 +90,10 @@ pub(crate) async fn answer(
                 in_time.unwrap_or_else(|_| too_late())
             }
         };
-        result.unwrap_or_else(|status| error_response(&status))
+        result.unwrap_or_else(|status| {
+            spans::describe_error(&span, &status);
+            error_response(&status)
+        })
     };
     response
         .headers_mut()
@@ -119,28 +128,25 @@ pub(crate) fn bad_content_type(headers: &HeaderMap) -> Response<ReplyBody> {
     response
 }
 
-/// Reads the metadata of a call, and prepares the reading of its messages.
+/// Prepares the reading of the messages of a call.
 fn open<'a>(
     config: &Config,
-    connection: &Connection,
     head: &'a Parts,
     body: Incoming,
     counters: Option<&'static Counters>,
     logged: Option<&'a OnceLock<Bytes>>,
-) -> Result<(Call, Grpc<'a>), Status> {
+) -> Result<Grpc<'a>, Status> {
     let headers = &head.headers;
-    let call = metadata::read_call(headers, connection.common_name.clone())?;
     let encoding = headers.get("grpc-encoding");
     let mut messages = Messages::new(body, encoding, config.message_bytes_max())?;
     if let Some(counters) = counters {
         messages.count_for(counters);
     }
-    let front = Grpc {
+    Ok(Grpc {
         headers,
         messages,
         logged: logged.filter(|_| counters.is_some_and(Counters::is_unary)),
-    };
-    Ok((call, front))
+    })
 }
 
 /// A gRPC call whose messages are not read yet.

@@ -3,6 +3,7 @@
 //! A route of the client port is an arm of [`route`]. One that `--listen-metrics-urls` serves too is an
 //! arm of [`metrics_or_health`].
 
+mod debug;
 mod health;
 pub(crate) mod response;
 mod scrapes;
@@ -15,7 +16,7 @@ use self::response::{JSON, error, method_not_allowed, plain};
 use crate::config::{Config, Serves};
 use crate::connections::{self, Connection};
 use crate::context::Context;
-use crate::{limits, memory, methods, stats, unread};
+use crate::{limits, memory, methods, spans, stats, unread};
 
 /// The text format of Prometheus, with the parameters that its Go library sends.
 const METRICS: HeaderValue =
@@ -81,7 +82,11 @@ fn is_listed(list: &[String], name: &str) -> bool {
 pub(crate) async fn route<B>(context: &Context, request: Request<B>) -> Response<Bytes> {
     match request.uri().path() {
         "/version" => version(context, &request),
-        _ => metrics_or_health(context, request).await,
+        "/debug/vars" => debug::vars(context, request.method()),
+        path => match debug::profile_name(path).filter(|_| context.config.has_profiles) {
+            Some(name) => debug::pprof(context, name, request.uri().query().unwrap_or("")).await,
+            None => metrics_or_health(context, request).await,
+        },
     }
 }
 
@@ -124,6 +129,8 @@ fn metrics(context: &Context) -> Response<Bytes> {
     memory::write(&mut text);
     unread::write(&mut text);
     scrape.write(&mut text);
+    spans::write(&mut text);
+    debug::write(&mut text);
     if context.config.extensive_metrics {
         stats::write_took(&mut text, &methods);
     }

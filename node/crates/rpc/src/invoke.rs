@@ -74,7 +74,9 @@ where
     let request = front.request(rules, &context.config).await?;
     admit_and_permit(&context, &call, rules, &request).await?;
     let is_write = (rules.is_write)(&request);
+    let span = call.span.child(|| (rules.span)(&request));
     let message = handler(context, call.credentials, request).await?;
+    drop(span);
     Ok(F::unary_response(message, is_write).await)
 }
 
@@ -141,6 +143,7 @@ where
 {
     let request = front.request(rules, &context.config).await?;
     admit_and_permit(&context, &call, rules, &request).await?;
+    let _span = call.span.child(|| (rules.span)(&request));
     let responses = handler(context, call.credentials, request, F::encode).await?;
     Ok(F::stream_response(responses))
 }
@@ -160,11 +163,12 @@ where
     H: Future<Output = Result<Responses, Status>>,
 {
     admission::wait_for_election(&context, &call).await;
-    let require_leader = call.require_leader;
+    let (require_leader, span) = (call.require_leader, call.span.clone());
     let handler = |context, credentials, request, encode| {
         let call = Call {
             require_leader,
             credentials,
+            span,
         };
         handler(context, call, request, encode)
     };

@@ -12,7 +12,8 @@
 //! Each module uses only modules that come before it in this list:
 //!
 //! - `config`, `status`: the configuration, and the error of a call.
-//! - `limits`, `stats`, `request_stats`, `counted`: the metrics and the log of calls.
+//! - `limits`, `spans`, `stats`, `request_stats`, `counted`: the metrics, the traces and the log of
+//!   calls.
 //! - `connections`, `unread`, `memory`, `arrival`: the file descriptors, the memory and the time that
 //!   clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
@@ -58,6 +59,7 @@ mod request_stats;
 mod router;
 mod rules;
 mod serve;
+mod spans;
 mod stats;
 mod status;
 mod stream;

@@ -74,6 +74,11 @@ pub fn set_process_bytes(bytes: u64) {
     PROCESS_BYTES.store(bytes, Ordering::Relaxed);
 }
 
+/// The value of [`set_process_bytes`].
+pub(crate) fn process_bytes() -> usize {
+    PROCESS_BYTES.load(Ordering::Relaxed)
+}
+
 /// The limit for all clients together.
 fn clients_bytes_max() -> usize {
     PROCESS_BYTES.load(Ordering::Relaxed) / CLIENTS_SHARE

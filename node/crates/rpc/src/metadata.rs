@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
+use telemetry::trace::Span;
 
 use crate::context::{Call, ChangeOptions};
 use crate::status::Status;
@@ -27,6 +28,7 @@ pub(crate) fn client_version(headers: &HeaderMap) -> &str {
 pub(crate) fn read_call(
     headers: &HeaderMap,
     common_name: Option<Arc<str>>,
+    span: Span,
 ) -> Result<Call, Status> {
     if let Some(version) = headers.get("client-api-version")
         && std::str::from_utf8(version.as_bytes()).is_err()
@@ -39,6 +41,7 @@ pub(crate) fn read_call(
     Ok(Call {
         require_leader,
         credentials: Credentials::new(headers, common_name),
+        span,
     })
 }
 

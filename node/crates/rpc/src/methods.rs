@@ -27,6 +27,7 @@ use crate::invoke::{self, Front};
 use crate::rules::Basis::{CaughtUp, Current, Own};
 use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
 use crate::rules::Rules;
+use crate::spans;
 use crate::stats::{Counters, Kind};
 use crate::status::Status;
 
@@ -91,19 +92,21 @@ methods! {
     frequent {
         "etcdserverpb.KV" {
             "Range" at "/v3/kv/range": unary(pb::RangeRequest) => kv::range,
-                needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable;
+                needs: |_| CheckedByHandler, served_by_learner: |range| range.serializable,
+                span: spans::range;
             "Put" at "/v3/kv/put": unary(pb::PutRequest) => kv::put,
-                needs: |_| CheckedByHandler, is_write: |_| true;
+                needs: |_| CheckedByHandler, is_write: |_| true, span: spans::put;
             "Txn" at "/v3/kv/txn": unary(pb::TxnRequest) => kv::txn,
                 needs: |_| CheckedByHandler, is_write: |txn| !apply::is_read_only(txn),
-                check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn;
+                check_encoded: kv::check_encoded_txn, explain_undecodable: kv::explain_invalid_txn,
+                span: spans::txn;
             "DeleteRange" at "/v3/kv/deleterange":
                 unary(pb::DeleteRangeRequest) => kv::delete_range,
-                needs: |_| CheckedByHandler, is_write: |_| true;
+                needs: |_| CheckedByHandler, is_write: |_| true, span: spans::delete_range;
             "Compact" at "/v3/kv/compaction": unary(pb::CompactionRequest) => kv::compact,
-                needs: |_| Root(Current);
+                needs: |_| Root(Current), span: spans::compact;
             "RangeStream": server_stream(pb::RangeRequest) => kv::range_stream,
-                needs: |_| CheckedByHandler;
+                needs: |_| CheckedByHandler, span: spans::range_stream;
         }
         "etcdserverpb.Watch" {
             "Watch" at "/v3/watch": bidi_stream(()) => watch::watch,
@@ -113,10 +116,10 @@ methods! {
             "LeaseKeepAlive" at "/v3/lease/keepalive": bidi_stream(()) => lease::keep_alive,
                 needs: |_| CheckedByHandler;
             "LeaseGrant" at "/v3/lease/grant": unary(pb::LeaseGrantRequest) => lease::grant,
-                needs: |_| User(CaughtUp);
+                needs: |_| User(CaughtUp), span: spans::lease_grant;
             "LeaseRevoke" at "/v3/lease/revoke" | "/v3/kv/lease/revoke":
                 unary(pb::LeaseRevokeRequest) => lease::revoke,
-                needs: |_| User(CaughtUp);
+                needs: |_| User(CaughtUp), span: spans::lease_revoke;
             "LeaseTimeToLive" at "/v3/lease/timetolive" | "/v3/kv/lease/timetolive":
                 unary(pb::LeaseTimeToLiveRequest) => lease::time_to_live,
                 needs: |_| User(Current);

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::config::Config;
+use crate::spans::Child;
 use crate::status::Status;
 
 /// The rules of a method whose request is a `Q`.
@@ -21,6 +22,8 @@ pub(crate) struct Rules<Q> {
     pub check_encoded: fn(&Bytes, &Config) -> Result<(), Status>,
     /// A better error than the usual one for protobuf that cannot be decoded. Default: none.
     pub explain_undecodable: fn(&Bytes) -> Option<Status>,
+    /// The span of a request within that of its call. Default: none.
+    pub span: fn(&Q) -> Child,
 }
 
 impl<Q> Rules<Q> {
@@ -33,6 +36,7 @@ impl<Q> Rules<Q> {
             is_write: |_| false,
             check_encoded: |_, _| Ok(()),
             explain_undecodable: |_| None,
+            span: |_| None,
         }
     }
 }

@@ -156,6 +156,8 @@ pub async fn serve(
         let port = listener.port.clone();
         // Counted before the next connection is accepted.
         let open = OpenConnection::open();
+        let traced = socket.as_tcp().filter(|_| telemetry::trace::is_on());
+        let local = traced.and_then(|socket| socket.local_addr().ok());
         tasks.spawn(async move {
             let opened = tokio::select! {
                 // Boxed, because the handshake needs more memory than all that follows.
@@ -169,6 +171,7 @@ pub async fn serve(
             };
             let client = Arc::new(Connection {
                 remote: peer,
+                local,
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),
                 common_name: opened.common_name,
                 activity: Arc::downgrade(&open.activity()),

@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 
 use api::Code;
 use metrics::{Histogram, Text};
+use telemetry::trace::Span;
+
+use crate::spans;
 
 /// Client versions that are counted separately. The limit is needed because a client may send any
 /// text.
@@ -87,6 +90,7 @@ impl Counters {
             began: Instant::now(),
             timed,
             ended: false,
+            span: Span::default(),
         }
     }
 
@@ -121,6 +125,8 @@ pub(crate) struct Call {
     began: Instant,
     timed: bool,
     ended: bool,
+    /// Ends with the call.
+    pub span: Span,
 }
 
 impl Call {
@@ -143,6 +149,7 @@ impl Call {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
+        spans::end(&self.span, code);
         self.method.handled[code as usize].fetch_add(1, Ordering::Relaxed);
         if self.method.kind == Kind::BidiStream {
             // As in etcd, the end of the client's stream is a received message too.
@@ -337,6 +344,7 @@ mod tests {
             began: Instant::now(),
             timed: false,
             ended: false,
+            span: Span::default(),
         };
         let mut ended = call();
         ended.end(Code::NotFound);

@@ -96,10 +96,11 @@ fn each_listener_serves_only_its_part_of_the_api() {
             }
         }
     }
-    // docs/known-differences.md: the variables of the Go runtime do not exist.
     let vars = |endpoint: &str| http1(endpoint, "GET", "/debug/vars");
-    assert!(vars(&etcd.http).starts_with("HTTP/1.1 200 "));
-    assert!(vars(&quorate.http).starts_with("HTTP/1.1 404 "));
+    for member in [&etcd, &quorate] {
+        assert!(vars(&member.http).starts_with("HTTP/1.1 200 "));
+        assert!(vars(&member.metrics).starts_with("HTTP/1.1 404 "));
+    }
     // The gRPC listener does not serve HTTP.
     assert!(serves_http(&etcd.http) && serves_http(&quorate.http));
     assert!(!serves_http(&etcd.grpc) && !serves_http(&quorate.grpc));

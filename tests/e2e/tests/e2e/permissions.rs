@@ -393,7 +393,7 @@ impl World {
             ("GET", "/metrics", "200"),
             ("GET", "/version", "200"),
             ("GET", "/health", "503"),
-            ("GET", "/debug/vars", "404"),
+            ("GET", "/debug/vars", "200"),
             ("GET", "/members", "404"),
             ("GET", "/v3/kv/range", "501"),
         ] {

@@ -1,5 +1,6 @@
 //! One call through the gateway, as a [`Front`] of the methods. HTTP and websockets share it.
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -27,11 +28,12 @@ use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
 use crate::unread::{self, Recipient};
-use crate::{metadata, methods, stats};
+use crate::{metadata, methods, spans, stats};
 
 /// The client of a call, and what its headers request.
 pub(super) struct Client {
     pub remote: Remote,
+    pub local: Option<SocketAddr>,
     pub activity: Weak<Activity>,
     pub metadata: HeaderMap,
     pub timeout: Option<Duration>,
@@ -65,6 +67,7 @@ pub(super) async fn run(
     };
     let version = metadata::client_version(&client.metadata);
     let mut counted = Counted::start(route.counters, version, client.remote, &context.config);
+    let span = counted.trace(&client.metadata, client.local);
     let result = {
         let front = Gateway {
             metadata: &client.metadata,
@@ -74,7 +77,7 @@ pub(super) async fn run(
         };
         let answer = pin!(async {
             // A certificate never identifies the user of the gateway.
-            let call = metadata::read_call(&client.metadata, None)?;
+            let call = metadata::read_call(&client.metadata, None, span.clone())?;
             let (service, name) = (route.service, route.name);
             match methods::dispatch(context.clone(), call, service, name, front).await?? {
                 Answer::Stream(mut responses, _) => {
@@ -89,6 +92,7 @@ pub(super) async fn run(
         });
         before(deadline, answer).await.flatten()
     };
+    let result = result.inspect_err(|status| spans::describe_error(&span, status));
     match result {
         Ok(Answer::Unary(mut message, digest)) => {
             counted.end(Code::OK, Some(&message));

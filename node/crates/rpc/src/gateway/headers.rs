@@ -18,11 +18,12 @@ const METHOD_OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-overr
 const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 const REASON: HeaderName = HeaderName::from_static("grpc-metadata-quorate-reason");
 
-/// The metadata that a client of gRPC would send for these headers.
+/// The metadata that a client of gRPC would send for these headers. Unlike etcd, it includes the W3C
+/// trace context, which instrumented HTTP clients send without a prefix.
 pub(super) fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        if name == header::AUTHORIZATION {
+        if name == header::AUTHORIZATION || name == "traceparent" || name == "tracestate" {
             metadata.append(name, value.clone());
         } else if let Some(key) = name.as_str().strip_prefix(METADATA)
             && let Ok(key) = HeaderName::try_from(key)
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_token_and_prefixed_headers_are_metadata() {
+    fn only_the_token_the_trace_and_prefixed_headers_are_metadata() {
         let given = headers(&[
             ("authorization", "abc.1"),
             ("grpc-metadata-hasleader", "true"),

@@ -86,6 +86,7 @@ pub(super) fn accept(
     };
     let mut client = Client {
         remote: connection.remote,
+        local: connection.local,
         activity: connection.activity.clone(),
         metadata: headers::metadata(&head.headers),
         timeout: None,

@@ -9,6 +9,7 @@ use server::member::access::Credentials;
 
 use crate::admission;
 use crate::context::{Call, Context};
+use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
 
@@ -136,7 +137,7 @@ pub(crate) async fn keep_alive(
     tokio::spawn(async move {
         let mut stopping = context.member.lifecycle.stopping();
         let result = tokio::select! {
-            result = renew_all(&context, &call.credentials, &mut requests, &sender) => result,
+            result = renew_all(&context, &call, &mut requests, &sender) => result,
             status = admission::leader_lost(&context), if call.require_leader => Err(status),
             () = sender.closed() => return,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
@@ -149,7 +150,7 @@ pub(crate) async fn keep_alive(
 /// Renews a lease for each request, until the client sends no more.
 async fn renew_all(
     context: &Context,
-    credentials: &Credentials,
+    call: &Call,
     requests: &mut impl Requests,
     sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
@@ -167,6 +168,7 @@ async fn renew_all(
                 return Err(status);
             }
         };
+        let _span = call.span.child(|| spans::lease_renew(&request));
         if member.progress.leader() == 0 {
             // For the error `no leader`, at which clients with `hasleader` give their leases up.
             let deadline = Instant::now() + member.config.raft.request_timeout();
@@ -179,7 +181,7 @@ async fn renew_all(
         let id = request.id;
         let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
         member
-            .permit_read(raft_client, credentials, permits)
+            .permit_read(raft_client, &call.credentials, permits)
             .await?;
         let ttl = match member.lease_renew(raft_client, id).await {
             Ok(ttl) => ttl,

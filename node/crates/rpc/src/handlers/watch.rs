@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::context::{Call, Context};
 use crate::limits::Limit;
+use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
 use crate::{admission, memory};
@@ -60,7 +61,7 @@ async fn serve(
     let credentials = &call.credentials;
     let unconfirmed = Unconfirmed::new(context, credentials);
     tokio::select! {
-        result = read_requests(context, credentials, &unconfirmed, &stream, requests, &capacity) => result,
+        result = read_requests(context, &call, &unconfirmed, &stream, requests, &capacity) => result,
         result = send_responses(context, &unconfirmed, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),
@@ -72,7 +73,7 @@ async fn serve(
 /// Returns when the client has reset the stream.
 async fn read_requests(
     context: &Context,
-    credentials: &Credentials,
+    call: &Call,
     unconfirmed: &Unconfirmed<'_>,
     stream: &WatchStream,
     mut requests: impl Requests,
@@ -97,7 +98,8 @@ async fn read_requests(
         };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                match permit_watch(context, credentials, unconfirmed, &create).await {
+                let _span = call.span.child(|| spans::watch(&create));
+                match permit_watch(context, &call.credentials, unconfirmed, &create).await {
                     Ok(()) => create_within_limit(stream, &create),
                     // Clients retry a stream that ends, but not a watch that is cancelled.
                     Err(error) if error.code() == api::Code::Unavailable => {

@@ -75,7 +75,8 @@ pub(super) fn single_check(path: &str) -> Option<(&'static str, Check)> {
     })
 }
 
-fn values<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
+/// The values of a parameter in a query.
+pub(super) fn values<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     query.split('&').filter_map(move |pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         (key == name).then_some(value)

@@ -1,0 +1,130 @@
+//! `/debug/vars` and `/debug/pprof/` (Go's `expvar` and `net/http/pprof`), as far as they apply
+//! without a Go runtime.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use metrics::Text;
+use telemetry::profile::{self, PROFILE_DURATION_MAX, PROFILE_MEMORY_BYTES_MIN};
+
+use super::health::values;
+use super::response::{NO_SNIFF, error, method_not_allowed, plain};
+use crate::context::Context;
+use crate::{connections, memory};
+
+/// The duration of a profile without a valid `seconds`, as in Go.
+const PROFILE_DURATION_DEFAULT: Duration = Duration::from_secs(30);
+
+const INDEX: &str = "\
+/debug/pprof/
+
+profile: a CPU profile for `go tool pprof`; ?seconds=N sets its duration, by default 30
+";
+
+static REJECTED: AtomicU64 = AtomicU64::new(0);
+
+/// `/debug/vars`. Every client can read it, so `cmdline` has no arguments: they can contain a password.
+pub(super) fn vars(context: &Context, method: &Method) -> Response<Bytes> {
+    if method != Method::GET {
+        return method_not_allowed();
+    }
+    let (member, progress) = (&context.member, &context.member.progress);
+    let program = std::env::args_os().next().unwrap_or_default();
+    let vars = serde_json::json!({
+        "cmdline": [program.to_string_lossy()],
+        "file_descriptor_limit": connections::open_files(),
+        "raft.status": {
+            "id": format!("{:x}", member.id.0),
+            "term": progress.term(),
+            "commit": progress.committed(),
+            "lead": format!("{:x}", progress.leader()),
+            "applied": progress.applied(),
+        },
+    });
+    let mut response = plain(StatusCode::OK, format!("{vars:#}\n"));
+    let json = HeaderValue::from_static("application/json; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, json);
+    response
+}
+
+/// The rest of a path below `/debug/pprof/`.
+pub(super) fn profile_name(path: &str) -> Option<&str> {
+    match path.strip_prefix("/debug/pprof")? {
+        "" => Some(""),
+        rest => rest.strip_prefix('/'),
+    }
+}
+
+/// `/debug/pprof/NAME`
+pub(super) async fn pprof(context: &Context, name: &str, query: &str) -> Response<Bytes> {
+    match name {
+        "" => plain(StatusCode::OK, INDEX.to_owned()),
+        "profile" => cpu_profile(context, query).await,
+        _ => pprof_error(
+            StatusCode::NOT_FOUND,
+            "Unknown profile: Quorate has no Go runtime, and serves only the CPU profile at /debug/pprof/profile",
+        ),
+    }
+}
+
+async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
+    let reject = |status, reason: String| {
+        REJECTED.fetch_add(1, Ordering::Relaxed);
+        pprof_error(status, &format!("Could not enable CPU profiling: {reason}"))
+    };
+    let seconds = values(query, "seconds").next();
+    let seconds = seconds.and_then(|text| text.parse().ok());
+    let seconds = seconds.filter(|seconds| *seconds > 0);
+    let duration = seconds.map_or(PROFILE_DURATION_DEFAULT, Duration::from_secs);
+    if duration > PROFILE_DURATION_MAX {
+        let (given, max) = (duration.as_secs(), PROFILE_DURATION_MAX.as_secs());
+        let reason = format!("seconds is {given}, expected at most {max}");
+        return reject(StatusCode::BAD_REQUEST, reason);
+    }
+    if memory::process_bytes() < PROFILE_MEMORY_BYTES_MIN {
+        let (given, min) = (
+            memory::process_bytes() >> 20,
+            PROFILE_MEMORY_BYTES_MIN >> 20,
+        );
+        let reason = format!(
+            "this member may use {given} MiB of memory, and a profile is safe only from {min} MiB on; raise the limit"
+        );
+        return reject(StatusCode::SERVICE_UNAVAILABLE, reason);
+    }
+    let mut stopping = context.member.lifecycle.stopping();
+    let stop = async move { drop(stopping.wait_for(Option::is_some).await) };
+    let data_dir = &context.member.config.storage.data_dir;
+    tracing::info!(?duration, "a client has requested a CPU profile");
+    match profile::cpu(duration, data_dir, stop).await {
+        Ok(profile) => {
+            let mut response = Response::new(Bytes::from(profile));
+            let headers = response.headers_mut();
+            let binary = HeaderValue::from_static("application/octet-stream");
+            headers.insert(header::CONTENT_TYPE, binary);
+            let file = HeaderValue::from_static("attachment; filename=\"profile\"");
+            headers.insert(header::CONTENT_DISPOSITION, file);
+            headers.insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
+            response
+        }
+        Err(error) => reject(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
+/// `go tool pprof` shows the text of an error only with this header.
+fn pprof_error(status: StatusCode, text: &str) -> Response<Bytes> {
+    let mut response = error(status, text);
+    let one = HeaderValue::from_static("1");
+    response.headers_mut().insert("x-go-pprof", one);
+    response
+}
+
+/// Writes the metrics.
+pub(super) fn write(text: &mut Text) {
+    text.counter(
+        "quorate_profiles_rejected_total",
+        "Requests for a CPU profile that exceeded a limit or failed.",
+        REJECTED.load(Ordering::Relaxed),
+    );
+}
