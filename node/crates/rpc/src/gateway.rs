@@ -16,6 +16,7 @@ mod fuzz;
 mod headers;
 mod requests;
 mod routes;
+mod spelling;
 mod split;
 mod to_json;
 mod websocket;

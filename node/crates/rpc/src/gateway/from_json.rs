@@ -1,7 +1,8 @@
 //! Converts a request from JSON to protobuf.
 //!
-//! `prost-reflect` implements the mapping. This module adds two rules of Go's `protojson`: a field
-//! may occur only once, and some values have further spellings.
+//! `prost-reflect` implements the mapping. This module adds the rules in which Go's `protojson`
+//! differs: [`Strict`] rejects what only the former accepts, and [`respell`] rewrites what only the
+//! latter accepts.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,10 +11,11 @@ use api::Code;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
-use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use super::spelling;
 use super::split::{Object, Rejected};
 use crate::memory::Held;
 use crate::status::Status;
@@ -69,12 +71,14 @@ pub(super) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result
 }
 
 fn parse(descriptor: &MessageDescriptor, json: &str) -> serde_json::Result<DynamicMessage> {
+    let json = &*spelling::with_exact_numbers(json);
     let parser = || serde_json::Deserializer::from_str(json);
-    UniqueFields(descriptor).deserialize(&mut parser())?;
+    let kind = Kind::Message(descriptor.clone());
+    Strict(Some(&kind)).deserialize(&mut parser())?;
     DynamicMessage::deserialize_with_options(descriptor.clone(), &mut parser(), &OPTIONS).or_else(
         |error| {
             let mut value = serde_json::from_str(json)?;
-            respell(&Kind::Message(descriptor.clone()), &mut value);
+            respell(&kind, &mut value);
             // Only the first error has a position.
             DynamicMessage::deserialize_with_options(descriptor.clone(), value, &OPTIONS)
                 .map_err(|_| error)
@@ -87,7 +91,7 @@ fn field(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
 }
 
 /// Rewrites values that only `protojson` accepts: base64 with line breaks, as the program `base64`
-/// writes it, and a fraction or an exponent in a quoted integer or in an enumeration.
+/// writes it, and a fraction or an exponent in a quoted integer.
 fn respell(kind: &Kind, value: &mut Value) {
     match (kind, &mut *value) {
         (_, Value::Array(items)) => items.iter_mut().for_each(|item| respell(kind, item)),
@@ -100,24 +104,18 @@ fn respell(kind: &Kind, value: &mut Value) {
         }
         (Kind::Bytes, Value::String(text)) => text.retain(|char| !matches!(char, '\r' | '\n')),
         (Kind::Int64 | Kind::Uint64, Value::String(text)) => {
-            if let Ok(number) = text.parse() {
-                *value = Value::Number(number);
-            }
-        }
-        (Kind::Enum(_), Value::Number(number)) => {
-            if let Some(whole) = number.as_f64().filter(|number| number.fract() == 0.0) {
-                *value = Value::from(whole as i64);
-            }
+            *text = spelling::quoted_integer(text).unwrap_or_default();
         }
         _ => {}
     }
 }
 
-/// Visits a message or a list of them, and fails if one has a field twice, by either of its names.
+/// Visits the value of a field of this kind, or of an unknown field. Fails if a message has a field
+/// twice, by either of its names, and at a string that `protojson` rejects.
 #[derive(Clone, Copy)]
-struct UniqueFields<'a>(&'a MessageDescriptor);
+struct Strict<'a>(Option<&'a Kind>);
 
-impl<'de> DeserializeSeed<'de> for UniqueFields<'_> {
+impl<'de> DeserializeSeed<'de> for Strict<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -125,11 +123,39 @@ impl<'de> DeserializeSeed<'de> for UniqueFields<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for UniqueFields<'_> {
+impl<'de> Visitor<'de> for Strict<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "a {}", self.0.name())
+        formatter.write_str("a value")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<(), E> {
+        match self.0 {
+            Some(Kind::Int64 | Kind::Uint64) if spelling::quoted_integer(text).is_none() => {
+                Err(E::invalid_value(de::Unexpected::Str(text), &"an integer"))
+            }
+            Some(Kind::Bytes) if !spelling::has_valid_padding(text) => Err(E::custom(
+                "invalid base64: expected complete padding or none, and no line breaks",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
+        Ok(())
     }
 
     fn visit_unit<E>(self) -> Result<(), E> {
@@ -147,16 +173,13 @@ impl<'de> Visitor<'de> for UniqueFields<'_> {
         // One bit for each field; the highest number in a request is 64.
         let mut seen = 0_u128;
         while let Some(Name(name)) = members.next_key()? {
-            let field = field(self.0, &name);
+            let field = (self.0.and_then(Kind::as_message)).and_then(|known| field(known, &name));
             let bit = (field.as_ref()).and_then(|field| 1_u128.checked_shl(field.number()));
             if bit.is_some_and(|bit| seen & bit != 0) {
                 return Err(de::Error::custom(format!("duplicate field {name:?}")));
             }
             seen |= bit.unwrap_or(0);
-            match field.map(|field| field.kind()) {
-                Some(Kind::Message(inner)) => members.next_value_seed(UniqueFields(&inner))?,
-                _ => members.next_value().map(|IgnoredAny| ())?,
-            }
+            members.next_value_seed(Strict(field.map(|field| field.kind()).as_ref()))?;
         }
         Ok(())
     }
@@ -185,7 +208,7 @@ mod tests {
         for json in [
             r#"{"range_end":"//4=","limit":"100","sort_order":"DESCEND"}"#,
             r#"{"rangeEnd":"__4","limit":100,"sortOrder":2,"key":null}"#,
-            r#"{"range_end":"\/\/\n4=\n","limit":"1e2","sort_order":2.0}"#,
+            r#"{"range_end":"\/\/\n4\n","limit":"1e2","sort_order":2.0}"#,
             r#"{"range_end":"//4=","limit":1e2,"sort_order":2,"sort_target":"?","x":[{}],"x":1}"#,
         ] {
             assert_eq!(range(json).as_ref(), Ok(&expected), "{json}");

@@ -10,7 +10,7 @@ use super::split::Splitter;
 const REQUESTS: [(&str, &str); 3] = [
     (
         "/v3/kv/put",
-        r#"{"key":"YQ==","value":"\/\/4=\n","lease":"1e2","x":["}\"\\",{}]} {}"#,
+        r#"{"key":"YQ==","value":"\/\/4\r\n","lease":"1e2","x":["}\"\\",{}]} {}"#,
     ),
     (
         "/v3/kv/txn",
