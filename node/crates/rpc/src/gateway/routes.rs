@@ -63,7 +63,10 @@ impl Target {
             return Some(Self::Moved("/v3/".to_owned()));
         }
         if clean != path && after_prefix(&clean).is_some() {
-            return Some(Self::Moved(clean));
+            return Some(Self::Moved(match path.starts_with("/v3beta/") {
+                true => clean.replacen("/v3beta/", "/v3/", 1),
+                false => clean,
+            }));
         }
         let route = ROUTES.get(percent_decode(rest?).as_str());
         Some(route.map_or(Self::Unknown, Self::Method))
@@ -138,6 +141,7 @@ mod tests {
             ("/v3/", "unknown"),
             ("/v3", "/v3/"),
             ("//v3/kv/./x/../range", "/v3/kv/range"),
+            ("/v3beta/kv//range", "/v3/kv/range"),
             ("/v3alpha/kv/range", "other"),
             ("/health", "other"),
         ] {
