@@ -61,9 +61,15 @@ async fn answer_http(
     let refusal = plain_http::refusal(config, connection, &request).or_else(|| {
         (target.as_ref()).and_then(|_| gateway::refusal(context, connection, request.headers()))
     });
+    // hyper omits the body of a response to HEAD only in HTTP/1.
+    let omits_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+    let finish = |response: Response<ReplyBody>| match omits_body {
+        true => full(response.map(|_| Bytes::new())),
+        false => response,
+    };
     if let Some(refusal) = refusal {
         gateway::discard(request.into_body());
-        return full(refusal);
+        return finish(full(refusal));
     }
     let origin = plain_http::allowed_origin(config, serves, &request);
     let mut response = match target {
@@ -74,7 +80,7 @@ async fn answer_http(
     if let Some(origin) = origin {
         plain_http::allow_origin(response.headers_mut(), origin);
     }
-    response
+    finish(response)
 }
 
 fn full(response: Response<Bytes>) -> Response<ReplyBody> {
