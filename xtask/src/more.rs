@@ -111,6 +111,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
+    // Other generated requests to the JSON gateways of etcd and of Quorate.
+    LongSuite {
+        name: "gateway",
+        packages: &["e2e"],
+        only: &["gateway::generated"],
+        seeds: Seeds::Count(10),
+        cases: 0,
+        environment: &[],
+        at_once: 3,
+        rounds: 5,
+        test_max_s: 600,
+        only_without_budget: false,
+        failpoints: false,
+    },
     // Longer walks of administrators' procedures, with four versions of etcd and with Quorate.
     LongSuite {
         name: "procedures",

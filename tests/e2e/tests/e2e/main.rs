@@ -16,6 +16,7 @@ mod faults;
 mod flags;
 mod full_disk;
 mod fuzz;
+mod gateway;
 mod gateway_limits;
 mod hostile_peers;
 mod leases;
