@@ -124,7 +124,8 @@ impl Store {
                 ..Request::default()
             })
         };
-        let (member, client) = (issue("member", "member"), issue("client", common_name));
+        // etcd's gateway would use the member's common name as the user of a request without a token.
+        let (member, client) = (issue("member", ""), issue("client", common_name));
         let flags = ["", "peer-"].map(|port| {
             [
                 format!("--{port}cert-file={}", member.cert()),
