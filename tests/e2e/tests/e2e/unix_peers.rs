@@ -31,12 +31,15 @@ fn assert_replicates(cluster: &Cluster) {
 
 #[test]
 fn a_member_joins_etcd_through_sockets_in_the_working_directory() {
-    let spec = Spec::of(Kind::Etcd, 1).flag("--strict-reconfig-check=false");
+    // Two members keep their quorum after the addition; without one, etcd lets the joiner wait.
+    let spec = Spec::of(Kind::Etcd, 2).flag("--strict-reconfig-check=false");
     let Some(mut cluster) = Cluster::prepare(&spec) else {
         return report_skipped_test("unix_peers_of_etcd", MISSING);
     };
     let dir = cluster.dir().to_owned();
-    use_sockets(&mut cluster.members[0], "unix://", &dir);
+    for member in &mut cluster.members {
+        use_sockets(member, "unix://", &dir);
+    }
     cluster.start_all();
 
     let etcdctl = cluster.etcdctl();
@@ -48,8 +51,8 @@ fn a_member_joins_etcd_through_sockets_in_the_working_directory() {
     assert_replicates(&cluster);
 
     // A killed member leaves its socket behind.
-    cluster.members[1].kill();
-    cluster.members[1].start();
+    cluster.members[2].kill();
+    cluster.members[2].start();
     cluster.leader();
     assert_replicates(&cluster);
 }
