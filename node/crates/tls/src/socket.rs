@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use socket2::{Domain, Protocol, SockAddr, Type};
+use socket2::{Domain, Protocol, SockAddr, SockRef, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -18,6 +19,17 @@ use crate::port::{Endpoint, Port};
 
 /// Connections that wait to be accepted; the kernel rejects further ones.
 const LISTEN_BACKLOG: i32 = 1024;
+
+/// The kernel probes a connection that is idle for this time, as for etcd. HTTP/1 has no pings: without
+/// probes, the watch of a client whose machine has failed would stay forever, and firewalls would drop
+/// that of a client which still waits.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+
+/// The time between probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A connection is closed after this many unanswered probes.
+const KEEPALIVE_PROBES: u32 = 9;
 
 /// The address of a listener.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -207,6 +219,13 @@ impl Serving {
                 if let Err(error) = socket.set_nodelay(true) {
                     tracing::debug!(%error, %remote, "TCP_NODELAY could not be set");
                 }
+                let keepalive = TcpKeepalive::new()
+                    .with_time(KEEPALIVE_IDLE)
+                    .with_interval(KEEPALIVE_INTERVAL)
+                    .with_retries(KEEPALIVE_PROBES);
+                if let Err(error) = SockRef::from(&socket).set_tcp_keepalive(&keepalive) {
+                    tracing::debug!(%error, %remote, "TCP keepalive could not be set");
+                }
                 Ok((Socket::Tcp(socket), Remote::Tcp(remote)))
             }
             ServingSocket::Unix(listener) => {
@@ -295,5 +314,21 @@ impl AsyncWrite for Socket {
             Socket::Tcp(socket) => Pin::new(socket).poll_shutdown(cx),
             Socket::Unix(socket) => Pin::new(socket).poll_shutdown(cx),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_connections_are_probed_while_idle() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
+        let listener = Listener::from_std(socket).unwrap().serve().unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        let options = SockRef::from(accepted.as_tcp().unwrap());
+        assert!(options.keepalive().unwrap());
+        assert_eq!(options.tcp_keepalive_time().unwrap(), KEEPALIVE_IDLE);
     }
 }
