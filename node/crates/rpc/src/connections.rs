@@ -91,6 +91,8 @@ pub(crate) struct Connection {
     pub activity: Weak<Activity>,
     /// The call that takes the socket over after the response to a websocket's handshake.
     pub after_upgrade: Mutex<Option<BoxFuture<'static, ()>>>,
+    /// Each HTTP/1 call that may wait without limit has a clone of this value.
+    pub lasting_calls: Arc<()>,
 }
 
 /// The activity of a connection. Each call has a reference to this value until its response begins.

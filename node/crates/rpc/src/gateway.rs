@@ -27,7 +27,7 @@ use api::Code;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 
 use self::call::{Client, Reply};
@@ -97,12 +97,14 @@ pub(crate) async fn answer(
         metadata: headers::metadata(&head.headers),
         timeout,
     };
+    let lasting = (head.version < Version::HTTP_2 && route.is_lasting())
+        .then(|| connection.lasting_calls.clone());
     let reader = Reader::new(Source::Body(body), route, &context.config);
     let reply = call::run(context, &client, route, reader).await;
-    respond(reply, &client)
+    respond(reply, &client, lasting)
 }
 
-fn respond(reply: Reply, client: &Client) -> Response<ReplyBody> {
+fn respond(reply: Reply, client: &Client, lasting: Option<Arc<()>>) -> Response<ReplyBody> {
     let mark = || client.activity.upgrade().as_deref().map(Activity::stream);
     let (body, digest) = match reply {
         Reply::Failed(status) => return failure(&status).map(ReplyBody::from),
@@ -123,8 +125,9 @@ fn respond(reply: Reply, client: &Client) -> Response<ReplyBody> {
                 return Response::new(Bytes::new().into());
             }
             // One line is one chunk of HTTP/1.1: etcd3gw parses each chunk on its own.
-            let lines = futures::stream::unfold((lines, mark()), |(mut lines, mark)| async move {
-                Some((lines.next().await?, (lines, mark)))
+            let marks = (mark(), lasting);
+            let lines = futures::stream::unfold((lines, marks), |(mut lines, marks)| async move {
+                Some((lines.next().await?, (lines, marks)))
             });
             (ReplyBody::Pieces(lines.fuse().boxed()), None)
         }

@@ -28,7 +28,7 @@
 //! - `http`: the Host check, CORS, and the routes of plain HTTP.
 //! - `gateway`: the methods in JSON, over HTTP and websockets.
 //! - `router`: passes a request to `grpc`, `gateway` or `http`.
-//! - `coalesce`, `serve`: listeners, connections, and the settings of HTTP/2.
+//! - `coalesce`, `disconnect`, `serve`: listeners, connections, and the settings of HTTP/2.
 //!
 //! The modules from `context` to `methods` use no type of HTTP. A protocol reaches them by
 //! implementing `invoke::Front` and calling `methods::dispatch`.
@@ -46,6 +46,7 @@ mod config;
 mod connections;
 mod context;
 mod counted;
+mod disconnect;
 mod gateway;
 mod grpc;
 mod handlers;

@@ -21,6 +21,7 @@ use crate::coalesce::Coalesce;
 use crate::config::Serves;
 use crate::connections::{self, Connection, OpenConnection};
 use crate::context::Context;
+use crate::disconnect::ReadAhead;
 use crate::{router, stats};
 
 /// The HTTP/2 receive window of a stream. A request of the default size limit needs a few round
@@ -176,6 +177,7 @@ pub async fn serve(
                 common_name: opened.common_name,
                 activity: Arc::downgrade(&open.activity()),
                 after_upgrade: Default::default(),
+                lasting_calls: Arc::default(),
             });
             let service = hyper::service::service_fn(|request: http::Request<_>| {
                 let (context, client) = (context.clone(), client.clone());
@@ -189,6 +191,7 @@ pub async fn serve(
                 })
             });
             let stream = Coalesce::new(TokioIo::new(opened.stream));
+            let stream = ReadAhead::new(stream, &client.lasting_calls);
             // With upgrades, `auto` accepts both protocols whatever its settings.
             let result = match serves {
                 Serves::All => {

@@ -248,7 +248,6 @@ fn a_client_that_disconnects_cancels_its_call() {
     };
     succeed(&endpoint, "/v3/lock/lock", &lock(1));
     let second = lock(2).to_string();
-    let waiter = begin(&endpoint, "/v3/lock/lock", second.len(), &second);
     let wait_for_keys = |count: &str| {
         let all = json!({"key": base64("lock/"), "range_end": base64("lock0")});
         eventually("the keys of the lock", TIMEOUT, || {
@@ -258,9 +257,29 @@ fn a_client_that_disconnects_cancels_its_call() {
                 .ok_or(range.to_string())
         });
     };
+    for after_body in ["", "\r\n", "GET /version HTTP/1.1\r\n\r\n"] {
+        let sent = second.clone() + after_body;
+        let waiter = begin(&endpoint, "/v3/lock/lock", second.len(), &sent);
+        wait_for_keys("2");
+        drop(waiter);
+        wait_for_keys("1");
+    }
+
+    let socket = begin(&endpoint, "/v3/watch", watch.len(), &(watch + "\r\n"));
+    assert_eq!(read_head(&socket).0, 200);
+    drop(socket);
+    wait_for_metric(&endpoint, WATCHERS, |count| count == 0);
+
+    // A request that arrives during the wait is answered after it.
+    let sent = second.clone() + "GET /ver";
+    let mut waiter = begin(&endpoint, "/v3/lock/lock", second.len(), &sent);
     wait_for_keys("2");
-    drop(waiter);
-    wait_for_keys("1");
+    let rest = b"sion HTTP/1.1\r\nConnection: close\r\n\r\n";
+    waiter.write_all(rest).unwrap();
+    let unlock = json!({"key": base64("lock/1")});
+    succeed(&endpoint, "/v3/lock/unlock", &unlock);
+    let responses = std::io::read_to_string(waiter).unwrap();
+    assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
 }
 
 #[test]

@@ -43,6 +43,13 @@ pub(crate) struct Route {
     pub streams_responses: bool,
 }
 
+impl Route {
+    /// Whether a call may wait without limit.
+    pub(super) fn is_lasting(&self) -> bool {
+        self.streams_responses || matches!(self.name, "Lock" | "Campaign")
+    }
+}
+
 /// The meaning of a path of the gateway.
 pub(crate) enum Target {
     Method(&'static Route),

@@ -1,0 +1,104 @@
+//! Notices that an HTTP/1 client disconnects while its call waits.
+//!
+//! hyper stops reading once it has bytes that follow the current request: a newline after the body, or
+//! a pipelined request. It would then grant a lock to a client that has left, and keep an idle watch
+//! forever. But it flushes whenever it is polled, so during such a call a flush also reads ahead.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+
+use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
+
+/// The end of a connection is not noticed behind more bytes than these.
+const AHEAD_BYTES_MAX: usize = 1024;
+
+/// An I/O object whose flush fails if the client of a lasting call has disconnected.
+pub(crate) struct ReadAhead<T> {
+    inner: T,
+    /// See [`Connection::lasting_calls`](crate::connections::Connection::lasting_calls).
+    lasting_calls: Weak<()>,
+    ahead: Vec<u8>,
+}
+
+impl<T> ReadAhead<T> {
+    /// Reads ahead while `lasting_calls` has a clone.
+    pub(crate) fn new(inner: T, lasting_calls: &Arc<()>) -> Self {
+        Self {
+            inner,
+            lasting_calls: Arc::downgrade(lasting_calls),
+            ahead: Vec::new(),
+        }
+    }
+}
+
+impl<T: Read + Unpin> ReadAhead<T> {
+    fn read_ahead(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let mut bytes = [0; AHEAD_BYTES_MAX];
+        while self.ahead.len() < AHEAD_BYTES_MAX {
+            let mut buffer = ReadBuf::new(&mut bytes[self.ahead.len()..]);
+            let polled = Pin::new(&mut self.inner).poll_read(cx, buffer.unfilled())?;
+            if polled.is_pending() {
+                break;
+            }
+            if buffer.filled().is_empty() {
+                let text = "the client disconnected during its call";
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
+            }
+            self.ahead.extend_from_slice(buffer.filled());
+            // hyper may be waiting for these bytes.
+            cx.waker().wake_by_ref();
+        }
+        Ok(())
+    }
+}
+
+impl<T: Read + Unpin> Read for ReadAhead<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        mut buf: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.ahead.is_empty() {
+            return Pin::new(&mut self.inner).poll_read(cx, buf);
+        }
+        let length = self.ahead.len().min(buf.remaining());
+        buf.put_slice(self.ahead.drain(..length).as_slice());
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: Read + Write + Unpin> Write for ReadAhead<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, buf)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
+        if self.lasting_calls.strong_count() > 1 {
+            self.read_ahead(cx)?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
