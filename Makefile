@@ -117,7 +117,7 @@ kube-tools: need-rust need-go
 # The version to upgrade to is a second build of the same source. 0.1.0 is built last and remains in the target folder.
 kube-images: need-rust
 	@QUORATE_VERSION=0.2.0 cargo xtask images $(IMAGES) quorate quorate-operator
-	@cargo xtask images $(IMAGES) quorate quorate-operator kube-cluster pause
+	@cargo xtask images $(IMAGES) quorate quorate-operator etcd kube-cluster pause
 
 need-rust:
 	$(call need,cargo,curl --proto '=https' -sSf https://sh.rustup.rs | sh)

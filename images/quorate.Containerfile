@@ -29,7 +29,7 @@ ARG COMMIT=unknown
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     export QUORATE_VERSION="$QUORATE_VERSION" QUORATE_COMMIT="$COMMIT" \
-    && cargo build --locked --release --package quorate --bin quorate \
+    && cargo build --locked --release --package quorate --bin quorate --features opentelemetry \
     && cargo build --locked --release --package quorate-backup \
     && mkdir -p /out/home /out/bin \
     && strip --strip-debug --remove-section=.note.gnu.build-id --output-file /out/bin/quorate target/release/quorate \

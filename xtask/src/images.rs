@@ -14,8 +14,10 @@
 //! compared. With `--twice`, the programs are also built again in a clone in another directory and
 //! compared.
 //!
+//! The image `etcd` has etcd's conventions instead; see [`etcd`].
 //! The image `pause`, for the sandboxes of the test cluster, is built in the same way.
 
+mod etcd;
 mod layout;
 
 use std::collections::BTreeSet;
@@ -26,7 +28,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use self::layout::{Config, Tree};
-use crate::{Result, paths, steps};
+use crate::release::programs::target;
+use crate::{Result, paths, release, steps};
 
 /// The user and group ID in the image: that of `nonroot` in distroless images, which existing
 /// policies may allow.
@@ -109,6 +112,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     chosen.retain(|argument| argument != "--twice" && argument != "--quick");
     let chosen = chosen.as_slice();
     let names = PROGRAM_IMAGES.iter().map(|image| image.name);
+    let names = names.chain([etcd::NAME]);
     let known: Vec<&str> = names.chain(NODE_IMAGES.iter().copied()).collect();
     if let Some(unknown) = chosen.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!(
@@ -126,6 +130,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     for name in wanted {
         let image = match PROGRAM_IMAGES.iter().find(|image| image.name == name) {
             Some(image) => program_image(image, profile, twice)?,
+            None if name == etcd::NAME => etcd::image(profile)?,
             None => node_image(name)?,
         };
         let tag = image.config.reference.rsplit(':').next().unwrap_or("none");
@@ -156,23 +161,6 @@ struct Image {
     layers: Vec<Tree>,
 }
 
-/// The version of the programs and the tag of the image: `QUORATE_VERSION` or the version of the
-/// workspace. Tests of upgrades set `QUORATE_VERSION` to build a second version.
-fn version() -> Result<String> {
-    if let Ok(version) = std::env::var("QUORATE_VERSION") {
-        return Ok(version);
-    }
-    let mut cargo = steps::cargo(&["metadata", "--no-deps", "--format-version=1"]);
-    let metadata: Value = serde_json::from_str(&steps::output(&mut cargo)?)
-        .map_err(|error| format!("cargo metadata is not JSON: {error}"))?;
-    metadata["packages"]
-        .as_array()
-        .and_then(|packages| packages.iter().find(|package| package["name"] == "quorate"))
-        .and_then(|package| package["version"].as_str())
-        .map(str::to_owned)
-        .ok_or_else(|| "cargo metadata has no package quorate with a version".to_owned())
-}
-
 /// Builds a program for an image. With `twice`, checks that a second build is identical.
 fn checked_program(package: &str, name: &str, profile: &str, twice: bool) -> Result<PathBuf> {
     let here = paths::workspace();
@@ -193,7 +181,7 @@ fn checked_program(package: &str, name: &str, profile: &str, twice: bool) -> Res
 }
 
 fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Image> {
-    let version = version()?;
+    let version = release::version();
     let mut program_layer = Tree::default();
     let mut needed = BTreeSet::new();
     let tools = image.tools.iter().map(|tool| (*tool, *tool));
@@ -202,8 +190,26 @@ fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Ima
         needed.extend(libraries(&program)?);
         program_layer.file(&format!("usr/local/bin/{name}"), 0o755, read(&program)?);
     }
+    // Every user may enter the working directory, because OpenShift assigns another one.
+    program_layer.directory(image.home, 0o755, USER);
+    if let Some(alias) = image.alias {
+        program_layer.link(&format!("usr/local/bin/{alias}"), image.name);
+    }
+
+    Ok(Image {
+        config: Config {
+            reference: format!("{REGISTRY}/{}:{version}", image.name),
+            architecture: architecture()?,
+            run: runtime_config(image, &version, steps::commit().as_deref()),
+        },
+        layers: vec![base_layer(needed)?, program_layer],
+    })
+}
+
+/// The layer with these libraries, the CA certificates, the users and the configuration of the resolver.
+fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
     let mut base = Tree::default();
-    for library in needed {
+    for library in libraries {
         let name = library.trim_start_matches('/');
         base.file(name, 0o755, read(Path::new(&library))?);
     }
@@ -228,20 +234,7 @@ fn program_image(image: &ProgramImage, profile: &str, twice: bool) -> Result<Ima
     );
     // Without this file, the C library tries modules that are not in the image before DNS.
     base.file("etc/nsswitch.conf", 0o644, b"hosts: files dns\n".to_vec());
-    // Every user may enter the working directory, because OpenShift assigns another one.
-    program_layer.directory(image.home, 0o755, USER);
-    if let Some(alias) = image.alias {
-        program_layer.link(&format!("usr/local/bin/{alias}"), image.name);
-    }
-
-    Ok(Image {
-        config: Config {
-            reference: format!("{REGISTRY}/{}:{version}", image.name),
-            architecture: architecture()?,
-            run: runtime_config(image, &version, steps::commit().as_deref()),
-        },
-        layers: vec![base, program_layer],
-    })
+    Ok(base)
 }
 
 /// The `config` object of the image: user, entry point, ports and labels.
@@ -293,13 +286,6 @@ fn node_image(name: &str) -> Result<Image> {
     })
 }
 
-/// Cargo's target directory.
-fn target() -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| paths::workspace().join("target"), PathBuf::from);
-    paths::workspace().join(target)
-}
-
 /// The directory with the sources of dependencies.
 fn cargo_home() -> Option<PathBuf> {
     let home = || std::env::home_dir().map(|home| home.join(".cargo"));
@@ -322,6 +308,9 @@ fn build(package: &str, name: &str, profile: &str, clone: &Path, target: &Path) 
         }
     } else {
         cargo.args(["--package", package, "--bin", name]);
+        if package == "quorate" {
+            cargo.args(["--features", release::programs::FEATURES]);
+        }
     }
     // If several prefixes match, the last one applies: the target directory may be inside the
     // clone.

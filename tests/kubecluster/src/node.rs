@@ -327,6 +327,7 @@ impl Node {
             "cgroupDriver": "cgroupfs",
             "cgroupRoot": format!("/{}/{}", config.group, self.name),
             "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+            "staticPodPath": "/var/kubernetes/manifests",
             "address": "0.0.0.0",
             "port": 10250,
             "readOnlyPort": 0,
@@ -414,12 +415,15 @@ fn put(file: &Path, value: &Value) -> Result<()> {
 
 /// The script of the first process of a node. The kubelet requires certain kernel settings. In the
 /// node, files with these values are mounted over the real ones, so that the machine keeps its own
-/// settings.
+/// settings. `/etc/kubernetes` is on the node's disk.
 const FIRST_PROCESS: &str = r#"
 mount --make-rshared /
 mount --bind "$DISK" /var
 mkdir -p /var/lib/kubelet /var/lib/containerd /var/lib/cni /var/log/pods /var/log/containers /var/cni/net.d /var/tmp /var/volumes
 rm -rf /var/lib/cni/networks
+mkdir -p /var/kubernetes/manifests /var/etc/upper /var/etc/work
+ln -sfn /var/kubernetes /var/etc/upper/kubernetes
+mount -t overlay -o lowerdir=/etc,upperdir=/var/etc/upper,workdir=/var/etc/work overlay /etc
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/containerd /run/lock
 show() {

@@ -14,6 +14,7 @@
 //! run on any Kubernetes cluster that can pull the images from `--registry`.
 
 mod backup;
+mod etcd_image;
 mod platforms;
 
 use std::time::{Duration, Instant};
@@ -107,6 +108,11 @@ const fn node_failures(name: &'static str, run: fn(&TestCluster) -> Result<Strin
 /// All scenarios in their order.
 pub(crate) const ALL: &[Scenario] = &[
     any("images_start", images_start),
+    Scenario {
+        name: "run_the_etcd_image",
+        needs: Needs::Ipv4Nodes,
+        run: etcd_image::run_the_etcd_image,
+    },
     any("install", install),
     any("helm_test", helm_test),
     any("three_members", three_members),

@@ -1,0 +1,71 @@
+//! The image with the conventions of etcd's: `etcd`, `etcdctl` and `etcdutl` in `/usr/local/bin`, a
+//! command and no entry point, the user root, and a tag that kubeadm reads as a version of etcd.
+//!
+//! Its programs are those of `make release`.
+
+use serde_json::{Value, json};
+
+use super::layout::{Config, Tree};
+use super::{CERTIFICATES, Image, REGISTRY, architecture, base_layer, libraries, read};
+use crate::release::programs;
+use crate::release::toolchain::Architecture;
+use crate::{Result, release, steps};
+
+/// kubeadm appends this name to the repository.
+pub(super) const NAME: &str = "etcd";
+
+/// Builds the programs with this cargo profile, and returns their image.
+pub(super) fn image(profile: &str) -> Result<Image> {
+    let architecture = architecture()?;
+    let programs = programs::build(Architecture::named(architecture)?, profile)?;
+    let mut layer = Tree::default();
+    for (folder, mode, files) in [
+        ("usr/local/bin", 0o755, &programs.executables),
+        ("usr/share/doc/quorate", 0o644, &programs.licenses),
+    ] {
+        for file in files {
+            let name = file.file_name().unwrap_or_default().display();
+            layer.file(&format!("{folder}/{name}"), mode, read(file)?);
+        }
+    }
+    layer.link("usr/local/bin/etcd", "quorate");
+    for (folder, mode) in [("var/etcd", 0o755), ("var/lib/etcd", 0o755), ("tmp", 0o1777)] {
+        layer.directory(folder, mode, 0);
+    }
+    let tag = tag(&programs::etcd_version()?, &release::version());
+    let base = base_layer(libraries(&programs.executables[0])?)?;
+    Ok(Image {
+        config: Config {
+            reference: format!("{REGISTRY}/{NAME}:{tag}"),
+            architecture,
+            run: runtime_config(&tag, steps::commit().as_deref()),
+        },
+        layers: vec![base, layer],
+    })
+}
+
+/// A semantic version that is newer than Kubernetes' image of the same etcd (`3.7.3-0`), because an
+/// identifier with letters follows every number.
+fn tag(etcd_version: &str, version: &str) -> String {
+    format!("{etcd_version}-quorate.{version}")
+}
+
+fn runtime_config(tag: &str, commit: Option<&str>) -> Value {
+    json!({
+        "User": "0",
+        "Env": [
+            "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+            format!("SSL_CERT_FILE=/{CERTIFICATES}"),
+        ],
+        "Cmd": ["/usr/local/bin/etcd"],
+        "WorkingDir": "/var/lib/etcd/",
+        "ExposedPorts": { "2379/tcp": {}, "2380/tcp": {} },
+        "Labels": {
+            "org.opencontainers.image.title": "quorate",
+            "org.opencontainers.image.description": "Quorate with the conventions of etcd's image.",
+            "org.opencontainers.image.version": tag,
+            "org.opencontainers.image.revision": commit.unwrap_or("unknown"),
+            "org.opencontainers.image.licenses": "Apache-2.0",
+        },
+    })
+}
