@@ -13,6 +13,8 @@
 #                 backup and restore of 1 GB next to etcd's tools
 #   make images   OCI layouts of quorate and quorate-operator, at target/images
 #   make release  archives, .deb and .rpm for amd64 and arm64, at target/dist; ARGS="--quick amd64" builds faster
+#   make image-etcd
+#                 the image with etcd's conventions, at target/images; needs the tools of `make release`
 #   make test-release
 #                 checks the files in target/dist, the packages under systemd in containers; needs Debian and root
 #
@@ -27,7 +29,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test tools more chaos-membership bench bench-operator bench-backup release test-release need-rust need-go
+.PHONY: help run test tools more chaos-membership bench bench-operator bench-backup image-etcd release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -76,6 +78,9 @@ bench-backup: need-rust need-go
 images: need-rust
 	@cargo xtask images
 
+image-etcd: need-rust need-go
+	@cargo xtask images etcd
+
 release: need-rust need-go
 	@cargo xtask release $(ARGS)
 
@@ -92,6 +97,7 @@ test-kube: need-rust need-go
 	@$(KUBE_CLUSTER) test --kubeconfig $(KUBECONFIG) $(if $(REGISTRY),--registry $(REGISTRY)) $(ARGS)
 else
 test-kube: kube-tools kube-images
+	@cargo xtask images $(IMAGES) etcd
 	@cargo xtask more operator upgrade
 	@$(if $(IMAGES),QUORATE_BIN=$(abspath $(TARGET))/quick/quorate) \
 	$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
@@ -117,7 +123,7 @@ kube-tools: need-rust need-go
 # The version to upgrade to is a second build of the same source. 0.1.0 is built last and remains in the target folder.
 kube-images: need-rust
 	@QUORATE_VERSION=0.2.0 cargo xtask images $(IMAGES) quorate quorate-operator
-	@cargo xtask images $(IMAGES) quorate quorate-operator etcd kube-cluster pause
+	@cargo xtask images $(IMAGES) quorate quorate-operator kube-cluster pause
 
 need-rust:
 	$(call need,cargo,curl --proto '=https' -sSf https://sh.rustup.rs | sh)

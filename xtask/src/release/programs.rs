@@ -11,7 +11,7 @@ use super::toolchain::{Architecture, Toolchain};
 use crate::{Result, paths, steps};
 
 /// The cargo features of the released program.
-pub(super) const FEATURES: &str = "opentelemetry";
+pub(crate) const FEATURES: &str = "opentelemetry";
 
 /// The Go module that pins the version of etcd's tools.
 const ETCD_MODULE: &str = "tests/tools/etcd";
