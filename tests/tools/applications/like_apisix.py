@@ -204,13 +204,15 @@ def plain() -> None:
 def with_auth() -> None:
     initialize(with_user=True)
     worker = Worker(connect())
-    anonymous = worker.read_directory("/apisix/routes", 400)
-    expect_error(anonymous, 3, "etcdserver: user name is empty")
+    denied = "etcdserver: permission denied"
+    anonymous = worker.send(worker.connection, "/v3/kv/range", key_range("/apisix/"))
+    # Without a token, etcd uses the name in the member's own certificate, and Quorate none.
+    errors = {400: (3, "etcdserver: user name is empty"), 403: (7, denied)}
+    expect_error(json.load(anonymous), *errors[anonymous.status])
     wrong = worker.call("/v3/auth/authenticate", USER | {"password": "wrong"}, 400)
     assert "token" not in wrong, wrong
     worker.token = worker.call("/v3/auth/authenticate", USER)["token"]
     change_routes(worker)
-    denied = "etcdserver: permission denied"
     expect_error(worker.read_directory("/other", 403), 7, denied)
     canceled = next(worker.watch("/other", 1))
     expect((canceled["created"], canceled["canceled"]), (True, True))

@@ -124,8 +124,7 @@ impl Store {
                 ..Request::default()
             })
         };
-        // etcd's gateway would use the member's common name as the user of a request without a token.
-        let (member, client) = (issue("member", ""), issue("client", common_name));
+        let (member, client) = (issue("member", "member"), issue("client", common_name));
         let flags = ["", "peer-"].map(|port| {
             [
                 format!("--{port}cert-file={}", member.cert()),

@@ -134,7 +134,7 @@ impl Node {
         fs::write(&configuration, settings.to_string()).expect("the directory is writable");
         let launcher: Vec<String> = UNSHARE.split(' ').map(str::to_owned).collect();
         let mut patroni = python(&launcher, "patroni")?;
-        patroni.arg(&configuration).envs([libraries(postgresql)]);
+        patroni.arg(&configuration).envs(libraries(postgresql));
         Some(Self {
             name,
             process: Process::start(&mut patroni),
@@ -173,7 +173,7 @@ impl Node {
     fn sql(&self, statements: &str) -> Result<String, String> {
         let server = format!("postgresql://postgres@127.0.0.1:{}", self.port);
         let mut psql = Command::new(self.postgresql.join("bin/psql"));
-        psql.envs([libraries(&self.postgresql)]);
+        psql.envs(libraries(&self.postgresql));
         output(psql.args([
             "--no-psqlrc",
             "--no-align",
@@ -205,12 +205,11 @@ fn etcd3(store: &Store) -> Value {
     }
 }
 
-/// An unpacked `usr/lib/postgresql/VERSION` needs the libraries that were unpacked with it.
-fn libraries(postgresql: &Path) -> (&'static str, PathBuf) {
-    (
-        "LD_LIBRARY_PATH",
-        postgresql.join(format!("../../{ARCH}-linux-gnu")),
-    )
+/// An unpacked `usr/lib/postgresql/VERSION` needs the libraries that were unpacked with it. The
+/// system's directory must not be listed: a Python from elsewhere would load the system's libpython.
+fn libraries(postgresql: &Path) -> Option<(&'static str, PathBuf)> {
+    let directory = postgresql.join(format!("../../{ARCH}-linux-gnu"));
+    (!postgresql.starts_with("/usr")).then_some(("LD_LIBRARY_PATH", directory))
 }
 
 /// The standard output of a program, or its standard error if it fails.
