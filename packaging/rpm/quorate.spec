@@ -5,7 +5,7 @@
 %global debug_package %{nil}
 %global _build_id_links none
 
-# Exists only during a transaction: the state of the unit before it.
+# Exists only during a transaction: the state of the unit and the directories before it.
 %global state /run/quorate-rpm
 
 Name: quorate
@@ -41,8 +41,19 @@ if [ -d /run/systemd/system ]; then
     active | activating) touch %{state}/active ;;
     esac
 fi
+# It also removes a link to another volume in the place of one of its directories.
+for directory in /etc/etcd /var/lib/etcd; do
+    if [ -L $directory ]; then
+        cp --archive --parents $directory %{state}
+    fi
+done
 
 %posttrans
+for directory in /etc/etcd /var/lib/etcd; do
+    if [ -L %{state}$directory ] && [ ! -L $directory ]; then
+        cp --archive --no-target-directory %{state}$directory $directory
+    fi
+done
 getent group etcd >/dev/null || groupadd --system etcd
 getent passwd etcd >/dev/null || useradd --system --gid etcd --home-dir /var/lib/etcd --shell /sbin/nologin etcd
 [ -e /var/lib/etcd ] || install -d -m 700 -o etcd -g etcd /var/lib/etcd

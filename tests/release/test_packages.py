@@ -158,6 +158,10 @@ class Rpm(unittest.TestCase):
     def test_it_replaces_etcd_with_changed_settings(self) -> None:
         self.replace(f"echo {SETTING} >> /etc/etcd/etcd.conf")
 
+    def test_it_keeps_links_to_another_volume(self) -> None:
+        self.replace("""mv /var/lib/etcd /srv/data; ln -s /srv/data /var/lib/etcd
+            mv /etc/etcd /srv/settings; ln -s ../srv/settings /etc/etcd""")
+
     def replace(self, configure: str) -> None:
         machine, top = self.machine, Path(tempfile.mkdtemp())
         tools = WORKSPACE / "target/tools"
