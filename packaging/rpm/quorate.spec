@@ -31,6 +31,18 @@ install -D /dev/null "%{buildroot}/etc/etcd/etcd.conf"
 
 # rpm erases a replaced etcd between this script and the next, and its scripts stop and disable the unit.
 %pre
+# Settings in the unit, or in a file that only it names, would be lost with it, and the member would start empty.
+# Flags that repeat a variable, as in RHEL 7, are no settings.
+unit=/usr/lib/systemd/system/etcd.service
+if [ -f $unit ] && [ ! -e /etc/systemd/system/etcd.service ]; then
+    lines=$(sed -E '/^\s*[#;]/d; s/--[a-z-]+=[\\"]*\$\{ETCD_[A-Z_]+\}//g' $unit)
+    if ! echo "$lines" | grep -Eq '^EnvironmentFile=-?/etc/etcd/etcd.conf' ||
+        echo "$lines" | grep -Eq '(^|\s)--?[a-z]{2}|^Environment=.*ETCD_'; then
+        echo "$unit has other settings than those of /etc/etcd/etcd.conf, and this package would replace it." >&2
+        echo "Copy it to /etc/systemd/system. If it names a file of the package etcd, make it use a copy." >&2
+        exit 1
+    fi
+fi
 rm -rf %{state}
 mkdir -p %{state}
 if [ "$(systemctl is-enabled etcd.service 2>/dev/null)" = enabled ]; then

@@ -162,7 +162,23 @@ class Rpm(unittest.TestCase):
         self.replace("""mv /var/lib/etcd /srv/data; ln -s /srv/data /var/lib/etcd
             mv /etc/etcd /srv/settings; ln -s ../srv/settings /etc/etcd""")
 
+    def test_it_does_not_replace_a_unit_with_settings(self) -> None:
+        machine, unit = self.machine, "/usr/lib/systemd/system/etcd.service"
+        flag = "--data-dir /var/lib/etcd/other"
+        settings = self.start_etcd(f"""echo {SETTING} > /etc/etcd/etcd.conf
+            sed -i '/^ExecStart/s|$| {flag}|' {unit}""")
+        with self.assertRaisesRegex(AssertionError, "has other settings"):
+            machine.run(self.INSTALL)
+        self.assertEqual(machine.unit(), "enabled active")
+        self.assertEqual(machine.program(), "etcd")
+        machine.run(f"cp {unit} /etc/systemd/system")
+        self.assert_replaces(settings)
+
     def replace(self, configure: str) -> None:
+        self.assert_replaces(self.start_etcd(configure))
+
+    def start_etcd(self, configure: str) -> str:
+        """Installs and starts etcd, writes a key, and returns the settings."""
         machine, top = self.machine, Path(tempfile.mkdtemp())
         tools = WORKSPACE / "target/tools"
         definitions = {
@@ -181,6 +197,10 @@ class Rpm(unittest.TestCase):
             ./etcdctl put key value > /dev/null
             grep -r . /etc/etcd""")
         self.assertEqual(machine.program(), "etcd")
+        return settings
+
+    def assert_replaces(self, settings: str) -> None:
+        machine = self.machine
         # The second time is an upgrade.
         for command in [self.INSTALL, f"{self.INSTALL} --replacepkgs"]:
             machine.run(command)
