@@ -157,12 +157,16 @@ impl RotatedFile {
         if *bytes == 0 || *bytes + needed <= self.rotation.file_bytes_max {
             return Ok(());
         }
+        let previous = file.metadata()?;
+        if !previous.is_file() {
+            // A device or a pipe, such as `/dev/null`, belongs to others and is never full.
+            return Ok(());
+        }
         let backup = backup_path(&self.path, self.rotation.now());
         if backup.exists() {
             // The next millisecond has another name.
             return Ok(());
         }
-        let previous = file.metadata()?;
         match fs::rename(&self.path, backup) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => state.file = None,
@@ -340,6 +344,21 @@ mod tests {
         assert_eq!(files[0], "1111\n2222\n");
         assert_eq!(files.concat(), expected);
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+    }
+
+    #[test]
+    fn a_device_is_not_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("null");
+        std::os::unix::fs::symlink("/dev/null", &path).unwrap();
+        let rotation = Rotation {
+            file_bytes_max: 1,
+            ..Rotation::from_json("{}").unwrap()
+        };
+        let file = RotatedFile::new(path, rotation).unwrap();
+        file.write(b"1\n").unwrap();
+        file.write(b"2\n").unwrap();
+        assert_eq!(names(dir.path()), ["null"]);
     }
 
     #[test]
