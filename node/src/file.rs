@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A file may be older than the program, so an unknown key is ignored with a warning, except where
-//! that could leave a port open ([`ports`]). An invalid value is an error.
+//! that could leave a port open ([`ports`]). An invalid value is an error, except under a former name.
 
 mod events;
 mod ports;
@@ -167,6 +167,11 @@ fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
             ));
         }
         if outside.contains(flag.name) && ports::restricts(&key) && ports::is_off(&value) {
+            continue;
+        }
+        if flag.is_former() {
+            let origin = format!("key {key:?} in the configuration file");
+            given.set_optional(flag, origin, warn, |given| set(given, flag, &value));
             continue;
         }
         set(&mut given, flag, &value).with_context(|| format!("key {key:?}"))?;
@@ -339,6 +344,17 @@ mod tests {
         assert_eq!(milliseconds("raft-read-timeout: 7000000000"), 7000);
         assert_eq!(milliseconds("raft-read-timeout: 7e9"), 7000);
         assert_eq!(milliseconds("raft-read-timeout: 7s"), 7000);
+    }
+
+    #[test]
+    fn a_key_with_a_former_name_yields_to_the_new_one_and_may_be_invalid() {
+        let (given, warnings) = read(
+            "experimental-corrupt-check-time: 1h\ncorrupt-check-time: 1m\nexperimental-memory-mlock: {a: b}\nexperimental-compaction-batch-limit: many\n",
+        );
+        assert_eq!(given.duration("corrupt-check-time").as_secs(), 60);
+        assert!(!given.is_set("memory-mlock") && !given.is_set("compaction-batch-limit"));
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
+        assert!(warnings.iter().all(|line| line.contains("is ignored")));
     }
 
     #[test]

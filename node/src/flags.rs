@@ -253,11 +253,13 @@ pub(crate) const WITHOUT_EFFECT: &[(&str, &str)] = &[(
 )];
 
 /// The given values by the names of their flags.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Given {
     values: BTreeMap<&'static str, String>,
     /// The items of lists of names in a file, which may contain commas and spaces.
     names: BTreeMap<&'static str, Vec<String>>,
+    /// The former names that are variables or keys, each with its origin as warnings name it.
+    optional: BTreeMap<&'static str, String>,
     /// etcd omits some checks of flags for a file.
     pub is_from_file: bool,
 }
@@ -375,6 +377,10 @@ impl Given {
                 Some(flag) if self.is_set(flag.name) => warn.push(format!(
                     "environment variable {variable} is ignored: it is shadowed by the flag --{name}; unset one of them"
                 )),
+                Some(flag) if flag.is_former() => {
+                    let origin = format!("environment variable {variable}");
+                    self.set_optional(flag, origin, warn, |given| given.set(flag, value));
+                }
                 Some(flag) => self.set(flag, value).map_err(|error| Error::Variable {
                     variable,
                     error: error.into(),

@@ -167,8 +167,7 @@ fn read(given: &mut flags::Given, warnings: &mut Vec<String>) -> anyhow::Result<
             "loaded server configuration from {file}, other configuration command line flags and environment variables will be ignored if provided"
         ));
     }
-    given.replace_former_names(warnings)?;
-    config::build(given, warnings)
+    given.build_with_former_names(warnings, config::build)
 }
 
 /// The value of a variable; empty if it is not set. To ignore an unreadable value could open a port.

@@ -305,8 +305,8 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         ),
         (
             &[],
-            &[("ETCD_EXPERIMENTAL_MEMORY_MLOCK", "maybe")],
-            &["ETCD_EXPERIMENTAL_MEMORY_MLOCK", "expected true or false"],
+            &[("ETCD_MEMORY_MLOCK", "maybe")],
+            &["ETCD_MEMORY_MLOCK", "expected true or false"],
         ),
         // Files.
         (
