@@ -220,6 +220,13 @@ async fn plan(
     config: &mut server::config::Config,
 ) -> Result<Start> {
     let has_log = bootstrap::has_log(disk, config)?;
+    let proxy = config.storage.data_dir.join("proxy");
+    if !has_log && disk.exists(&proxy).unwrap_or(false) {
+        bail!(
+            "{} belongs to a v2 proxy of etcd, and a member would serve an empty store in its place; connect the clients to the members, or remove this directory to create a member",
+            proxy.display()
+        );
+    }
     if let Some(discovery) = discovery {
         // The first start creates the database after the entries of the log. Without a database it
         // may have to be repeated, with the same members.

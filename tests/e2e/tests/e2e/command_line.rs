@@ -367,6 +367,23 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
 }
 
 #[test]
+fn the_directory_of_a_v2_proxy_does_not_become_an_empty_member() {
+    let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("v2_proxy", MISSING);
+    };
+    let dir = cluster.dir().join("former");
+    std::fs::create_dir_all(dir.join("proxy")).expect("the directory can be created");
+    let flags = &mut cluster.members[0].flags;
+    flags.push(format!("--data-dir={}", dir.display()));
+    let words: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let output = run(&words, &[("ETCD_PROXY", "on")], &dir);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("belongs to a v2 proxy"), "{stderr}");
+    assert!(!dir.join("member").exists());
+}
+
+#[test]
 fn log_files_are_private_and_unknown_variables_are_logged() {
     let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("log_file", MISSING);
