@@ -58,7 +58,7 @@ const SUITES: &[Suite] = &[
     // Real members with etcd's tools and kill -9.
     Suite {
         name: "store",
-        budget_s: 195,
+        budget_s: 210,
         packages: Packages::These(&["e2e"]),
         needs: &["etcd", "etcd-3.5.16", "etcd-3.5.35", "etcd-last-release"],
         at_once: 1,
@@ -92,7 +92,7 @@ const SUITES: &[Suite] = &[
     // The quick functions of etcd's own suites. Each of the two tests runs several of them at once.
     Suite {
         name: "conformance",
-        budget_s: 100,
+        budget_s: 85,
         packages: Packages::These(&["conformance"]),
         needs: &["etcd", "etcd-common", "etcd-last-release"],
         at_once: 1,
