@@ -10,14 +10,12 @@
 
 mod browser;
 mod call;
-mod from_json;
-#[cfg(test)]
-mod fuzz;
+pub(crate) mod from_json;
 mod headers;
 mod requests;
-mod routes;
+pub(crate) mod routes;
 mod spelling;
-mod split;
+pub(crate) mod split;
 mod to_json;
 mod websocket;
 

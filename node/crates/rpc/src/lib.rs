@@ -47,6 +47,8 @@ mod connections;
 mod context;
 mod counted;
 mod disconnect;
+#[cfg(test)]
+mod fuzz;
 mod gateway;
 mod grpc;
 mod handlers;

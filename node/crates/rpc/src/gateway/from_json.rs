@@ -36,7 +36,7 @@ const OPTIONS: DeserializeOptions = DeserializeOptions::new().deny_unknown_field
 static CONVERTING: Semaphore = Semaphore::const_new(2);
 
 /// Converts a request without delaying other clients.
-pub(super) async fn convert(
+pub(crate) async fn convert(
     descriptor: &'static MessageDescriptor,
     object: Object,
 ) -> Result<Bytes, Rejected> {
@@ -58,7 +58,7 @@ pub(super) async fn convert(
 }
 
 /// Converts one object that is within the limits of [`super::split`].
-pub(super) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> {
+pub(crate) fn to_protobuf(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> {
     let invalid = |error: &dyn fmt::Display| {
         let cause: String = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
         let name = descriptor.name();

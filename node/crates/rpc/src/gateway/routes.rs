@@ -45,7 +45,7 @@ pub(crate) struct Route {
 
 impl Route {
     /// Whether a call may wait without limit.
-    pub(super) fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         self.streams_responses || matches!(self.name, "Lock" | "Campaign")
     }
 }
@@ -81,7 +81,7 @@ impl Target {
 }
 
 /// grpc-gateway's error for [`Target::Unknown`].
-pub(super) fn not_found() -> Status {
+pub(crate) fn not_found() -> Status {
     Status::new(Code::NotFound, "Not Found")
 }
 
@@ -122,7 +122,7 @@ fn percent_decode(path: &str) -> String {
 
 /// The route of a path that has one.
 #[cfg(test)]
-pub(super) fn route(path: &str) -> &'static Route {
+pub(crate) fn route(path: &str) -> &'static Route {
     &ROUTES[after_prefix(path).expect("a path of the gateway")]
 }
 

@@ -24,7 +24,7 @@ const JSON_VALUES_PER_OPERATION: usize = 16;
 
 /// The text of one object.
 #[derive(Debug)]
-pub(super) struct Object {
+pub(crate) struct Object {
     pub text: Bytes,
     /// At least the number of values in it.
     pub values: usize,
@@ -32,7 +32,7 @@ pub(super) struct Object {
 
 /// Why a request was not accepted.
 #[derive(Debug)]
-pub(super) enum Rejected {
+pub(crate) enum Rejected {
     /// It is not JSON, or not the method's message.
     Invalid(Status),
     /// It exceeds a limit, or the connection has failed.
@@ -54,7 +54,7 @@ impl From<Rejected> for Status {
 
 /// The state between two parts of the stream. It is not used again after an error.
 #[derive(Debug, Default)]
-pub(super) struct Splitter {
+pub(crate) struct Splitter {
     bytes_max: usize,
     values_max: usize,
     /// The beginning of an object from earlier parts.
@@ -67,17 +67,17 @@ pub(super) struct Splitter {
 }
 
 /// The size limit of a request in JSON.
-pub(super) fn json_bytes_max(config: &Config) -> usize {
+pub(crate) fn json_bytes_max(config: &Config) -> usize {
     config.message_bytes_max().saturating_mul(JSON_BYTES_FACTOR)
 }
 
 /// The limit of [`Object::values`].
-pub(super) fn json_values_max(config: &Config) -> usize {
+pub(crate) fn json_values_max(config: &Config) -> usize {
     apply::check::operations_max(config.max_txn_ops).saturating_mul(JSON_VALUES_PER_OPERATION)
 }
 
 /// Counts a request of more than `max` bytes, and returns its error.
-pub(super) fn too_large(max: usize) -> Status {
+pub(crate) fn too_large(max: usize) -> Status {
     Limit::JsonSize.count();
     let text = format!(
         "quorate: the request has more than {max} bytes of JSON: send a smaller one, or raise --max-request-bytes"
@@ -86,7 +86,7 @@ pub(super) fn too_large(max: usize) -> Status {
 }
 
 impl Splitter {
-    pub(super) fn new(bytes_max: usize, values_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize, values_max: usize) -> Self {
         Self {
             bytes_max,
             values_max,
@@ -95,12 +95,12 @@ impl Splitter {
     }
 
     /// Whether an object has begun and not ended.
-    pub(super) fn is_within_object(&self) -> bool {
+    pub(crate) fn is_within_object(&self) -> bool {
         self.depth > 0
     }
 
     /// Takes bytes from `part` up to the end of the next object, or all if none ends in it.
-    pub(super) fn take(&mut self, part: &mut Bytes) -> Result<Option<Object>, Rejected> {
+    pub(crate) fn take(&mut self, part: &mut Bytes) -> Result<Option<Object>, Rejected> {
         if !self.is_within_object() {
             let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
             part.advance(part.iter().take_while(is_space).count());

@@ -1,11 +1,11 @@
-//! Fuzzes the way of a request from bytes to protobuf.
+//! Fuzzes the way of a request through the gateway, from bytes to protobuf.
 
 use ::fuzz::{mutate, pick};
 use bytes::Bytes;
 
-use super::from_json::to_protobuf;
-use super::routes::route;
-use super::split::Splitter;
+use crate::gateway::from_json::to_protobuf;
+use crate::gateway::routes::route;
+use crate::gateway::split::Splitter;
 
 const REQUESTS: [(&str, &str); 3] = [
     (
