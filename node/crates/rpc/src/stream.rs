@@ -2,9 +2,10 @@
 //!
 //! A handler reads decoded messages from [`Requests`] and passes messages to a [`Sender`]. The sender
 //! encodes each at once, with the function of the protocol, so that the memory of unread responses is
-//! counted and limited in the same way for every protocol.
+//! counted and limited in the same way for every protocol. A protocol may also offer an [`Outlet`],
+//! through which another thread sends without waking a task.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,11 +32,49 @@ pub(crate) trait Requests: Send + 'static {
 /// is counted for it, which the returned bytes must hold ([`Held::attach_to`]).
 pub(crate) type Encode<R> = fn(&R, usize, Held) -> Bytes;
 
+/// Sends messages of one stream from any thread, past the queue of its [`Sender`].
+///
+/// No method waits for the client or calls a handler, and each may be called after the stream or its
+/// connection has ended. The caller holds no lock of the store.
+///
+/// # Order
+/// Messages reach the client in the order in which they were appended to the connection's buffer.
+/// - The caller uses [`Outlet::try_send`] only when the protocol has dropped every
+///   [`Outgoing::Message`] so far, and never from two threads at once.
+/// - So the protocol must drop the bytes of such a message only after it has appended all of them,
+///   or must refuse `try_send` until then. It also refuses before the response's headers and after
+///   its trailers.
+#[allow(dead_code)]
+pub(crate) trait Outlet: Send + Sync {
+    /// Copies one message into the connection's buffer, and counts it in the metrics of the call.
+    /// The parts together are its protobuf encoding, without the prefix of gRPC. Makes no system
+    /// call: the caller must call [`Outlet::flush`] or [`Outlet::wake`] afterwards.
+    ///
+    /// Appends all or nothing. Returns false if the windows or the buffer have no room for all of
+    /// it, or for any other reason; the caller then uses the [`Sender`]. The protocol limits and
+    /// counts the memory of what it has accepted.
+    fn try_send(&self, parts: &[&[u8]]) -> bool;
+
+    /// Writes the connection's buffer to the socket on this thread, and leaves what the socket does
+    /// not take to the connection's task. If the buffer is empty, makes no system call.
+    fn flush(&self);
+
+    /// Leaves the write to the connection's task.
+    fn wake(&self);
+}
+
+/// The [`Outlet`] of a stream, once the protocol has set it. It stays empty if messages need more
+/// than a prefix: for JSON, and with compression. The handler keeps the outlet until it ends, so the
+/// outlet must not keep [`Responses::receiver`] or the socket open.
+pub(crate) type OutletSlot = Arc<OnceLock<Box<dyn Outlet>>>;
+
 /// The receiving side of a [`Sender`]. A handler returns it, and the protocol writes it to the client.
 pub(crate) struct Responses {
     pub receiver: mpsc::Receiver<Outgoing>,
     /// To be set to the connection of the call.
     pub recipient: Recipient,
+    #[allow(dead_code)]
+    pub outlet: OutletSlot,
 }
 
 /// An item that a [`Sender`] sends.
@@ -71,6 +110,7 @@ impl<R: Message> Sender<R> {
             Responses {
                 receiver,
                 recipient,
+                outlet: OutletSlot::default(),
             },
         )
     }
