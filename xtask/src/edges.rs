@@ -33,6 +33,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("api", &[]),
     normal("raftpb", &[]),
     pure("quorum", &[]),
+    pure("http2", &[]),
     normal("platform", &[]),
     normal("metrics", &[]),
     normal("x509", &[]),
