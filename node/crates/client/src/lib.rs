@@ -17,6 +17,7 @@ mod security;
 
 use std::fmt;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
@@ -26,6 +27,7 @@ use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TE, USER_AG
 use http::{Method, Request, Uri};
 use prost::Message;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Notify;
 
 use frame::Messages;
 pub use frame::framed;
@@ -82,6 +84,8 @@ pub struct Reply {
 pub struct Connection {
     sender: SendRequest<Bytes>,
     template: Request<()>,
+    /// Notified of received data, if the connection responds to it with a ping.
+    received: Option<Arc<Notify>>,
 }
 
 impl Connection {
@@ -103,14 +107,45 @@ impl Connection {
         security: &Security,
         limit: Duration,
     ) -> Result<Self, Error> {
+        Ok(Self::handshake_within(endpoint, security, limit).await?.0)
+    }
+
+    /// As [`Connection::open_within`], for a connection that costs a server what one of etcd's Go
+    /// client does. It has that client's headers, and sends a ping whenever data arrives while no
+    /// ping is in flight, as grpc-go does to estimate the bandwidth.
+    pub async fn open_as_go_client(
+        endpoint: &str,
+        security: &Security,
+        limit: Duration,
+    ) -> Result<Self, Error> {
+        let (mut connection, pings) = Self::handshake_within(endpoint, security, limit).await?;
+        connection.set_header("user-agent", HeaderValue::from_static("grpc-go/1.82.1"));
+        connection.set_header("client-api-version", HeaderValue::from_static("3.7"));
+        if let Some(mut pings) = pings {
+            let received = Arc::clone(connection.received.insert(Arc::default()));
+            tokio::spawn(async move {
+                received.notified().await;
+                while pings.ping(Ping::opaque()).await.is_ok() {
+                    received.notified().await;
+                }
+            });
+        }
+        Ok(connection)
+    }
+
+    async fn handshake_within(
+        endpoint: &str,
+        security: &Security,
+        limit: Duration,
+    ) -> Result<(Self, Option<PingPong>), Error> {
         let failed = format!("cannot connect to {endpoint}");
         let open = async {
-            let (connection, pings) = Self::handshake(endpoint, security).await?;
-            if let Some(mut pings) = pings {
+            let (connection, mut pings) = Self::handshake(endpoint, security).await?;
+            if let Some(pings) = &mut pings {
                 let pong = pings.ping(Ping::opaque()).await;
                 pong.map_err(|error| Error::broken(&failed, error))?;
             }
-            Ok(connection)
+            Ok((connection, pings))
         };
         let late = |_| Error::broken(&failed, format!("no response within {limit:?}"));
         tokio::time::timeout(limit, open).await.map_err(late)?
@@ -136,16 +171,25 @@ impl Connection {
         // If the driver ends, each stream of the connection returns an error.
         tokio::spawn(driver);
         let template = template(endpoint)?;
-        Ok((Self { sender, template }, pings))
+        let connection = Self {
+            sender,
+            template,
+            received: None,
+        };
+        Ok((connection, pings))
+    }
+
+    /// Sends a header with every later call. `name` must be in lower case.
+    pub fn set_header(&mut self, name: &'static str, value: HeaderValue) {
+        self.template.headers_mut().insert(name, value);
     }
 
     /// Sends a token of `Authenticate` with every later call.
     pub fn authorize(&mut self, token: &str) -> Result<(), Error> {
-        const TOKEN: HeaderName = HeaderName::from_static("token");
         // Not marked as sensitive, as in grpc-go: HPACK then sends it once, and not with every call.
         let token = HeaderValue::from_str(token)
             .map_err(|error| Error::broken("invalid token of Authenticate", error))?;
-        self.template.headers_mut().insert(TOKEN, token);
+        self.set_header("token", token);
         Ok(())
     }
 
@@ -187,7 +231,7 @@ impl Connection {
             let data =
                 data.map_err(|error| Error::broken("the response was interrupted", error))?;
             reply.bytes += data.len() as u64;
-            release(&mut body, data.len())?;
+            release(&mut body, data.len(), self.received.as_deref())?;
             if keep && reply.message.is_empty() {
                 messages.push(data);
                 reply.message = messages.next()?.unwrap_or_default();
@@ -216,6 +260,7 @@ impl Connection {
             send,
             receive: Receive::Waiting(answer),
             messages: Messages::default(),
+            received: self.received.clone(),
         })
     }
 
@@ -240,6 +285,7 @@ pub struct Exchange {
     send: SendStream<Bytes>,
     receive: Receive,
     messages: Messages,
+    received: Option<Arc<Notify>>,
 }
 
 #[derive(Debug)]
@@ -291,7 +337,7 @@ impl Exchange {
                 Some(data) => {
                     let data =
                         data.map_err(|error| Error::broken("the stream was interrupted", error))?;
-                    release(body, data.len())?;
+                    release(body, data.len(), self.received.as_deref())?;
                     self.messages.push(data);
                 }
                 None => return finish(headers, body).await.map(|()| None),
@@ -338,7 +384,10 @@ fn template(endpoint: &str) -> Result<Request<()>, Error> {
         })
 }
 
-fn release(body: &mut RecvStream, bytes: usize) -> Result<(), Error> {
+fn release(body: &mut RecvStream, bytes: usize, received: Option<&Notify>) -> Result<(), Error> {
+    if let Some(received) = received {
+        received.notify_waiters();
+    }
     body.flow_control()
         .release_capacity(bytes)
         .map_err(|error| Error::broken("flow control", error))

@@ -14,14 +14,15 @@ use cli::number;
 use client::{Security, framed};
 use serde_json::json;
 
+use crate::kubernetes::{self, Kubernetes};
 use crate::load::{self, Access, Call, Outcome, Plan, User, Workload};
 use crate::watch::{self, WatchLatency};
 use crate::{gateway, lock};
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
-const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
-const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
@@ -48,7 +49,12 @@ pub(crate) enum Case {
     LeaseKeepalive(LeaseKeepalive),
     /// Hand-overs of one lock, for which all clients wait
     Lock(Lock),
+    /// The writes, reads and watches of three Kubernetes API servers, on keys under /bench/
+    Kubernetes(Kubernetes),
 }
+
+/// Called when a case has created its keys and watchers, before its load starts.
+pub(crate) type Ready<'a> = &'a mut dyn FnMut() -> Result<()>;
 
 /// Flags of every case, named as in etcd's tool.
 #[derive(Debug, Args)]
@@ -201,6 +207,7 @@ impl Case {
             Self::WatchLatency(flags) => &flags.common,
             Self::LeaseKeepalive(flags) => &flags.common,
             Self::Lock(flags) => &flags.common,
+            Self::Kubernetes(flags) => &flags.common,
         }
     }
 
@@ -211,8 +218,9 @@ impl Case {
             | Self::TxnMixed(TxnMixed { amount, .. })
             | Self::Lock(Lock { amount, .. })
             | Self::LeaseKeepalive(LeaseKeepalive { amount, .. }) => (amount.total, amount.rate),
-            // It has its own loop.
-            Self::WatchLatency(_) => (0, 0.0),
+            // These have their own loops.
+            Self::WatchLatency(flags) => (flags.put_total as u64, 0.0),
+            Self::Kubernetes(flags) => (flags.writes(), 0.0),
         };
         let common = self.common();
         let tls = common.tls.clone();
@@ -223,6 +231,7 @@ impl Case {
             access: Access {
                 security,
                 user: common.user.clone(),
+                as_go_client: false,
             },
             conns: common.conns,
             clients: common.clients,
@@ -232,13 +241,17 @@ impl Case {
     }
 
     /// Runs the case; `show` displays a progress bar on a terminal.
-    pub(crate) fn run(&self, show: bool) -> Result<Outcome> {
+    pub(crate) fn run(&self, show: bool, ready: Ready<'_>) -> Result<Outcome> {
         let plan = self.plan()?;
+        if !matches!(self, Self::WatchLatency(_) | Self::Kubernetes(_)) {
+            ready()?;
+        }
         match self {
             Self::Put(flags) => put(flags, &plan, show),
             Self::Range(flags) => range(flags, &plan, show),
             Self::TxnMixed(flags) => txn_mixed(flags, &plan, show),
-            Self::WatchLatency(flags) => watch::run(flags, &plan, show),
+            Self::WatchLatency(flags) => watch::run(flags, &plan, show, ready),
+            Self::Kubernetes(flags) => kubernetes::run(flags, &plan, show, ready),
             Self::LeaseKeepalive(_) => keep_alive(&plan, show),
             Self::Lock(flags) => lock::run(&flags.name, &plan, show),
         }
@@ -458,14 +471,18 @@ fn varint(number: u64) -> Vec<u8> {
 
 /// A random number generator (splitmix64) with a fixed seed, so that all runs send the same
 /// requests.
-struct Random(u64);
+pub(crate) struct Random(u64);
 
 impl Random {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(0x5851_f42d_4c95_7f2d)
     }
 
-    fn next(&mut self) -> u64 {
+    pub(crate) fn seeded(seed: u64) -> Self {
+        Self(seed)
+    }
+
+    pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -474,7 +491,7 @@ impl Random {
     }
 
     /// A number in `0.0..1.0`.
-    fn fraction(&mut self) -> f64 {
+    pub(crate) fn fraction(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }

@@ -35,7 +35,7 @@ use crate::cases;
 use crate::load::{self, Access};
 use measure::{Memory, Sample, Usage};
 use mode::{Mode, Setup};
-use rows::{ROWS, Row};
+use rows::{ROWS, Row, Unit};
 
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
@@ -339,7 +339,8 @@ impl Run<'_> {
             self.log_sample(&format!("{} at {rate:.0}/s", row.name), &sample);
             rounds.rated[index].push(sample);
         }
-        cluster.stop();
+        // The data is not needed, and etcd takes seconds to stop in an orderly way.
+        drop(cluster);
         drop(data);
         Ok(())
     }
@@ -360,15 +361,25 @@ impl Run<'_> {
         arguments.extend_from_slice(&setup.client_flags);
         arguments.push(format!("--endpoints={}", endpoints.join(",")));
         arguments.extend_from_slice(more);
-        let before = Usage::of(cluster)?;
-        let outcome = crate::case(&arguments)?.run(false)?;
+        let mut before = None;
+        let mut ready = || {
+            if row.unit != Unit::Response {
+                std::thread::sleep(SETTLE_TIME);
+            }
+            before = Some(Usage::of(cluster)?);
+            Ok(())
+        };
+        let outcome = crate::case(&arguments)?.run(false, &mut ready);
         std::thread::sleep(SETTLE_TIME);
         for member in &mut cluster.members {
             if let Some(end) = member.ended()? {
                 bail!("{} in row {}: {end}", self.side.name(), row.name);
             }
         }
-        Ok(before.cost(&Usage::of(cluster)?, &outcome))
+        let outcome =
+            outcome.with_context(|| format!("{} in row {}", self.side.name(), row.name))?;
+        let before = before.context("the load did not start")?;
+        Ok(before.cost(&Usage::of(cluster)?, &outcome, row.unit))
     }
 
     fn log_sample(self, load: &str, sample: &Sample) {

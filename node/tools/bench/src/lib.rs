@@ -10,6 +10,7 @@
 //!     │     ├── lock    hand-overs of a lock
 //!     │     └── load    concurrent clients on one thread and few connections ──▶ Outcome
 //!     ├── watch     watch-latency: time from a put to its events
+//!     ├── kubernetes the traffic of API servers, at a fixed rate with random arrivals
 //!     ├── report    Outcome as text or JSON
 //!     └── compare   runs the same cases against three members of etcd and three of Quorate
 //!           ├── rows      the cases with their flags and targets
@@ -33,6 +34,7 @@
 mod cases;
 mod compare;
 mod gateway;
+mod kubernetes;
 mod load;
 mod lock;
 mod proc;
@@ -81,7 +83,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
         Command::Compare(flags) => return compare::main(flags),
         Command::Case(case) => case,
     };
-    let outcome = case.run(true)?;
+    let outcome = case.run(true, &mut || Ok(()))?;
     let text = if case.common().json {
         format!("{:#}\n", report::json(&outcome))
     } else {
@@ -108,7 +110,10 @@ mod tests {
     fn run(endpoint: &str, command: &str) -> load::Outcome {
         let mut arguments: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
         arguments.push(format!("--endpoints=http://{endpoint}"));
-        case(&arguments).unwrap().run(false).unwrap()
+        case(&arguments)
+            .unwrap()
+            .run(false, &mut || Ok(()))
+            .unwrap()
     }
 
     /// Runs every case against etcd and checks the number of responses and the error texts.
@@ -201,6 +206,14 @@ mod tests {
             .map(|(_, latency)| latency.len())
             .collect();
         assert_eq!(counts, [20, 120, 120]);
+
+        let kubernetes = run("kubernetes --nodes=3000 --total=150 --rw-ratio=1 --compactions=2");
+        let count = |kind: usize| kubernetes.kinds[kind].1.len();
+        assert_eq!(
+            (count(kubernetes::WRITE), count(kubernetes::EVENT)),
+            (150, 450)
+        );
+        assert!(count(kubernetes::READ) > 100);
 
         let refused = run("put --val-size=2000000 --total=3");
         assert_eq!(

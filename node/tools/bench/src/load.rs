@@ -33,6 +33,8 @@ pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Access {
     pub(crate) security: Security,
     pub(crate) user: Option<User>,
+    /// See [`Connection::open_as_go_client`].
+    pub(crate) as_go_client: bool,
 }
 
 /// A user of etcd's auth.
@@ -221,8 +223,11 @@ pub(crate) async fn connect(
     // returned it.
     let mut tokens = Vec::new();
     for (index, endpoint) in endpoints.iter().cycle().take(count).enumerate() {
-        let mut connection =
-            Connection::open_within(endpoint, &access.security, CONNECT_TIMEOUT).await?;
+        let mut connection = if access.as_go_client {
+            Connection::open_as_go_client(endpoint, &access.security, CONNECT_TIMEOUT).await?
+        } else {
+            Connection::open_within(endpoint, &access.security, CONNECT_TIMEOUT).await?
+        };
         if let Some(user) = &access.user {
             if index < endpoints.len() {
                 tokens.push(user.log_in(&mut connection).await?);

@@ -13,9 +13,10 @@ use clap::Args;
 use cli::number;
 use client::{Connection, Exchange};
 use futures::future::try_join_all;
+use prost::Message as _;
 use tokio::sync::Notify;
 
-use crate::cases::{self, Common};
+use crate::cases::{self, Common, Ready};
 use crate::load::{self, Outcome, Plan};
 use crate::proc;
 use crate::progress::Progress;
@@ -30,7 +31,7 @@ pub(crate) struct WatchLatency {
     watchers_per_stream: usize,
     /// Number of puts
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = number(1..=PUTS_MAX))]
-    put_total: usize,
+    pub(crate) put_total: usize,
     /// Puts per second; they are sent one after the other
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = number(1..=PUTS_MAX))]
     put_rate: usize,
@@ -50,7 +51,7 @@ pub(crate) struct WatchLatency {
 const WATCHERS_MAX: usize = 1_000_000;
 const PUTS_MAX: usize = 1_000_000_000;
 
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const PUT: &str = "/etcdserverpb.KV/Put";
 
 /// The case fails if an event is missing at this time after the last put.
@@ -62,8 +63,14 @@ const KINDS: &[&str] = &[
     "event after the put was sent",
     "event after the response to the put",
 ];
+pub(crate) const EVENT: usize = 1;
 
-pub(crate) fn run(flags: &WatchLatency, plan: &Plan, show: bool) -> Result<Outcome> {
+pub(crate) fn run(
+    flags: &WatchLatency,
+    plan: &Plan,
+    show: bool,
+    ready: Ready<'_>,
+) -> Result<Outcome> {
     let (streams, watchers) = (flags.streams, flags.watchers_per_stream);
     let (puts, rate) = (flags.put_total, flags.put_rate);
     let create = WatchCreateRequest {
@@ -88,6 +95,7 @@ pub(crate) fn run(flags: &WatchLatency, plan: &Plan, show: bool) -> Result<Outco
             answered: RefCell::new(Vec::with_capacity(puts)),
             outcome: RefCell::new(Outcome::new("watch-latency", KINDS)),
         };
+        ready()?;
         let cpu = proc::own_cpu()?;
         let start = Instant::now();
         let receiving = try_join_all(
@@ -176,6 +184,8 @@ async fn receive(
         let now = Instant::now();
         let seen = seen.entry(answer.watch_id).or_default();
         let mut outcome = shared.outcome.borrow_mut();
+        let events = answer.events.iter();
+        outcome.bytes += events.map(|event| event.encoded_len() as u64).sum::<u64>();
         for _ in &answer.events {
             let sent = *shared
                 .sent
@@ -184,7 +194,7 @@ async fn receive(
                 .context("received an event for a put that was not sent")?;
             // An event may arrive before the response to its put.
             let answered = shared.answered.borrow().get(*seen).copied().unwrap_or(now);
-            outcome.record(1, now - sent);
+            outcome.record(EVENT, now - sent);
             outcome.record(2, now.saturating_duration_since(answered));
             *seen += 1;
             left = left

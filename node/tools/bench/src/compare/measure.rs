@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use local::cluster::Cluster;
 
+use super::rows::Unit;
+use crate::kubernetes;
 use crate::load::Outcome;
 use crate::proc::{self, ThreadUse};
 
@@ -37,6 +39,8 @@ pub(crate) struct Sample {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
     pub(crate) p999: f64,
+    /// p50 and p99 in milliseconds of each kind of the [`Outcome`].
+    pub(crate) kinds: Vec<[f64; 2]>,
     /// Bytes that all members wrote to disk per response.
     pub(crate) written: f64,
     /// Mean size of a response in bytes.
@@ -85,8 +89,15 @@ impl Usage {
     }
 
     /// The cost of a load that ran between the measurements `self` and `after`.
-    pub(crate) fn cost(&self, after: &Self, outcome: &Outcome) -> Sample {
-        let answers = outcome.answered().max(1) as f64;
+    pub(crate) fn cost(&self, after: &Self, outcome: &Outcome, unit: Unit) -> Sample {
+        let answers = match unit {
+            Unit::Response => outcome.answered(),
+            Unit::Write => outcome.kinds[kubernetes::WRITE].1.len(),
+        };
+        let answers = answers.max(1) as f64;
+        let kinds = outcome.kinds.iter().map(|(_, latency)| {
+            [50.0, 99.0].map(|percentile| latency.value_at_percentile(percentile) as f64 / 1e6)
+        });
         let latency = outcome.latency();
         let ms = |percentile| latency.value_at_percentile(percentile) as f64 / 1e6;
         let stages = after.threads.iter().map(|(name, used)| {
@@ -100,7 +111,8 @@ impl Usage {
         Sample {
             stages: stages.collect(),
             cpu_us: after.cpu.saturating_sub(self.cpu).as_secs_f64() * 1e6 / answers,
-            per_second: outcome.per_second(),
+            per_second: answers / outcome.elapsed.as_secs_f64().max(1e-9),
+            kinds: kinds.collect(),
             p50: ms(50.0),
             p99: ms(99.0),
             p999: ms(99.9),

@@ -33,6 +33,8 @@ pub(crate) enum Mode {
     MutualTls,
     /// The clients log in as a user with a simple token and a role with one key range.
     Auth,
+    /// As `Plain`, for the traffic of Kubernetes.
+    Kubernetes,
 }
 
 /// The flags and the clients of a cluster.
@@ -53,12 +55,13 @@ const USER: &str = "bench";
 const KEYS: (&[u8], &[u8]) = (&[0], b"1");
 
 impl Mode {
-    pub(crate) const ALL: [Mode; 5] = [
+    pub(crate) const ALL: [Mode; 6] = [
         Mode::Plain,
         Mode::Services,
         Mode::Tls,
         Mode::MutualTls,
         Mode::Auth,
+        Mode::Kubernetes,
     ];
 
     pub(crate) fn has_tls(self) -> bool {

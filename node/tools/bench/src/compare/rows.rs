@@ -8,6 +8,7 @@ pub(crate) struct Row {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     pub(crate) mode: Mode,
+    pub(crate) unit: Unit,
     /// The arguments of `quorate bench --endpoints …`.
     pub(crate) command: &'static str,
     /// A key that must exist before the row runs: none of the puts writes the key that `range`
@@ -18,6 +19,15 @@ pub(crate) struct Row {
     /// Whether the row also runs at a fixed rate, a part of etcd's throughput.
     pub(crate) at_rate: bool,
     pub(crate) targets: &'static [Target],
+}
+
+/// What a row counts as one operation. It selects the figures of the row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unit {
+    /// A response, at full load.
+    Response,
+    /// A write of the case `kubernetes`, with its share of events, reads and compactions.
+    Write,
 }
 
 /// A bound on the ratio of Quorate's figure to etcd's.
@@ -76,6 +86,7 @@ const fn secure_row(
         name,
         about,
         mode,
+        unit: Unit::Response,
         command,
         key: Some(KEY),
         without_auth: None,
@@ -92,11 +103,22 @@ const fn service_row(name: &'static str, about: &'static str, command: &'static 
     }
 }
 
+/// A load of the case `kubernetes`.
+const fn kubernetes_row(name: &'static str, about: &'static str, command: &'static str) -> Row {
+    Row {
+        unit: Unit::Write,
+        key: None,
+        targets: &[],
+        ..secure_row(name, about, Mode::Kubernetes, command)
+    }
+}
+
 pub(crate) const ROWS: &[Row] = &[
     Row {
         name: "put-one",
         about: "put, one client",
         mode: Mode::Plain,
+        unit: Unit::Response,
         command: "put --conns=1 --clients=1 --key-size=8 --sequential-keys --val-size=256 --total=2000",
         key: None,
         without_auth: None,
@@ -107,6 +129,7 @@ pub(crate) const ROWS: &[Row] = &[
         name: "put",
         about: "put, 100 connections, 1000 clients",
         mode: Mode::Plain,
+        unit: Unit::Response,
         command: PUT,
         key: None,
         without_auth: None,
@@ -124,6 +147,7 @@ pub(crate) const ROWS: &[Row] = &[
         name: "range-l",
         about: "linearizable range of one key, same clients",
         mode: Mode::Plain,
+        unit: Unit::Response,
         command: RANGE,
         key: Some(KEY),
         without_auth: None,
@@ -134,6 +158,7 @@ pub(crate) const ROWS: &[Row] = &[
         name: "range-s",
         about: "serializable range of one key, same clients",
         mode: Mode::Plain,
+        unit: Unit::Response,
         command: "range 00000001 --conns=100 --clients=1000 --consistency=s --total=100000",
         key: Some(KEY),
         without_auth: None,
@@ -144,6 +169,7 @@ pub(crate) const ROWS: &[Row] = &[
         name: "put-1k",
         about: "put of 1 KiB to random keys of 40 bytes, 300 clients",
         mode: Mode::Plain,
+        unit: Unit::Response,
         command: "put --conns=50 --clients=300 --key-size=40 --key-space-size=100000 --val-size=1024 --total=40000",
         key: None,
         without_auth: None,
@@ -154,6 +180,7 @@ pub(crate) const ROWS: &[Row] = &[
         name: "txn-mixed",
         about: "txn-mixed, 300 clients, range with limit 10 over all keys",
         mode: Mode::Plain,
+        unit: Unit::Response,
         command: "txn-mixed k --conns=50 --clients=300 --key-size=32 --key-space-size=10000 --val-size=512 \
                   --rw-ratio=2 --limit=10 --total=40000",
         key: None,
@@ -205,6 +232,16 @@ pub(crate) const ROWS: &[Row] = &[
             RANGE,
         )
     },
+    kubernetes_row(
+        "kube-2k",
+        "the traffic of Kubernetes with 2,000 nodes",
+        "kubernetes --nodes=2000 --compactions=2 --total=2100",
+    ),
+    kubernetes_row(
+        "kube-20k",
+        "the traffic of Kubernetes with 20,000 nodes",
+        "kubernetes --nodes=20000 --compactions=2 --total=21000",
+    ),
 ];
 
 /// Size of the value of [`Row::key`].

@@ -1,7 +1,8 @@
 //! Evaluates the measurements: medians, ratios, and whether the targets are met.
 
-use super::rows::{AUTH, Bound, Figure, MEMORY, Row};
+use super::rows::{AUTH, Bound, Figure, MEMORY, Row, Unit};
 use super::{Memory, Rounds, Sample};
+use crate::kubernetes::{EVENT, READ, WRITE};
 
 /// Throughput and latency are evaluated only if etcd's own rounds lie within this range, relative
 /// to their median.
@@ -94,21 +95,34 @@ pub(crate) fn evaluate(
     let mut lines = Vec::new();
     for (index, row) in rows.iter().enumerate() {
         type Value = fn(&Sample) -> f64;
-        let figures: [(&'static str, Value, Option<Figure>); 7] = [
-            (CPU, |sample| sample.cpu_us, Some(Figure::Cpu)),
-            (
-                THROUGHPUT,
-                |sample| sample.per_second,
-                Some(Figure::Throughput),
-            ),
-            (P50, |sample| sample.p50, Some(Figure::P50)),
-            (P99, |sample| sample.p99, Some(Figure::P99)),
-            ("p99.9 ms", |sample| sample.p999, None),
-            (WRITTEN, |sample| sample.written, None),
-            (ANSWER_BYTES, |sample| sample.answer, None),
-        ];
+        let figures: &[(&'static str, Value, Option<Figure>)] = match row.unit {
+            Unit::Write => &[
+                ("CPU µs/write", |sample| sample.cpu_us, Some(Figure::Cpu)),
+                ("write p50 ms", |sample| sample.kinds[WRITE][0], None),
+                ("write p99 ms", |sample| sample.kinds[WRITE][1], None),
+                ("read p50 ms", |sample| sample.kinds[READ][0], None),
+                ("read p99 ms", |sample| sample.kinds[READ][1], None),
+                ("watch p50 ms", |sample| sample.kinds[EVENT][0], None),
+                ("watch p99 ms", |sample| sample.kinds[EVENT][1], None),
+                (WRITTEN, |sample| sample.written, None),
+                (ANSWER_BYTES, |sample| sample.answer, None),
+            ],
+            Unit::Response => &[
+                (CPU, |sample| sample.cpu_us, Some(Figure::Cpu)),
+                (
+                    THROUGHPUT,
+                    |sample| sample.per_second,
+                    Some(Figure::Throughput),
+                ),
+                (P50, |sample| sample.p50, Some(Figure::P50)),
+                (P99, |sample| sample.p99, Some(Figure::P99)),
+                ("p99.9 ms", |sample| sample.p999, None),
+                (WRITTEN, |sample| sample.written, None),
+                (ANSWER_BYTES, |sample| sample.answer, None),
+            ],
+        };
         let rounds = etcd.full[index].len();
-        for (name, value, figure) in figures {
+        for &(name, value, figure) in figures {
             let bound = figure.and_then(|figure| row.bound(figure));
             let always = figure == Some(Figure::Cpu);
             let of = |rounds: &Rounds| Spread::of(rounds.full[index].iter().map(value).collect());
@@ -261,6 +275,7 @@ mod tests {
             p50: 1.0,
             p99: 2.0,
             p999: 3.0,
+            kinds: Vec::new(),
             written: 0.0,
             answer: 100.0,
             client_us: 5.0,
