@@ -1,0 +1,286 @@
+//! Requests: the frames HEADERS, CONTINUATION and DATA, and the receive windows.
+
+use crate::connection::Phase;
+use crate::frame::{HEADER_BYTES, Header, U31_MAX, flag, number};
+use crate::hpack::Summary;
+use crate::receive::{Body, Outcome, violation};
+use crate::streams::{ReceiveWindow, Response, State};
+use crate::{Block, Close, Code, Connection, Event, Limit, Stream};
+
+/// The frames of one header block may be this many times the limit of the header list, so that a
+/// list that is somewhat too large still gets a response. Beyond it the connection is closed: the
+/// block cannot be skipped, because it changes the dynamic table.
+const BLOCK_TO_LIST_RATIO_MAX: usize = 2;
+
+/// The start of a header block.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Head {
+    pub(crate) id: u32,
+    end: bool,
+    is_malformed: bool,
+}
+
+/// A header block that waits for CONTINUATION.
+#[derive(Debug)]
+pub(crate) struct Continued {
+    pub(crate) head: Head,
+    pub(crate) block: Vec<u8>,
+    /// With the headers of the frames, so that empty ones count too.
+    frame_bytes: usize,
+}
+
+impl Connection {
+    /// Names and values of the last [`Event::Request`], until the next call of `receive` or `shrink`.
+    ///
+    /// Pseudo-headers come first, each at most once; any of them may be missing. Names are tokens in
+    /// lower case, and values have no control characters except tabs.
+    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+        self.decoder.fields()
+    }
+
+    /// Applies the rules of HTTP that grpc-go does not have to the last [`Event::Request`]: required
+    /// pseudo-headers, no fields of a connection, `te`, and `content-length`, which the body must
+    /// then match. It is for requests that are not gRPC. If it returns false, the request was
+    /// malformed and the stream has ended.
+    pub fn check_http(&mut self, stream: Stream) -> bool {
+        if !self.is_open(stream) {
+            return false;
+        }
+        let (mut method, mut scheme, mut path, mut authority): (&[u8], &[u8], &[u8], &[u8]) =
+            Default::default();
+        let (mut length, mut is_valid) = (None, true);
+        for (name, value) in self.fields() {
+            match name {
+                b":method" => method = value,
+                b":scheme" => scheme = value,
+                b":path" => path = value,
+                b":authority" => authority = value,
+                b":protocol" | b"connection" | b"keep-alive" | b"proxy-connection"
+                | b"transfer-encoding" | b"upgrade" => is_valid = false,
+                b"te" => is_valid &= matches!(value, b"trailers" | b""),
+                b"content-length" if length.is_none() => {
+                    length = str::from_utf8(value)
+                        .ok()
+                        .and_then(|text| text.parse().ok());
+                    is_valid &= length.is_some();
+                }
+                _ => {}
+            }
+        }
+        is_valid &= match method {
+            b"" => false,
+            b"CONNECT" => scheme.is_empty() && path.is_empty() && !authority.is_empty(),
+            _ => !scheme.is_empty() && !path.is_empty(),
+        };
+        let state = &mut self.streams[stream];
+        (state.is_http, state.length_left) = (true, length);
+        if !is_valid {
+            self.reset(stream, Code::PROTOCOL_ERROR);
+        }
+        is_valid
+    }
+
+    /// Lets the client send `bytes` more, after the application has consumed as many of
+    /// [`Event::Data`]. The end of a stream releases all of its bytes.
+    pub fn release(&mut self, stream: Stream, bytes: usize) {
+        if self.streams.get(stream).is_none() {
+            return;
+        }
+        let state = &mut self.streams[stream];
+        let bytes = bytes.min(state.held_bytes);
+        state.held_bytes -= bytes;
+        if !state.has_request_ended
+            && state.response != Response::Ended
+            && let Some(increment) = state.window.release(bytes)
+        {
+            self.output.window_update(stream.id, increment);
+        }
+        self.release_connection(bytes);
+    }
+
+    pub(crate) fn on_headers(&mut self, header: Header, mut payload: &[u8]) -> Outcome {
+        let too_short =
+            Close::Violation(Code::FRAME_SIZE_ERROR, "HEADERS is too short for its flags");
+        let mut head = Head {
+            id: header.id,
+            end: header.has(flag::END_STREAM),
+            is_malformed: false,
+        };
+        let mut padding = 0;
+        if header.has(flag::PADDED) {
+            padding = usize::from(*payload.split_off_first().ok_or(too_short)?);
+        }
+        if header.has(flag::PRIORITY) {
+            let parent = number(payload.split_off(..5).ok_or(too_short)?) & U31_MAX;
+            head.is_malformed = self.config.strict && parent == header.id;
+        }
+        head.is_malformed |= padding > payload.len();
+        let block = &payload[..payload.len().saturating_sub(padding)];
+        if header.has(flag::END_HEADERS) {
+            return self.on_block(head, block);
+        }
+        self.reader.continued = Some(Continued {
+            head,
+            block: block.to_vec(),
+            frame_bytes: header.length,
+        });
+        Ok(None)
+    }
+
+    pub(crate) fn on_continuation(&mut self, header: Header, payload: &[u8]) -> Outcome {
+        let Some(mut continued) = self.reader.continued.take() else {
+            return violation("CONTINUATION does not follow HEADERS");
+        };
+        continued.frame_bytes += HEADER_BYTES + payload.len();
+        if continued.frame_bytes / BLOCK_TO_LIST_RATIO_MAX
+            >= self.config.header_list_bytes_max as usize
+        {
+            return Err(Close::Limit(Limit::HeaderBlock));
+        }
+        continued.block.extend_from_slice(payload);
+        if header.has(flag::END_HEADERS) {
+            return self.on_block(continued.head, &continued.block);
+        }
+        self.reader.continued = Some(continued);
+        Ok(None)
+    }
+
+    fn on_block(&mut self, head: Head, block: &[u8]) -> Outcome {
+        let Head { id, end, .. } = head;
+        let list_bytes_max = self.config.header_list_bytes_max as usize;
+        let Some(summary) = self.decoder.decode(block, list_bytes_max) else {
+            return Err(Close::Violation(
+                Code::COMPRESSION_ERROR,
+                "a header block is not valid HPACK",
+            ));
+        };
+        self.reader.work += summary.bytes.min(list_bytes_max);
+        let is_new = id % 2 == 1 && id > self.last_id;
+        if is_new {
+            self.last_id = id;
+        }
+        if head.is_malformed || summary.is_malformed {
+            return Ok(self.reset_id(id, Code::PROTOCOL_ERROR));
+        }
+        if !is_new {
+            return match self.streams.find(id) {
+                Some(stream) => Ok(self.on_trailers(stream, summary, end)),
+                None if self.resets.contains(&id) => Ok(None),
+                None => {
+                    violation("HEADERS for a stream that is closed, or whose identifier is even")
+                }
+            };
+        }
+        if self.phase == Phase::Draining {
+            return Ok(self.reset_id(id, Code::REFUSED_STREAM));
+        }
+        if self.streams.len() >= self.config.streams_max as usize {
+            self.reach(Limit::Streams);
+            return Ok(self.reset_id(id, Code::REFUSED_STREAM));
+        }
+        self.accepted_id = id;
+        let window = ReceiveWindow::new(self.config.stream_window_bytes);
+        let stream = self.streams.insert(State {
+            id,
+            has_request_ended: end,
+            window,
+            ..State::default()
+        });
+        if summary.bytes > list_bytes_max {
+            self.reach(Limit::HeaderList);
+            self.send_headers(stream, &Block::status(431), true);
+            return Ok(None);
+        }
+        Ok(Some(Event::Request { stream, end }))
+    }
+
+    fn on_trailers(
+        &mut self,
+        stream: Stream,
+        summary: Summary,
+        end: bool,
+    ) -> Option<Event<'static>> {
+        let state = &mut self.streams[stream];
+        if state.has_request_ended {
+            return self.reset_id(stream.id, Code::STREAM_CLOSED);
+        }
+        if !end || summary.pseudo != 0 || state.length_left.is_some_and(|left| left > 0) {
+            return self.reset_id(stream.id, Code::PROTOCOL_ERROR);
+        }
+        state.has_request_ended = true;
+        if state.response == Response::Ended {
+            self.remove(stream);
+        }
+        self.is_open(stream).then_some(Event::Data {
+            stream,
+            data: &[],
+            end,
+        })
+    }
+
+    /// Accounts for a whole DATA frame, of which only the length of the padding has been read.
+    pub(crate) fn on_data(&mut self, header: Header, prefix: &[u8]) -> Outcome {
+        let padding = prefix.first().map_or(0, |bytes| usize::from(*bytes));
+        let Some(length) = header
+            .length
+            .checked_sub(padding + usize::from(header.has(flag::PADDED)))
+        else {
+            return violation("the padding of DATA is longer than the frame");
+        };
+        self.reader.skipped_bytes = length + padding;
+        self.window.open_bytes -= header.length as i64;
+        let Some(stream) = self.streams.find(header.id) else {
+            self.release_connection(header.length);
+            self.check_not_idle(header.id)?;
+            if self.config.strict && !self.resets.contains(&header.id) {
+                self.reset_id(header.id, Code::STREAM_CLOSED);
+            }
+            return Ok(None);
+        };
+        let end = header.has(flag::END_STREAM);
+        let state = &mut self.streams[stream];
+        state.window.open_bytes -= header.length as i64;
+        state.held_bytes += header.length;
+        if state.has_request_ended {
+            return Ok(self.reset_id(stream.id, Code::STREAM_CLOSED));
+        }
+        if state.window.open_bytes < 0 || self.window.open_bytes < 0 {
+            return Ok(self.reset_id(stream.id, Code::FLOW_CONTROL_ERROR));
+        }
+        if let Some(left) = &mut state.length_left {
+            match left.checked_sub(length as u64) {
+                Some(rest) if rest == 0 || !end => *left = rest,
+                _ => return Ok(self.reset_id(stream.id, Code::PROTOCOL_ERROR)),
+            }
+        }
+        state.has_request_ended = end;
+        let response = state.response;
+        let passed_on = if response == Response::Open {
+            length
+        } else {
+            0
+        };
+        self.release(stream, header.length - passed_on);
+        match response {
+            Response::Open if length > 0 => {
+                self.reader.body = Some(Body {
+                    stream,
+                    bytes: length,
+                    end,
+                });
+                self.reader.skipped_bytes = padding;
+            }
+            Response::Open if end => {
+                return Ok(Some(Event::Data {
+                    stream,
+                    data: &[],
+                    end,
+                }));
+            }
+            Response::Open | Response::Ending => {}
+            Response::Ended if end => _ = self.remove(stream),
+            Response::Ended => self.stop_request(stream),
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,234 @@
+//! The state of each stream, in a table of slots.
+//!
+//! The caller's [`Stream`] has the slot. A frame has only the identifier; identifiers ascend, so a
+//! sorted list finds the slot without a hash function that a client could attack.
+
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
+
+use bytes::Bytes;
+
+use crate::{Block, Stream};
+
+/// A stream that is not closed.
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    /// 0 in a free slot.
+    pub(crate) id: u32,
+    pub(crate) response: Response,
+    pub(crate) has_request_ended: bool,
+    /// The caller has asked for the rules of HTTP.
+    pub(crate) is_http: bool,
+    /// The caller may have seen that the queue is not empty.
+    pub(crate) is_waiting: bool,
+    /// What remains of the request's `content-length`.
+    pub(crate) length_left: Option<u64>,
+    pub(crate) window: ReceiveWindow,
+    /// Received bytes that the caller has not released.
+    pub(crate) held_bytes: usize,
+    /// The send window less the client's initial window, which SETTINGS can change.
+    pub(crate) send_window_offset: i64,
+    pub(crate) queue: VecDeque<Queued>,
+    pub(crate) queued_bytes: usize,
+}
+
+/// The progress of a response.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Response {
+    /// The caller can send.
+    #[default]
+    Open,
+    /// Its end is in the queue.
+    Ending,
+    /// Its end is in the output, and the rest of the request is discarded.
+    Ended,
+}
+
+/// A part of a response that waits for a window or for room in the output.
+#[derive(Debug)]
+pub(crate) enum Queued {
+    Data { data: Bytes, end: bool },
+    Headers { block: Block, end: bool },
+}
+
+/// A receive window, of a stream or of the connection.
+#[derive(Debug, Default)]
+pub(crate) struct ReceiveWindow {
+    /// What the client may still send.
+    pub(crate) open_bytes: i64,
+    /// Released, but not yet announced.
+    released_bytes: i64,
+}
+
+impl ReceiveWindow {
+    pub(crate) fn new(bytes: u32) -> ReceiveWindow {
+        ReceiveWindow {
+            open_bytes: bytes.into(),
+            released_bytes: 0,
+        }
+    }
+
+    /// Returns the increment of a WINDOW_UPDATE if one is due: after a quarter of the window, or
+    /// sooner if the caller holds most of it.
+    pub(crate) fn release(&mut self, bytes: usize) -> Option<u32> {
+        self.released_bytes += bytes as i64;
+        if self.released_bytes == 0 || 3 * self.released_bytes < self.open_bytes {
+            return None;
+        }
+        self.open_bytes += self.released_bytes;
+        Some(std::mem::take(&mut self.released_bytes) as u32)
+    }
+}
+
+/// The streams of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Streams {
+    slots: Vec<State>,
+    free: Vec<u32>,
+    /// Sorted. Closed streams are removed when they are the majority.
+    by_id: Vec<Stream>,
+    /// Streams that wait only for the connection's window or for room in the output.
+    pub(crate) ready: SlotQueue,
+    /// Streams whose queue has become empty.
+    pub(crate) drained: SlotQueue,
+}
+
+impl Streams {
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    /// The number of slots, including the free ones.
+    pub(crate) fn slots(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Adds a stream whose identifier is above all earlier ones.
+    pub(crate) fn insert(&mut self, state: State) -> Stream {
+        if self.by_id.len() > 2 * self.len() + 16 {
+            self.by_id
+                .retain(|stream| self.slots[stream.slot()].id == stream.id);
+        }
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(State::default());
+            self.slots.len() as u32 - 1
+        });
+        let stream = Stream { id: state.id, slot };
+        self.slots[stream.slot()] = state;
+        self.by_id.push(stream);
+        stream
+    }
+
+    pub(crate) fn remove(&mut self, stream: Stream) -> State {
+        self.free.push(stream.slot);
+        std::mem::take(&mut self[stream])
+    }
+
+    pub(crate) fn get(&self, stream: Stream) -> Option<&State> {
+        self.slots
+            .get(stream.slot())
+            .filter(|state| state.id == stream.id)
+    }
+
+    /// The stream in a slot, unless that is free.
+    pub(crate) fn at(&self, slot: usize) -> Option<Stream> {
+        let id = self.slots.get(slot)?.id;
+        (id != 0).then_some(Stream {
+            id,
+            slot: slot as u32,
+        })
+    }
+
+    pub(crate) fn find(&self, id: u32) -> Option<Stream> {
+        let stream = match self.by_id.last()? {
+            last if last.id == id => *last,
+            _ => {
+                self.by_id[self
+                    .by_id
+                    .binary_search_by_key(&id, |stream| stream.id)
+                    .ok()?]
+            }
+        };
+        self.get(stream).map(|_| stream)
+    }
+
+    /// Frees the slots after the last one in use, and the queues that are empty.
+    pub(crate) fn shrink(&mut self) {
+        self.by_id
+            .retain(|stream| self.slots[stream.slot()].id == stream.id);
+        let used = self
+            .by_id
+            .iter()
+            .map(|stream| stream.slot + 1)
+            .max()
+            .unwrap_or(0);
+        self.slots.truncate(used as usize);
+        self.free.retain(|slot| *slot < used);
+        self.slots
+            .iter_mut()
+            .for_each(|state| state.queue.shrink_to_fit());
+        self.slots.shrink_to_fit();
+        self.free.shrink_to_fit();
+        self.by_id.shrink_to_fit();
+        for queue in [&mut self.ready, &mut self.drained] {
+            if queue.order.is_empty() {
+                *queue = SlotQueue::default();
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let queued: usize = self.slots.iter().map(|state| state.queue.capacity()).sum();
+        let lists =
+            [&self.ready, &self.drained].map(|it| 4 * it.order.capacity() + it.contains.capacity());
+        self.slots.capacity() * size_of::<State>()
+            + queued * size_of::<Queued>()
+            + 4 * self.free.capacity()
+            + 8 * self.by_id.capacity()
+            + lists.iter().sum::<usize>()
+    }
+}
+
+impl Index<Stream> for Streams {
+    type Output = State;
+
+    fn index(&self, stream: Stream) -> &State {
+        let state = &self.slots[stream.slot()];
+        assert_eq!(state.id, stream.id, "the stream is closed");
+        state
+    }
+}
+
+impl IndexMut<Stream> for Streams {
+    fn index_mut(&mut self, stream: Stream) -> &mut State {
+        let state = &mut self.slots[stream.slot()];
+        assert_eq!(state.id, stream.id, "the stream is closed");
+        state
+    }
+}
+
+/// A queue that has each slot at most once, so that streams that come and go cannot make it grow.
+/// A slot may have another stream, or none, by the time it is taken.
+#[derive(Debug, Default)]
+pub(crate) struct SlotQueue {
+    order: VecDeque<u32>,
+    contains: Vec<bool>,
+}
+
+impl SlotQueue {
+    pub(crate) fn push(&mut self, stream: Stream) {
+        if self.contains.len() <= stream.slot() {
+            self.contains.resize(stream.slot() + 1, false);
+        }
+        if !std::mem::replace(&mut self.contains[stream.slot()], true) {
+            self.order.push_back(stream.slot);
+        }
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<usize> {
+        let slot = self.order.pop_front()? as usize;
+        self.contains[slot] = false;
+        Some(slot)
+    }
+}
