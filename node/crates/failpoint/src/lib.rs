@@ -36,6 +36,7 @@ pub use http::start;
 /// failpoint!("name", await);                   for async code: blocks only this task
 /// failpoint!("name", await if condition);
 /// failpoint!("name", text => return Err(..));  run the expression with the text of `return("text")`
+/// failpoint!("name", is set => return ..);     run the expression if it is set, without its action
 /// ```
 #[cfg(any(test, feature = "failpoints"))]
 #[macro_export]
@@ -58,6 +59,12 @@ macro_rules! failpoint {
             $crate::failpoint!($name, await);
         }
     };
+    ($name:literal, is set => $body:expr) => {{
+        const POINT: usize = $crate::points::index_of($name);
+        if $crate::points::is_set(POINT) {
+            $body
+        }
+    }};
     ($name:literal, $text:ident => $body:expr) => {{
         const POINT: usize = $crate::points::index_of($name);
         if let Some($text) = $crate::points::text(POINT) {

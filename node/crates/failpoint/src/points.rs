@@ -126,6 +126,11 @@ pub fn text(point: usize) -> Option<String> {
     }
 }
 
+/// Whether a failpoint is set. Runs no action.
+pub fn is_set(point: usize) -> bool {
+    current(point).is_some()
+}
+
 /// [`hit`] for async code: the action runs on a thread of its own, so that a `sleep` does not block
 /// the other tasks of the runtime.
 #[derive(Debug)]

@@ -100,7 +100,10 @@ fn every_failpoint_is_at_one_place_in_the_code_and_in_the_documentation() {
                 .split('"')
                 .nth(1)
                 .expect("a failpoint has a name");
-            found.push(name.to_owned());
+            // This form runs no action.
+            if !invocation.starts_with(&format!("\"{name}\", is set")) {
+                found.push(name.to_owned());
+            }
         }
     }
     found.sort_unstable();

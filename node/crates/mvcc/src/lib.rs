@@ -27,8 +27,8 @@
 //!   only change memory; the backend's committer writes the file.
 //! - **Compaction** removes what reads at its revision do not need, in steps. See `compaction.rs`.
 //!   Members compare their data by hashes, see `hash.rs`.
-//! - **Watches**: the applier finds the watchers of a change and pushes to their queues; all other
-//!   work runs on other threads. See [`watch`].
+//! - **Watches**: the applier finds the watchers of a change and pushes to their queues. It sends a
+//!   few events itself; all other work runs on other threads. See [`watch`].
 //!
 //! The format of the records is part of the protocol: members, also those that run etcd, compare
 //! hashes of them. `tests/etcd.rs` checks it with files and hashes recorded from etcd.

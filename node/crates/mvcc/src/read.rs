@@ -128,6 +128,12 @@ pub trait ReadView {
     /// The compact revision: reads below it fail.
     fn compact_revision(&self) -> i64;
 
+    /// Returns the revisions and the version of a key at the current revision, and counts as a
+    /// range. The other fields of the pair may be empty.
+    fn revisions_of(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
+        Ok(self.range(&RangeOptions::key(key))?.kvs.pop())
+    }
+
     /// Returns the error that a read at this revision would fail with, if any. A transaction checks
     /// all its ranges this way before its first change.
     fn check_revision(&self, revision: i64) -> Result<(), Error> {
@@ -332,7 +338,7 @@ impl Mvcc {
 
     /// Returns an error unless a compaction has passed revision `at`, which explains the missing
     /// record.
-    fn check_missing_record(&self, modified: Revision, at: i64) -> Result<(), Error> {
+    pub(crate) fn check_missing_record(&self, modified: Revision, at: i64) -> Result<(), Error> {
         if at < Mvcc::compact_revision(self) {
             Ok(())
         } else {

@@ -6,7 +6,10 @@
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use prost::Message;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::encoding::{
+    DecodeContext, WireType, decode_key, decode_varint, encoded_len_varint, int64, key_len,
+    skip_field,
+};
 
 use crate::{Error, Revision};
 
@@ -73,6 +76,18 @@ pub(crate) fn encode(kv: &KeyValue) -> Bytes {
     kv.encode_to_vec().into()
 }
 
+/// Makes key and value slices of `record`, which is the result of [`encode`] for the pair. A holder
+/// of both then keeps only one buffer in memory.
+pub(crate) fn share(kv: &mut KeyValue, record: &Bytes) {
+    let key_start = key_len(KEY) + encoded_len_varint(kv.key.len() as u64);
+    let value_end = match kv.lease {
+        0 => record.len(),
+        lease => record.len() - int64::encoded_len(LEASE, &lease),
+    };
+    kv.key = record.slice(key_start..key_start + kv.key.len());
+    kv.value = record.slice(value_end - kv.value.len()..value_end);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,6 +117,21 @@ mod tests {
             }
         );
         assert_eq!(decode(Revision::new(301, 0), record).unwrap(), kv());
+    }
+
+    #[test]
+    fn a_pair_can_share_the_buffer_of_its_record() {
+        for (key, value, lease) in [(0, 0, 0), (1, 0, 7), (127, 128, -1), (128, 20_000, 0)] {
+            let pair = KeyValue {
+                key: vec![b'k'; key].into(),
+                value: vec![b'v'; value].into(),
+                lease,
+                ..kv()
+            };
+            let mut shared = pair.clone();
+            share(&mut shared, &encode(&pair));
+            assert_eq!(shared, pair);
+        }
     }
 
     #[test]

@@ -116,7 +116,7 @@ impl WriteTxn<'_> {
             Some(prior) => self.lease_of(prior)?,
             None => 0,
         };
-        let kv = KeyValue {
+        let mut kv = KeyValue {
             key,
             create_revision: inserted.origin.created,
             mod_revision: revision.main,
@@ -124,14 +124,20 @@ impl WriteTxn<'_> {
             value,
             lease,
         };
-        self.writer.put(
-            Bucket::Key,
-            &put_key(revision).to_bytes(),
-            record::encode(&kv),
-        );
+        let record = record::encode(&kv);
+        let mut encoded = Bytes::new();
+        // Sharing the record costs an allocation.
+        if self.mvcc.watch_hub().has_streams() {
+            record::share(&mut kv, &record);
+            encoded = record.clone();
+        }
+        self.writer
+            .put(Bucket::Key, &put_key(revision).to_bytes(), record);
         self.changes.push(Change {
             kv,
             tombstone: false,
+            encoded,
+            replaced: inserted.prior.map(|prior| prior.modified),
         });
         Ok(Put {
             revision: revision.main,
@@ -174,6 +180,8 @@ impl WriteTxn<'_> {
             self.changes.push(Change {
                 kv,
                 tombstone: true,
+                encoded: Bytes::new(),
+                replaced: Some(prior.modified),
             });
             deleted.push(Deleted { key, lease });
         }
@@ -222,6 +230,13 @@ impl WriteTxn<'_> {
         &mut self.state.as_mut().expect(HELD).index
     }
 
+    fn count_range(&self) {
+        self.operations.update(|operations| Operations {
+            ranges: operations.ranges + 1,
+            ..operations
+        });
+    }
+
     fn next_revision(&self) -> Revision {
         Revision::new(self.begin + 1, self.changes.len() as i64)
     }
@@ -239,11 +254,25 @@ impl WriteTxn<'_> {
 impl ReadView for WriteTxn<'_> {
     /// Reads include the changes of the transaction.
     fn range(&self, options: &RangeOptions<'_>) -> Result<RangeResult, Error> {
-        self.operations.update(|operations| Operations {
-            ranges: operations.ranges + 1,
-            ..operations
-        });
+        self.count_range();
         range_inside(self.state(), self.writer, self.revision(), options)
+    }
+
+    /// Reads only the index.
+    fn revisions_of(&self, key: &[u8]) -> Result<Option<KeyValue>, Error> {
+        self.count_range();
+        let Some(located) = self.state().index.get(key, i64::MAX) else {
+            return Ok(None);
+        };
+        let origin = located
+            .origin
+            .expect("the index has the origin of a key's last revision");
+        Ok(Some(KeyValue {
+            create_revision: origin.created,
+            mod_revision: located.modified.main,
+            version: origin.version,
+            ..KeyValue::default()
+        }))
     }
 
     /// The revision of the store, plus one after the first change.

@@ -295,6 +295,11 @@ pub(crate) fn end_slow_request() -> Option<Status> {
     (held > streams_bytes_max()).then(|| exhausted(held))
 }
 
+/// Whether clients hold so much that [`admit`] may delay or end a stream.
+pub(crate) fn is_scarce() -> bool {
+    HELD.load(Ordering::Relaxed) > streams_bytes_max()
+}
+
 /// Whether a stream may queue another message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
@@ -396,6 +401,10 @@ pub(crate) fn write(text: &mut Text) {
     );
 }
 
+/// Held by every test that changes or expects a value of [`HELD`].
+#[cfg(test)]
+pub(crate) static TEST_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 #[cfg(test)]
 mod tests {
     use mvcc::Meter as _;
@@ -405,6 +414,7 @@ mod tests {
     /// One test, since the counter belongs to the process.
     #[test]
     fn what_clients_hold_is_limited_and_released() {
+        let _alone = TEST_LOCK.blocking_lock();
         let max = clients_bytes_max();
         let mut request = Held::default();
         request.grow_to(max / 2).expect("half of the limit");

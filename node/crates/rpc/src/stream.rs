@@ -44,7 +44,6 @@ pub(crate) type Encode<R> = fn(&R, usize, Held) -> Bytes;
 /// - So the protocol must drop the bytes of such a message only after it has appended all of them,
 ///   or must refuse `try_send` until then. It also refuses before the response's headers and after
 ///   its trailers.
-#[allow(dead_code)]
 pub(crate) trait Outlet: Send + Sync {
     /// Copies one message into the connection's buffer, and counts it in the metrics of the call.
     /// The parts together are its protobuf encoding, without the prefix of gRPC. Makes no system
@@ -92,6 +91,28 @@ pub(crate) struct Sender<R> {
     encode: Encode<R>,
     backlog: Arc<Backlog>,
     recipient: Recipient,
+    outlet: OutletSlot,
+}
+
+/// The [`Outlet`] of a [`Sender`], for any thread. It does not keep the stream open.
+#[derive(Clone)]
+pub(crate) struct Bypass {
+    outlet: OutletSlot,
+    backlog: Arc<Backlog>,
+}
+
+impl Bypass {
+    /// The outlet, if the protocol has one.
+    pub(crate) fn outlet(&self) -> Option<&dyn Outlet> {
+        self.outlet.get().map(|outlet| &**outlet)
+    }
+
+    /// The outlet, if the next message may use it: it would overtake no message of the [`Sender`],
+    /// and memory is not limited. The caller must not use the sender at the same time.
+    pub(crate) fn free_outlet(&self) -> Option<&dyn Outlet> {
+        self.outlet()
+            .filter(|_| self.backlog.bytes() == 0 && !memory::is_scarce())
+    }
 }
 
 impl<R: Message> Sender<R> {
@@ -99,20 +120,30 @@ impl<R: Message> Sender<R> {
     pub(crate) fn new(messages_max: usize, encode: Encode<R>) -> (Self, Responses) {
         let (queue, receiver) = mpsc::channel(messages_max);
         let recipient = Recipient::default();
+        let outlet = OutletSlot::default();
         let sender = Self {
             queue,
             encode,
             backlog: Arc::default(),
             recipient: recipient.clone(),
+            outlet: outlet.clone(),
         };
         (
             sender,
             Responses {
                 receiver,
                 recipient,
-                outlet: OutletSlot::default(),
+                outlet,
             },
         )
+    }
+
+    /// Returns the way past the queue. It needs messages that are not empty.
+    pub(crate) fn bypass(&self) -> Bypass {
+        Bypass {
+            outlet: self.outlet.clone(),
+            backlog: self.backlog.clone(),
+        }
     }
 
     /// Queues a message. Returns false if the stream has ended.
@@ -154,5 +185,45 @@ impl<R: Message> Sender<R> {
     /// Returns when the client has ended the stream.
     pub(crate) async fn closed(&self) {
         self.queue.closed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb as pb;
+
+    use super::*;
+
+    struct Open;
+
+    impl Outlet for Open {
+        fn try_send(&self, _: &[&[u8]]) -> bool {
+            true
+        }
+        fn flush(&self) {}
+        fn wake(&self) {}
+    }
+
+    #[tokio::test]
+    async fn the_outlet_does_not_overtake_a_queued_message() {
+        let _alone = memory::TEST_LOCK.lock().await;
+        let encode: Encode<pb::WatchResponse> =
+            |message, _, held| held.attach_to(message.encode_to_vec().into());
+        let (sender, mut responses) = Sender::new(4, encode);
+        let bypass = sender.bypass();
+        assert!(bypass.free_outlet().is_none());
+        assert!(responses.outlet.set(Box::new(Open)).is_ok());
+        assert!(bypass.free_outlet().is_some());
+
+        let created = pb::WatchResponse {
+            created: true,
+            ..Default::default()
+        };
+        assert!(sender.message(&created).await);
+        assert!(bypass.free_outlet().is_none());
+        let message = responses.receiver.recv().await;
+        assert!(bypass.free_outlet().is_none(), "the protocol holds it");
+        drop(message);
+        assert!(bypass.free_outlet().is_some());
     }
 }

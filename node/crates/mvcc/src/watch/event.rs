@@ -4,31 +4,81 @@ use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb as pb;
 use api::mvccpb::{self, KeyValue};
+use backend::Bucket;
+use bytes::Bytes;
 
-use crate::{Error, Mvcc};
+use super::wire::{self, Prefix};
+use crate::record::{self, RecordHead};
+use crate::{Error, Mvcc, Revision};
 
 /// One change of a transaction.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Change {
     /// The new pair; for a deletion only the key and the revision of the deletion.
     pub kv: KeyValue,
     pub tombstone: bool,
+    /// `kv` in its encoding, if that is at hand; otherwise empty.
+    pub encoded: Bytes,
+    /// The record of the key before this change, if it is known.
+    pub replaced: Option<Revision>,
 }
 
 /// An event, shared by all watchers that receive it.
 #[derive(Debug)]
 pub struct Event {
     pub change: Change,
+    before_kv: Prefix,
     /// The previous pair, once a watcher has requested it.
-    prior: OnceLock<Option<KeyValue>>,
+    prior: OnceLock<Option<Prior>>,
+}
+
+/// The pair that a change replaced, and the encoding of the event with it.
+#[derive(Debug)]
+struct Prior {
+    at: Revision,
+    record: Bytes,
+    before_kv: Prefix,
+    before_record: Prefix,
 }
 
 impl Event {
-    pub(crate) fn new(change: Change) -> Arc<Self> {
+    pub(crate) fn new(mut change: Change) -> Arc<Self> {
+        if change.encoded.is_empty() {
+            change.encoded = record::encode(&change.kv);
+        }
         Arc::new(Self {
+            before_kv: wire::before_kv(change.tombstone, change.encoded.len(), None),
             change,
             prior: OnceLock::new(),
         })
+    }
+
+    /// Returns the encoded event as a field of a response. Parts may be empty.
+    fn parts(&self, mvcc: &Mvcc, prev_kv: bool) -> Result<[&[u8]; 4], Error> {
+        let kv = &self.change.encoded;
+        Ok(match self.prior(mvcc, prev_kv)? {
+            None => [&self.before_kv, kv, &[], &[]],
+            Some(prior) => [&prior.before_kv, kv, &prior.before_record, &prior.record],
+        })
+    }
+
+    /// Returns the previous pair, unless it is not wanted, the key was created or the pair has been
+    /// compacted. It is read once for all watchers.
+    fn prior(&self, mvcc: &Mvcc, is_wanted: bool) -> Result<Option<&Prior>, Error> {
+        if !is_wanted || self.is_creation() {
+            return Ok(None);
+        }
+        if let Some(prior) = self.prior.get() {
+            return Ok(prior.as_ref());
+        }
+        let change = &self.change;
+        let prior = mvcc.replaced_record(change)?.map(|(at, record)| Prior {
+            at,
+            before_kv: wire::before_kv(change.tombstone, change.encoded.len(), Some(record.len())),
+            before_record: wire::before_prior(record.len()),
+            record,
+        });
+        Ok(self.prior.get_or_init(|| prior).as_ref())
     }
 
     fn is_creation(&self) -> bool {
@@ -118,7 +168,20 @@ impl Response {
         }
     }
 
-    pub(super) fn event_count(&self) -> usize {
+    /// Whether both responses consist of the same single event.
+    pub(super) fn has_the_event_of(&self, other: &Response) -> bool {
+        let single = |response: &Response| match response {
+            Response::Events {
+                events: Events::One([event]),
+                ..
+            } => Some(Arc::as_ptr(event)),
+            _ => None,
+        };
+        single(self).is_some() && single(self) == single(other)
+    }
+
+    /// The number of its events.
+    pub fn event_count(&self) -> usize {
         match self {
             Response::Events { events, .. } => events.len(),
             _ => 0,
@@ -128,6 +191,49 @@ impl Response {
     /// Whether the client accepts this response in fragments, see [`fragments`].
     pub fn may_fragment(&self) -> bool {
         matches!(self, Response::Events { fragment: true, .. })
+    }
+
+    /// Passes the protobuf encoding of a response with events to `send`, in parts, and returns its
+    /// size. The response sets the revision of `header`.
+    ///
+    /// Returns `None` for other responses, for more than `bytes_max`, if `send` returns false, and if
+    /// a previous pair cannot be read; [`Response::into_message`] then returns the error.
+    pub fn send_encoded(
+        &self,
+        mvcc: &Mvcc,
+        mut header: pb::ResponseHeader,
+        bytes_max: usize,
+        send: impl FnOnce(&[&[u8]]) -> bool,
+    ) -> Option<usize> {
+        let Response::Events {
+            watch_id,
+            revision,
+            events,
+            prev_kv,
+            ..
+        } = self
+        else {
+            return None;
+        };
+        header.revision = *revision;
+        let head = wire::head(header, *watch_id);
+        let mut bytes = head.len();
+        let mut parts_of = |event| {
+            let parts = Event::parts(event, mvcc, *prev_kv).ok()?;
+            bytes += parts.iter().map(|part| part.len()).sum::<usize>();
+            (bytes <= bytes_max).then_some(parts)
+        };
+        let is_sent = if let [event] = &events[..] {
+            let [before_kv, kv, before_prior, prior] = parts_of(&**event)?;
+            send(&[&head, before_kv, kv, before_prior, prior])
+        } else {
+            let mut parts = vec![&head[..]];
+            for event in events.iter() {
+                parts.extend(parts_of(&**event)?);
+            }
+            send(&parts)
+        };
+        is_sent.then_some(bytes)
     }
 
     /// Converts the response to its message, and reads the previous pairs if requested. In the
@@ -183,7 +289,8 @@ impl Response {
                 ..
             } => {
                 let message = |event: &Arc<Event>| {
-                    let prior = if prev_kv { mvcc.prior_of(event)? } else { None };
+                    let decode = |prior: &Prior| record::decode(prior.at, prior.record.clone());
+                    let prior = event.prior(mvcc, prev_kv)?.map(decode).transpose()?;
                     let kind = match event.change.tombstone {
                         true => mvccpb::event::EventType::Delete,
                         false => mvccpb::event::EventType::Put,
@@ -207,24 +314,29 @@ impl Response {
 }
 
 impl Mvcc {
-    /// Returns the pair that a change replaced, or `None` if the key was created or the pair has
-    /// been compacted. It is read once for all watchers.
-    fn prior_of(&self, event: &Event) -> Result<Option<KeyValue>, Error> {
-        if event.is_creation() {
+    /// Reads the record of a change's key at the revision before it; `None` if the key did not exist
+    /// or that revision has been compacted.
+    fn replaced_record(&self, change: &Change) -> Result<Option<(Revision, Bytes)>, Error> {
+        let before = change.kv.mod_revision.saturating_sub(1);
+        let state = self.state.read();
+        if before <= 0 || !(state.compacted..=state.current).contains(&before) {
             return Ok(None);
         }
-        if let Some(prior) = event.prior.get() {
-            return Ok(prior.clone());
-        }
-        let kv = &event.change.kv;
-        let before = kv.mod_revision - 1;
-        let prior = match self.get(&kv.key, before) {
-            _ if before <= 0 => None,
-            Ok((prior, _)) => prior,
-            Err(Error::Compacted | Error::Future) => None,
-            Err(error) => return Err(error),
+        // The transaction itself may have written the replaced record.
+        let known = change.replaced.filter(|at| at.main <= before);
+        let find = || Some(state.index.get(&change.kv.key, before)?.modified);
+        let Some(at) = known.or_else(find) else {
+            return Ok(None);
         };
-        Ok(event.prior.get_or_init(|| prior).clone())
+        let view = state.backend.view();
+        drop(state);
+        match view.get(Bucket::Key, &at.to_bytes())? {
+            Some(record) => {
+                RecordHead::decode(at, &record)?;
+                Ok(Some((at, record)))
+            }
+            None => self.check_missing_record(at, before).map(|()| None),
+        }
     }
 }
 

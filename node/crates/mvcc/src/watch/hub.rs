@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb as pb;
 use parking_lot::{Mutex, MutexGuard};
 use pb::watch_create_request::FilterType;
 
+use super::direct::Deferred;
 use super::event::{Change, Event, Events, NO_WATCH_ID, Response};
 use super::group::{Group, Watched, WatcherKey};
 use super::queue::{Pushed, Queue, Wake};
@@ -25,6 +27,8 @@ pub(super) struct StreamKey(u64);
 pub struct WatchHub {
     hub: Mutex<Hub>,
     sync_waker: OnceLock<Wake>,
+    pub(super) deferred: Deferred,
+    has_streams: AtomicBool,
 }
 
 /// Numbers for the metrics.
@@ -174,7 +178,8 @@ impl Refusal<'_> {
     }
 }
 
-/// The locked hub while a transaction ends. Dropping it releases the lock, then wakes the streams.
+/// The locked hub while a transaction ends. Dropping it releases the lock, then wakes or defers
+/// the streams.
 pub(crate) struct HubGuard<'a> {
     hub: Option<MutexGuard<'a, Hub>>,
     wakes: Wakes,
@@ -205,6 +210,8 @@ impl WatchHub {
         Self {
             hub: Mutex::new(hub),
             sync_waker: OnceLock::new(),
+            deferred: Deferred::default(),
+            has_streams: AtomicBool::new(false),
         }
     }
 
@@ -227,6 +234,11 @@ impl WatchHub {
                 .map(|stream| stream.queue.events())
                 .sum(),
         }
+    }
+
+    /// Only a hint: it takes no lock.
+    pub(crate) fn has_streams(&self) -> bool {
+        self.has_streams.load(Ordering::Relaxed)
     }
 
     pub(crate) fn lock(&self) -> HubGuard<'_> {
@@ -274,6 +286,7 @@ impl WatchHub {
                 blocked: Vec::new(),
             },
         );
+        self.has_streams.store(true, Ordering::Relaxed);
         key
     }
 
@@ -282,6 +295,8 @@ impl WatchHub {
         let Some(stream) = hub.streams.remove(&key) else {
             return;
         };
+        self.has_streams
+            .store(!hub.streams.is_empty(), Ordering::Relaxed);
         for watcher in stream.watchers.into_values() {
             hub.remove_watcher(watcher);
         }
@@ -310,13 +325,13 @@ impl WatchHub {
 
     pub(super) fn cancel(&self, stream: StreamKey, watch_id: i64) {
         self.with(|hub, wakes| {
-            let Some(found) = hub
-                .streams
-                .get_mut(&stream)
-                .and_then(|stream| stream.watchers.remove(&watch_id))
-            else {
+            let Some(own) = hub.streams.get_mut(&stream) else {
                 return;
             };
+            let Some(found) = own.watchers.remove(&watch_id) else {
+                return;
+            };
+            own.queue.set_watchers(own.watchers.len());
             hub.remove_watcher(found);
             hub.answer(
                 stream,
@@ -426,6 +441,7 @@ impl HubGuard<'_> {
 impl Drop for HubGuard<'_> {
     fn drop(&mut self) {
         self.hub = None;
+        self.owner.deferred.take_from(&mut self.wakes.queues);
         self.owner.wake(std::mem::take(&mut self.wakes));
     }
 }
@@ -437,7 +453,7 @@ impl Wakes {
     }
 
     fn note(&mut self, queue: &Arc<Queue>, pushed: Pushed) -> bool {
-        if pushed == Pushed::First {
+        if pushed == Pushed::Due {
             self.queues.push(queue.clone());
         }
         pushed != Pushed::Full
@@ -474,6 +490,7 @@ impl Hub {
             id => id,
         };
         stream.watchers.insert(id, key);
+        stream.queue.set_watchers(stream.watchers.len());
         self.watcher_bytes += watched.watcher_bytes();
         let start = request.start_revision;
         let is_filtered = |filter| request.filters().any(|requested| requested == filter);

@@ -12,24 +12,27 @@
 //!               syncing   up to 512 watchers at a time
 //! ```
 //!
-//! The applier only finds the watchers of each change and pushes to their queues. If a queue is
-//! full, its watcher becomes unsynced. Unlike a victim in etcd, it keeps no events, only the next
-//! revision that it needs, and catches up from the store after its client has read. No watcher
+//! The applier finds the watchers of each change and pushes to their queues. After a batch it sends
+//! the events of a few streams itself, see `direct.rs`; the others have a task that does. If a queue
+//! is full, its watcher becomes unsynced. Unlike a victim in etcd, it keeps no events, only the
+//! next revision that it needs, and catches up from the store after its client has read. No watcher
 //! waits for another.
 //!
 //! A watcher gets the events of one revision in one response. The order in a queue is: the creation
 //! of a watcher before its events, and progress after all events up to its revision.
 //!
 //! The hub has no clock and no sockets. The server calls [`Mvcc::sync_watchers`] after the function
-//! set with [`WatchHub::set_sync_waker`] was called, and [`WatchStream::progress_tick`] at regular
-//! intervals.
+//! set with [`WatchHub::set_sync_waker`] was called, [`Mvcc::flush_watches`] after each batch of
+//! transactions, and [`WatchStream::progress_tick`] at regular intervals.
 
+mod direct;
 mod event;
 mod group;
 mod hub;
 mod interval;
 mod queue;
 mod sync;
+mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -38,6 +41,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb as pb;
 
+pub use direct::Sink;
 pub use event::{Change, Event, Events, Response, fragments};
 pub use hub::{WatchCounts, WatchHub};
 pub use queue::Wake;
@@ -59,7 +63,21 @@ impl Mvcc {
     /// Creates a watch stream. `wake` is called when [`WatchStream::next`] has a response again
     /// after returning `None`; it may be called from any thread and must not call the hub.
     pub fn watch_stream(self: &Arc<Self>, wake: Wake) -> WatchStream {
-        let queue = Arc::new(Queue::new(wake));
+        self.add_stream(Queue::new(wake, None))
+    }
+
+    /// Like [`Mvcc::watch_stream`], but [`Mvcc::flush_watches`] may pass events to `sink` instead.
+    /// The caller of [`WatchStream::next`] holds a response until it calls it again.
+    pub fn watch_stream_with_sink(
+        self: &Arc<Self>,
+        wake: Wake,
+        sink: Box<dyn Sink>,
+    ) -> WatchStream {
+        self.add_stream(Queue::new(wake, Some(sink)))
+    }
+
+    fn add_stream(self: &Arc<Self>, queue: Queue) -> WatchStream {
+        let queue = Arc::new(queue);
         let key = self.watch_hub().add_stream(queue.clone());
         WatchStream {
             mvcc: self.clone(),

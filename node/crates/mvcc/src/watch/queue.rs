@@ -1,52 +1,87 @@
 //! The queue of responses between the hub and one stream.
+//!
+//! All responses of a stream pass it, so it alone determines their order. Either the stream's task
+//! or the applier takes them, never both at once:
+//!
+//! ```text
+//!               push            defer             claim
+//!   Waiting ──────────► Due ◄─────────► Deferred ───────► Applier ──► Waiting, or Due
+//!      ▲                 │      push                           release
+//!      │ empty           ▼ pop
+//!      └─────────────── Task
+//! ```
 
 use std::collections::VecDeque;
 use std::fmt;
 
 use parking_lot::Mutex;
 
+use super::direct::Sink;
 use super::event::Response;
 
 /// Maximum number of responses. If a client does not read fast enough to stay below it, its
 /// watchers become unsynced and catch up from the store.
 const RESPONSES_MAX: usize = 1024;
+/// A stream with many watchers may queue this many responses for each instead, so that one change
+/// of a key that all of them watch does not make them unsynced.
+const RESPONSES_PER_WATCHER: usize = 2;
 /// Maximum bytes of events. Streams share events, but a slow stream may be the last one to hold
 /// them. An empty queue accepts a single larger response.
 const BYTES_MAX: usize = 2 << 20;
 
-/// Called when a queue stops being empty. It must not call back into the hub.
+/// Called when a queue has responses for its task. It must not call back into the hub.
 pub type Wake = Box<dyn Fn() + Send + Sync>;
 
 pub(super) struct Queue {
     state: Mutex<State>,
     wake: Wake,
+    pub(super) sink: Option<Box<dyn Sink>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    responses: VecDeque<Response>,
+    /// Each with its part of `bytes`.
+    responses: VecDeque<(Response, usize)>,
     bytes: usize,
     events: usize,
     /// Responses to requests of the client. They are always accepted.
     controls: usize,
+    watchers: usize,
     /// Whether a response was rejected: the blocked watchers of the stream wait for space.
     rejected: bool,
+    turn: Turn,
+}
+
+/// Which thread takes the next response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Turn {
+    /// The queue is empty, and the task holds no response.
+    #[default]
+    Waiting,
+    /// The thread that has pushed wakes the task, or defers the queue.
+    Due,
+    /// The applier will claim the queue after its batch.
+    Deferred,
+    /// The task has taken a response, and will take the next without a wake-up.
+    Task,
+    Applier,
 }
 
 /// The result of a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pushed {
-    /// The queue was empty: the stream must be woken.
-    First,
+    /// The caller must wake or defer the queue.
+    Due,
     Queued,
     Full,
 }
 
 impl Queue {
-    pub(super) fn new(wake: Wake) -> Self {
+    pub(super) fn new(wake: Wake, sink: Option<Box<dyn Sink>>) -> Self {
         Self {
             state: Mutex::default(),
             wake,
+            sink,
         }
     }
 
@@ -54,11 +89,19 @@ impl Queue {
         (self.wake)();
     }
 
+    pub(super) fn set_watchers(&self, watchers: usize) {
+        self.state.lock().watchers = watchers;
+    }
+
     /// Adds events or progress, unless the queue is full.
     pub(super) fn push(&self, response: Response) -> Pushed {
-        let bytes = response.bytes();
         let mut state = self.state.lock();
-        let full = state.responses.len() >= RESPONSES_MAX || state.bytes + bytes > BYTES_MAX;
+        let bytes = match state.responses.back() {
+            Some((last, _)) if last.has_the_event_of(&response) => 0,
+            _ => response.bytes(),
+        };
+        let full =
+            state.responses.len() >= state.responses_max() || state.bytes + bytes > BYTES_MAX;
         if full && !state.responses.is_empty() {
             state.rejected = true;
             return Pushed::Full;
@@ -73,26 +116,67 @@ impl Queue {
         state.add(response, 0)
     }
 
-    /// Returns the next response, and whether blocked watchers can continue because the queue has
-    /// space again.
+    /// Returns the next response to the task, and whether blocked watchers can continue because the
+    /// queue has space again.
     pub(super) fn pop(&self) -> (Option<Response>, bool) {
         let mut state = self.state.lock();
-        let response = state.responses.pop_front();
-        match &response {
-            Some(
-                Response::Events { .. } | Response::Progress { .. } | Response::Compacted { .. },
-            )
-            | None => {}
-            Some(_) => state.controls -= 1,
+        if state.turn == Turn::Applier {
+            return (None, false);
         }
-        state.bytes -= response.as_ref().map_or(0, Response::bytes);
-        state.events -= response.as_ref().map_or(0, Response::event_count);
-        let has_space = state.responses.len() <= RESPONSES_MAX / 2 && state.bytes <= BYTES_MAX / 2;
+        let response = state.remove();
+        let responses_max = state.responses_max();
+        if response.is_some() {
+            state.turn = Turn::Task;
+        } else {
+            state.turn = Turn::Waiting;
+            // Frees the capacity for watchers that were cancelled.
+            state.responses.shrink_to(2 * responses_max);
+        }
+        let has_space = state.responses.len() <= responses_max / 2 && state.bytes <= BYTES_MAX / 2;
         let unblock = state.rejected && has_space;
         if unblock {
             state.rejected = false;
         }
         (response, unblock)
+    }
+
+    /// Reserves a queue that is due for [`Queue::claim`], unless it has more events or bytes than
+    /// these. If it returns false, the caller wakes the task.
+    pub(super) fn defer(&self, events_max: usize, bytes_max: usize) -> bool {
+        let mut state = self.state.lock();
+        let defers =
+            state.turn == Turn::Due && state.events <= events_max && state.bytes <= bytes_max;
+        if defers {
+            state.turn = Turn::Deferred;
+        }
+        defers
+    }
+
+    /// Passes the responses of a deferred queue to `send`, without a lock, until it returns false.
+    /// That response and the rest are left to the task.
+    pub(super) fn claim(&self, mut send: impl FnMut(&Response) -> bool) {
+        let mut state = self.state.lock();
+        if state.turn != Turn::Deferred {
+            return;
+        }
+        state.turn = Turn::Applier;
+        while let Some((response @ Response::Events { .. }, _)) = state.responses.front() {
+            let response = response.clone();
+            drop(state);
+            let is_sent = send(&response);
+            state = self.state.lock();
+            if !is_sent {
+                break;
+            }
+            state.remove();
+        }
+        // The task also unblocks watchers.
+        let is_due = !state.responses.is_empty() || state.rejected;
+        state.turn = if is_due { Turn::Due } else { Turn::Waiting };
+        drop(state);
+        if is_due {
+            self.wake();
+        }
     }
 
     pub(super) fn controls(&self) -> usize {
@@ -110,15 +194,32 @@ impl Queue {
 }
 
 impl State {
+    fn responses_max(&self) -> usize {
+        RESPONSES_MAX.max(RESPONSES_PER_WATCHER * self.watchers)
+    }
+
     fn add(&mut self, response: Response, bytes: usize) -> Pushed {
         self.bytes += bytes;
         self.events += response.event_count();
-        self.responses.push_back(response);
-        if self.responses.len() == 1 {
-            Pushed::First
-        } else {
-            Pushed::Queued
+        self.responses.push_back((response, bytes));
+        match self.turn {
+            Turn::Waiting | Turn::Deferred => {
+                self.turn = Turn::Due;
+                Pushed::Due
+            }
+            Turn::Due | Turn::Task | Turn::Applier => Pushed::Queued,
         }
+    }
+
+    fn remove(&mut self) -> Option<Response> {
+        let (response, bytes) = self.responses.pop_front()?;
+        match response {
+            Response::Events { .. } | Response::Progress { .. } | Response::Compacted { .. } => {}
+            _ => self.controls -= 1,
+        }
+        self.bytes -= bytes;
+        self.events -= response.event_count();
+        Some(response)
     }
 }
 

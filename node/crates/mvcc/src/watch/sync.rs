@@ -326,10 +326,17 @@ impl Batch {
 }
 
 fn read_event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Arc<Event>, Error> {
-    let mut kv = record::decode(revision, Bytes::copy_from_slice(value))?;
+    let mut encoded = Bytes::copy_from_slice(value);
+    let mut kv = record::decode(revision, encoded.clone())?;
     if tombstone {
         // The record of a deletion contains only the key.
         kv.mod_revision = revision.main;
+        encoded.clear();
     }
-    Ok(Event::new(Change { kv, tombstone }))
+    Ok(Event::new(Change {
+        kv,
+        tombstone,
+        encoded,
+        replaced: None,
+    }))
 }

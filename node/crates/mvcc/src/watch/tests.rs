@@ -1,5 +1,7 @@
 //! Tests of watches: every watcher gets exactly its events, in order.
 
+mod direct;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -6,6 +6,7 @@
 //! the member applies a change of users or roles before, the watch is checked again before its next
 //! response. No watch waits for this.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -44,9 +45,9 @@ impl AuthVersion {
 }
 
 /// The unconfirmed watches of one stream.
-pub(crate) struct Unconfirmed<'a> {
-    context: &'a Context,
-    credentials: &'a Credentials,
+pub(crate) struct Unconfirmed {
+    context: Arc<Context>,
+    credentials: Credentials,
     batches: Mutex<Batches>,
     added: Notify,
 }
@@ -66,8 +67,8 @@ struct Batch {
     bytes: usize,
 }
 
-impl<'a> Unconfirmed<'a> {
-    pub(crate) fn new(context: &'a Context, credentials: &'a Credentials) -> Self {
+impl Unconfirmed {
+    pub(crate) fn new(context: Arc<Context>, credentials: Credentials) -> Self {
         Self {
             context,
             credentials,
@@ -100,6 +101,13 @@ impl<'a> Unconfirmed<'a> {
         self.added.notify_one();
     }
 
+    /// Whether [`Unconfirmed::check`] has nothing to do.
+    pub(crate) fn is_checked(&self) -> bool {
+        let Batches { reading, next } = &*self.batches.lock();
+        let mut batches = reading.iter().chain(next);
+        batches.all(|batch| batch.checked == AuthVersion::of(&self.context))
+    }
+
     /// Checks the unconfirmed watches again if users or roles have changed.
     ///
     /// # Errors
@@ -107,12 +115,12 @@ impl<'a> Unconfirmed<'a> {
     pub(crate) fn check(&self) -> Result<(), Status> {
         let Batches { reading, next } = &mut *self.batches.lock();
         for batch in reading.iter_mut().chain(next) {
-            let version = AuthVersion::of(self.context);
+            let version = AuthVersion::of(&self.context);
             let permits = |check: &PermissionCheck<'_>| {
                 batch.ranges.iter().try_for_each(|range| check.range(range))
             };
             if version != batch.checked
-                && !self.context.member.is_permitted(self.credentials, permits)
+                && !self.context.member.is_permitted(&self.credentials, permits)
             {
                 return Err(Status::new(
                     api::Code::Unavailable,

@@ -1,7 +1,11 @@
 //! The Watch service (etcd `v3rpc/watch.go`).
 //!
 //! One task for each stream reads requests and sends responses. It takes responses from the
-//! stream's queue only as fast as the client reads; a slow client fills only its own queue.
+//! stream's queue only as fast as the client reads; a slow client fills only its own queue. While
+//! the task is idle, the applier may send events instead (`direct`).
+
+mod direct;
+mod relay;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,6 +19,7 @@ use mvcc::watch::{WatchStream, fragments};
 use server::member::access::Credentials;
 use tokio::sync::Notify;
 
+use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::context::{Call, Context};
 use crate::limits::Limit;
@@ -46,23 +51,25 @@ pub(crate) async fn watch(
 }
 
 async fn serve(
-    context: &Context,
+    context: &Arc<Context>,
     call: Call,
     requests: impl Requests,
     sender: &Sender<pb::WatchResponse>,
 ) -> Result<(), Status> {
     let wake = Arc::new(Notify::new());
-    let stream = context.member.state.get().mvcc.watch_stream({
-        let wake = wake.clone();
-        Box::new(move || wake.notify_one())
-    });
+    let unconfirmed = Arc::new(Unconfirmed::new(context.clone(), call.credentials.clone()));
+    let direct = Direct {
+        context: context.clone(),
+        unconfirmed: unconfirmed.clone(),
+        bypass: sender.bypass(),
+    };
+    let mvcc = context.member.state.get().mvcc.clone();
+    let stream = mvcc.watch_stream_with_sink(relay::wake(wake.clone()), Box::new(direct.clone()));
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
-    let credentials = &call.credentials;
-    let unconfirmed = Unconfirmed::new(context, credentials);
     tokio::select! {
         result = read_requests(context, &call, &unconfirmed, &stream, requests, &capacity) => result,
-        result = send_responses(context, &unconfirmed, &stream, &wake, &capacity, sender) => result,
+        result = send_responses(&direct, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),
         () = sender.closed() => Ok(()),
@@ -74,7 +81,7 @@ async fn serve(
 async fn read_requests(
     context: &Context,
     call: &Call,
-    unconfirmed: &Unconfirmed<'_>,
+    unconfirmed: &Unconfirmed,
     stream: &WatchStream,
     mut requests: impl Requests,
     capacity: &Notify,
@@ -131,7 +138,7 @@ fn create_within_limit(stream: &WatchStream, create: &pb::WatchCreateRequest) {
 async fn permit_watch(
     context: &Context,
     credentials: &Credentials,
-    unconfirmed: &Unconfirmed<'_>,
+    unconfirmed: &Unconfirmed,
     create: &pb::WatchCreateRequest,
 ) -> Result<(), api::Error> {
     if create.start_revision < 0 {
@@ -155,13 +162,13 @@ async fn permit_watch(
 }
 
 async fn send_responses(
-    context: &Context,
-    unconfirmed: &Unconfirmed<'_>,
+    direct: &Direct,
     stream: &WatchStream,
     wake: &Notify,
     capacity: &Notify,
     sender: &Sender<pb::WatchResponse>,
 ) -> Result<(), Status> {
+    let (context, unconfirmed) = (&direct.context, &direct.unconfirmed);
     let interval = progress_interval(context.config.watch_progress_notify_interval);
     let mut progress = tokio::time::interval_at((Instant::now() + interval).into(), interval);
     progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -174,6 +181,9 @@ async fn send_responses(
             continue;
         };
         capacity.notify_one();
+        if direct.send_from_task(stream.mvcc(), &response).await {
+            continue;
+        }
         unconfirmed.check()?;
         let may_fragment = response.may_fragment();
         let message = response

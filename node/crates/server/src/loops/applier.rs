@@ -281,6 +281,7 @@ impl ApplierLoop {
 
     fn publish(&mut self) {
         self.publisher.publish(self.applier.applied().index);
+        self.applier.mvcc().flush_watches();
     }
 
     fn install(&mut self, snapshot: &Snapshot) -> Result<(), String> {

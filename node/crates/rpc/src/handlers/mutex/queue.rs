@@ -193,6 +193,7 @@ mod tests {
         Change {
             kv: kv(key, created, modified),
             tombstone: false,
+            ..Change::default()
         }
     }
 
@@ -200,6 +201,7 @@ mod tests {
         Change {
             kv: kv(key, 0, revision),
             tombstone: true,
+            ..Change::default()
         }
     }
 

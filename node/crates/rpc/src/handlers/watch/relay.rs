@@ -1,0 +1,65 @@
+//! Wakes the tasks of many streams with one wake-up of their thread.
+//!
+//! A task that another thread wakes costs that thread a system call. A change that 10,000 streams
+//! watch must not cost the applier 10,000 of them, so it only lists the streams, and one task on
+//! their own thread wakes them.
+
+use std::sync::Arc;
+
+use mvcc::watch::Wake;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+type Due = Arc<Mutex<Vec<Arc<Notify>>>>;
+
+thread_local! {
+    /// The streams of this thread that must be woken. While there are any, a [`Relay`] exists.
+    static DUE: Due = Due::default();
+}
+
+/// Returns a function that notifies a task of the current runtime from any thread.
+pub(super) fn wake(stream: Arc<Notify>) -> Wake {
+    let (due, runtime) = (DUE.with(Arc::clone), Handle::current());
+    Box::new(move || {
+        let mut streams = due.lock();
+        streams.push(stream.clone());
+        if streams.len() == 1 {
+            drop(streams);
+            let relay = Relay(due.clone());
+            runtime.spawn(async move { drop(relay) });
+        }
+    })
+}
+
+/// Wakes the streams when it is dropped, which also happens if the runtime has stopped.
+struct Relay(Due);
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        let streams = std::mem::take(&mut *self.0.lock());
+        for stream in streams {
+            stream.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn one_task_wakes_all_streams_of_a_thread() {
+        let streams: Vec<Arc<Notify>> = (0..100).map(|_| Arc::default()).collect();
+        let wakes: Vec<Wake> = streams.iter().cloned().map(wake).collect();
+        for _ in 0..2 {
+            std::thread::scope(|scope| {
+                scope.spawn(|| wakes.iter().for_each(|wake| wake()));
+            });
+            assert_eq!(Handle::current().metrics().num_alive_tasks(), 1);
+            for stream in &streams {
+                stream.notified().await;
+            }
+        }
+    }
+}
