@@ -278,13 +278,15 @@ fn compares_hold(view: &dyn ReadView, compares: &[Compare]) -> Result<bool, mvcc
 /// value is false, and all other properties are zero.
 fn compare_holds(view: &dyn ReadView, compare: &Compare) -> Result<bool, mvcc::Error> {
     let target = CompareTarget::try_from(compare.target);
-    let is_range = !compare.range_end.is_empty();
     // The index has these properties; the records are read only for the others.
-    let keys_only = is_range
-        && matches!(
-            target,
-            Ok(CompareTarget::Create | CompareTarget::Mod | CompareTarget::Version)
-        );
+    let keys_only = matches!(
+        target,
+        Ok(CompareTarget::Create | CompareTarget::Mod | CompareTarget::Version)
+    );
+    if keys_only && compare.range_end.is_empty() {
+        let kv = view.revisions_of(&compare.key)?;
+        return Ok(pair_holds(compare, &kv.unwrap_or_default()));
+    }
     let mut from = compare.key.clone();
     let mut limit = COMPARED_KEYS_MIN;
     let mut is_empty = true;
