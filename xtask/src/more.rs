@@ -94,6 +94,7 @@ const LONG_SUITES: &[LongSuite] = &[
             "backend",
             "dns",
             "e2e",
+            "http2",
             "quorate-backup",
             "rafthttp",
             "rpc",
