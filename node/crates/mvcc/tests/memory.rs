@@ -105,8 +105,8 @@ fn a_key_takes_at_most_100_extra_bytes_and_an_older_revision_24() {
                 println!(
                     "scattered {scattered}, key of {key_len}: {per_key:.1} extra bytes with {further} older revisions, budget {budget}"
                 );
-                // Less than half of the budget would mean that the measurement is wrong.
-                if !(budget / 2.0..=budget).contains(&per_key) {
+                // Less than a third of the budget would mean that the measurement is wrong.
+                if !(budget / 3.0..=budget).contains(&per_key) {
                     over.push((scattered, key_len, further, per_key, budget));
                 }
             }

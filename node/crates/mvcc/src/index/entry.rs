@@ -1,4 +1,4 @@
-//! One key of the index and its revisions.
+//! The revisions of one key of the index.
 //!
 //! The last revision is stored in the entry itself, together with the create revision and version,
 //! which the next put needs. The older ones are in a slice of 16 bytes each:
@@ -53,11 +53,10 @@ const TOMBSTONE: u64 = 1 << 63;
 const OLDER_VERSION_MAX: u32 = u32::MAX >> 1;
 const OLDER_TOMBSTONE: u32 = 1 << 31;
 
-/// An entry has 64 bytes. Including its share of the node above, the allocation of the key and the
-/// unused capacity of the leaf, a key takes less than 100 bytes (tested).
+/// An entry has 48 bytes. Including its share of the node above and the unused capacity of the leaf,
+/// a key takes less than 70 bytes in addition to its own (tested).
 #[derive(Debug)]
 pub(super) struct Entry {
-    pub(super) key: Box<[u8]>,
     /// Older revisions in ascending order, in the first `older_len` elements.
     older: Box<[Older]>,
     main: i64,
@@ -89,9 +88,8 @@ pub(super) struct Put {
 
 impl Entry {
     /// A key with its first put.
-    pub(super) fn create(key: &[u8], put: Put) -> Self {
+    pub(super) fn create(put: Put) -> Self {
         Self::restore(
-            key,
             put,
             Origin {
                 created: put.main,
@@ -101,16 +99,15 @@ impl Entry {
     }
 
     /// A key that has this put as its first record.
-    pub(super) fn restore(key: &[u8], put: Put, origin: Origin) -> Self {
-        let mut entry = Self::restore_tombstone(key, put.main, put.sub);
+    pub(super) fn restore(put: Put, origin: Origin) -> Self {
+        let mut entry = Self::restore_tombstone(put.main, put.sub);
         entry.set_last(put, origin);
         entry
     }
 
     /// A key that has this tombstone as its first record.
-    pub(super) fn restore_tombstone(key: &[u8], main: i64, sub: u32) -> Self {
+    pub(super) fn restore_tombstone(main: i64, sub: u32) -> Self {
         Self {
-            key: key.into(),
             older: Box::default(),
             main,
             created: 0,
@@ -312,8 +309,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_one_cache_line() {
-        assert_eq!(size_of::<Entry>(), 64);
+    fn an_entry_has_48_bytes() {
+        assert_eq!(size_of::<Entry>(), 48);
         assert_eq!(size_of::<Older>(), 16);
     }
 }

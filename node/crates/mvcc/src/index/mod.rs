@@ -14,6 +14,7 @@
 
 mod changes;
 mod entry;
+mod keys;
 mod tree;
 
 use std::collections::VecDeque;
@@ -95,7 +96,7 @@ impl Index {
                 entry.put(put, inserted.origin);
                 isize::from(inserted.prior.is_none())
             },
-            &mut || Some(Entry::create(key, put)),
+            &mut || Some(Entry::create(put)),
         );
         self.root.grow(split);
         self.changed(key, revision.main, live);
@@ -145,7 +146,7 @@ impl Index {
                 entry.put(put, origin);
                 live
             },
-            &mut || Some(Entry::restore(key, put, origin)),
+            &mut || Some(Entry::restore(put, origin)),
         );
         self.root.grow(split);
         self.restored(revision.main);
@@ -163,7 +164,7 @@ impl Index {
                 }
                 live
             },
-            &mut || Some(Entry::restore_tombstone(key, revision.main, sub)),
+            &mut || Some(Entry::restore_tombstone(revision.main, sub)),
         );
         self.root.grow(split);
         self.restored(revision.main);
@@ -182,11 +183,12 @@ impl Index {
         at: i64,
         visitor: &mut dyn FnMut(&'a [u8], Option<Located>) -> ControlFlow<()>,
     ) {
-        let _ = self
-            .root
-            .visit(keys.from, keys.end, at >= self.last_main, &mut |entry| {
-                visitor(&entry.key, entry.locate(at))
-            });
+        let _ = self.root.visit(
+            keys.from,
+            keys.end,
+            at >= self.last_main,
+            &mut |key, entry| visitor(key, entry.locate(at)),
+        );
     }
 
     /// Counts the keys that are live at revision `at`, which must not be compacted.

@@ -3,7 +3,7 @@
 //! ```text
 //!            [ sep | sep ]            inner: children, each with its number of live keys
 //!           /      |      \
-//!      [k k k]  [k k k k]  [k k]      leaves: entries in key order
+//!      [k k k]  [k k k k]  [k k]      leaves: keys in order, and their entries
 //! ```
 //!
 //! `separators[i]` is above every key of child `i`, and not above any key of child `i + 1`. With
@@ -14,16 +14,16 @@
 use std::ops::ControlFlow;
 
 use super::entry::Entry;
+use super::keys::KeyList;
 
-/// Entries of a leaf: 6 KiB, the most that an insert moves.
+/// Entries of a leaf: 4.5 KiB and their keys, the most that an insert moves.
 const LEAF_ENTRIES_MAX: usize = 96;
 /// Children of an inner node.
 const CHILDREN_MAX: usize = 64;
 /// A smaller node is merged with a neighbour or refilled from it.
 const NODE_MIN: usize = 16;
-/// Leaves grow by this many entries at a time. Unused capacity matters: a short key with one older
-/// revision may use 124 bytes (tested), of which the allocator's smallest chunks take 64.
-const LEAF_GROWTH: usize = 2;
+/// Leaves grow by this many entries at a time: a few bytes of unused capacity for each key.
+const LEAF_GROWTH: usize = 8;
 /// Inner nodes grow by this many children: each stands for dozens of keys.
 const INNER_GROWTH: usize = 8;
 /// Where a full node is split when the new item is its last (or first): keys inserted in order then
@@ -39,16 +39,23 @@ pub(super) enum Retain {
     Stop,
 }
 
-/// 24 bytes, small enough to be stored in the parent's list.
+/// Small enough to be stored in the parent's list.
 #[derive(Debug)]
 pub(super) enum Node {
-    Leaf(Vec<Entry>),
+    Leaf(Leaf),
     Inner(Box<Inner>),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Leaf {
+    keys: KeyList,
+    /// The entry of each key.
+    entries: Vec<Entry>,
 }
 
 #[derive(Debug)]
 pub(super) struct Inner {
-    separators: Vec<Box<[u8]>>,
+    separators: KeyList,
     children: Vec<Child>,
 }
 
@@ -67,7 +74,7 @@ pub(super) struct Split {
 
 impl Node {
     pub(super) fn new() -> Self {
-        Node::Leaf(Vec::new())
+        Node::Leaf(Leaf::default())
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Entry> {
@@ -75,7 +82,7 @@ impl Node {
         loop {
             match node {
                 Node::Inner(inner) => node = &inner.children[inner.child_of(key)].node,
-                Node::Leaf(entries) => return find(entries, key).ok().map(|place| &entries[place]),
+                Node::Leaf(leaf) => return Some(&leaf.entries[leaf.keys.find(key).ok()?]),
             }
         }
     }
@@ -89,10 +96,10 @@ impl Node {
         create: &mut dyn FnMut() -> Option<Entry>,
     ) -> (isize, Option<Split>) {
         match self {
-            Node::Leaf(entries) => match find(entries, key) {
-                Ok(place) => (change(&mut entries[place]), None),
+            Node::Leaf(leaf) => match leaf.keys.find(key) {
+                Ok(place) => (change(&mut leaf.entries[place]), None),
                 Err(place) => match create() {
-                    Some(entry) => insert_entry(entries, place, entry),
+                    Some(entry) => leaf.insert(place, key, entry),
                     None => (0, None),
                 },
             },
@@ -119,10 +126,7 @@ impl Node {
                         .sum::<usize>();
                     node = &inner.children[place].node;
                 }
-                Node::Leaf(entries) => {
-                    let place = find(entries, key).unwrap_or_else(|place| place);
-                    return rank + live(&entries[..place]);
-                }
+                Node::Leaf(leaf) => return rank + live(&leaf.entries[..leaf.keys.below(key)]),
             }
         }
     }
@@ -131,7 +135,7 @@ impl Node {
     pub(super) fn live(&self) -> usize {
         match self {
             Node::Inner(inner) => inner.children.iter().map(|child| child.live).sum(),
-            Node::Leaf(entries) => live(entries),
+            Node::Leaf(leaf) => live(&leaf.entries),
         }
     }
 
@@ -142,16 +146,13 @@ impl Node {
         from: &[u8],
         end: Option<&[u8]>,
         live_only: bool,
-        visitor: &mut dyn FnMut(&'a Entry) -> ControlFlow<()>,
+        visitor: &mut dyn FnMut(&'a [u8], &'a Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         match self {
-            Node::Leaf(entries) => {
-                let first = find(entries, from).unwrap_or_else(|place| place);
-                let last = end.map_or(entries.len(), |end| {
-                    find(entries, end).unwrap_or_else(|place| place)
-                });
-                for entry in &entries[first.min(last)..last] {
-                    visitor(entry)?;
+            Node::Leaf(Leaf { keys, entries }) => {
+                let last = end.map_or(entries.len(), |end| keys.below(end));
+                for (place, entry) in entries[..last].iter().enumerate().skip(keys.below(from)) {
+                    visitor(keys.get(place), entry)?;
                 }
                 if last < entries.len() {
                     ControlFlow::Break(())
@@ -163,7 +164,7 @@ impl Node {
                 let first = inner.child_of(from);
                 for (place, child) in inner.children.iter().enumerate().skip(first) {
                     if place > first
-                        && end.is_some_and(|end| inner.separators[place - 1].as_ref() >= end)
+                        && end.is_some_and(|end| inner.separators.get(place - 1) >= end)
                     {
                         return ControlFlow::Break(());
                     }
@@ -188,40 +189,11 @@ impl Node {
         decide: &mut dyn FnMut(&mut Entry) -> Retain,
     ) -> Option<Box<[u8]>> {
         match self {
-            Node::Leaf(entries) => {
-                let first = find(entries, from).unwrap_or_else(|place| place);
-                let before = entries.len();
-                let mut place = 0;
-                let mut next: Option<Box<[u8]>> = None;
-                entries.retain_mut(|entry| {
-                    place += 1;
-                    if place <= first || next.is_some() {
-                        return true;
-                    }
-                    match decide(entry) {
-                        Retain::Keep => true,
-                        Retain::Remove => {
-                            assert!(
-                                !entry.is_live(),
-                                "a live key must not be removed from the index"
-                            );
-                            false
-                        }
-                        Retain::Stop => {
-                            next = Some(entry.key.clone());
-                            true
-                        }
-                    }
-                });
-                if entries.len() < before {
-                    entries.shrink_to(entries.len() + LEAF_GROWTH);
-                }
-                next
-            }
+            Node::Leaf(leaf) => leaf.retain(from, decide),
             Node::Inner(inner) => {
                 let place = inner.child_of(from);
                 let next = inner.children[place].node.retain_in_leaf(from, decide);
-                let next = next.or_else(|| inner.separators.get(place).cloned());
+                let next = next.or_else(|| inner.end_of(place).map(Box::from));
                 inner.refill(place);
                 next
             }
@@ -238,8 +210,10 @@ impl Node {
             live: left.live(),
             node: left,
         };
+        let mut separators = KeyList::default();
+        separators.insert(0, &separator);
         *self = Node::Inner(Box::new(Inner {
-            separators: vec![separator],
+            separators,
             children: vec![left, right],
         }));
     }
@@ -256,7 +230,7 @@ impl Node {
 
     fn len(&self) -> usize {
         match self {
-            Node::Leaf(entries) => entries.len(),
+            Node::Leaf(leaf) => leaf.entries.len(),
             Node::Inner(inner) => inner.children.len(),
         }
     }
@@ -268,18 +242,16 @@ impl Node {
             0 => 0,
             bytes => (bytes + 8).next_multiple_of(16).max(32),
         };
+        let of_keys = |keys: &KeyList| keys.allocations().into_iter().map(chunk).sum::<usize>();
         match self {
-            Node::Leaf(entries) => {
+            Node::Leaf(Leaf { keys, entries }) => {
                 let own = chunk(entries.capacity() * size_of::<Entry>());
-                own + entries
-                    .iter()
-                    .map(|entry| chunk(entry.key.len()) + chunk(entry.older_bytes()))
-                    .sum::<usize>()
+                let older = entries.iter().map(|entry| chunk(entry.older_bytes()));
+                own + of_keys(keys) + older.sum::<usize>()
             }
             Node::Inner(inner) => {
-                let own = chunk(inner.children.capacity() * size_of::<Child>())
-                    + chunk(inner.separators.capacity() * size_of::<Box<[u8]>>());
-                let separators: usize = inner.separators.iter().map(|key| chunk(key.len())).sum();
+                let own = chunk(inner.children.capacity() * size_of::<Child>());
+                let separators = of_keys(&inner.separators);
                 let children = inner.children.iter().map(|child| child.node.heap_bytes());
                 chunk(size_of::<Inner>()) + own + separators + children.sum::<usize>()
             }
@@ -290,15 +262,11 @@ impl Node {
     #[cfg(test)]
     pub(super) fn check(&self, low: &[u8], high: Option<&[u8]>, root: bool) -> (usize, usize) {
         match self {
-            Node::Leaf(entries) => {
-                assert!(entries.len() <= LEAF_ENTRIES_MAX);
-                assert!(entries.windows(2).all(|pair| pair[0].key < pair[1].key));
-                assert!(
-                    entries
-                        .iter()
-                        .all(|entry| &*entry.key >= low
-                            && high.is_none_or(|high| &*entry.key < high))
-                );
+            Node::Leaf(Leaf { keys, entries }) => {
+                assert!(entries.len() <= LEAF_ENTRIES_MAX && entries.len() == keys.len());
+                assert!((1..keys.len()).all(|place| keys.get(place - 1) < keys.get(place)));
+                let is_inside = |key| key >= low && high.is_none_or(|high| key < high);
+                assert!((0..keys.len()).all(|place| is_inside(keys.get(place))));
                 (entries.len(), 1)
             }
             Node::Inner(inner) => {
@@ -313,9 +281,9 @@ impl Node {
                     let low = if place == 0 {
                         low
                     } else {
-                        &inner.separators[place - 1]
+                        inner.separators.get(place - 1)
                     };
-                    let high = inner.separators.get(place).map(|key| &**key).or(high);
+                    let high = inner.end_of(place).or(high);
                     let (entries, depth) = child.node.check(low, high, false);
                     assert!(
                         total.1.is_none_or(|known| known == depth),
@@ -331,8 +299,15 @@ impl Node {
 
 impl Inner {
     fn child_of(&self, key: &[u8]) -> usize {
-        self.separators
-            .partition_point(|separator| &**separator <= key)
+        match self.separators.find(key) {
+            Ok(place) => place + 1,
+            Err(place) => place,
+        }
+    }
+
+    /// The separator after child `place`, unless it is the last.
+    fn end_of(&self, place: usize) -> Option<&[u8]> {
+        (place < self.separators.len()).then(|| self.separators.get(place))
     }
 
     /// Inserts the right half of child `place` after a split. Splits this node if it is then full.
@@ -341,10 +316,7 @@ impl Inner {
         if self.children.len() == self.children.capacity() {
             self.children.reserve_exact(INNER_GROWTH);
         }
-        if self.separators.len() == self.separators.capacity() {
-            self.separators.reserve_exact(INNER_GROWTH);
-        }
-        self.separators.insert(place, split.separator);
+        self.separators.insert(place, &split.separator);
         self.children.insert(place + 1, split.right);
         if self.children.len() <= CHILDREN_MAX {
             return None;
@@ -355,12 +327,8 @@ impl Inner {
     fn split(&mut self, at: usize) -> Split {
         let children = self.children.split_off(at);
         let separators = self.separators.split_off(at);
-        let separator = self
-            .separators
-            .pop()
-            .expect("a split leaves a child on the left");
+        let separator = self.separators.remove(at - 1);
         self.children.shrink_to_fit();
-        self.separators.shrink_to_fit();
         let live = children.iter().map(|child| child.live).sum();
         Split {
             separator,
@@ -390,14 +358,16 @@ impl Inner {
         let into = &mut self.children[left];
         into.live += right.live;
         let split = match (&mut into.node, right.node) {
-            (Node::Leaf(into), Node::Leaf(mut entries)) => {
-                into.reserve_exact(entries.len());
-                into.append(&mut entries);
-                (into.len() > LEAF_ENTRIES_MAX).then(|| split_leaf(into, into.len() / 2))
+            (Node::Leaf(into), Node::Leaf(mut leaf)) => {
+                into.keys.append(leaf.keys);
+                into.entries.reserve_exact(leaf.entries.len());
+                into.entries.append(&mut leaf.entries);
+                let len = into.entries.len();
+                (len > LEAF_ENTRIES_MAX).then(|| into.split(len / 2))
             }
             (Node::Inner(into), Node::Inner(inner)) => {
-                into.separators.push(separator);
-                into.separators.extend(inner.separators);
+                into.separators.insert(into.separators.len(), &separator);
+                into.separators.append(inner.separators);
                 into.children.extend(inner.children);
                 (into.children.len() > CHILDREN_MAX).then(|| into.split(into.children.len() / 2))
             }
@@ -405,31 +375,71 @@ impl Inner {
         };
         if let Some(split) = split {
             into.live -= split.right.live;
-            self.separators.insert(left, split.separator);
+            self.separators.insert(left, &split.separator);
             self.children.insert(left + 1, split.right);
         }
     }
 }
 
-fn find(entries: &[Entry], key: &[u8]) -> Result<usize, usize> {
-    entries.binary_search_by(|entry| entry.key.as_ref().cmp(key))
+impl Leaf {
+    fn insert(&mut self, place: usize, key: &[u8], entry: Entry) -> (isize, Option<Split>) {
+        let live = isize::from(entry.is_live());
+        if self.entries.len() == self.entries.capacity() {
+            self.entries.reserve_exact(LEAF_GROWTH);
+        }
+        self.entries.insert(place, entry);
+        self.keys.insert(place, key);
+        let len = self.entries.len();
+        let split = (len > LEAF_ENTRIES_MAX).then(|| self.split(split_point(place, len)));
+        (live, split)
+    }
+
+    fn split(&mut self, at: usize) -> Split {
+        let right = Leaf {
+            keys: self.keys.split_off(at),
+            entries: self.entries.split_off(at),
+        };
+        self.entries.shrink_to_fit();
+        Split {
+            separator: separator(self.keys.get(at - 1), right.keys.get(0)),
+            right: Child {
+                live: live(&right.entries),
+                node: Node::Leaf(right),
+            },
+        }
+    }
+
+    /// See [`Node::retain_in_leaf`].
+    fn retain(
+        &mut self,
+        from: &[u8],
+        decide: &mut dyn FnMut(&mut Entry) -> Retain,
+    ) -> Option<Box<[u8]>> {
+        let (before, mut place) = (self.entries.len(), self.keys.below(from));
+        while let Some(entry) = self.entries.get_mut(place) {
+            match decide(entry) {
+                Retain::Keep => place += 1,
+                Retain::Remove => {
+                    assert!(
+                        !entry.is_live(),
+                        "a live key must not be removed from the index"
+                    );
+                    self.entries.remove(place);
+                    self.keys.remove(place);
+                }
+                Retain::Stop => break,
+            }
+        }
+        if self.entries.len() < before {
+            self.entries.shrink_to_fit();
+            self.keys.shrink();
+        }
+        (place < self.keys.len()).then(|| self.keys.get(place).into())
+    }
 }
 
 fn live(entries: &[Entry]) -> usize {
     entries.iter().filter(|entry| entry.is_live()).count()
-}
-
-fn insert_entry(entries: &mut Vec<Entry>, place: usize, entry: Entry) -> (isize, Option<Split>) {
-    let live = isize::from(entry.is_live());
-    if entries.len() == entries.capacity() {
-        entries.reserve_exact(LEAF_GROWTH);
-    }
-    entries.insert(place, entry);
-    if entries.len() <= LEAF_ENTRIES_MAX {
-        return (live, None);
-    }
-    let at = split_point(place, entries.len());
-    (live, Some(split_leaf(entries, at)))
 }
 
 /// Where to split a node of `len` items whose item at `place` is new.
@@ -438,20 +448,6 @@ fn split_point(place: usize, len: usize) -> usize {
         place if place + 1 == len => len - SPLIT_AT_EDGE,
         0 => SPLIT_AT_EDGE,
         _ => len / 2,
-    }
-}
-
-fn split_leaf(entries: &mut Vec<Entry>, at: usize) -> Split {
-    let mut right = Vec::with_capacity(entries.len() - at + LEAF_GROWTH);
-    right.extend(entries.drain(at..));
-    entries.shrink_to_fit();
-    let separator = separator(&entries[at - 1].key, &right[0].key);
-    Split {
-        separator,
-        right: Child {
-            live: live(&right),
-            node: Node::Leaf(right),
-        },
     }
 }
 
