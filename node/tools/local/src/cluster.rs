@@ -144,22 +144,14 @@ impl Cluster {
                 "--initial-cluster-token=quorate-local".to_owned(),
             ];
             flags.extend_from_slice(&options.flags);
-            members.push(Member {
-                endpoint: format!("127.0.0.1:{client}"),
-                log: dir.join(format!("{name}.log")),
-                name,
-                program: options.program.clone(),
-                flags,
-                child: None,
-                log_start: 0,
-                log_read: 0,
-                ready: false,
-            });
+            let mut member = Member::new(&name, options.program.clone(), flags, &dir);
+            member.endpoint = format!("127.0.0.1:{client}");
+            members.push(member);
         }
         Ok(Self { members })
     }
 
-    /// Starts all members that do not run. Call it on the main thread, see [`crate`].
+    /// Starts all members that do not run. The calling thread must outlive them, see [`crate`].
     pub fn start(&mut self) -> Result<()> {
         self.members
             .iter_mut()
@@ -209,6 +201,22 @@ impl Cluster {
 }
 
 impl Member {
+    /// A process that has not been started, with its log in `dir` and without an endpoint. The
+    /// program can also be a client of the cluster that must end with it.
+    pub fn new(name: &str, program: PathBuf, flags: Vec<String>, dir: &Path) -> Self {
+        Self {
+            name: name.to_owned(),
+            endpoint: String::new(),
+            log: dir.join(format!("{name}.log")),
+            program,
+            flags,
+            child: None,
+            log_start: 0,
+            log_read: 0,
+            ready: false,
+        }
+    }
+
     /// Starts the process without waiting for readiness. It inherits the environment except for
     /// `ETCD_*`, which would set flags.
     pub fn start(&mut self) -> Result<()> {
@@ -327,7 +335,7 @@ fn read_from(file: &Path, offset: u64) -> Result<Vec<u8>> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt as _;
     use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -338,7 +346,7 @@ mod tests {
     /// too.
     static TURN: Mutex<()> = Mutex::new(());
 
-    fn turn() -> MutexGuard<'static, ()> {
+    pub(crate) fn turn() -> MutexGuard<'static, ()> {
         TURN.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

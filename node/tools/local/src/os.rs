@@ -1,4 +1,4 @@
-//! Three system calls that std does not have: the only unsafe code of this crate.
+//! Three system calls that std does not have.
 #![expect(
     unsafe_code,
     reason = "prctl, kill and termios have no safe wrapper in std"
@@ -12,7 +12,7 @@ use std::process::{Child, Command};
 /// Makes the kernel kill the process that `command` starts (SIGKILL) when the thread that starts it
 /// ends.
 ///
-/// The calling thread must therefore outlive the process: start processes on the main thread.
+/// The calling thread must therefore outlive the process.
 pub(crate) fn die_with_parent(command: &mut Command) {
     let parent = std::process::id();
     let in_child = move || {
