@@ -11,11 +11,15 @@
 //! Therefore there are three rounds, throughput and latency are evaluated only if etcd's own rounds
 //! agree, and the most important figure is CPU time per operation, which varies least.
 
+mod control_plane;
+mod figures;
 mod measure;
 mod mode;
 mod page;
 mod rows;
 mod show;
+mod slow_disk;
+mod targets;
 mod verdict;
 
 use std::fs;
@@ -32,10 +36,11 @@ use clap::builder::PossibleValue;
 use local::cluster::{self, Cluster, Options};
 
 use crate::cases;
-use crate::load::{self, Access};
+use crate::load::{self, Access, Outcome};
+use control_plane::ControlPlane;
 use measure::{Memory, Sample, Usage};
 use mode::{Mode, Setup};
-use rows::{ROWS, Row, Unit};
+use rows::{QUICK_DIVISOR, ROWS, Row, Unit};
 
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
@@ -54,7 +59,7 @@ pub(crate) struct Flags {
     /// One round with a fifth of the requests; the memory target is not evaluated
     #[arg(long)]
     quick: bool,
-    /// Run only these rows, separated by commas; the memory target is not evaluated
+    /// Run only these rows, separated by commas; the memory target needs all rows up to txn-mixed
     #[arg(long, value_name = "ROW", value_delimiter = ',', value_parser = row_names())]
     only: Vec<String>,
     /// etcd's executable [default: $QUORATE_TOOLS/etcd or target/tools/etcd]
@@ -92,8 +97,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time after a load, before its cost is measured: the backend commits a batch every 100 ms, and
 /// followers catch up.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
-/// `--quick` divides the number of requests by this.
-const QUICK_DIVISOR: u64 = 5;
+/// Duration of the measurement under an idle API server.
+const IDLE_DURATION: Duration = Duration::from_secs(30);
 /// The fixed rate as a part of etcd's throughput. Below the maximum, the latency does not include
 /// the time that requests wait for a free client.
 const RATE_FRACTION: f64 = 0.7;
@@ -128,6 +133,8 @@ pub(crate) struct Rounds {
 
 struct Settings {
     rows: Vec<&'static Row>,
+    /// The rows that this machine cannot run, each with the reason.
+    skipped: Vec<String>,
     rounds: usize,
     quick: bool,
     etcd: PathBuf,
@@ -160,7 +167,13 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
         };
         run.run(&mut quorate, Some(&etcd))?;
     }
-    let lines = verdict::evaluate(&settings.rows, &etcd, &quorate, settings.is_whole());
+    let lines = verdict::evaluate(
+        &settings.rows,
+        targets::TARGETS,
+        &etcd,
+        &quorate,
+        settings.is_whole(),
+    );
     let failures = show::failures(&settings.rows, &lines, &quorate);
     // etcd may fail requests on a busy machine. That does not fail the comparison, but is reported.
     let notes = show::errors(&settings.rows, &etcd);
@@ -202,7 +215,7 @@ impl Rounds {
 impl Settings {
     fn of(flags: Flags) -> Result<Self> {
         let only = &flags.only;
-        let rows = ROWS
+        let chosen = ROWS
             .iter()
             .filter(|row| only.is_empty() || only.iter().any(|only| row.name == only));
         let etcd = flags.etcd.unwrap_or_else(|| tools().join("etcd"));
@@ -211,8 +224,22 @@ impl Settings {
             "{} does not exist; build it with `make tools` or specify another executable with --etcd",
             etcd.display()
         );
+        let (mut rows, mut skipped) = (Vec::new(), Vec::new());
+        for row in chosen {
+            let available = match row.mode {
+                Mode::SlowDisk => slow_disk::check_available(),
+                Mode::ControlPlane => control_plane::check_available(&tools()),
+                _ => Ok(()),
+            };
+            match available {
+                Ok(()) => rows.push(row),
+                Err(error) if only.is_empty() => skipped.push(format!("{}: {error:#}", row.name)),
+                Err(error) => bail!("cannot measure {}: {error:#}", row.name),
+            }
+        }
         Ok(Self {
-            rows: rows.collect(),
+            rows,
+            skipped,
             rounds: if flags.quick { 1 } else { flags.rounds },
             quick: flags.quick,
             etcd,
@@ -225,9 +252,11 @@ impl Settings {
         })
     }
 
-    /// Whether the whole load runs. The memory target applies only after that.
+    /// Whether the whole load runs on the cluster whose memory is measured. The memory target
+    /// applies only after that.
     fn is_whole(&self) -> bool {
-        !self.quick && self.rows.len() == ROWS.len()
+        let mut needed = ROWS.iter().filter(|row| row.mode == Mode::Plain);
+        !self.quick && needed.all(|row| self.rows.iter().any(|it| it.name == row.name))
     }
 
     fn program(&self, side: Side) -> &Path {
@@ -264,9 +293,12 @@ impl Run<'_> {
     /// Runs all rows. Fixed rates are derived from etcd's first round: from `etcd`, or from `rounds`
     /// itself if this program is etcd.
     fn run(self, rounds: &mut Rounds, etcd: Option<&Rounds>) -> Result<()> {
-        Mode::ALL
-            .into_iter()
-            .try_for_each(|mode| self.run_mode(mode, rounds, etcd))
+        Mode::ALL.into_iter().try_for_each(|mode| match mode {
+            Mode::SlowDisk if self.settings.rows.iter().any(|row| row.mode == mode) => {
+                slow_disk::run(|| self.run_mode(mode, rounds, etcd))
+            }
+            _ => self.run_mode(mode, rounds, etcd),
+        })
     }
 
     /// Starts a new cluster, runs the rows of this mode, stops it and removes its data.
@@ -277,7 +309,8 @@ impl Run<'_> {
             .filter(|(_, row)| row.mode == mode)
             .map(|(index, row)| (index, *row))
             .collect();
-        if rows.is_empty() {
+        // An API server takes long to start, and one round already averages many seconds.
+        if rows.is_empty() || (mode == Mode::ControlPlane && self.round > 1) {
             return Ok(());
         }
         let dir = settings.dir.join(format!(
@@ -293,7 +326,7 @@ impl Run<'_> {
             program: settings.program(self.side).to_owned(),
             members: MEMBERS,
             base_port: settings.base_port,
-            dir,
+            dir: dir.clone(),
             flags: flags.chain(setup.member_flags.iter().cloned()).collect(),
             tls: mode.has_tls(),
         })?;
@@ -312,16 +345,14 @@ impl Run<'_> {
         let endpoints: Vec<String> = endpoints.iter().map(|it| security.endpoint(it)).collect();
         lead_from_first(&endpoints, &setup.access, start)?;
         setup.enable_auth(&endpoints)?;
-        let count = |row: &Row| {
-            if settings.quick {
-                row.total() / QUICK_DIVISOR
-            } else {
-                row.total()
-            }
-        };
         for (index, row) in &rows {
-            let total = format!("--total={}", count(row));
-            let sample = self.row(&mut cluster, &setup, &endpoints, row, &[total])?;
+            let sample = match row.unit {
+                Unit::Second => self.idle(&mut cluster, &dir, row)?,
+                _ => self.row(&mut cluster, &setup, &endpoints, row, &[])?,
+            };
+            if mode == Mode::SlowDisk {
+                slow_disk::check_delayed(&sample).with_context(|| self.place(row))?;
+            }
             self.log_sample(row.name, &sample);
             rounds.full[*index].push(sample);
         }
@@ -357,7 +388,7 @@ impl Run<'_> {
         if let Some(key) = row.key {
             put_key(endpoints, &setup.access, key)?;
         }
-        let mut arguments = row.arguments();
+        let mut arguments = row.arguments(self.settings.quick);
         arguments.extend_from_slice(&setup.client_flags);
         arguments.push(format!("--endpoints={}", endpoints.join(",")));
         arguments.extend_from_slice(more);
@@ -371,15 +402,40 @@ impl Run<'_> {
         };
         let outcome = crate::case(&arguments)?.run(false, &mut ready);
         std::thread::sleep(SETTLE_TIME);
-        for member in &mut cluster.members {
-            if let Some(end) = member.ended()? {
-                bail!("{} in row {}: {end}", self.side.name(), row.name);
-            }
-        }
-        let outcome =
-            outcome.with_context(|| format!("{} in row {}", self.side.name(), row.name))?;
+        self.check_running(cluster, row)?;
+        let outcome = outcome.with_context(|| self.place(row))?;
         let before = before.context("the load did not start")?;
         Ok(before.cost(&Usage::of(cluster)?, &outcome, row.unit))
+    }
+
+    /// Measures the members under an idle control plane, whose files are in `dir`.
+    fn idle(self, cluster: &mut Cluster, dir: &Path, row: &Row) -> Result<Sample> {
+        let settings = self.settings;
+        let started = ControlPlane::start(&tools(), dir, settings.base_port, &cluster.endpoints());
+        let mut control_plane = started.with_context(|| self.place(row))?;
+        let (before, start) = (Usage::of(cluster)?, Instant::now());
+        std::thread::sleep(IDLE_DURATION / if settings.quick { QUICK_DIVISOR } else { 1 });
+        self.check_running(cluster, row)?;
+        control_plane
+            .check_running()
+            .with_context(|| self.place(row))?;
+        let mut outcome = Outcome::new(row.name, &[]);
+        outcome.elapsed = start.elapsed();
+        Ok(before.cost(&Usage::of(cluster)?, &outcome, row.unit))
+    }
+
+    fn check_running(self, cluster: &mut Cluster, row: &Row) -> Result<()> {
+        for member in &mut cluster.members {
+            if let Some(end) = member.ended()? {
+                bail!("{}: {end}", self.place(row));
+            }
+        }
+        Ok(())
+    }
+
+    /// The start of an error message.
+    fn place(self, row: &Row) -> String {
+        format!("{} in row {}", self.side.name(), row.name)
     }
 
     fn log_sample(self, load: &str, sample: &Sample) {

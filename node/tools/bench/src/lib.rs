@@ -1,6 +1,6 @@
 //! `quorate bench`: a load generator for the etcd v3 API, and a comparison of Quorate with etcd.
 //!
-//! The cases, their flags and their keys are those of etcd's `benchmark` tool, so that the figures
+//! The cases that etcd's `benchmark` tool also has use its flags and its keys, so that the figures
 //! of the two tools are comparable.
 //!
 //! ```text
@@ -13,10 +13,13 @@
 //!     ├── kubernetes the traffic of API servers, at a fixed rate with random arrivals
 //!     ├── report    Outcome as text or JSON
 //!     └── compare   runs the same cases against three members of etcd and three of Quorate
-//!           ├── rows      the cases with their flags and targets
+//!           ├── rows      the cases with their flags
 //!           ├── mode      TLS and auth of the members, and of the clients
+//!           ├── slow_disk, control_plane   delayed syncs of the members; a real API server on them
 //!           ├── measure   CPU time, memory and written bytes of the members, from /proc
-//!           └── verdict   medians, ratios, targets
+//!           ├── figures   what is reported of each row
+//!           ├── targets   goals and limits of the figures
+//!           └── verdict   medians, ratios, and whether the targets are met
 //! ```
 //!
 //! The load generator often runs on the same machine as the servers and competes with them for CPU
@@ -214,6 +217,20 @@ mod tests {
             (150, 450)
         );
         assert!(count(kubernetes::READ) > 100);
+
+        // A second load changes the objects that the first has just created.
+        let small = "kubernetes --nodes=1000 --total=3";
+        let first = format!("{small} --endpoints={endpoint}");
+        let first: Vec<String> = first.split(' ').map(str::to_owned).collect();
+        let mut second = || {
+            std::thread::scope(|scope| scope.spawn(|| run(small)).join().unwrap());
+            Ok(())
+        };
+        let error = case(&first).unwrap().run(false, &mut second).unwrap_err();
+        assert!(
+            error.to_string().contains("only one load at a time"),
+            "{error}"
+        );
 
         let refused = run("put --val-size=2000000 --total=3");
         assert_eq!(

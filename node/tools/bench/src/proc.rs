@@ -8,6 +8,8 @@ use anyhow::{Context as _, Result};
 
 /// The unit of times in `/proc/PID/stat`: USER_HZ, which is 100 on Linux.
 const TICKS_PER_S: u64 = 100;
+/// [`cpu`] rounds the user time and the system time down to a tick each.
+pub(crate) const CPU_ERROR_MAX: Duration = Duration::from_millis(2 * 1000 / TICKS_PER_S);
 
 /// User and system CPU time of this process.
 pub(crate) fn own_cpu() -> Result<Duration> {

@@ -63,6 +63,7 @@ const KINDS: &[&str] = &[
     "event after the put was sent",
     "event after the response to the put",
 ];
+/// The index of the time from a put to an event in [`KINDS`].
 pub(crate) const EVENT: usize = 1;
 
 pub(crate) fn run(

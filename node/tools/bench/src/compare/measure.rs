@@ -4,22 +4,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use hdrhistogram::Histogram;
 use local::cluster::Cluster;
 
 use super::rows::Unit;
-use crate::kubernetes;
 use crate::load::Outcome;
 use crate::proc::{self, ThreadUse};
+use crate::{kubernetes, watch};
 
 /// The sum of all members' counters at one moment.
 #[derive(Debug, Clone)]
 pub(crate) struct Usage {
+    members: u32,
     cpu: Duration,
     written: u64,
     threads: BTreeMap<String, ThreadUse>,
 }
 
-/// Cost per response of the threads with one name, in all members.
+/// Cost per operation of the threads with one name, in all members.
 #[derive(Debug, Clone)]
 pub(crate) struct Stage {
     pub(crate) name: String,
@@ -27,10 +29,17 @@ pub(crate) struct Stage {
     pub(crate) wakes: f64,
 }
 
-/// The measurements of one load on one cluster.
+/// Percentiles in milliseconds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Latency {
+    pub(crate) p50: f64,
+    pub(crate) p99: f64,
+}
+
+/// The measurements of one load on one cluster. An operation is the [`Unit`] of the row.
 #[derive(Debug, Clone)]
 pub(crate) struct Sample {
-    /// CPU time of all members per response, in microseconds.
+    /// CPU time of all members per operation, in microseconds.
     pub(crate) cpu_us: f64,
     pub(crate) per_second: f64,
     /// CPU time by thread: each thread is one stage of processing a request.
@@ -39,13 +48,13 @@ pub(crate) struct Sample {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
     pub(crate) p999: f64,
-    /// p50 and p99 in milliseconds of each kind of the [`Outcome`].
-    pub(crate) kinds: Vec<[f64; 2]>,
-    /// Bytes that all members wrote to disk per response.
+    /// The latency of each kind of the [`Outcome`].
+    pub(crate) kinds: Vec<Latency>,
+    /// Bytes that all members wrote to disk per operation.
     pub(crate) written: f64,
-    /// Mean size of a response in bytes.
+    /// Bytes received per operation.
     pub(crate) answer: f64,
-    /// CPU time of the load generator per response, in microseconds.
+    /// CPU time of the load generator per operation, in microseconds.
     pub(crate) client_us: f64,
     pub(crate) errors: u64,
     /// The most frequent error.
@@ -71,12 +80,14 @@ fn pids(cluster: &Cluster) -> impl Iterator<Item = Result<String>> {
 impl Usage {
     pub(crate) fn of(cluster: &Cluster) -> Result<Self> {
         let mut sum = Self {
+            members: 0,
             cpu: Duration::ZERO,
             written: 0,
             threads: BTreeMap::new(),
         };
         for pid in pids(cluster) {
             let pid = pid?;
+            sum.members += 1;
             sum.cpu += proc::cpu(&pid)?;
             sum.written += proc::written(&pid)?;
             for (name, used) in proc::threads(&pid)? {
@@ -88,37 +99,53 @@ impl Usage {
         Ok(sum)
     }
 
+    /// The times of processes are rounded to ticks, which is too coarse for idle members. Those of
+    /// threads are exact, but lack the threads that have ended.
+    fn cpu_until(&self, after: &Self) -> Duration {
+        let of_threads = |usage: &Self| usage.threads.values().map(|it| it.cpu).sum::<Duration>();
+        let rounded = after.cpu.saturating_sub(self.cpu);
+        let exact = of_threads(after).saturating_sub(of_threads(self));
+        let complete = exact.abs_diff(rounded) <= proc::CPU_ERROR_MAX * self.members;
+        if complete { exact } else { rounded }
+    }
+
     /// The cost of a load that ran between the measurements `self` and `after`.
     pub(crate) fn cost(&self, after: &Self, outcome: &Outcome, unit: Unit) -> Sample {
-        let answers = match unit {
-            Unit::Response => outcome.answered(),
-            Unit::Write => outcome.kinds[kubernetes::WRITE].1.len(),
+        let latency = match unit {
+            Unit::Response | Unit::Second => outcome.latency(),
+            Unit::Write => outcome.kinds[kubernetes::WRITE].1.clone(),
+            Unit::Event => outcome.kinds[watch::EVENT].1.clone(),
         };
-        let answers = answers.max(1) as f64;
-        let kinds = outcome.kinds.iter().map(|(_, latency)| {
-            [50.0, 99.0].map(|percentile| latency.value_at_percentile(percentile) as f64 / 1e6)
+        let operations = match unit {
+            Unit::Second => outcome.elapsed.as_secs_f64(),
+            _ => latency.len().max(1) as f64,
+        };
+        let ms = |latency: &Histogram<u64>, percentile| {
+            latency.value_at_percentile(percentile) as f64 / 1e6
+        };
+        let kinds = outcome.kinds.iter().map(|(_, latency)| Latency {
+            p50: ms(latency, 50.0),
+            p99: ms(latency, 99.0),
         });
-        let latency = outcome.latency();
-        let ms = |percentile| latency.value_at_percentile(percentile) as f64 / 1e6;
         let stages = after.threads.iter().map(|(name, used)| {
             let before = self.threads.get(name).copied().unwrap_or_default();
             Stage {
                 name: name.clone(),
-                cpu_us: used.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6 / answers,
-                wakes: used.wakes.saturating_sub(before.wakes) as f64 / answers,
+                cpu_us: used.cpu.saturating_sub(before.cpu).as_secs_f64() * 1e6 / operations,
+                wakes: used.wakes.saturating_sub(before.wakes) as f64 / operations,
             }
         });
         Sample {
             stages: stages.collect(),
-            cpu_us: after.cpu.saturating_sub(self.cpu).as_secs_f64() * 1e6 / answers,
-            per_second: answers / outcome.elapsed.as_secs_f64().max(1e-9),
+            cpu_us: self.cpu_until(after).as_secs_f64() * 1e6 / operations,
+            per_second: operations / outcome.elapsed.as_secs_f64().max(1e-9),
             kinds: kinds.collect(),
-            p50: ms(50.0),
-            p99: ms(99.0),
-            p999: ms(99.9),
-            written: after.written.saturating_sub(self.written) as f64 / answers,
-            answer: outcome.bytes as f64 / answers,
-            client_us: outcome.client_cpu.as_secs_f64() * 1e6 / answers,
+            p50: ms(&latency, 50.0),
+            p99: ms(&latency, 99.0),
+            p999: ms(&latency, 99.9),
+            written: after.written.saturating_sub(self.written) as f64 / operations,
+            answer: outcome.bytes as f64 / operations,
+            client_us: outcome.client_cpu.as_secs_f64() * 1e6 / operations,
             errors: outcome.failed(),
             error: outcome
                 .errors

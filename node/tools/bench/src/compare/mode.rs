@@ -25,7 +25,7 @@ use crate::load::{self, Access, User};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Plain,
-    /// As `Plain`, for the gateway and the Lock service.
+    /// As `Plain`, for the gateway, the Lock service and many watchers.
     Services,
     /// TLS on both ports. Members have client certificates, clients have none.
     Tls,
@@ -35,6 +35,10 @@ pub(crate) enum Mode {
     Auth,
     /// As `Plain`, for the traffic of Kubernetes.
     Kubernetes,
+    /// Each sync of a file is delayed.
+    SlowDisk,
+    /// As `Plain`, for a real API server.
+    ControlPlane,
 }
 
 /// The flags and the clients of a cluster.
@@ -55,13 +59,15 @@ const USER: &str = "bench";
 const KEYS: (&[u8], &[u8]) = (&[0], b"1");
 
 impl Mode {
-    pub(crate) const ALL: [Mode; 6] = [
+    pub(crate) const ALL: [Mode; 8] = [
         Mode::Plain,
         Mode::Services,
         Mode::Tls,
         Mode::MutualTls,
         Mode::Auth,
         Mode::Kubernetes,
+        Mode::SlowDisk,
+        Mode::ControlPlane,
     ];
 
     pub(crate) fn has_tls(self) -> bool {

@@ -1,23 +1,47 @@
 //! The result of a comparison for a page: Markdown tables, and a chart of the ratios as SVG.
 
-use super::show::short;
-use super::verdict::{
-    ANONYMOUS, CPU, CPU_AT_RATE, Line, P50, P50_AT_RATE, P99, P99_AT_RATE, RESIDENT, THROUGHPUT,
-    WRITTEN,
+use super::figures::{
+    ANONYMOUS, CPU, CPU_AT_RATE, CPU_PER_EVENT, CPU_PER_SECOND, CPU_PER_WRITE, NODES_PER_CORE, P50,
+    P50_AT_RATE, P99, P99_AT_RATE, READ_P50, READ_P99, RESIDENT, THROUGHPUT, WATCH_P50, WATCH_P99,
+    WRITE_P50, WRITE_P99, WRITTEN, WRITTEN_PER_SECOND,
 };
+use super::show::short;
+use super::verdict::Line;
 
-/// Each table has a title and the figures of its columns.
-const TABLES: [(&str, &[&str]); 3] = [
+/// Each table has a title and the figures of its columns. It shows the rows that have all of them.
+const TABLES: [(&str, &[&str]); 7] = [
+    (
+        "The traffic of Kubernetes",
+        &[
+            CPU_PER_WRITE,
+            WRITE_P50,
+            WRITE_P99,
+            READ_P50,
+            READ_P99,
+            WATCH_P50,
+            WATCH_P99,
+        ],
+    ),
+    ("Nodes that one core carries", &[NODES_PER_CORE]),
+    (
+        "Under an idle API server",
+        &[CPU_PER_SECOND, WRITTEN_PER_SECOND],
+    ),
+    ("Many watchers", &[CPU_PER_EVENT, WATCH_P50, WATCH_P99]),
     ("At full load", &[CPU, THROUGHPUT, P50, P99, WRITTEN]),
     ("At a fixed rate", &[CPU_AT_RATE, P50_AT_RATE, P99_AT_RATE]),
     ("Memory of a member", &[ANONYMOUS, RESIDENT]),
 ];
 
 /// The figures in the chart, with their colours and legends. Lower is better for all of them.
-const BARS: [(&str, &str, &str); 3] = [
-    (CPU, "#1f6fb2", "CPU at full load"),
-    (CPU_AT_RATE, "#e08a1e", "CPU at a fixed rate"),
-    (ANONYMOUS, "#5a9e5a", "anonymous memory"),
+const BARS: [(&[&str], &str, &str); 3] = [
+    (&[CPU], "#1f6fb2", "CPU at full load"),
+    (
+        &[CPU_AT_RATE, CPU_PER_WRITE, CPU_PER_EVENT, CPU_PER_SECOND],
+        "#e08a1e",
+        "CPU at a fixed rate",
+    ),
+    (&[ANONYMOUS], "#5a9e5a", "anonymous memory"),
 ];
 
 // Positions and sizes in the chart, in pixels.
@@ -67,8 +91,9 @@ fn cell(line: &Line) -> String {
 /// A horizontal bar for each ratio of CPU time or memory, and a line at etcd's value.
 pub(crate) fn chart(lines: &[Line]) -> String {
     // A short load can cost etcd less than one tick of the CPU clock, which gives no ratio.
-    let shown =
-        |line: &&Line| line.ratio.is_finite() && BARS.iter().any(|bar| bar.0 == line.figure);
+    let shown = |line: &&Line| {
+        line.ratio.is_finite() && BARS.iter().any(|bar| bar.0.contains(&line.figure))
+    };
     let ratios = lines.iter().filter(shown).map(|line| line.ratio);
     let length_of_etcd = BAR_LENGTH_MAX / ratios.fold(1.0, f64::max);
 
@@ -83,8 +108,9 @@ pub(crate) fn chart(lines: &[Line]) -> String {
     let mut y = BARS_TOP;
     for row in lines.chunk_by(|a, b| a.row == b.row) {
         body += &label(BARS_LEFT - 8.0, y + 12.0, "end", row[0].row);
-        for (figure, colour, _) in BARS {
-            let Some(line) = find(row, figure).filter(shown) else {
+        for (figures, colour, _) in BARS {
+            let line = row.iter().find(|line| figures.contains(&line.figure));
+            let Some(line) = line.filter(shown) else {
                 continue;
             };
             let length = line.ratio * length_of_etcd;
@@ -131,7 +157,7 @@ mod tests {
             etcd: Spread::of(vec![etcd]),
             quorate: Spread::of(vec![quorate]),
             ratio: quorate / etcd,
-            bound: None,
+            target: None,
             verdict: Verdict::None,
         }
     }

@@ -5,8 +5,10 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::rows::{Bound, Row};
-use super::verdict::{ANSWER_BYTES, Line, Spread, Verdict};
+use super::figures::ANSWER_BYTES;
+use super::rows::Row;
+use super::targets::Bound;
+use super::verdict::{Line, Spread, Verdict};
 use super::{Rounds, Settings};
 
 /// Accepted relative difference in response size. It varies by a few bytes with the length of IDs
@@ -22,11 +24,14 @@ pub(crate) fn failures(rows: &[&'static Row], lines: &[Line], quorate: &Rounds) 
     let mut failures = errors(rows, quorate);
     for line in lines {
         if line.verdict == Verdict::Missed
-            && let Some(bound) = line.bound
+            && let Some(target) = line.target
         {
+            let (name, bound) = target
+                .limit
+                .map_or(("target", target.goal), |limit| ("limit", limit));
             let figure = match bound {
-                Bound::Microseconds(_) => format!("{:.2} µs, target {bound}", line.quorate.median),
-                _ => format!("{:.2}x etcd's, target {bound}x", line.ratio),
+                Bound::Microseconds(_) => format!("{:.2} µs, {name} {bound}", line.quorate.median),
+                _ => format!("{:.2}x etcd's, {name} {bound}x", line.ratio),
             };
             failures.push(format!("{} {} is {figure}", line.row, line.figure));
         }
@@ -96,16 +101,18 @@ pub(crate) fn text(
             line.figure,
             &spread(line.etcd),
             &spread(line.quorate),
-            &match line.bound {
+            &match goal(line) {
                 // Differences may be negative.
                 Some(Bound::Microseconds(_)) => String::new(),
                 _ => format!("{:.2}x", line.ratio),
             },
-            &line
-                .bound
+            &goal(line)
                 .map(|bound| bound.to_string())
                 .unwrap_or_default(),
-            &verdict(&line.verdict),
+            &match limit(line) {
+                Some(limit) => format!("{} (limit {limit})", verdict(&line.verdict)),
+                None => verdict(&line.verdict),
+            },
         );
         last = line.row;
     }
@@ -124,6 +131,9 @@ pub(crate) fn text(
             })
             .collect();
         text += &format!("{:<10} {}\n", row.name, stages.join("  "));
+    }
+    for row in &settings.skipped {
+        text += &format!("note: not measured: {row}\n");
     }
     for note in notes {
         text += &format!("note: etcd failed requests in {note}\n");
@@ -153,7 +163,8 @@ pub(crate) fn json(
                 "etcd": spread(line.etcd),
                 "quorate": spread(line.quorate),
                 "ratio": line.ratio,
-                "target": line.bound.map(|bound| bound.to_string()),
+                "target": goal(line).map(|bound| bound.to_string()),
+                "limit": limit(line).map(|bound| bound.to_string()),
                 "verdict": verdict(&line.verdict),
             })
         })
@@ -178,14 +189,24 @@ pub(crate) fn json(
         "lines": lines,
         "quorate_by_thread": stages,
         "errors_of_etcd": notes,
+        "not_measured": settings.skipped,
         "failures": failures,
     })
+}
+
+fn goal(line: &Line) -> Option<Bound> {
+    Some(line.target?.goal)
+}
+
+fn limit(line: &Line) -> Option<Bound> {
+    line.target?.limit
 }
 
 fn verdict(verdict: &Verdict) -> String {
     match verdict {
         Verdict::None => String::new(),
         Verdict::Met => "met".to_owned(),
+        Verdict::NotMetYet => "not met yet".to_owned(),
         Verdict::Missed => "MISSED".to_owned(),
         Verdict::Inconclusive(why) => format!("inconclusive: {why}"),
     }

@@ -1,27 +1,13 @@
 //! Evaluates the measurements: medians, ratios, and whether the targets are met.
 
-use super::rows::{AUTH, Bound, Figure, MEMORY, Row, Unit};
+use super::figures::{self, ADDED_BY_AUTH, ANONYMOUS, AT_RATE, Figure, RESIDENT, STEADY};
+use super::rows::Row;
+use super::targets::{Bound, Target};
 use super::{Memory, Rounds, Sample};
-use crate::kubernetes::{EVENT, READ, WRITE};
 
 /// Throughput and latency are evaluated only if etcd's own rounds lie within this range, relative
 /// to their median.
 const SPREAD_MAX: f64 = 0.15;
-// The names of the figures, as the output shows them.
-pub(crate) const CPU: &str = "CPU µs/op";
-pub(crate) const THROUGHPUT: &str = "op/s";
-pub(crate) const P50: &str = "p50 ms";
-pub(crate) const P99: &str = "p99 ms";
-pub(crate) const WRITTEN: &str = "written B/op";
-pub(crate) const CPU_AT_RATE: &str = "CPU µs/op at 70 %";
-pub(crate) const P50_AT_RATE: &str = "p50 ms at 70 %";
-pub(crate) const P99_AT_RATE: &str = "p99 ms at 70 %";
-pub(crate) const ANONYMOUS: &str = "anonymous MB";
-pub(crate) const RESIDENT: &str = "resident MB";
-/// The figure that shows whether both programs did the same work.
-pub(crate) const ANSWER_BYTES: &str = "answer B/op";
-/// The figure of the cost of auth.
-const ADDED_BY_AUTH: &str = "µs/op by auth";
 /// The cost of auth is evaluated only if Quorate's rounds lie within this range, in microseconds.
 const ADDED_SPREAD_MAX: f64 = 1.0;
 /// Fewer rounds do not show how much the figures vary.
@@ -37,7 +23,7 @@ pub(crate) struct Line {
     pub(crate) quorate: Spread,
     /// Quorate's median divided by etcd's.
     pub(crate) ratio: f64,
-    pub(crate) bound: Option<Bound>,
+    pub(crate) target: Option<Target>,
     pub(crate) verdict: Verdict,
 }
 
@@ -54,6 +40,8 @@ pub(crate) enum Verdict {
     /// There is no target.
     None,
     Met,
+    /// The goal is missed, and its limit holds.
+    NotMetYet,
     Missed,
     Inconclusive(String),
 }
@@ -88,125 +76,61 @@ impl Spread {
 /// All lines of a comparison. The memory target is evaluated only if the `whole` load has run.
 pub(crate) fn evaluate(
     rows: &[&'static Row],
+    targets: &[Target],
     etcd: &Rounds,
     quorate: &Rounds,
     whole: bool,
 ) -> Vec<Line> {
     let mut lines = Vec::new();
     for (index, row) in rows.iter().enumerate() {
-        type Value = fn(&Sample) -> f64;
-        let figures: &[(&'static str, Value, Option<Figure>)] = match row.unit {
-            Unit::Write => &[
-                ("CPU µs/write", |sample| sample.cpu_us, Some(Figure::Cpu)),
-                ("write p50 ms", |sample| sample.kinds[WRITE][0], None),
-                ("write p99 ms", |sample| sample.kinds[WRITE][1], None),
-                ("read p50 ms", |sample| sample.kinds[READ][0], None),
-                ("read p99 ms", |sample| sample.kinds[READ][1], None),
-                ("watch p50 ms", |sample| sample.kinds[EVENT][0], None),
-                ("watch p99 ms", |sample| sample.kinds[EVENT][1], None),
-                (WRITTEN, |sample| sample.written, None),
-                (ANSWER_BYTES, |sample| sample.answer, None),
-            ],
-            Unit::Response => &[
-                (CPU, |sample| sample.cpu_us, Some(Figure::Cpu)),
-                (
-                    THROUGHPUT,
-                    |sample| sample.per_second,
-                    Some(Figure::Throughput),
-                ),
-                (P50, |sample| sample.p50, Some(Figure::P50)),
-                (P99, |sample| sample.p99, Some(Figure::P99)),
-                ("p99.9 ms", |sample| sample.p999, None),
-                (WRITTEN, |sample| sample.written, None),
-                (ANSWER_BYTES, |sample| sample.answer, None),
-            ],
-        };
         let rounds = etcd.full[index].len();
-        for &(name, value, figure) in figures {
-            let bound = figure.and_then(|figure| row.bound(figure));
-            let always = figure == Some(Figure::Cpu);
-            let of = |rounds: &Rounds| Spread::of(rounds.full[index].iter().map(value).collect());
-            lines.push(line(row.name, name, of(etcd), of(quorate), bound, |etcd| {
-                if always {
-                    None
-                } else {
-                    inconclusive(etcd, rounds)
-                }
-            }));
+        let mut add = |(name, value): Figure, samples: [&[Sample]; 2]| {
+            let [etcd, quorate] = samples.map(|it| Spread::of(it.iter().map(value).collect()));
+            let doubt = inconclusive(etcd, rounds).filter(|_| !STEADY.contains(&name));
+            lines.push(line(targets, row.name, name, etcd, quorate, doubt));
+        };
+        for figure in figures::of(row) {
+            add(figure, [&etcd.full[index], &quorate.full[index]]);
+        }
+        if !etcd.rated[index].is_empty() {
+            for figure in AT_RATE {
+                add(*figure, [&etcd.rated[index], &quorate.rated[index]]);
+            }
         }
         let other = row.without_auth;
         if let Some(other) = rows.iter().position(|row| other == Some(row.name)) {
             // The two ran soon after each other, so the differences vary less than the medians.
-            let added = |rounds: &Rounds| {
+            let [etcd, quorate] = [etcd, quorate].map(|rounds| {
                 let pairs = rounds.full[index].iter().zip(&rounds.full[other]);
-                Spread::of(
-                    pairs
-                        .map(|(with, without)| with.cpu_us - without.cpu_us)
-                        .collect(),
-                )
-            };
-            let (etcd, quorate) = (added(etcd), added(quorate));
-            lines.push(line(
-                row.name,
-                ADDED_BY_AUTH,
-                etcd,
-                quorate,
-                Some(AUTH),
-                |_| inconclusive_difference(quorate, rounds),
-            ));
-        }
-        if !etcd.rated[index].is_empty() {
-            let figures: [(&'static str, Value); 3] = [
-                (P50_AT_RATE, |sample| sample.p50),
-                (P99_AT_RATE, |sample| sample.p99),
-                (CPU_AT_RATE, |sample| sample.cpu_us),
-            ];
-            for (name, value) in figures {
-                let of =
-                    |rounds: &Rounds| Spread::of(rounds.rated[index].iter().map(value).collect());
-                lines.push(line(row.name, name, of(etcd), of(quorate), None, |_| None));
-            }
+                let added = pairs.map(|(with, without)| with.cpu_us - without.cpu_us);
+                Spread::of(added.collect())
+            });
+            let doubt = inconclusive_difference(quorate, rounds);
+            lines.push(line(targets, row.name, ADDED_BY_AUTH, etcd, quorate, doubt));
         }
     }
     if etcd.memory.is_empty() {
         return lines;
     }
-    let megabytes = |rounds: &Rounds, value: fn(&Memory) -> f64| {
-        Spread::of(
-            rounds
-                .memory
-                .iter()
-                .map(|memory| value(memory) / 1e6)
-                .collect(),
-        )
+    let mut add = |name, bytes: fn(&Memory) -> f64| {
+        let [etcd, quorate] = [etcd, quorate]
+            .map(|rounds| Spread::of(rounds.memory.iter().map(|it| bytes(it) / 1e6).collect()));
+        let doubt = (!whole).then(|| "only part of the load ran".to_owned());
+        lines.push(line(targets, "memory", name, etcd, quorate, doubt));
     };
-    for (name, value, bound) in [
-        (
-            ANONYMOUS,
-            (|memory| memory.anonymous) as fn(&Memory) -> f64,
-            Some(MEMORY),
-        ),
-        (RESIDENT, |memory| memory.resident, None),
-    ] {
-        lines.push(line(
-            "memory",
-            name,
-            megabytes(etcd, value),
-            megabytes(quorate, value),
-            bound,
-            |_| (!whole).then(|| "only part of the load ran".to_owned()),
-        ));
-    }
+    add(ANONYMOUS, |memory| memory.anonymous);
+    add(RESIDENT, |memory| memory.resident);
     lines
 }
 
+/// `doubt` is the reason not to evaluate a target, if there is one.
 fn line(
+    targets: &[Target],
     row: &'static str,
     figure: &'static str,
     etcd: Spread,
     quorate: Spread,
-    bound: Option<Bound>,
-    inconclusive_reason: impl FnOnce(Spread) -> Option<String>,
+    doubt: Option<String>,
 ) -> Line {
     // Avoids 0 / 0.
     let ratio = if quorate.median == etcd.median {
@@ -214,13 +138,16 @@ fn line(
     } else {
         quorate.median / etcd.median
     };
-    let verdict = match bound {
-        None => Verdict::None,
-        Some(bound) => match inconclusive_reason(etcd) {
-            Some(why) => Verdict::Inconclusive(why),
-            None if bound.holds(ratio, quorate.median) => Verdict::Met,
-            None => Verdict::Missed,
-        },
+    let target = targets
+        .iter()
+        .find(|it| (it.row, it.figure) == (row, figure));
+    let holds = |bound: Bound| bound.holds(ratio, quorate.median);
+    let verdict = match (target, doubt) {
+        (None, _) => Verdict::None,
+        (Some(_), Some(why)) => Verdict::Inconclusive(why),
+        (Some(target), None) if holds(target.goal) => Verdict::Met,
+        (Some(target), None) if target.limit.is_some_and(holds) => Verdict::NotMetYet,
+        (Some(_), None) => Verdict::Missed,
     };
     Line {
         row,
@@ -228,7 +155,7 @@ fn line(
         etcd,
         quorate,
         ratio,
-        bound,
+        target: target.copied(),
         verdict,
     }
 }
@@ -265,6 +192,8 @@ fn inconclusive_difference(quorate: Spread, rounds: usize) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::figures::{CPU, P99, THROUGHPUT};
+    use super::super::targets::target;
     use super::*;
 
     fn sample(cpu_us: f64, per_second: f64) -> Sample {
@@ -314,11 +243,40 @@ mod tests {
 
     const PUT: &Row = &super::super::rows::ROWS[1];
 
+    const TARGETS: &[Target] = &[
+        target("put", CPU, Bound::AtMost(0.5), None),
+        target("put", THROUGHPUT, Bound::AtLeast(1.2), None),
+        target("put", P99, Bound::AtMost(0.8), None),
+        target("put-auth", ADDED_BY_AUTH, Bound::Microseconds(1.0), None),
+        target("memory", ANONYMOUS, Bound::AtMost(0.5), None),
+    ];
+
+    #[test]
+    fn a_goal_that_is_not_met_yet_fails_only_beyond_its_limit() {
+        let targets = [target(
+            "put",
+            CPU,
+            Bound::AtMost(0.2),
+            Some(Bound::AtMost(0.4)),
+        )];
+        let etcd = rounds([100.0; 3], [100.0; 3], 60e6);
+        let judge = |cpu_us| {
+            let quorate = rounds([cpu_us; 3], [100.0; 3], 60e6);
+            let lines = evaluate(&[PUT], &targets, &etcd, &quorate, true);
+            let failures = crate::compare::show::failures(&[PUT], &lines, &quorate);
+            (verdict(&lines, CPU), failures.concat())
+        };
+        assert_eq!(judge(20.0), (Verdict::Met, String::new()));
+        assert_eq!(judge(40.0), (Verdict::NotMetYet, String::new()));
+        let failure = "put CPU µs/op is 0.41x etcd's, limit ≤ 0.4x";
+        assert_eq!(judge(41.0), (Verdict::Missed, failure.to_owned()));
+    }
+
     #[test]
     fn targets_apply_to_the_median() {
         let etcd = rounds([100.0, 90.0, 500.0], [100.0, 101.0, 102.0], 60e6);
         let quorate = rounds([49.0, 50.0, 400.0], [130.0, 10.0, 125.0], 31e6);
-        let lines = evaluate(&[PUT], &etcd, &quorate, true);
+        let lines = evaluate(&[PUT], TARGETS, &etcd, &quorate, true);
         assert_eq!(verdict(&lines, "CPU µs/op"), Verdict::Met);
         assert_eq!(verdict(&lines, "op/s"), Verdict::Met);
         assert_eq!(verdict(&lines, "p99 ms"), Verdict::Missed);
@@ -330,7 +288,7 @@ mod tests {
     fn cpu_targets_apply_even_if_etcds_rounds_disagree() {
         let etcd = rounds([100.0, 50.0, 150.0], [100.0, 80.0, 120.0], 60e6);
         let quorate = rounds([60.0; 3], [100.0; 3], 30e6);
-        let lines = evaluate(&[PUT], &etcd, &quorate, false);
+        let lines = evaluate(&[PUT], TARGETS, &etcd, &quorate, false);
         assert_eq!(verdict(&lines, "CPU µs/op"), Verdict::Missed);
         assert!(
             matches!(verdict(&lines, "op/s"), Verdict::Inconclusive(why) if why.contains("differ by 40 %"))
@@ -344,7 +302,7 @@ mod tests {
     #[test]
     fn a_missed_target_is_an_error_and_an_inconclusive_one_is_not() {
         let end = |etcd: &Rounds, quorate: &Rounds, whole: bool| {
-            let lines = evaluate(&[PUT], etcd, quorate, whole);
+            let lines = evaluate(&[PUT], TARGETS, etcd, quorate, whole);
             let failures = crate::compare::show::failures(&[PUT], &lines, quorate);
             let ended = crate::compare::end(&failures).map_err(|error| error.to_string());
             (lines, ended)
@@ -397,7 +355,7 @@ mod tests {
         let etcd = both([60.0; 3], [70.0; 3]);
         let verdict_of = |with| {
             let quorate = both([20.0, 25.0, 21.0], with);
-            let lines = evaluate(&[PUT, auth], &etcd, &quorate, false);
+            let lines = evaluate(&[PUT, auth], TARGETS, &etcd, &quorate, false);
             verdict(&lines, ADDED_BY_AUTH)
         };
         assert_eq!(verdict_of([20.5, 25.9, 21.8]), Verdict::Met);
