@@ -19,6 +19,11 @@
 //! context. A response to any of its contexts is valid, because each was sent after all of its
 //! reads had arrived. A context is never reused, not even after a restart: the counter starts at a
 //! random number.
+//!
+//! A follower adds its term to its request, which etcd returns unchanged. If that is the leader's term,
+//! the request proves what the response to a heartbeat would: the follower had not voted in a later
+//! term when its reads began. Where these two members are a majority, as two of three are, the leader
+//! therefore responds at once, without a round.
 
 use std::collections::VecDeque;
 
@@ -112,7 +117,14 @@ impl Reads {
             return forward(raft, message, effects);
         }
         let entry = message.entries.pop().expect("checked by `admit`");
+        let is_confirmed = entry.term == raft.term
+            && raft.commit_to_current_term()
+            && (raft.prs()).has_quorum(&[raft.id, message.from].into_iter().collect());
         let reader = Reader::Peer(MemberId(message.from), entry);
+        if is_confirmed {
+            respond(raft, vec![reader], raft.raft_log.committed, effects);
+            return Ok(());
+        }
         if self.add(reader, now) {
             Ok(())
         } else {
@@ -170,6 +182,7 @@ impl Reads {
                             from: id,
                             to: leader,
                             entries: vec![Entry {
+                                term: raft.term,
                                 data,
                                 ..Entry::default()
                             }],

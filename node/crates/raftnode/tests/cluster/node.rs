@@ -562,7 +562,8 @@ fn late_responses_to_an_old_read_do_not_confirm_a_new_one() {
     assert_eq!(cluster.trace, ["n1 read ok index 5"]);
     cluster.cut.clear();
     cluster.tick(2, 2);
-    assert_eq!(cluster.trace.last().unwrap(), "n1 read ok index 7");
+    cluster.trace.retain(|line| line.contains("read"));
+    assert_eq!(cluster.trace, ["n1 read ok index 5", "n1 read ok index 7"]);
 }
 
 #[test]
@@ -634,6 +635,47 @@ fn the_leader_returns_the_read_context_of_a_peer_unchanged() {
     assert_eq!(answer.msg_type, i32::from(MessageType::MsgReadIndexResp));
     assert_eq!((answer.to, answer.index), (2, 4));
     assert_eq!(answer.entries, entries);
+}
+
+/// The types of the messages with which member 1 answers the next read of `reader`.
+fn answer_to_a_read(cluster: &mut Cluster, reader: u64) -> Vec<MessageType> {
+    cluster.node(reader).inputs.reads.push(1);
+    cluster.turn(reader);
+    let mut request = cluster.wire.pop_front().unwrap();
+    request.to = 1;
+    cluster.node(1).inputs.messages.push(request);
+    cluster.turn(1);
+    cluster.wire.iter().map(Message::msg_type).collect()
+}
+
+#[test]
+fn the_request_of_a_follower_confirms_the_leader_if_both_are_a_majority() {
+    let mut cluster = three();
+    assert_eq!(
+        answer_to_a_read(&mut cluster, 2),
+        [MessageType::MsgReadIndexResp]
+    );
+    let mut five = Cluster::new(&[1, 2, 3, 4, 5], 1);
+    five.elect(1);
+    assert_eq!(
+        answer_to_a_read(&mut five, 2),
+        [MessageType::MsgHeartbeat; 4]
+    );
+}
+
+#[test]
+fn the_request_of_a_follower_of_a_later_term_does_not_confirm_an_old_leader() {
+    let mut cluster = three();
+    cluster.partition(&[1]);
+    cluster.tick(3, ELECTION_TICKS);
+    cluster.elect(2);
+    cluster.put(2, "a=2");
+    assert_eq!(cluster.node(1).raft.status().role, Role::Leader);
+    cluster.cut.clear();
+    assert_eq!(
+        answer_to_a_read(&mut cluster, 3),
+        [MessageType::MsgHeartbeat; 2]
+    );
 }
 
 #[test]
