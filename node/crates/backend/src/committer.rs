@@ -36,6 +36,16 @@ impl Committer {
         self.store.path = Arc::new(path.to_path_buf());
     }
 
+    /// Returns a handle for readers.
+    pub fn backend(&self) -> crate::Backend {
+        crate::Backend::new(Arc::clone(&self.shared))
+    }
+
+    /// Waits while there is nothing to commit and no commit is requested, at most for `timeout`.
+    pub fn wait_for_changes(&self, timeout: Duration) {
+        self.shared.wait_for_changes(timeout);
+    }
+
     /// Waits until a batch is handed over or a commit is requested, at most for `timeout` (etcd's
     /// `--backend-batch-interval`). Returns whether there is anything to commit.
     pub fn wait(&self, timeout: Duration) -> bool {

@@ -71,10 +71,12 @@ impl Backend {
         self.shared.open_reads()
     }
 
-    /// Requests a commit of everything written so far, as soon as the current entry ends.
+    /// Requests a commit of everything written so far, as soon as the current entry ends. Ends a
+    /// wait of the committer also if there is nothing to commit.
     pub fn request_commit(&self) {
         let mut handover = self.shared.handover.lock();
         handover.requested = true;
+        handover.is_called = true;
         self.shared.work.notify_one();
     }
 
@@ -132,6 +134,10 @@ pub(crate) struct Handover {
     pub(crate) entry_open: bool,
     /// A commit was requested.
     pub(crate) requested: bool,
+    /// The current or the next [`Shared::wait`] ends at once.
+    is_called: bool,
+    /// The committer waits for the first change of a batch.
+    pub(crate) is_idle: bool,
     /// The last entry that is complete in the pending batch.
     pub(crate) applied: Applied,
     /// The last entry of the frozen batch if there is one, otherwise of the tree.
@@ -286,15 +292,25 @@ impl Shared {
         self.due(&mut self.handover.lock())
     }
 
+    /// Waits while there is nothing to commit, at most for `timeout`.
+    pub(crate) fn wait_for_changes(&self, timeout: Duration) {
+        let mut handover = self.handover.lock();
+        let is_idle = |handover: &mut Handover| {
+            handover.is_idle =
+                !handover.is_called && self.pending(handover).0 == 0 && !self.due(handover);
+            handover.is_idle
+        };
+        self.work.wait_while_for(&mut handover, is_idle, timeout);
+        handover.is_idle = false;
+    }
+
     /// Waits until a batch is due, at most for `timeout`. Returns whether there is anything to
     /// commit.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
         let mut handover = self.handover.lock();
-        if self.due(&mut handover) {
-            return true;
-        }
-        self.work
-            .wait_while_for(&mut handover, |handover| !self.due(handover), timeout);
+        let waits = |handover: &mut Handover| !handover.is_called && !self.due(handover);
+        self.work.wait_while_for(&mut handover, waits, timeout);
+        handover.is_called = false;
         self.due(&mut handover) || (!handover.entry_open && self.pending(&handover).0 > 0)
     }
 

@@ -118,6 +118,9 @@ impl Writer {
         let (changes, bytes) = (layers.pending.changes(), layers.pending.bytes());
         let due =
             changes >= options.batch_changes || bytes >= options.batch_bytes || handover.requested;
+        if changes > 0 && std::mem::take(&mut handover.is_idle) {
+            self.shared.work.notify_one();
+        }
         if !due {
             return;
         }

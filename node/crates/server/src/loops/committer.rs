@@ -1,7 +1,7 @@
 //! The committer: the thread that writes the database file.
 //!
-//! It commits a batch when the applier has filled one, and at least every
-//! `--backend-batch-interval`. If the disk is full it retries. Meanwhile the batch can be read from
+//! It commits a batch when the applier has filled one, and at the latest
+//! `--backend-batch-interval` after its first change. If the disk is full it retries. Meanwhile the batch can be read from
 //! memory, [`Control::failure`] returns the cause, and a leader transfers its leadership.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use backend::Committer;
+use backend::{Backend, Committer};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -123,6 +123,10 @@ impl Control {
         receiver
     }
 
+    fn has_requests(&self) -> bool {
+        self.stop.load(Ordering::Relaxed) || self.committed.any() || self.defragment.any()
+    }
+
     /// Closes the channels of all waiting requests, and of each later one: there will be no commit.
     fn close(&self) {
         self.defragment.close();
@@ -149,6 +153,10 @@ impl<T> Waiters<T> {
         if let Some(list) = &mut *self.0.lock() {
             list.extend(waiters);
         }
+    }
+
+    fn any(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(|list| !list.is_empty())
     }
 
     fn take(&self) -> Vec<T> {
@@ -189,7 +197,8 @@ pub struct CommitterThread {
     control: Arc<Control>,
     interval: Duration,
     fatal: Arc<dyn Fn(String) + Send + Sync>,
-    thread: Option<JoinHandle<()>>,
+    /// With its database, to wake it.
+    thread: Option<(JoinHandle<()>, Backend)>,
 }
 
 impl CommitterThread {
@@ -220,6 +229,7 @@ impl CommitterThread {
         self.control.stop.store(false, Ordering::Relaxed);
         *self.control.progress.lock() = Progress::default();
         let (control, interval, fatal) = (self.control.clone(), self.interval, self.fatal.clone());
+        let backend = committer.backend();
         let thread = std::thread::Builder::new()
             .name("committer".into())
             .spawn(move || {
@@ -231,7 +241,7 @@ impl CommitterThread {
                 guard.stopped_in_order = run(committer, &guard.control, interval, &*guard.fatal);
             });
         match thread {
-            Ok(thread) => self.thread = Some(thread),
+            Ok(thread) => self.thread = Some((thread, backend)),
             Err(error) => (self.fatal)(format!("the committer's thread cannot start: {error}")),
         }
     }
@@ -240,9 +250,11 @@ impl CommitterThread {
     /// the next start applies them again.
     pub fn stop(&mut self) {
         self.control.stop.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
+        let Some((thread, backend)) = self.thread.take() else {
+            return;
+        };
+        backend.request_commit();
+        if thread.join().is_err() {
             // The cause was logged by the guard.
             tracing::error!("the committer's thread panicked");
         }
@@ -279,6 +291,9 @@ fn run(
             platform::release_unused_memory();
             released = Instant::now();
             committed = false;
+        }
+        if !control.has_requests() {
+            committer.wait_for_changes(RELEASE_INTERVAL);
         }
         let work = committer.wait(interval);
         let stop = control.stop.load(Ordering::Relaxed);
