@@ -43,6 +43,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("client", &["tls"]),
     normal("failpoint", &[]),
     normal("telemetry", &["platform"]),
+    normal("workers", &[]),
     // storage
     normal("wal", &["platform", "raftpb"]),
     normal("snap", &["failpoint", "platform", "raftpb"]),
@@ -66,7 +67,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     // consensus and peers
     pure("raftnode", &["platform", "raftpb"]),
-    normal("rafthttp", &["metrics", "raftpb", "tls"]),
+    normal("rafthttp", &["metrics", "raftpb", "tls", "workers"]),
     // the member and its command-line tools
     normal(
         "server",
@@ -89,6 +90,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "snap",
             "tls",
             "wal",
+            "workers",
         ],
     ),
     normal(

@@ -28,6 +28,9 @@ mod terms;
 #[cfg(any(test, feature = "failpoints"))]
 pub use http::start;
 
+/// Whether this build has failpoints.
+pub const ARE_BUILT_IN: bool = cfg!(feature = "failpoints");
+
 /// A failpoint. The forms:
 ///
 /// ```text

@@ -31,6 +31,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tls::{Connector, Socket, Stream};
 use tokio::time::Instant;
+use workers::Workers;
 
 use crate::config::Timeouts;
 use crate::deadline::DeadlineStream;
@@ -46,6 +47,8 @@ const IDLE_PER_PEER_MAX: usize = 4;
 #[derive(Clone)]
 pub(crate) struct Client {
     inner: Arc<Inner>,
+    /// If set, its threads wait for the connections, and not the runtime.
+    workers: Option<Workers>,
 }
 
 struct Inner {
@@ -77,8 +80,11 @@ struct Idle {
 
 impl Client {
     /// For streams; connections are never reused.
-    pub(crate) fn for_streams(timeouts: &Timeouts, tls: &Connector) -> Client {
-        Client::new(timeouts, tls, timeouts.write, Duration::ZERO, None)
+    pub(crate) fn for_streams(timeouts: &Timeouts, tls: &Connector, workers: &Workers) -> Client {
+        Client {
+            workers: Some(workers.clone()),
+            ..Client::new(timeouts, tls, timeouts.write, Duration::ZERO, None)
+        }
     }
 
     /// For POSTs of single messages.
@@ -119,6 +125,7 @@ impl Client {
                 user_timeout,
                 idle: Mutex::new(HashMap::new()),
             }),
+            workers: None,
         }
     }
 
@@ -141,7 +148,19 @@ impl Client {
             Ok(Ok(socket)) => socket,
         };
         set_options(&socket, self.inner.user_timeout);
-        let stream = DeadlineStream::new(socket, self.inner.write);
+        let stream = match &self.workers {
+            None => DeadlineStream::new(socket, self.inner.write),
+            Some(workers) => {
+                let socket = socket
+                    .into_fd()
+                    .and_then(|fd| workers::Socket::new(fd, workers));
+                let socket = socket.map_err(|error| Error::Unreachable {
+                    url: url.with(path),
+                    reason: error.to_string(),
+                })?;
+                DeadlineStream::new(socket, self.inner.write)
+            }
+        };
         let stream = if url.is_tls() {
             let connected = self.inner.tls.connect(url.host(), stream).await;
             connected.map_err(|error| Error::Unreachable {

@@ -6,9 +6,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tls::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
+
+/// A socket of tokio or of [`workers`].
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// A socket that fails with `TimedOut` when the send buffer stays full for longer than the
 /// timeout. The timer is created at the first write that has to wait.
@@ -16,16 +20,16 @@ use tokio::time::{Instant, Sleep};
 /// Reads have no timeout here: a connection with a stream is silent in one direction for hours, and
 /// each reader has its own timeout.
 pub(crate) struct DeadlineStream {
-    socket: Socket,
+    socket: Box<dyn Socket>,
     write_timeout: Duration,
     timer: Option<Pin<Box<Sleep>>>,
     waiting: bool,
 }
 
 impl DeadlineStream {
-    pub(crate) fn new(socket: Socket, write_timeout: Duration) -> DeadlineStream {
+    pub(crate) fn new(socket: impl Socket + 'static, write_timeout: Duration) -> DeadlineStream {
         DeadlineStream {
-            socket,
+            socket: Box::new(socket),
             write_timeout,
             timer: None,
             waiting: false,

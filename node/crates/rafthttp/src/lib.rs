@@ -29,8 +29,8 @@
 //! ```
 //!
 //! [`Limits`] lists every bound and what happens when it is reached. A message may be lost, because
-//! raft sends it again. But a queue must not grow without bound, and the raft thread must not wait:
-//! [`Handle::send`] pushes to queues and wakes one task.
+//! raft sends it again. But a queue must not grow without bound, and the raft loop must not wait:
+//! [`Handle::send`] pushes to queues and wakes their tasks.
 //!
 //! Not in this crate: the validation of messages (`raftnode`), the membership (provided by the
 //! caller), the storage of databases (see [`SnapshotStore`], [`SnapshotSource`]), and TLS (`tls`,

@@ -8,12 +8,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tls::{Port, Remote, Socket};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::JoinSet;
 
 use crate::client::set_options;
 use crate::deadline::DeadlineStream;
 use crate::error::chain;
+use crate::response::PeerBody;
 use crate::sender::Sender;
 use crate::server;
 use crate::transport::{Handle, Shared};
@@ -108,12 +109,28 @@ async fn connection(
         .header_read_timeout(timeouts.read)
         .max_headers(HEADERS_MAX)
         .keep_alive(true);
-    let service = service_fn(|request| {
-        let shared = shared.clone();
-        let sender = Sender::of(&shared, certificate.as_ref());
-        async move { Ok::<_, Infallible>(server::answer(shared, sender, request).await) }
+    let is_stream = Arc::new(Notify::new());
+    let service = service_fn({
+        let (shared, is_stream) = (shared.clone(), is_stream.clone());
+        move |request| {
+            let (shared, is_stream) = (shared.clone(), is_stream.clone());
+            let sender = Sender::of(&shared, certificate.as_ref());
+            async move {
+                let answer = server::answer(shared, sender, request).await;
+                if let PeerBody::Stream(_) = answer.body() {
+                    is_stream.notify_one();
+                }
+                Ok::<_, Infallible>(answer)
+            }
+        }
     });
-    if let Err(error) = builder.serve_connection(io, service).await {
+    let mut connection = Box::pin(builder.serve_connection(io, service));
+    let result = tokio::select! {
+        result = &mut connection => Some(result),
+        // From now on, the thread that has a message for the peer writes it.
+        () = is_stream.notified() => shared.workers.run(connection).await,
+    };
+    if let Some(Err(error)) = result {
         tracing::debug!(%from, error = %chain(&error), "a peer's connection ended");
     }
 }

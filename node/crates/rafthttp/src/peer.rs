@@ -40,6 +40,13 @@ pub(crate) struct Peer {
     tasks: Mutex<Vec<AbortHandle>>,
 }
 
+/// The way of a queued message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Stream,
+    Pipeline,
+}
+
 impl Peer {
     pub(crate) fn new(shared: &Shared, id: MemberId, urls: Vec<PeerUrl>, remote: bool) -> Peer {
         let limits = &shared.config.limits;
@@ -79,10 +86,10 @@ impl Peer {
     }
 
     /// Queues a message: an append for the msgapp stream, any other for the message stream, or for
-    /// the pipeline while the peer has no stream. `false`: it was dropped; report it to raft.
-    pub(crate) fn push(&self, message: Message) -> bool {
+    /// the pipeline while the peer has no stream. `None`: it was dropped; report it to raft.
+    pub(crate) fn push(&self, message: Message) -> Option<Route> {
         if self.is_paused() {
-            return true;
+            return Some(Route::Stream);
         }
         let mut pushed = Pushed::Detached(message);
         if !self.remote {
@@ -97,12 +104,12 @@ impl Peer {
                 pushed = self.message.push(message);
             }
         }
-        let queued = match pushed {
-            Pushed::Queued => true,
-            Pushed::Full => false,
-            Pushed::Detached(message) => self.pipeline.push(message),
+        let route = match pushed {
+            Pushed::Queued => Some(Route::Stream),
+            Pushed::Full => None,
+            Pushed::Detached(message) => self.pipeline.push(message).then_some(Route::Pipeline),
         };
-        if !queued {
+        if route.is_none() {
             let failures = self.stats.add_sent_failure();
             // Thousands may be dropped for a slow peer; powers of two keep the log short.
             if failures.is_power_of_two() {
@@ -113,7 +120,7 @@ impl Peer {
                 );
             }
         }
-        queued
+        route
     }
 
     pub(crate) fn report_unreachable(&self) {

@@ -30,7 +30,7 @@ use crate::url::PeerUrl;
 use crate::version::header;
 
 /// Bytes of messages that are passed to raft in one batch. Everything that is ready on the socket
-/// is read first, up to this limit, so that the raft thread is woken once.
+/// is read first, up to this limit, so that one turn of raft takes it all.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// A response that is not a stream is one line.
@@ -66,8 +66,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                     remote_peer_id = %peer.id, stream = kind.name(),
                     "opened a peer's stream"
                 );
-                let mut last_message = std::time::Instant::now();
-                let ended = read(&shared, &peer, &url, kind, body, &mut last_message).await;
+                let (ended, last_message) = read_on_workers(&shared, &peer, &url, kind, body).await;
                 match &ended {
                     // The peer ended it regularly, for example for a newer connection.
                     Ok(()) => peer.stream_closed(),
@@ -135,6 +134,31 @@ async fn dial(
             status: other.as_u16(),
             body: text,
         },
+    })
+}
+
+/// Returns the result of [`read`], and the time of the last messages.
+async fn read_on_workers(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    url: &PeerUrl,
+    kind: StreamKind,
+    body: StreamBody,
+) -> (Result<(), Error>, std::time::Instant) {
+    let reading = {
+        let (shared, peer, url) = (shared.clone(), peer.clone(), url.clone());
+        async move {
+            let mut last_message = std::time::Instant::now();
+            let ended = read(&shared, &peer, &url, kind, body, &mut last_message).await;
+            (ended, last_message)
+        }
+    };
+    shared.workers.run(reading).await.unwrap_or_else(|| {
+        let error = Error::Broken {
+            url: url.with(kind.path()),
+            reason: "its reader panicked".to_owned(),
+        };
+        (Err(error), std::time::Instant::now())
     })
 }
 
@@ -211,6 +235,9 @@ async fn read(
         }
         if let Some(end) = end {
             return end;
+        }
+        if batch_bytes >= BATCH_BYTES_MAX {
+            workers::yield_now().await;
         }
     }
 }

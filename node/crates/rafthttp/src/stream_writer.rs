@@ -1,15 +1,14 @@
 //! One outgoing stream of one peer: a bounded queue and the HTTP body that reads from it.
 //!
 //! ```text
-//!  raft thread            peers' runtime
+//!  raft loop              task of the connection
 //!  push ──▶ [ queue ] ──▶ StreamWriterBody::poll_frame ──▶ hyper ──▶ socket
 //!                          encodes the whole queue
 //!                          into one buffer, one write
 //! ```
 //!
 //! hyper polls the body when its own buffer has room, so a slow socket fills only this queue, which
-//! is bounded. There is no task between the queue and the socket, and no task switch for each
-//! message.
+//! is bounded. The thread that has run raft's turn runs the task of the connection next.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -103,21 +102,12 @@ impl StreamWriter {
         self.messages.fetch_add(1, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         state.queue.push_back(Queued { message, bytes });
-        Pushed::Queued
-    }
-
-    /// Wakes the connection if messages are queued.
-    pub(crate) fn wake(&self) {
-        let waker = {
-            let mut state = self.state.lock();
-            if state.queue.is_empty() {
-                return;
-            }
-            state.waker.take()
-        };
+        let waker = state.waker.take();
+        drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
+        Pushed::Queued
     }
 
     pub(crate) fn is_attached(&self) -> bool {

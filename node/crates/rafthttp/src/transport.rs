@@ -11,6 +11,7 @@ use raftpb::{MemberId, Message, MessageType};
 use tokio::runtime;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
+use workers::Workers;
 
 use crate::client::Client;
 use crate::codec::StreamKind;
@@ -18,7 +19,7 @@ use crate::config::Config;
 use crate::duplicate_member::DuplicateMembers;
 use crate::error::Error;
 use crate::member_api::MemberApi;
-use crate::peer::Peer;
+use crate::peer::{Peer, Route};
 use crate::probe::Probe;
 use crate::snapshot::Report;
 use crate::stats::StatsView;
@@ -51,9 +52,11 @@ pub(crate) struct Shared {
     /// Peers and remotes. They are few, so a linear search is the fastest.
     peers: RwLock<Vec<Arc<Peer>>>,
     stopped: AtomicBool,
-    /// Notified after messages were queued: the pump wakes their connections.
+    /// Notified after messages were queued for a pipeline: the pump posts them.
     queued: Notify,
     runtime: runtime::Handle,
+    /// They read and write the streams.
+    pub(crate) workers: Workers,
 }
 
 /// A handle to the transport of one member, cheap to clone. Its functions may be called from any
@@ -67,8 +70,8 @@ pub struct Handle {
 pub struct Transport;
 
 impl Transport {
-    /// Builds the clients and starts the pump. All tasks and sockets are on `runtime`. Add peers
-    /// with [`Handle::add_peer`], and serve the peer port with [`Handle::serve`].
+    /// Builds the clients and starts the pump. Open streams are on `workers`, all else is on
+    /// `runtime`. Add peers with [`Handle::add_peer`], and serve the peer port with [`Handle::serve`].
     ///
     /// # Errors
     /// This member's peer URLs are not valid in a header.
@@ -78,11 +81,12 @@ impl Transport {
         api: Arc<dyn PeerApi>,
         snapshots: Arc<dyn SnapshotStore>,
         runtime: runtime::Handle,
+        workers: Workers,
     ) -> Result<Handle, Error> {
         let identity = identity(&config)?;
         let (timeouts, tls) = (&config.timeouts, &config.tls);
         let shared = Arc::new(Shared {
-            stream_client: Client::for_streams(timeouts, tls),
+            stream_client: Client::for_streams(timeouts, tls, &workers),
             pipeline_client: Client::for_pipeline(timeouts, tls),
             snapshot_client: Client::for_snapshots(timeouts, tls),
             ask_client: Client::for_requests(timeouts, tls),
@@ -97,6 +101,7 @@ impl Transport {
             stopped: AtomicBool::new(false),
             queued: Notify::new(),
             runtime: runtime.clone(),
+            workers,
             member_api: MemberApi {
                 api,
                 cluster_id: config.cluster_id,
@@ -111,8 +116,7 @@ impl Transport {
     }
 }
 
-/// Wakes the connections that have messages to write. The raft thread wakes only this task, once
-/// for a whole batch; this task wakes the others on their own thread, which needs no system call.
+/// Posts the messages that are queued for pipelines.
 async fn pump(shared: Arc<Shared>) {
     let mut stop = shared.stop.subscribe();
     loop {
@@ -122,8 +126,6 @@ async fn pump(shared: Arc<Shared>) {
         }
         let peers = shared.peers.read().clone();
         for peer in peers {
-            peer.stream_writer(StreamKind::MsgApp).wake();
-            peer.stream_writer(StreamKind::Message).wake();
             pipeline::run(&shared, &peer);
         }
     }
@@ -137,7 +139,7 @@ impl Handle {
     /// A MsgSnap needs its database and is sent by [`Handle::send_snapshot`]; here it is reported
     /// as failed.
     pub fn send(&self, messages: Vec<Message>) {
-        let mut any = false;
+        let mut is_posted = false;
         let mut unreachable: Option<MemberId> = None;
         {
             let peers = self.shared.peers.read();
@@ -155,15 +157,17 @@ impl Handle {
                     tracing::debug!(remote_peer_id = %to, "dropped a message to an unknown peer");
                     continue;
                 };
-                if peer.push(message) {
-                    any = true;
-                } else if unreachable != Some(to) {
-                    unreachable = Some(to);
-                    peer.report_unreachable();
+                match peer.push(message) {
+                    Some(route) => is_posted |= route == Route::Pipeline,
+                    None if unreachable == Some(to) => {}
+                    None => {
+                        unreachable = Some(to);
+                        peer.report_unreachable();
+                    }
                 }
             }
         }
-        if any {
+        if is_posted {
             self.shared.queued.notify_one();
         }
     }

@@ -1,4 +1,4 @@
-//! Starts the threads of a member, and stops them in the reverse order.
+//! Starts the loops of a member, and stops them in the reverse order.
 //!
 //! ```text
 //! start: WAL writer ▶ committer ▶ applier ▶ raft loop ▶ peer port ▶ background tasks
@@ -11,7 +11,6 @@
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use apply::Applier;
@@ -26,6 +25,7 @@ use raftpb::MemberId;
 use snap::Snapshotter;
 use tokio::sync::mpsc::UnboundedReceiver;
 use wal::Wal;
+use workers::{Kind, Timer, Workers};
 
 use crate::background;
 use crate::bootstrap::{self, Bootstrapped, Source};
@@ -74,12 +74,21 @@ const TRANSFER_ON_STOP: Duration = Duration::from_secs(1);
 /// unless the disk hangs. Kubernetes kills the process after 30 seconds by default.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A member with its threads.
+/// The raft loop waits for nothing, so any thread may run it, unless a failpoint can make it sleep.
+const RAFT_KIND: Kind = match failpoint::ARE_BUILT_IN {
+    true => Kind::Blocking,
+    false => Kind::Quick,
+};
+
+/// The WAL writer, the applier, and see [`RAFT_KIND`].
+const BLOCKING_LOOPS: usize = 2 + failpoint::ARE_BUILT_IN as usize;
+
+/// A member with its loops.
 pub struct Running {
     pub member: Arc<Member>,
-    raft: Thread,
-    wal: Thread,
-    applier: Thread,
+    raft: Loop,
+    wal: Loop,
+    applier: Loop,
     wal_inbox: Arc<WalInbox>,
     applier_inbox: Arc<ApplierInbox>,
 }
@@ -119,12 +128,12 @@ pub fn start(
     // The previous process may have ended before the snapshot that a downgrade needs.
     let forced = applier.cluster().get().downgrade().enabled && recovered.applied > last_snapshot;
 
-    let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings);
+    let shared = Shared::new(id, cluster_id, &config, &applier, &recovered, surroundings)?;
     let checker = reconfig_checker(&config.cluster, &config.raft, &shared);
     let node = raft_node(&config.raft, id, recovered, &checker)?;
 
     let wal_reader = wal.reader();
-    let wal_thread = start_wal_writer(&config.storage, &shared, wal, snapshotter.clone())?;
+    let wal_loop = start_wal_writer(&config.storage, &shared, wal, snapshotter.clone())?;
     let committer = start_committer(&config.storage, &shared, committer)?;
 
     let received = Arc::new(ReceivedDatabases::new(
@@ -142,7 +151,7 @@ pub fn start(
         wanted: None,
         forced,
     };
-    let (applier_thread, no_space) = start_applier(
+    let (applier_loop, no_space) = start_applier(
         &config.raft,
         &config.requests,
         &config.background,
@@ -159,7 +168,7 @@ pub fn start(
         received.clone(),
     )?;
     checker.set_transport(peers.handle());
-    let raft_thread = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
+    let raft_loop = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
 
     let member = create_member(config, &shared, checker, peers);
     let _inside = shared.runtime.enter();
@@ -172,9 +181,9 @@ pub fn start(
     }
     Ok(Running {
         member,
-        raft: raft_thread,
-        wal: wal_thread,
-        applier: applier_thread,
+        raft: raft_loop,
+        wal: wal_loop,
+        applier: applier_loop,
         wal_inbox: shared.wal_inbox.clone(),
         applier_inbox: shared.applier_inbox.clone(),
     })
@@ -187,6 +196,7 @@ struct Shared {
     cluster_id: u64,
     clock: Arc<dyn Clock>,
     runtime: tokio::runtime::Handle,
+    workers: Workers,
     state: Arc<CurrentState>,
     progress: Arc<RaftProgress>,
     lifecycle: Arc<Lifecycle>,
@@ -213,17 +223,19 @@ impl Shared {
         applier: &Applier,
         recovered: &Recovered,
         surroundings: &Surroundings,
-    ) -> Shared {
+    ) -> io::Result<Shared> {
         let raft = &config.raft;
         let (raft_inbox, member) = (Arc::default(), Arc::default());
         let serving = surroundings.serving_runtimes;
         let raft_clients = Arc::new(raft_clients(raft, id, serving, &raft_inbox, &member));
         let term = recovered.hard_state.term;
-        Shared {
+        let runtime = surroundings.peers_runtime.clone();
+        Ok(Shared {
             id,
             cluster_id,
             clock: surroundings.clock.clone(),
-            runtime: surroundings.peers_runtime.clone(),
+            workers: Workers::start(BLOCKING_LOOPS, apply::STACK_BYTES, runtime.clone())?,
+            runtime,
             state: Arc::new(CurrentState::new(State::of(applier))),
             progress: Arc::new(RaftProgress::new(id, raft.tick, term, recovered.applied)),
             lifecycle: Arc::new(Lifecycle::new(raft_clients.clone())),
@@ -238,7 +250,7 @@ impl Shared {
             peer_diagnostics: Arc::default(),
             stats: Arc::default(),
             wal_metrics: Arc::default(),
-        }
+        })
     }
 }
 
@@ -312,7 +324,7 @@ fn start_wal_writer(
     shared: &Shared,
     wal: Wal,
     snapshotter: Snapshotter,
-) -> io::Result<Thread> {
+) -> io::Result<Loop> {
     let writer = WalWriter {
         wal,
         snapshotter,
@@ -322,8 +334,8 @@ fn start_wal_writer(
     };
     let (wal, raft) = (shared.wal_inbox.clone(), shared.raft_inbox.clone());
     let lifecycle = shared.lifecycle.clone();
-    spawn("wal", &shared.lifecycle, move || {
-        writer.run(&wal, &raft, &lifecycle)
+    Loop::spawn("the WAL writer", Kind::Blocking, shared, |timer| {
+        writer.run(wal, raft, lifecycle, timer)
     })
 }
 
@@ -341,7 +353,7 @@ fn start_committer(
     )
 }
 
-/// Returns the thread, and the replies that it holds back until the alarm `NOSPACE` is raised.
+/// Returns the loop, and the replies that it holds back until the alarm `NOSPACE` is raised.
 fn start_applier(
     raft: &config::Raft,
     requests: &config::Requests,
@@ -349,7 +361,7 @@ fn start_applier(
     shared: &Shared,
     applier: Applier,
     snapshots: Snapshots,
-) -> io::Result<(Thread, UnboundedReceiver<(u64, Reply)>)> {
+) -> io::Result<(Loop, UnboundedReceiver<(u64, Reply)>)> {
     let (no_space, no_space_replies) = tokio::sync::mpsc::unbounded_channel();
     let applier_loop = ApplierLoop {
         applier,
@@ -385,9 +397,9 @@ fn start_applier(
         invalid_changes: LogWindow::default(),
     };
     let inbox = shared.applier_inbox.clone();
-    let run = move || applier_loop.run(&inbox);
-    let thread = spawn_with_stack("applier", apply::STACK_BYTES, &shared.lifecycle, run)?;
-    Ok((thread, no_space_replies))
+    let run = |timer| applier_loop.run(inbox, timer);
+    let applier_loop = Loop::spawn("the applier", Kind::Blocking, shared, run)?;
+    Ok((applier_loop, no_space_replies))
 }
 
 fn start_transport(
@@ -423,7 +435,15 @@ fn start_transport(
     config.timeouts = transport.timeouts(raft);
     config.tls = transport.peer_tls.clone();
     let (state, api) = (shared.state.clone(), shared.peer_api.clone());
-    Peers::start(config, state, inbound, snapshots, api, &shared.runtime)
+    Peers::start(
+        config,
+        state,
+        inbound,
+        snapshots,
+        api,
+        &shared.runtime,
+        &shared.workers,
+    )
 }
 
 fn start_raft_loop(
@@ -433,7 +453,7 @@ fn start_raft_loop(
     peers: &Peers,
     wal_reader: wal::Reader,
     received: Arc<ReceivedDatabases>,
-) -> io::Result<Thread> {
+) -> io::Result<Loop> {
     let pinned: Arc<PinnedSnapshots> = Arc::default();
     let raft_loop = RaftLoop {
         node,
@@ -465,7 +485,9 @@ fn start_raft_loop(
         tick: raft.tick,
         election_ticks: raft.election_ticks,
     };
-    spawn("raft", &shared.lifecycle, move || raft_loop.run())
+    Loop::spawn("the raft loop", RAFT_KIND, shared, |timer| {
+        raft_loop.run(timer)
+    })
 }
 
 /// Creates the member, and passes it to the raft clients and the peer API, which exist before it.
@@ -574,7 +596,7 @@ impl Running {
         }
     }
 
-    /// Stops all threads.
+    /// Stops all loops.
     pub fn stop(self) {
         let deadline = Instant::now() + STOP_TIME_MAX;
         self.member.peers.stop();
@@ -589,16 +611,32 @@ impl Running {
     }
 }
 
-struct Thread {
+/// A task that the member cannot run without.
+struct Loop {
     name: &'static str,
-    handle: JoinHandle<()>,
-    /// Disconnected when the thread has ended.
+    /// Disconnected when the task has ended.
     ended: mpsc::Receiver<()>,
 }
 
-impl Thread {
-    /// Waits for the end of the thread. After the deadline it is ignored, and ends with the
-    /// process.
+impl Loop {
+    fn spawn<F: Future<Output = ()> + Send + 'static>(
+        name: &'static str,
+        kind: Kind,
+        shared: &Shared,
+        run: impl FnOnce(Timer) -> F,
+    ) -> io::Result<Loop> {
+        let guard = shared.lifecycle.guard(name);
+        let (ends, ended) = mpsc::channel();
+        let running = run(Timer::new(&shared.workers)?);
+        let workers = shared.workers.clone();
+        shared.workers.spawn(kind, async move {
+            let _held = (ends, guard, workers);
+            running.await;
+        });
+        Ok(Loop { name, ended })
+    }
+
+    /// Waits for the end of the task. After the deadline it is ignored, and ends with the process.
     fn join(self, deadline: Instant) {
         let left = deadline.saturating_duration_since(Instant::now());
         if let Err(mpsc::RecvTimeoutError::Timeout) = self.ended.recv_timeout(left) {
@@ -606,43 +644,6 @@ impl Thread {
                 thread = self.name,
                 "a thread does not stop because its disk does not respond; the process exits without it. All acknowledged writes are in the log"
             );
-            return;
-        }
-        if self.handle.join().is_err() {
-            tracing::error!(thread = self.name, "a thread of the member panicked");
         }
     }
-}
-
-fn spawn(
-    name: &'static str,
-    lifecycle: &Arc<Lifecycle>,
-    body: impl FnOnce() + Send + 'static,
-) -> io::Result<Thread> {
-    /// The default of Rust's standard library.
-    const STACK_BYTES: usize = 2 << 20;
-    spawn_with_stack(name, STACK_BYTES, lifecycle, body)
-}
-
-fn spawn_with_stack(
-    name: &'static str,
-    stack_bytes: usize,
-    lifecycle: &Arc<Lifecycle>,
-    body: impl FnOnce() + Send + 'static,
-) -> io::Result<Thread> {
-    let guard = lifecycle.guard(name);
-    let (ends, ended) = mpsc::channel();
-    let handle = std::thread::Builder::new()
-        .name(name.to_owned())
-        .stack_size(stack_bytes)
-        .spawn(move || {
-            let _ends: mpsc::Sender<()> = ends;
-            let _guard = guard;
-            body();
-        })?;
-    Ok(Thread {
-        name,
-        handle,
-        ended,
-    })
 }

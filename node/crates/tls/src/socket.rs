@@ -4,6 +4,7 @@ use std::fmt;
 use std::fs;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -249,6 +250,14 @@ impl Socket {
         match self {
             Socket::Tcp(socket) => Some(socket),
             Socket::Unix(_) => None,
+        }
+    }
+
+    /// Takes the socket out of its runtime.
+    pub fn into_fd(self) -> io::Result<OwnedFd> {
+        match self {
+            Socket::Tcp(socket) => socket.into_std().map(OwnedFd::from),
+            Socket::Unix(socket) => socket.into_std().map(OwnedFd::from),
         }
     }
 

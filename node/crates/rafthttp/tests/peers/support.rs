@@ -367,8 +367,16 @@ impl Member {
                 .unwrap();
             let disk = Arc::new(Disk(theirs.clone()));
             let handle = runtime.handle().clone();
-            let transport =
-                Transport::start(config, theirs.clone(), theirs, disk, handle.clone()).unwrap();
+            let workers = workers::Workers::start(0, 2 << 20, handle.clone()).unwrap();
+            let transport = Transport::start(
+                config,
+                theirs.clone(),
+                theirs,
+                disk,
+                handle.clone(),
+                workers,
+            )
+            .unwrap();
             give.send((transport.clone(), handle)).unwrap();
             runtime.block_on(async {
                 let listener = tls::Listener::from_std(listener).unwrap();

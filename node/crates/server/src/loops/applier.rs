@@ -1,4 +1,4 @@
-//! The applier loop: one thread that applies committed entries to the state, in the order of the
+//! The applier loop: one task that applies committed entries to the state, in the order of the
 //! log, and sends the responses.
 //!
 //! It takes all queued jobs, applies their entries one by one, publishes the applied index, and
@@ -29,6 +29,7 @@ use failpoint::failpoint;
 use platform::Clock;
 use raftnode::ConfResult;
 use raftpb::{Entry, Snapshot};
+use workers::Timer;
 
 use crate::log_window::LogWindow;
 use crate::loops::applier::compaction::Compaction;
@@ -83,17 +84,18 @@ pub(crate) struct ApplierLoop {
 
 impl ApplierLoop {
     /// Applies jobs until the inbox requests a stop or an error stops the member.
-    pub(crate) fn run(mut self, inbox: &ApplierInbox) {
+    pub(crate) async fn run(mut self, inbox: Arc<ApplierInbox>, mut timer: Timer) {
         let mut jobs = VecDeque::new();
         self.compaction.resume(self.applier.mvcc());
         loop {
-            let idle = self.idle();
-            if !inbox.take(&mut jobs, idle) {
+            let deadline = Instant::now() + self.idle();
+            inbox.wait(&mut timer, deadline).await;
+            if inbox.take(&mut jobs) && jobs.is_empty() {
                 return;
             }
             for job in jobs.drain(..) {
                 let result = match job {
-                    Job::Entries(entries) => self.apply_all(&entries, inbox),
+                    Job::Entries(entries) => self.apply_all(&entries, &inbox),
                     Job::Install(snapshot) => {
                         // Raft needs the results of earlier conf changes before the snapshot.
                         self.publish();

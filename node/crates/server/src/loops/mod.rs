@@ -1,4 +1,4 @@
-//! The threads of a member: raft loop, WAL writer, applier and committer, and the raft clients that
+//! The loops of a member: raft loop, WAL writer, applier and committer, and the raft clients that
 //! connect requests with them.
 //!
 //! ```text
@@ -14,12 +14,16 @@
 //! Between two batches of entries the applier also runs the steps of compactions, of [`snapshots`]
 //! and of migrations of the database; `applier.rs` lists its parts.
 //!
-//! A thread passes work on without waiting for the next thread, except that the applier waits for
+//! The committer has a thread. The other loops are tasks of [`workers`], where the thread that has
+//! finished a turn of one loop continues with the next loop.
+//!
+//! A loop passes work on without waiting for the next loop, except that the applier waits for
 //! the committer when the batch is full. See "Why there is no deadlock" in `ARCHITECTURE.md`.
 
 pub(crate) mod applier;
 pub(crate) mod background_pool;
 pub(crate) mod committer;
+pub mod inbox;
 pub(crate) mod lifecycle;
 pub(crate) mod raft_client;
 pub(crate) mod raft_inbox;

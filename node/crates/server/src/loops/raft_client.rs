@@ -6,7 +6,7 @@
 //! then wakes the waiting handlers from inside their own runtime.
 //!
 //! ```text
-//! handler ─ propose ─▶ proposals ┐ one push, one wake-up per turn  ┌─▶ raft loop
+//! handler ─ propose ─▶ proposals ┐ one push per turn               ┌─▶ raft loop
 //! handler ─ read ────▶ readers ──┴───────── client's task ─────────┘
 //! handler ◀─ oneshot ── client's task ◀── results: one list, one wake-up ── applier, raft loop
 //! ```
@@ -399,7 +399,8 @@ impl RaftClient {
         // Held until here, so that `fail_all` finds each reader in one of the two lists.
         drop(out);
         if read.is_some() || !proposals.is_empty() {
-            self.inbox.submit(proposals, read);
+            // This thread runs raft's turn and writes to the peers, unless another one is at it.
+            workers::run_here(|| self.inbox.submit(proposals, read));
         }
     }
 

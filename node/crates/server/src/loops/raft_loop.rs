@@ -1,5 +1,5 @@
-//! The raft loop: one thread that calls the raft core with all collected input, one turn after
-//! another.
+//! The raft loop: one task that calls the raft core with all collected input, one turn after
+//! another. The thread that has the input runs the turn.
 //!
 //! It waits only for its inbox, and never accesses a disk or a socket. It passes work to the WAL
 //! writer and to the applier without waiting. If the applier's queue is full, the loop keeps the
@@ -7,6 +7,7 @@
 //! latest values, and the results of conf changes are an ordered list.
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use raftnode::{
     Stop,
 };
 use raftpb::{MemberId, Message, MessageType};
+use workers::Timer;
 
 use crate::log_window::LogWindow;
 use crate::loops::applier::inbox::{ApplierInbox, Job};
@@ -70,7 +72,7 @@ pub struct RaftLoop {
     pub node: RaftNode,
     pub(crate) inbox: Arc<RaftInbox>,
     pub wal: Arc<WalInbox>,
-    pub applier: Arc<ApplierInbox>,
+    pub(crate) applier: Arc<ApplierInbox>,
     /// Reports whether the database can be written.
     pub committer: Arc<committer::Control>,
     pub(crate) outbound: Box<dyn Outbound>,
@@ -115,57 +117,101 @@ impl Held {
     }
 }
 
+/// What the loop keeps from one turn to the next.
+#[derive(Default)]
+struct Kept {
+    effects: Effects,
+    /// Jobs for which the applier's queue has no room.
+    overflow: VecDeque<Job>,
+    held: Held,
+    refusals: LogWindow,
+}
+
 impl RaftLoop {
     /// Runs until the inbox or the raft core requests a stop.
-    pub fn run(mut self) {
+    ///
+    /// The leader's heartbeats wake a follower once per tick anyway. While they arrive, a follower
+    /// therefore ticks with the first input after a tick is due, and its timer is one tick later.
+    pub async fn run(mut self, mut timer: Timer) {
         let mut inputs = Inputs::default();
-        let mut effects = Effects::default();
-        let mut overflow: VecDeque<Job> = VecDeque::new();
-        let mut held = Held::default();
+        let mut kept = Kept::default();
         let mut next_tick = Instant::now() + self.tick;
-        let mut refusals = LogWindow::default();
+        let (mut has_heard, mut had_heard) = (false, false);
         loop {
+            let follows = had_heard && self.progress.leader() != 0 && !self.progress.is_leader();
+            let mut deadline = next_tick + self.tick * u32::from(follows);
             // While the applier is stopped, each tick is early enough to try again.
-            let deadline = if overflow.is_empty() || self.progress.is_overloaded() {
-                next_tick
-            } else {
-                next_tick.min(Instant::now() + APPLIER_RETRY)
-            };
-            let stop = self.inbox.take(&mut inputs, deadline);
-            if stop {
+            if !kept.overflow.is_empty() && !self.progress.is_overloaded() {
+                deadline = deadline.min(Instant::now() + APPLIER_RETRY);
+            }
+            self.inbox.wait(&mut timer, deadline).await;
+            if self.inbox.take(&mut inputs) {
                 if let Some(persist) = self.node.last_write() {
                     self.wal.push(WalJob::Persist(persist));
                 }
                 return;
             }
+            has_heard |= !inputs.messages.is_empty();
             let now = Instant::now();
-            let ticked = now >= next_tick;
-            if ticked {
-                let late = now.duration_since(next_tick);
-                inputs.ticks += ticks_due(late, self.tick, self.election_ticks);
-                next_tick = now + self.tick;
-                self.progress.ticked();
-                self.pinned.drop_expired();
-                inputs.database_writable = Some(self.committer.is_writable());
-                self.release_held(&mut held, &mut inputs);
-                self.drop_late_reads(&mut overflow);
-            }
-            failpoint!("raftAfterSave", if inputs.persisted.is_some());
-            let received = received_snapshots(&inputs.messages);
-            self.node.turn_into(&mut inputs, &mut effects);
-            self.drop_ignored_snapshots(&received, &effects);
-            inputs.clear();
-            self.dispatch(&mut effects, &mut overflow, &mut held, &mut refusals);
-            self.progress.offer_status(ticked, || self.node.status());
-            if let Some(stop) = effects.stop.take() {
-                self.lifecycle.fatal(stop_reason(&stop));
-                // A removed member votes while the others may need its vote, see `removed_member`.
-                if !matches!(stop, Stop::Removed { .. }) {
-                    return;
+            let Some(late) = now.checked_duration_since(next_tick) else {
+                match self.turn(&mut inputs, &mut kept, false) {
+                    ControlFlow::Continue(()) => continue,
+                    ControlFlow::Break(()) => return,
                 }
+            };
+            let ticks = ticks_due(late, self.tick, self.election_ticks);
+            next_tick = match late < self.tick * ticks {
+                true => next_tick + self.tick * ticks,
+                false => now + self.tick,
+            };
+            had_heard = std::mem::take(&mut has_heard);
+            if follows && had_heard {
+                timer.set(next_tick + self.tick);
             }
-            effects.clear();
+            // A tick that has waited for these messages comes before them. It would otherwise count
+            // as time since the last heartbeat, and shorten the election timeout.
+            let after_tick = match follows && ticks <= 2 {
+                true => std::mem::take(&mut inputs.messages),
+                false => Vec::new(),
+            };
+            self.tick(ticks, &mut inputs, &mut kept);
+            if self.turn(&mut inputs, &mut kept, true).is_break() {
+                return;
+            }
+            inputs.messages.extend(after_tick);
+            if !inputs.messages.is_empty() && self.turn(&mut inputs, &mut kept, false).is_break() {
+                return;
+            }
         }
+    }
+
+    /// Adds ticks to the inputs, and does what is due once per tick.
+    fn tick(&self, ticks: u32, inputs: &mut Inputs, kept: &mut Kept) {
+        inputs.ticks += ticks;
+        self.progress.ticked();
+        self.pinned.drop_expired();
+        inputs.database_writable = Some(self.committer.is_writable());
+        self.release_held(&mut kept.held, inputs);
+        self.drop_late_reads(&mut kept.overflow);
+    }
+
+    /// Passes the inputs to the raft core, and its effects on.
+    fn turn(&mut self, inputs: &mut Inputs, kept: &mut Kept, ticked: bool) -> ControlFlow<()> {
+        failpoint!("raftAfterSave", if inputs.persisted.is_some());
+        let received = received_snapshots(&inputs.messages);
+        self.node.turn_into(inputs, &mut kept.effects);
+        self.drop_ignored_snapshots(&received, &kept.effects);
+        self.dispatch(kept);
+        self.progress.offer_status(ticked, || self.node.status());
+        if let Some(stop) = kept.effects.stop.take() {
+            self.lifecycle.fatal(stop_reason(&stop));
+            // A removed member votes while the others may need its vote, see `removed_member`.
+            if !matches!(stop, Stop::Removed { .. }) {
+                return ControlFlow::Break(());
+            }
+        }
+        kept.effects.clear();
+        ControlFlow::Continue(())
     }
 
     /// Raft ignores a snapshot that it does not need any more, and the admission check rejects invalid
@@ -179,17 +225,16 @@ impl RaftLoop {
         }
     }
 
-    fn dispatch(
-        &mut self,
-        effects: &mut Effects,
-        overflow: &mut VecDeque<Job>,
-        held: &mut Held,
-        refusals: &mut LogWindow,
-    ) {
+    fn dispatch(&mut self, kept: &mut Kept) {
+        let Kept {
+            effects,
+            overflow,
+            held,
+            refusals,
+        } = kept;
         failpoint!("raftBeforeLeaderSend",
             if effects.persist.is_some() && self.progress.is_leader());
         failpoint!("raftBeforeSave", if effects.persist.is_some() || !effects.messages.is_empty());
-        // First the WAL writer, which then works at the same time as the rest of this function.
         if let Some(persist) = effects.persist.take() {
             self.wal.push(WalJob::Persist(persist));
         }

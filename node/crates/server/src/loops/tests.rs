@@ -1,9 +1,8 @@
-//! Tests of the threads of one member, without sockets and on a disk in memory.
+//! Tests of the loops of one member, without sockets and on a disk in memory.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
@@ -13,6 +12,7 @@ use prost::Message as _;
 use rafthttp::SnapshotStore as _;
 use raftnode::{Fetch, Inputs, Payload, Proposal, RaftNode, Recovered, Role, SoftState};
 use raftpb::{ConfState, Entry, MemberId, Message, MessageType, Snapshot, SnapshotMetadata};
+use workers::{Kind, Timer, Workers};
 
 use crate::bootstrap::{Bootstrapped, testing};
 use crate::config::Config;
@@ -91,8 +91,34 @@ fn parts() -> Parts {
     }
 }
 
-fn spawn(body: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
-    std::thread::spawn(body)
+/// A loop on threads of its own.
+struct Running {
+    /// Receives a value at its end, and is only disconnected if it panics.
+    ended: mpsc::Receiver<()>,
+    _workers: Workers,
+    _runtime: tokio::runtime::Runtime,
+}
+
+impl Running {
+    fn join(self) -> Result<(), mpsc::RecvTimeoutError> {
+        self.ended.recv_timeout(Duration::from_secs(60))
+    }
+}
+
+fn spawn<F: Future<Output = ()> + Send + 'static>(run: impl FnOnce(Timer) -> F) -> Running {
+    let runtime = runtime();
+    let workers = Workers::start(1, 8 << 20, runtime.handle().clone()).expect("threads");
+    let running = run(Timer::new(&workers).expect("a timer"));
+    let (ends, ended) = mpsc::channel();
+    workers.spawn(Kind::Blocking, async move {
+        running.await;
+        let _ = ends.send(());
+    });
+    Running {
+        ended,
+        _workers: workers,
+        _runtime: runtime,
+    }
 }
 
 fn until(what: &str, mut done: impl FnMut() -> bool) {
@@ -201,7 +227,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
     };
     let wal_thread = spawn({
         let (wal, shared) = (wal.clone(), shared.clone());
-        move || writer.run(&wal, &shared.inbox, &shared.lifecycle)
+        move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
     });
     let mut raft = raft_loop(
         node,
@@ -213,7 +239,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
     );
     // No time passes: a leader that applies nothing for some election timeouts steps down.
     raft.tick = Duration::from_secs(3600);
-    let raft_thread = spawn(move || raft.run());
+    let raft_thread = spawn(|timer| raft.run(timer));
     shared.inbox.advance_ticks(30);
     until("the first entry of the term", || {
         shared.progress.is_leader() && shared.progress.committed() > 1
@@ -257,7 +283,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
     let mut jobs = VecDeque::new();
     let mut next = 2;
     until("the rest of the entries", || {
-        applier.take(&mut jobs, Duration::from_millis(1));
+        applier.take(&mut jobs);
         for job in jobs.drain(..) {
             let Job::Entries(entries) = job else {
                 panic!("only entries were committed: {job:?}")
@@ -391,7 +417,7 @@ fn promise_03_entries_are_applied_in_order_in_a_separate_queue() {
 
     let thread = spawn({
         let inbox = inbox.clone();
-        move || applier.run(&inbox)
+        move |timer| applier.run(inbox, timer)
     });
     until("the last apply", || shared.progress.applied() == ENTRIES);
     inbox.stop();
@@ -418,7 +444,7 @@ fn results_of_conf_changes_reach_raft_before_the_next_snapshot() {
     let shared = parts.shared.clone();
     let entries = parts.bootstrapped.recovered.entries.clone();
     let applier = applier_loop(parts, &runtime);
-    let inbox = ApplierInbox::default();
+    let inbox = Arc::new(ApplierInbox::default());
     let metadata = SnapshotMetadata {
         index: 50,
         term: 1,
@@ -435,9 +461,11 @@ fn results_of_conf_changes_reach_raft_before_the_next_snapshot() {
     inbox
         .try_push(Job::Install(Box::new(snapshot)))
         .expect("free capacity");
-    applier.run(&inbox);
+    spawn(|timer| applier.run(inbox, timer))
+        .join()
+        .expect("no panic");
     let mut inputs = Inputs::default();
-    shared.inbox.take(&mut inputs, Instant::now());
+    shared.inbox.take(&mut inputs);
     assert_eq!(inputs.conf_results.len(), 1);
     assert_eq!((inputs.applied, inputs.snapshot_installed), (Some(1), None));
     let reason = shared.lifecycle.stopping().borrow().clone();
@@ -445,12 +473,12 @@ fn results_of_conf_changes_reach_raft_before_the_next_snapshot() {
 }
 
 #[test]
-fn a_panic_of_a_thread_stops_the_member_and_fails_requests() {
+fn a_panic_of_a_loop_stops_the_member_and_fails_requests() {
     let Parts { shared, .. } = parts();
     let runtime = runtime();
     let raft_client = shared.raft_clients.all()[0].clone();
     let guard = shared.lifecycle.guard("the raft loop");
-    let panicked = spawn(move || {
+    let panicked = spawn(|_| async move {
         let _guard = guard;
         panic!("on purpose");
     })
@@ -526,7 +554,7 @@ fn a_received_snapshot_finishes_a_compaction() {
         .expect("free capacity");
     let thread = spawn({
         let inbox = inbox.clone();
-        move || applier.run(&inbox)
+        move |timer| applier.run(inbox, timer)
     });
     until("the compaction's end", || *finished.borrow() >= 5);
     inbox.stop();
@@ -573,7 +601,7 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
             .expect("free capacity");
         let thread = spawn({
             let inbox = inbox.clone();
-            move || applier.run(&inbox)
+            move |timer| applier.run(inbox, timer)
         });
         until("a full database", || !shared.state.get().backend.has_room());
         until("the cause", || control.failure().is_some());
@@ -588,7 +616,6 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
             until("a successful commit", || control.failure().is_none());
         }
         inbox.stop();
-        until("the end", || thread.is_finished());
         thread.join().expect("no panic");
         assert_eq!(*shared.lifecycle.stopping().borrow(), None);
     }
@@ -675,12 +702,12 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
     };
     let wal_thread = spawn({
         let (wal, shared) = (wal.clone(), shared.clone());
-        move || writer.run(&wal, &shared.inbox, &shared.lifecycle)
+        move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
     });
     let (sent, messages) = mpsc::channel();
     let (outbound, background) = (Box::new(Sent(sent)), Box::new(background));
     let raft = raft_loop(node, &shared, &wal, &applier, outbound, background);
-    let raft_thread = spawn(move || raft.run());
+    let raft_thread = spawn(|timer| raft.run(timer));
     shared.inbox.advance_ticks(30);
     until("the first entry of the term", || {
         shared.progress.is_leader() && shared.progress.committed() > 1
@@ -798,7 +825,7 @@ fn old_snapshot_files_are_removed_in_intervals() {
     let inbox: Arc<WalInbox> = Arc::default();
     let thread = spawn({
         let (inbox, shared) = (inbox.clone(), shared.clone());
-        move || writer.run(&inbox, &shared.inbox, &shared.lifecycle)
+        move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, timer)
     });
     until("the removal", || files() == 5);
     inbox.stop();
@@ -868,6 +895,6 @@ fn a_snapshot_is_received_from_a_member_or_the_present_leader() {
     shared.progress.set_committed(50);
     assert!(refusal(LEADER, 5, &both).contains("already committed"));
     let mut inputs = Inputs::default();
-    shared.inbox.take(&mut inputs, Instant::now());
+    shared.inbox.take(&mut inputs);
     assert_eq!((inputs.messages.len(), inputs.posted.len()), (0, 1));
 }

@@ -1,4 +1,4 @@
-//! The WAL writer: the thread that owns the files of the write-ahead log.
+//! The WAL writer: the task that owns the files of the write-ahead log.
 //!
 //! It writes all queued entries and calls `fdatasync` once for them. Then it reports the number of
 //! the last durable write to the raft loop; it sends no messages, and waits only for its disk. If a
@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use failpoint::failpoint;
-use parking_lot::{Condvar, Mutex};
 use raftnode::Persist;
 use raftpb::Snapshot;
 use snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
+use workers::Timer;
 
+use crate::loops::inbox::Inbox;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_inbox::RaftInbox;
 use metrics::Histogram;
@@ -38,56 +39,15 @@ pub enum WalJob {
     },
 }
 
-#[derive(Default)]
-struct Queue {
-    jobs: Vec<WalJob>,
-    stop: bool,
-    sleeping: bool,
-}
-
 /// The queue of the WAL writer. It needs no limit: raft limits the uncommitted bytes of a leader,
 /// and a follower acknowledges entries after the sync, so that the leader's window limits them.
-#[derive(Default)]
-pub struct WalInbox {
-    queue: Mutex<Queue>,
-    wake: Condvar,
-}
+/// After [`Inbox::stop`] the writer finishes the queued jobs.
+pub type WalInbox = Inbox<Vec<WalJob>>;
 
 impl WalInbox {
     /// Queues a job without waiting.
     pub fn push(&self, job: WalJob) {
-        let mut queue = self.queue.lock();
-        queue.jobs.push(job);
-        self.wake_up(queue);
-    }
-
-    /// Stops the writer after the queued jobs.
-    pub fn stop(&self) {
-        let mut queue = self.queue.lock();
-        queue.stop = true;
-        self.wake_up(queue);
-    }
-
-    fn wake_up(&self, mut queue: parking_lot::MutexGuard<'_, Queue>) {
-        if queue.sleeping {
-            queue.sleeping = false;
-            drop(queue);
-            self.wake.notify_one();
-        }
-    }
-
-    /// Waits for jobs until the deadline. Returns false when the writer must stop.
-    fn take(&self, jobs: &mut Vec<WalJob>, deadline: Instant) -> bool {
-        let mut queue = self.queue.lock();
-        while queue.jobs.is_empty() && !queue.stop {
-            queue.sleeping = true;
-            if self.wake.wait_until(&mut queue, deadline).timed_out() {
-                break;
-            }
-        }
-        queue.sleeping = false;
-        std::mem::swap(&mut queue.jobs, jobs);
-        !queue.stop || !jobs.is_empty()
+        self.change(|jobs| jobs.push(job));
     }
 }
 
@@ -219,10 +179,20 @@ impl WalWriter {
     }
 
     /// Writes jobs until the inbox requests a stop or an error stops the member.
-    pub fn run(mut self, inbox: &WalInbox, raft: &RaftInbox, lifecycle: &Lifecycle) {
+    pub async fn run(
+        mut self,
+        inbox: Arc<WalInbox>,
+        raft: Arc<RaftInbox>,
+        lifecycle: Arc<Lifecycle>,
+        mut timer: Timer,
+    ) {
         let mut jobs = Vec::new();
         let mut purge_at = Instant::now();
-        while inbox.take(&mut jobs, purge_at) {
+        loop {
+            inbox.wait(&mut timer, purge_at).await;
+            if inbox.take(&mut jobs) && jobs.is_empty() {
+                break;
+            }
             if Instant::now() >= purge_at {
                 purge_at = Instant::now() + PURGE_INTERVAL;
                 if let Err(error) = self.purge_snapshots() {
@@ -235,14 +205,15 @@ impl WalWriter {
             match self.turn(&mut jobs, |index| raft.compact_to(index)) {
                 Ok(number) => {
                     if let Some(number) = number {
-                        raft.persisted(number);
+                        workers::run_next(|| raft.persisted(number));
                     }
                     // Creates the next segment in advance, so that the switch to it does not wait.
                     // A full disk is noticed here, before an entry needs the space.
-                    if self.wal.should_prepare_next()
-                        && let Err(error) = self.wal.prepare_next()
-                    {
-                        tracing::warn!(%error, "the next log segment cannot be created in advance");
+                    if self.wal.should_prepare_next() {
+                        workers::yield_now().await;
+                        if let Err(error) = self.wal.prepare_next() {
+                            tracing::warn!(%error, "the next log segment cannot be created in advance");
+                        }
                     }
                 }
                 Err(error) => {

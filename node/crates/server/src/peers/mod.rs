@@ -48,6 +48,7 @@ impl Peers {
         snapshots: ReceivedSnapshots,
         api: Arc<dyn PeerApi>,
         runtime: &tokio::runtime::Handle,
+        workers: &workers::Workers,
     ) -> Result<Peers> {
         let (id, cluster_id) = (transport.member_id, transport.cluster_id);
         transport.process = RealRng::new().next_u64().max(1);
@@ -58,6 +59,7 @@ impl Peers {
             api,
             Arc::new(snapshots),
             runtime.clone(),
+            workers.clone(),
         )?;
         let peers = Peers {
             id,

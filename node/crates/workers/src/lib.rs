@@ -1,0 +1,34 @@
+//! Threads that run the raft loop, the WAL writer, the applier and the streams of the peers, and pass
+//! work between them without waking another thread.
+//!
+//! All idle threads wait for the same sockets and timers, and the kernel wakes one of them for each
+//! event. That thread runs the task that waited for the event, then the tasks that this one woke, and
+//! so on. If it reaches a task that may block, the idle threads take the next events meanwhile:
+//!
+//! ```text
+//! thread 1   append arrives ─▶ raft ─▶ WAL: fdatasync ······················▶ raft ─▶ send the ack
+//! thread 2                               heartbeat arrives ─▶ raft ─▶ send the response
+//! ```
+//!
+//! No task ever waits behind a [`Kind::Blocking`] one: a thread passes all its other tasks to an idle
+//! thread before it runs such a task, and there are more threads than such tasks.
+//!
+//! tokio cannot do this, because only one of its threads waits for sockets and has to wake the others.
+//! Tasks may use tokio's sockets and timers all the same, at the price of one more wake-up.
+#![deny(unsafe_code)]
+
+mod events;
+mod pool;
+mod socket;
+#[expect(
+    unsafe_code,
+    reason = "system calls that std does not offer: epoll, eventfd, timerfd"
+)]
+mod sys;
+#[cfg(test)]
+mod tests;
+mod timer;
+
+pub use pool::{Kind, Spawned, Workers, run_here, run_next, yield_now};
+pub use socket::Socket;
+pub use timer::Timer;

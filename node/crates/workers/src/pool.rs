@@ -1,0 +1,282 @@
+//! The threads, their tasks, and the rule for which thread runs a task.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::Mutex;
+use tokio::runtime;
+use tokio::sync::oneshot;
+
+use crate::events::Events;
+
+/// Polls of quick tasks in a row, after which a thread passes the remaining ones on. They would
+/// otherwise delay its blocking task, or its caller, for as long as their input keeps coming.
+const QUICK_POLLS_MAX: usize = 32;
+
+/// Whether other tasks may be queued behind a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Each poll is short, and waits for nothing.
+    Quick,
+    /// A poll may take any time, such as that of a disk.
+    Blocking,
+}
+
+/// A pool of threads. They end when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct Workers(Arc<Owner>);
+
+#[derive(Debug)]
+struct Owner(Arc<Pool>);
+
+struct Pool {
+    events: Arc<Events>,
+    /// Tasks for the next idle thread, which takes them all.
+    passed_on: Mutex<VecDeque<Arc<Task>>>,
+    /// The context of the tasks, for tokio's timers and sockets.
+    runtime: runtime::Handle,
+    is_stopped: AtomicBool,
+}
+
+impl std::fmt::Debug for Pool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Pool").finish_non_exhaustive()
+    }
+}
+
+thread_local! {
+    /// The tasks that this thread will run.
+    static QUEUED: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
+    /// Whether the tasks that this thread wakes now go to `QUEUED`. Otherwise they are passed on.
+    static KEEPS_TASKS: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread is one of a pool.
+    static IS_WORKER: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Workers {
+    /// Starts the threads, for at most `blocking_max` tasks of [`Kind::Blocking`].
+    pub fn start(
+        blocking_max: usize,
+        stack_bytes: usize,
+        runtime: runtime::Handle,
+    ) -> io::Result<Workers> {
+        let pool = Arc::new(Pool {
+            events: Arc::new(Events::new()?),
+            passed_on: Mutex::default(),
+            runtime,
+            is_stopped: AtomicBool::new(false),
+        });
+        let workers = Workers(Arc::new(Owner(pool.clone())));
+        for _ in 0..=blocking_max {
+            let pool = pool.clone();
+            let thread = std::thread::Builder::new().name("worker".to_owned());
+            thread.stack_size(stack_bytes).spawn(move || pool.work())?;
+        }
+        Ok(workers)
+    }
+
+    /// Runs a future until it ends. It must return from each poll soon, also if it has more to do
+    /// (see [`yield_now`]): the tasks that it has woken may be queued behind it.
+    pub fn spawn(&self, kind: Kind, future: impl Future<Output = ()> + Send + 'static) {
+        self.task(kind, future);
+    }
+
+    /// Runs a quick future until it ends or the result is dropped.
+    pub fn run<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Spawned<T> {
+        let (sender, output) = oneshot::channel();
+        let task = self.task(Kind::Quick, async move {
+            let _ = sender.send(future.await);
+        });
+        Spawned { task, output }
+    }
+
+    fn task(&self, kind: Kind, future: impl Future<Output = ()> + Send + 'static) -> Arc<Task> {
+        let task = Arc::new(Task {
+            pool: self.0.0.clone(),
+            kind,
+            state: AtomicU8::new(0),
+            future: Mutex::new(Some(Box::pin(future))),
+        });
+        task.wake_by_ref();
+        task
+    }
+
+    pub(crate) fn events(&self) -> &Arc<Events> {
+        &self.0.0.events
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.is_stopped.store(true, Ordering::SeqCst);
+        self.0.events.signal();
+    }
+}
+
+impl Pool {
+    fn work(&self) {
+        IS_WORKER.set(true);
+        let _inside = self.runtime.enter();
+        while !self.is_stopped.load(Ordering::SeqCst) {
+            KEEPS_TASKS.set(true);
+            if self.events.wait() {
+                QUEUED.with_borrow_mut(|queued| queued.append(&mut self.passed_on.lock()));
+            }
+            loop {
+                run_quick_tasks();
+                let blocking = take_queued(Kind::Blocking);
+                pass_on_queued();
+                let Some(task) = blocking else { break };
+                KEEPS_TASKS.set(false);
+                task.poll();
+                KEEPS_TASKS.set(true);
+            }
+        }
+        // For the next thread.
+        self.events.signal();
+    }
+
+    fn pass_on(&self, task: Arc<Task>) {
+        let mut passed_on = self.passed_on.lock();
+        passed_on.push_back(task);
+        // With earlier tasks, a thread is on its way.
+        if passed_on.len() == 1 {
+            drop(passed_on);
+            self.events.signal();
+        }
+    }
+}
+
+fn take_queued(kind: Kind) -> Option<Arc<Task>> {
+    QUEUED.with_borrow_mut(|queued| {
+        let position = queued.iter().position(|task| task.kind == kind)?;
+        queued.remove(position)
+    })
+}
+
+fn run_quick_tasks() {
+    let tasks = std::iter::from_fn(|| take_queued(Kind::Quick));
+    tasks.take(QUICK_POLLS_MAX).for_each(Task::poll);
+}
+
+fn pass_on_queued() {
+    while let Some(task) = QUEUED.with_borrow_mut(VecDeque::pop_front) {
+        task.pool.clone().pass_on(task);
+    }
+}
+
+/// Calls `wake`, and runs the quick tasks that it wakes, and those that they wake, on this thread.
+/// The caller must hold no lock that a task takes.
+pub fn run_here(wake: impl FnOnce()) {
+    if IS_WORKER.get() || KEEPS_TASKS.replace(true) {
+        return wake();
+    }
+    wake();
+    if let Some(first) = QUEUED.with_borrow(|queued| queued.front().cloned()) {
+        let _inside = first.pool.runtime.enter();
+        run_quick_tasks();
+    }
+    KEEPS_TASKS.set(false);
+    pass_on_queued();
+}
+
+/// For a blocking task that returns from its poll right away: calls `wake`, and lets this thread run
+/// the tasks that it wakes. Without this, they would get another thread.
+pub fn run_next(wake: impl FnOnce()) {
+    let before = KEEPS_TASKS.replace(IS_WORKER.get());
+    wake();
+    KEEPS_TASKS.set(before);
+}
+
+/// Lets the tasks run that are queued on this thread.
+pub async fn yield_now() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// A bit of [`Task::state`]: the task was woken since its last poll began.
+const WOKEN: u8 = 1;
+/// A bit of [`Task::state`]: a thread polls the task, and queues it again if it was woken.
+const RUNNING: u8 = 2;
+
+struct Task {
+    pool: Arc<Pool>,
+    kind: Kind,
+    state: AtomicU8,
+    /// `None` after its end.
+    future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
+}
+
+impl Task {
+    fn poll(self: Arc<Self>) {
+        self.state.swap(RUNNING, Ordering::AcqRel);
+        let waker = Waker::from(self.clone());
+        let mut future = self.future.lock();
+        let Some(running) = &mut *future else { return };
+        let poll = || running.as_mut().poll(&mut Context::from_waker(&waker));
+        // As in tokio, a panic ends its task and not the thread.
+        if !matches!(catch_unwind(AssertUnwindSafe(poll)), Ok(Poll::Pending)) {
+            *future = None;
+            return;
+        }
+        drop(future);
+        if self.state.fetch_and(!RUNNING, Ordering::AcqRel) & WOKEN != 0 {
+            QUEUED.with_borrow_mut(|queued| queued.push_back(self));
+        }
+    }
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if self.state.fetch_or(WOKEN, Ordering::AcqRel) != 0 {
+            return;
+        }
+        match KEEPS_TASKS.get() {
+            true => QUEUED.with_borrow_mut(|queued| queued.push_back(self.clone())),
+            false => self.pool.pass_on(self.clone()),
+        }
+    }
+}
+
+/// The result of [`Workers::run`]; `None` if the task has panicked. When this is dropped, so is the
+/// future of the task.
+pub struct Spawned<T> {
+    task: Arc<Task>,
+    output: oneshot::Receiver<T>,
+}
+
+impl<T> Future for Spawned<T> {
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        Pin::new(&mut self.output).poll(cx).map(Result::ok)
+    }
+}
+
+impl<T> Drop for Spawned<T> {
+    fn drop(&mut self) {
+        let future = self.task.future.lock().take();
+        drop(future);
+    }
+}

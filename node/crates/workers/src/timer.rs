@@ -1,0 +1,53 @@
+//! A timer that wakes a thread of the pool directly.
+
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use crate::events::Watched;
+use crate::pool::Workers;
+use crate::sys;
+
+/// The timer of one task.
+#[derive(Debug)]
+pub struct Timer {
+    timer: OwnedFd,
+    watched: Watched,
+    /// When the timer expires, if it is set.
+    set_to: Option<Instant>,
+}
+
+impl Timer {
+    pub fn new(workers: &Workers) -> io::Result<Timer> {
+        let timer = sys::timerfd()?;
+        Ok(Timer {
+            watched: workers.events().add(timer.as_fd(), false)?,
+            timer,
+            set_to: None,
+        })
+    }
+
+    /// Waits until `deadline`. A deadline that moves later with each call costs no system call: the
+    /// task is woken at the earlier one in vain, unless [`Timer::set`] has moved it.
+    pub fn poll_until(&mut self, cx: &Context<'_>, deadline: Instant) -> Poll<()> {
+        loop {
+            if Instant::now() >= deadline {
+                return Poll::Ready(());
+            }
+            if self.set_to.is_none_or(|set_to| set_to > deadline) {
+                self.set(deadline);
+            }
+            let event = ready!(self.watched.input().poll(cx));
+            self.watched.input().use_up(event);
+            self.set_to = None;
+        }
+    }
+
+    /// Replaces the time at which the task is woken.
+    pub fn set(&mut self, deadline: Instant) {
+        let after = deadline.saturating_duration_since(Instant::now());
+        sys::set_timer(self.timer.as_fd(), after);
+        self.set_to = Some(deadline);
+    }
+}
