@@ -72,7 +72,6 @@ pub(crate) fn build(given: &Given, warn: &mut Vec<String>) -> Result<Config> {
     let transport = member::transport(given, &peer_security, &advertised, &features, warn);
     let compact_hash_check_time = member::compact_hash_check_time(given)?;
     let extensive_metrics = has_extensive_metrics(given)?;
-    warn_of_keepalive_min_time(given, warn);
     let storage = member::storage(given, data_dir)?;
     let requests = member::requests(given)?;
     let mut cluster = member::cluster(given, advertised, discovery.as_ref(), is_new, is_strict)?;
@@ -181,15 +180,6 @@ fn has_extensive_metrics(given: &Given) -> Result<bool> {
     Ok(metrics == "extensive")
 }
 
-fn warn_of_keepalive_min_time(given: &Given, warn: &mut Vec<String>) {
-    if given.is_set("grpc-keepalive-min-time") {
-        warn.push(format!(
-            "--grpc-keepalive-min-time={} has no effect: every ping of a client is answered",
-            given.text("grpc-keepalive-min-time")
-        ));
-    }
-}
-
 /// The settings of gRPC and HTTP on the client ports.
 fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rpc::Config> {
     let keepalive_interval = given.duration("grpc-keepalive-interval");
@@ -203,6 +193,11 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
             Ok(streams) => streams,
             Err(_) => bail!("--max-concurrent-streams must be between 0 and 4294967295"),
         },
+        // The default of grpc-go, which etcd gets for 0.
+        keepalive_min_time: or_default(
+            given.duration("grpc-keepalive-min-time"),
+            Duration::from_secs(300),
+        ),
         keepalive_interval: match keepalive_interval.is_zero() || keepalive_timeout.is_zero() {
             true => Duration::ZERO,
             false => keepalive_interval.max(KEEPALIVE_INTERVAL_MIN),

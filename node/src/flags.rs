@@ -82,7 +82,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "max-request-bytes" Unsigned, "1572864", "Maximum client request size in bytes the server will accept.";
     "max-concurrent-streams" Unsigned, "4294967295", "Maximum concurrent streams that each client can open at a time (0 is the default).";
     "enable-grpc-gateway" Bool, "true", "Serve the API as JSON over HTTP and websockets, under /v3/ on the client port.";
-    "grpc-keepalive-min-time" Duration, "5s", "No effect: every ping of a client is answered. A warning is logged at the start.";
+    "grpc-keepalive-min-time" Duration, "5s", "Minimum interval between the pings of a client that receives nothing; 0 means 5m. Not applied on a TLS port that also serves HTTP, as in etcd.";
     "grpc-keepalive-interval" Duration, "2h", "Frequency of server-to-client ping to check if a connection is alive (0 to disable).";
     "grpc-keepalive-timeout" Duration, "20s", "Additional duration of wait before closing a non-responsive connection (0 to disable).";
     "socket-reuse-port" Bool, "false", "Set socket option SO_REUSEPORT on listeners.";

@@ -360,11 +360,6 @@ fn serve(
     let member = running.member.clone();
     let raft_client = member.raft_clients.all()[usize::from(index)].clone();
     let config = config.clone();
-    let connections = rpc::Connections {
-        max_concurrent_streams: config.max_concurrent_streams,
-        keepalive_interval: config.keepalive_interval,
-        keepalive_timeout: config.keepalive_timeout,
-    };
     let runtime = runtime().context("a serving runtime")?;
     let thread = std::thread::Builder::new().name(format!("serve-{index}"));
     let thread = thread.spawn(move || {
@@ -378,13 +373,7 @@ fn serve(
             let servers: Vec<_> = listeners
                 .into_iter()
                 .map(|(serves, listener)| {
-                    tokio::spawn(rpc::serve(
-                        listener,
-                        config.clone(),
-                        serves,
-                        connections.clone(),
-                        DRAIN,
-                    ))
+                    tokio::spawn(rpc::serve(listener, config.clone(), serves, DRAIN))
                 })
                 .collect();
             for server in servers {

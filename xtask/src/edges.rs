@@ -100,6 +100,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "apply",
             "auth",
             "failpoint",
+            "http2",
             "membership",
             "metrics",
             "mvcc",

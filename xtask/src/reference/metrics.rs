@@ -33,6 +33,7 @@ The backup program serves no metrics; the operator reports on it in `quorate_ope
 /// at run time, so they cannot be read from a call; each must occur in the file of its metric.
 const LABELS: &[(&str, &str)] = &[
     ("build_info", "version"),
+    ("client_http2_limits_reached_total", "limit"),
     ("client_requests_over_limit_total", "limit"),
     ("membership_checks_total", "answer reason forwarded"),
     ("operator_actions_total", "action"),

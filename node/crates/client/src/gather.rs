@@ -2,7 +2,7 @@
 //!
 //! A write is buffered. A flush only sets a flag and wakes the connection's task again. When the
 //! task runs the next time, `h2` reads before it writes, and the read sends the buffer with all
-//! requests that were written in between. `rpc::coalesce` does the same in the server.
+//! requests that were written in between.
 
 use std::io;
 use std::pin::Pin;

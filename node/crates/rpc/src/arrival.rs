@@ -32,6 +32,14 @@ pub(crate) async fn in_time<T>(
     if let Poll::Ready(result) = poll_once.await {
         return result;
     }
+    // Boxed, so that the futures of other calls stay small.
+    Box::pin(with_timer(reading, arrival_max)).await
+}
+
+async fn with_timer<T>(
+    mut reading: Pin<&mut impl Future<Output = Result<T, Status>>>,
+    arrival_max: Duration,
+) -> Result<T, Status> {
     let (began, interval) = (Instant::now(), arrival_max.min(ARRIVAL_MIN));
     loop {
         if let Ok(result) = tokio::time::timeout(interval, reading.as_mut()).await {
@@ -45,5 +53,22 @@ pub(crate) async fn in_time<T>(
         if let Some(status) = memory::end_slow_request() {
             return Err(status);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unary_request_must_arrive_in_time() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        let reading = std::pin::pin!(std::future::pending::<Result<(), Status>>());
+        let result = runtime.block_on(in_time(reading, Duration::from_millis(20)));
+        let text = "quorate: the request did not arrive within 20ms";
+        assert_eq!(result, Err(Status::new(Code::DeadlineExceeded, text)));
     }
 }

@@ -16,7 +16,9 @@ pub struct Config {
     pub has_profiles: bool,
     /// `--max-concurrent-streams`
     pub max_concurrent_streams: u32,
-    /// `--grpc-keepalive-interval`
+    /// `--grpc-keepalive-min-time`
+    pub keepalive_min_time: Duration,
+    /// `--grpc-keepalive-interval`; zero: no keepalive
     pub keepalive_interval: Duration,
     /// `--grpc-keepalive-timeout`
     pub keepalive_timeout: Duration,
@@ -54,4 +56,12 @@ pub enum Serves {
     Http,
     /// Only metrics and health over HTTP, `--listen-metrics-urls`.
     Metrics,
+}
+
+impl Serves {
+    /// Whether etcd serves HTTP/2 on such a connection with grpc-go's own transport. With TLS on a port
+    /// that also serves HTTP, it uses Go's HTTP/2 server, which has other rules.
+    pub(crate) fn is_grpc_go(self, is_tls: bool) -> bool {
+        self == Self::Grpc || !is_tls
+    }
 }

@@ -143,16 +143,18 @@ fn calls(activity: &Arc<Activity>) -> usize {
 }
 
 /// Checks and records the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
-/// its text.
-pub(crate) fn check_headers<B>(request: &http::Request<B>) -> Result<(), Status> {
-    let headers = request.headers().iter();
-    let sizes = headers.map(|(name, value)| name.as_str().len() + value.len() + 32);
-    let bytes: usize = sizes.sum();
-    let uri = request.uri();
-    let target = uri
-        .path_and_query()
-        .map_or(0, |target| target.as_str().len());
-    let all = bytes + target + uri.authority().map_or(0, |host| host.as_str().len());
+/// its text; of a pseudo-header only the value counts.
+pub(crate) fn check_headers<'a>(
+    fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+) -> Result<(), Status> {
+    let (mut bytes, mut pseudo) = (0, 0);
+    for (name, value) in fields {
+        match name {
+            [b':', ..] => pseudo += value.len(),
+            _ => bytes += name.len() + value.len() + 32,
+        }
+    }
+    let all = bytes + pseudo;
     if all > HEADERS_BYTES_MAX {
         Limit::Headers.count();
         let text = format!(

@@ -2,15 +2,15 @@
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::Code;
 use bytes::Bytes;
-use http::HeaderMap;
 use telemetry::trace::Span;
 use tls::Remote;
 
 use crate::config::Config;
+use crate::metadata::Metadata;
 use crate::stats::{self, Counters};
 use crate::{request_stats, spans};
 
@@ -26,27 +26,28 @@ pub(crate) struct Counted {
 }
 
 impl Counted {
-    /// Counts the start of a call from a client of this version.
+    /// Counts the start of a call that has arrived at `began`.
     pub(crate) fn start(
         method: &'static Counters,
-        client_version: &str,
+        metadata: &Metadata,
         remote: Remote,
         config: &Config,
+        began: Instant,
     ) -> Self {
         Self {
             remote,
             slow: config.warning_unary_request_duration,
             request: OnceLock::new(),
-            call: Some(method.start(client_version, config.extensive_metrics)),
+            call: Some(method.start(metadata.client_version(), config.extensive_metrics, began)),
         }
     }
 
     /// Starts the span of the call, which has arrived at the address `local`.
-    pub(crate) fn trace(&mut self, metadata: &HeaderMap, local: Option<SocketAddr>) -> Span {
+    pub(crate) fn trace(&mut self, metadata: &Metadata, local: Option<SocketAddr>) -> Span {
         match &mut self.call {
             Some(call) if telemetry::trace::is_on() => {
                 let method = call.method();
-                call.span = spans::of_call(method.service, method.name, metadata, local);
+                call.span = spans::of_call(method.service, method.name, metadata.rare(), local);
                 call.span.clone()
             }
             _ => Span::default(),
@@ -66,7 +67,7 @@ impl Counted {
         let method = call.method();
         if method.is_unary() {
             // As in etcd, an error is a sent message too.
-            call.send(response.map_or(0, <[u8]>::len));
+            method.send(response.map_or(0, <[u8]>::len));
         }
         call.end(code);
         if method.is_unary() {

@@ -23,12 +23,12 @@ pub(crate) struct ReadAhead<T> {
 }
 
 impl<T> ReadAhead<T> {
-    /// Reads ahead while `lasting_calls` has a clone.
-    pub(crate) fn new(inner: T, lasting_calls: &Arc<()>) -> Self {
+    /// Reads ahead while `lasting_calls` has a clone. `ahead` was read from `inner` already.
+    pub(crate) fn new(inner: T, ahead: Vec<u8>, lasting_calls: &Arc<()>) -> Self {
         Self {
             inner,
             lasting_calls: Arc::downgrade(lasting_calls),
-            ahead: Vec::new(),
+            ahead,
         }
     }
 }

@@ -26,16 +26,14 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use hyper::body::Incoming;
 
 use self::call::{Client, Reply};
-pub(crate) use self::requests::discard;
 use self::requests::{Reader, Source};
 pub(crate) use self::routes::Target;
 use self::to_json::Json;
+use crate::body::{ReplyBody, RequestBody};
 use crate::connections::{Activity, Connection};
 use crate::context::Context;
-use crate::grpc::response::ReplyBody;
 use crate::http::response::{JSON, error};
 use crate::status::Status;
 
@@ -61,14 +59,14 @@ pub(crate) async fn answer(
     context: &Arc<Context>,
     connection: &Connection,
     target: Target,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Response<ReplyBody> {
     let (mut head, body) = request.into_parts();
     let route = match target {
         Target::Method(route) => Some(route),
         Target::Unknown => None,
         Target::Moved(path) => {
-            discard(body);
+            body.discard();
             return redirect(path, &head).map(ReplyBody::from);
         }
     };
@@ -84,7 +82,7 @@ pub(crate) async fn answer(
     let (route, timeout) = match checked {
         Ok(checked) => checked,
         Err(status) => {
-            discard(body);
+            body.discard();
             return failure(&status).map(ReplyBody::from);
         }
     };

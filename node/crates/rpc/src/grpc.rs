@@ -1,4 +1,4 @@
-//! The server side of gRPC over HTTP/2, as a [`Front`] of the methods. hyper implements HTTP/2.
+//! The server side of gRPC over HTTP/2, as a [`Front`] of the methods.
 //!
 //! ```text
 //! request  = headers (path, content-type) · message* · end
@@ -11,167 +11,170 @@
 pub(crate) mod headers;
 mod messages;
 pub(crate) mod response;
+mod streaming;
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Instant;
 
+use api::Code;
 use bytes::Bytes;
-use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
-use hyper::body::Incoming;
 use prost::Message;
 use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
 
+use self::headers::{Encoding, Head, Path};
 use self::messages::Messages;
-use self::response::{ReplyBody, error_response};
+use self::response::PREFIX_BYTES;
 use crate::config::Config;
-use crate::connections::Connection;
+use crate::connections::{Activity, Connection};
 use crate::context::{ChangeOptions, Context};
 use crate::counted::Counted;
 use crate::invoke::Front;
-use crate::memory::Held;
+use crate::link::Outbound;
+use crate::memory::{self, Held};
+use crate::metadata::Metadata;
 use crate::rules::Rules;
-use crate::stats::Counters;
 use crate::status::Status;
-use crate::stream::Responses;
-use crate::{metadata, methods, spans};
+use crate::stream::{Outgoing, Responses};
+use crate::unread::{self, Recipient};
+use crate::{methods, spans};
 
-/// Answers a gRPC request within its `grpc-timeout`, and counts it. `content_type` is that of the
-/// response.
+/// Answers a gRPC request within its `grpc-timeout`, and counts it. The connection's task polls the
+/// future, also at the deadline. `activity` marks the connection as used.
 pub(crate) async fn answer(
     context: &Arc<Context>,
     connection: &Connection,
-    request: Request<Incoming>,
-    content_type: HeaderValue,
-) -> Response<ReplyBody> {
-    let (head, body) = request.into_parts();
-    let timeout = match headers::timeout(&head.headers) {
-        Ok(timeout) => timeout,
-        Err(status) => {
-            let mut response = error_response(&status);
-            *response.status_mut() = StatusCode::BAD_REQUEST;
-            return response;
-        }
-    };
-    let encoding = head.headers.get("grpc-encoding");
-    let gzip = encoding.is_some_and(|value| value == "gzip");
-    let path = head.uri.path();
-    let names = methods::names(path);
-    let counters = names.and_then(|(service, name)| methods::counters(service, name));
-    let began = Instant::now();
-    let mut counted = counters.map(|counters| {
-        let version = metadata::client_version(&head.headers);
-        Counted::start(counters, version, connection.remote, &context.config)
-    });
+    activity: Arc<Activity>,
+    head: Head,
+    to: Outbound,
+) {
+    let (metadata, config) = (&head.metadata, &context.config);
+    let counters = head.path.counters();
+    let mut counted = counters
+        .map(|method| Counted::start(method, metadata, connection.remote, config, head.began));
     let span = (counted.as_mut()).map_or_else(Span::default, |counted| {
-        counted.trace(&head.headers, connection.local)
+        counted.trace(metadata, connection.local)
     });
-    let mut response = {
+    let result = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
+            let call = metadata.call(connection.common_name.as_ref(), span.clone())?;
             let logged = counted.as_ref().map(|counted| &counted.request);
-            let common_name = connection.common_name.clone();
-            let call = metadata::read_call(&head.headers, common_name, span.clone())?;
-            let front = open(&context.config, &head, body, counters, logged)?;
-            let (service, name) = names.ok_or_else(|| headers::malformed_path(path))?;
-            let response = methods::dispatch(context.clone(), call, service, name, front).await?;
-            response::begin_stream(response).await
-        });
-        let too_late = || Err(api::Error::ContextDeadlineExceeded.into());
-        let result = match timeout {
-            None => answer.await,
-            // The timer is too coarse for the shortest timeouts.
-            Some(timeout) if began.elapsed() >= timeout => too_late(),
-            // Dropping a handler is safe; only its proposal may still be applied.
-            Some(timeout) => {
-                let in_time = tokio::time::timeout(timeout, answer).await;
-                in_time.unwrap_or_else(|_| too_late())
+            let front = Grpc {
+                metadata,
+                messages: Messages::new(to.inbound(), &head.encoding, config, counters)?,
+                logged: logged.filter(|_| counters.is_some_and(|method| method.is_unary())),
+            };
+            let (service, name) = match &head.path {
+                Path::Known(method) => (method.service, method.name),
+                Path::Unknown(path) => {
+                    methods::names(path).ok_or_else(|| headers::malformed_path(path))?
+                }
+            };
+            let mut reply =
+                methods::dispatch(context.clone(), call, service, name, front).await??;
+            // As in grpc-go, a call that fails before its first message has its status in the headers.
+            if let Reply::Stream(responses, first) = &mut reply {
+                responses.recipient.set(&activity);
+                match responses.receiver.recv().await {
+                    Some(Outgoing::End(Err(status))) => return Err(status),
+                    received => *first = received,
+                }
             }
-        };
-        result.unwrap_or_else(|status| {
-            spans::describe_error(&span, &status);
-            error_response(&status)
-        })
-    };
-    response
-        .headers_mut()
-        .insert(http::header::CONTENT_TYPE, content_type);
-    if let ReplyBody::Stream { call, deadline, .. } = response.body_mut() {
-        *call = counted.and_then(Counted::into_stream);
-        *deadline = timeout.map(|timeout| {
-            let left = timeout.saturating_sub(began.elapsed());
-            Box::pin(tokio::time::sleep(left))
+            Ok(reply)
         });
-    } else if let Some(mut counted) = counted {
-        counted.end(response::code(&response), response::message(&response));
+        before(head.deadline, answer).await
+    };
+    // As in grpc-go, the response to a compressed request is compressed.
+    let gzip = head.encoding == Encoding::Gzip;
+    let subtype = head.subtype.as_deref();
+    match result {
+        Ok(Reply::Unary(mut data, digest)) => {
+            if let Some(counted) = &mut counted {
+                counted.end(Code::OK, Some(&data[PREFIX_BYTES..]));
+            }
+            if gzip {
+                data = Box::pin(response::compress(data)).await;
+            }
+            if data.len() > memory::SMALL_BYTES_MAX {
+                data = unread::until_received(data, Recipient::of(&activity));
+            }
+            let headers = response::headers(subtype, gzip, digest);
+            to.respond(&headers, data, &response::trailers(&Ok(())));
+        }
+        Ok(Reply::Stream(responses, first)) => {
+            let _mark = activity.stream();
+            drop(activity);
+            let mut call = counted.and_then(Counted::into_stream);
+            to.headers(&response::headers(subtype, gzip, None), false);
+            let mut sending = Box::pin(streaming::send(&to, responses, first, counters, gzip));
+            let result = before(head.deadline, sending.as_mut()).await;
+            if let Some(call) = &mut call {
+                call.end(result.as_ref().err().map_or(Code::OK, |status| status.code));
+            }
+            to.headers(&response::trailers(&result), true);
+        }
+        Err(status) => {
+            spans::describe_error(&span, &status);
+            if let Some(counted) = &mut counted {
+                counted.end(status.code, None);
+            }
+            let only = response::trailers_only(http::StatusCode::OK, &status, subtype);
+            to.headers(&only, true);
+        }
     }
-    if gzip {
-        // As in grpc-go, the response to a compressed request is compressed.
-        response::compress(&mut response).await;
-    }
-    response
 }
 
-/// The response to a request whose content type is not gRPC's.
-pub(crate) fn bad_content_type(headers: &HeaderMap) -> Response<ReplyBody> {
-    let given = headers
-        .get(http::header::CONTENT_TYPE)
-        .and_then(|value| value.to_str().ok());
-    let text = format!(
-        "invalid gRPC request content-type {:?}",
-        given.unwrap_or_default()
-    );
-    let mut response = error_response(&Status::new(api::Code::InvalidArgument, text));
-    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response
-}
-
-/// Prepares the reading of the messages of a call.
-fn open<'a>(
-    config: &Config,
-    head: &'a Parts,
-    body: Incoming,
-    counters: Option<&'static Counters>,
-    logged: Option<&'a OnceLock<Bytes>>,
-) -> Result<Grpc<'a>, Status> {
-    let headers = &head.headers;
-    let encoding = headers.get("grpc-encoding");
-    let mut messages = Messages::new(body, encoding, config.message_bytes_max())?;
-    if let Some(counters) = counters {
-        messages.count_for(counters);
-    }
-    Ok(Grpc {
-        headers,
-        messages,
-        logged: logged.filter(|_| counters.is_some_and(Counters::is_unary)),
+/// Fails with `DeadlineExceeded` if it is polled after the deadline. It sets no timer.
+///
+/// Dropping a handler is safe; only its proposal may still be applied.
+fn before<T>(
+    deadline: Option<Instant>,
+    mut work: Pin<&mut impl Future<Output = Result<T, Status>>>,
+) -> impl Future<Output = Result<T, Status>> {
+    poll_fn(move |cx| match deadline {
+        Some(deadline) if deadline <= Instant::now() => {
+            Poll::Ready(Err(api::Error::ContextDeadlineExceeded.into()))
+        }
+        _ => work.as_mut().poll(cx),
     })
 }
 
 /// A gRPC call whose messages are not read yet.
 struct Grpc<'a> {
-    headers: &'a HeaderMap,
+    metadata: &'a Metadata,
     messages: Messages,
     /// See [`Counted::request`].
     logged: Option<&'a OnceLock<Bytes>>,
 }
 
+/// The result of a handler. Its messages have their prefix.
+enum Reply {
+    Unary(Bytes, Option<Digest>),
+    /// With the first item, once it is received.
+    Stream(Responses, Option<Outgoing>),
+}
+
 impl Front for Grpc<'_> {
-    type Response = Response<ReplyBody>;
+    type Response = Result<Reply, Status>;
     type Requests = Messages;
 
     fn change_options(&self) -> Result<ChangeOptions, Status> {
-        metadata::read_change_options(self.headers)
+        self.metadata.change_options()
     }
 
     async fn request<Q: Message + Default>(
-        self,
+        mut self,
         rules: &Rules<Q>,
         config: &Config,
     ) -> Result<Q, Status> {
-        let check = |payload: &Bytes| (rules.check_encoded)(payload, config);
-        let (request, payload) = self.messages.only(check, rules.explain_undecodable).await?;
+        let payload = self.messages.only().await?;
+        (rules.check_encoded)(&payload, config)?;
+        let request = (self.messages.decode(payload.clone()))
+            .map_err(|status| (rules.explain_undecodable)(&payload).unwrap_or(status))?;
         if let Some(logged) = self.logged {
             let _ = logged.set(payload);
         }
@@ -182,15 +185,15 @@ impl Front for Grpc<'_> {
         self.messages
     }
 
-    fn unary_response<R: Message + 'static>(
-        message: R,
-        is_write: bool,
-    ) -> impl Future<Output = Self::Response> + Send {
-        response::unary_response(message, is_write)
+    async fn unary_response<R: Message + 'static>(message: R, is_write: bool) -> Self::Response {
+        let data = response::encode_response(message, is_write).await?;
+        Ok(Reply::Unary(data, None))
     }
 
     fn add_digest(response: &mut Self::Response, digest: Digest) {
-        metadata::write_digest(response.headers_mut(), digest);
+        if let Ok(Reply::Unary(_, added)) = response {
+            *added = Some(digest);
+        }
     }
 
     fn encode<R: Message>(message: &R, length: usize, held: Held) -> Bytes {
@@ -198,6 +201,24 @@ impl Front for Grpc<'_> {
     }
 
     fn stream_response(responses: Responses) -> Self::Response {
-        response::stream_response(responses)
+        Ok(Reply::Stream(responses, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The future of each call is allocated and copied with room for the largest handler. Box what
+    /// only some calls need.
+    #[test]
+    fn the_future_of_a_call_stays_small() {
+        type Handler<F> =
+            fn(&'static Arc<Context>, &'static Connection, Arc<Activity>, Head, Outbound) -> F;
+        fn size<F>(_: Handler<F>) -> usize {
+            size_of::<F>()
+        }
+        let size = size(answer);
+        assert!(size <= 4 * 1024, "{size} bytes");
     }
 }

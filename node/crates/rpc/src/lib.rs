@@ -4,16 +4,15 @@
 //! requests; the member (`server`) and the state crates execute them.
 //!
 //! ```text
-//! socket ─ serve ─ router ┬ grpc ────┬ methods ─ invoke ─ handlers ─ member, raft client
-//!                         ├ gateway ─┘
-//!                         └ http (health, metrics, version)
+//! socket ─ serve ┬ session (HTTP/2) ┬ router ┬ grpc ────┬ methods ─ invoke ─ handlers ─ member
+//!                └ hyper (HTTP/1) ──┘        ├ gateway ─┘
+//!                                            └ http (health, metrics, version)
 //! ```
 //!
 //! Each module uses only modules that come before it in this list:
 //!
 //! - `config`, `status`: the configuration, and the error of a call.
-//! - `limits`, `spans`, `stats`, `request_stats`, `counted`: the metrics, the traces and the log of
-//!   calls.
+//! - `limits`, `spans`, `stats`, `request_stats`: the metrics, the traces and the log of calls.
 //! - `connections`, `unread`, `memory`, `arrival`: the file descriptors, the memory and the time that
 //!   clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
@@ -23,12 +22,14 @@
 //!   Health.
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
 //! - `methods`: the table of all methods, with their rules, handlers and counters.
-//! - `metadata`: converts between HTTP headers and the metadata of a call.
+//! - `metadata`, `counted`: the metadata of a call from its headers, and the counting of a call.
+//! - `link`, `body`: the streams of an HTTP/2 connection, and the bodies of plain HTTP.
 //! - `grpc`: gRPC's framing, deadlines and compression.
 //! - `http`: the Host check, CORS, and the routes of plain HTTP.
 //! - `gateway`: the methods in JSON, over HTTP and websockets.
 //! - `router`: passes a request to `grpc`, `gateway` or `http`.
-//! - `coalesce`, `disconnect`, `serve`: listeners, connections, and the settings of HTTP/2.
+//! - `calls`, `session`: the task of an HTTP/2 connection, which polls its calls itself.
+//! - `disconnect`, `serve`: listeners, and HTTP/1 connections.
 //!
 //! The modules from `context` to `methods` use no type of HTTP. A protocol reaches them by
 //! implementing `invoke::Front` and calling `methods::dispatch`.
@@ -41,7 +42,8 @@
 
 mod admission;
 mod arrival;
-mod coalesce;
+mod body;
+mod calls;
 mod config;
 mod connections;
 mod context;
@@ -55,6 +57,7 @@ mod handlers;
 mod http;
 mod invoke;
 mod limits;
+mod link;
 mod memory;
 mod metadata;
 mod methods;
@@ -62,6 +65,7 @@ mod request_stats;
 mod router;
 mod rules;
 mod serve;
+mod session;
 mod spans;
 mod stats;
 mod status;
@@ -72,4 +76,4 @@ pub use config::{Config, Serves};
 pub use connections::set_open_files;
 pub use context::Context;
 pub use memory::set_process_bytes;
-pub use serve::{Connections, serve};
+pub use serve::serve;

@@ -1,5 +1,5 @@
 //! Counts the requests that fail at a limit of docs/reference/limits.md, which their gRPC code does
-//! not identify.
+//! not identify, and how often connections reach the limits of HTTP/2.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -41,11 +41,29 @@ const LABELS: [&str; 12] = [
 
 static EXCEEDED: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];
 
+/// In the order of [`http2::Limit::ALL`].
+static HTTP2_REACHED: [AtomicU64; http2::Limit::ALL.len()] =
+    [const { AtomicU64::new(0) }; http2::Limit::ALL.len()];
+
+static CLOSED_CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+
 impl Limit {
     /// Counts a request that has exceeded this limit.
     pub(crate) fn count(self) {
         EXCEEDED[self as usize].fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// Counts that a connection has reached a limit of HTTP/2.
+pub(crate) fn count_http2(limit: http2::Limit) {
+    if let Some(index) = http2::Limit::ALL.iter().position(|other| *other == limit) {
+        HTTP2_REACHED[index].fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Counts a connection that was closed at a limit of HTTP/2.
+pub(crate) fn count_closed_connection() {
+    CLOSED_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Writes the metrics.
@@ -60,5 +78,24 @@ pub(crate) fn write(text: &mut Text) {
         "counter",
         "Requests of clients that failed at a limit.",
         &values,
+    );
+    let values: Vec<(String, u64)> = (http2::Limit::ALL.iter().zip(&HTTP2_REACHED))
+        .map(|(limit, count)| {
+            (
+                format!("limit=\"{}\"", limit.name()),
+                count.load(Ordering::Relaxed),
+            )
+        })
+        .collect();
+    text.labelled(
+        "quorate_client_http2_limits_reached_total",
+        "counter",
+        "Times that a client connection reached a limit of HTTP/2.",
+        &values,
+    );
+    text.counter(
+        "quorate_client_connections_over_limit_total",
+        "Client connections closed because they reached a limit of HTTP/2: too many pings, or a header block that is too large.",
+        CLOSED_CONNECTIONS.load(Ordering::Relaxed),
     );
 }

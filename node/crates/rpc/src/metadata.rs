@@ -1,6 +1,6 @@
 //! The metadata of calls: converts between HTTP headers and the values that handlers use.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use server::member::access::Credentials;
@@ -8,52 +8,110 @@ use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
 
 use crate::context::{Call, ChangeOptions};
+use crate::stats::ClientVersion;
 use crate::status::Status;
 
 /// The digest of the membership (`docs/membership.md`): response metadata of `MemberList`, and
 /// request metadata that makes a membership call conditional.
-const DIGEST: HeaderName = HeaderName::from_static("quorate-expected-membership");
+pub(crate) const DIGEST: &str = "quorate-expected-membership";
 
 /// Request metadata of `MemberAdd`; `true`: promote the learner as soon as it is ready.
-const PROMOTE: HeaderName = HeaderName::from_static("quorate-promote-when-ready");
+const PROMOTE: &str = "quorate-promote-when-ready";
 
-/// The version of the client's API, for the metrics.
-pub(crate) fn client_version(headers: &HeaderMap) -> &str {
-    let version = headers.get("client-api-version");
-    let version = version.and_then(|version| version.to_str().ok());
-    version.unwrap_or("unknown")
+/// The metadata of a request that has an effect. Of several values the first counts.
+#[derive(Default)]
+pub(crate) struct Metadata {
+    /// `client-api-version`, and whether it is UTF-8.
+    version: Option<(ClientVersion, bool)>,
+    /// `hasleader`
+    require_leader: Option<bool>,
+    /// `token`, or `authorization` as clients of the JSON gateway send it.
+    token: Option<HeaderValue>,
+    /// `token` has precedence.
+    has_token_field: bool,
+    /// A gateway marks the calls that it forwards, and its certificate is not that of their user.
+    is_forwarded: bool,
+    /// The fields that few calls have.
+    rare: Option<Box<HeaderMap>>,
 }
 
-/// Reads the metadata that every call can have. `common_name` is that of the client's certificate.
-pub(crate) fn read_call(
-    headers: &HeaderMap,
-    common_name: Option<Arc<str>>,
-    span: Span,
-) -> Result<Call, Status> {
-    if let Some(version) = headers.get("client-api-version")
-        && std::str::from_utf8(version.as_bytes()).is_err()
-    {
-        return Err(api::Error::InvalidClientApiVersion.into());
+impl Metadata {
+    /// The metadata in these headers.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let mut metadata = Self::default();
+        for (name, value) in headers {
+            metadata.add(name.as_str().as_bytes(), value.as_bytes());
+        }
+        metadata
     }
-    let require_leader = headers
-        .get("hasleader")
-        .is_some_and(|value| value == "true");
-    Ok(Call {
-        require_leader,
-        credentials: Credentials::new(headers, common_name),
-        span,
-    })
-}
 
-/// Reads the metadata of a membership change.
-///
-/// # Errors
-/// The condition is invalid. The call must not be executed without it.
-pub(crate) fn read_change_options(headers: &HeaderMap) -> Result<ChangeOptions, Status> {
-    Ok(ChangeOptions {
-        expected: expected(headers)?,
-        promote_when_ready: headers.get(PROMOTE).is_some_and(|value| value == "true"),
-    })
+    /// Adds a field whose name is in lower case.
+    pub(crate) fn add(&mut self, name: &[u8], value: &[u8]) {
+        let header = || HeaderValue::from_bytes(value).ok();
+        match name {
+            b"client-api-version" if self.version.is_none() => {
+                let text = str::from_utf8(value).ok();
+                let version = ClientVersion::of(text.filter(|text| text.is_ascii()));
+                self.version = Some((version, text.is_some()));
+            }
+            b"hasleader" if self.require_leader.is_none() => {
+                self.require_leader = Some(value == b"true")
+            }
+            b"token" if !self.has_token_field => {
+                (self.token, self.has_token_field) = (header(), true);
+            }
+            b"authorization" if self.token.is_none() => self.token = header(),
+            b"grpcgateway-accept" => self.is_forwarded = true,
+            b"traceparent" | b"tracestate" if telemetry::trace::is_on() => self.keep(name, value),
+            _ if name == DIGEST.as_bytes() || name == PROMOTE.as_bytes() => self.keep(name, value),
+            _ => {}
+        }
+    }
+
+    /// The version of the client's API, for the metrics.
+    pub(crate) fn client_version(&self) -> ClientVersion {
+        (self.version).map_or_else(|| ClientVersion::of(None), |(version, _)| version)
+    }
+
+    /// The fields of tracing and of membership changes.
+    pub(crate) fn rare(&self) -> &HeaderMap {
+        static NONE: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
+        self.rare.as_deref().unwrap_or_else(|| &NONE)
+    }
+
+    /// The metadata that every call can have. `common_name` is that of the client's certificate.
+    pub(crate) fn call(&self, common_name: Option<&Arc<str>>, span: Span) -> Result<Call, Status> {
+        if matches!(self.version, Some((_, false))) {
+            return Err(api::Error::InvalidClientApiVersion.into());
+        }
+        let common_name = common_name.filter(|_| !self.is_forwarded).cloned();
+        Ok(Call {
+            require_leader: self.require_leader == Some(true),
+            credentials: Credentials::new(self.token.clone(), common_name),
+            span,
+        })
+    }
+
+    /// The metadata of a membership change.
+    ///
+    /// # Errors
+    /// The condition is invalid. The call must not be executed without it.
+    pub(crate) fn change_options(&self) -> Result<ChangeOptions, Status> {
+        let headers = self.rare();
+        Ok(ChangeOptions {
+            expected: expected(headers)?,
+            promote_when_ready: headers.get(PROMOTE).is_some_and(|value| value == "true"),
+        })
+    }
+
+    fn keep(&mut self, name: &[u8], value: &[u8]) {
+        // HTTP/2 and HTTP/1 have rejected the requests for which this fails.
+        if let (Ok(name), Ok(value)) =
+            (HeaderName::from_bytes(name), HeaderValue::from_bytes(value))
+        {
+            self.rare.get_or_insert_default().append(name, value);
+        }
+    }
 }
 
 fn expected(headers: &HeaderMap) -> Result<Option<Digest>, Status> {
@@ -79,13 +137,4 @@ pub(crate) fn printable(text: &str) -> HeaderValue {
     let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
     let text: String = text.chars().map(printable).collect();
     HeaderValue::try_from(text).expect("the text is printable ASCII")
-}
-
-/// Adds the digest of the membership to the metadata of a response.
-pub(crate) fn write_digest(headers: &mut HeaderMap, digest: Digest) {
-    let value = HeaderValue::from_str(&digest.to_string());
-    headers.insert(
-        DIGEST,
-        value.expect("hexadecimal digits are a valid header"),
-    );
 }

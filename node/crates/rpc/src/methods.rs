@@ -313,6 +313,18 @@ pub(crate) fn counters(service: &str, name: &str) -> Option<&'static Counters> {
     find(service, name).map(|method| &method.counters)
 }
 
+/// The counters of the method with the path `/service/method`; `None` if it is unknown.
+pub(crate) fn of_path(path: &[u8]) -> Option<&'static Counters> {
+    let path = path.strip_prefix(b"/")?;
+    let mut all = METHODS.iter().map(|method| &method.counters);
+    all.find(|Counters { service, name, .. }| {
+        path.len() == service.len() + 1 + name.len()
+            && path.ends_with(name.as_bytes())
+            && path.starts_with(service.as_bytes())
+            && path[service.len()] == b'/'
+    })
+}
+
 /// The counters of all methods.
 pub(crate) fn all_counters() -> Vec<&'static Counters> {
     METHODS.iter().map(|method| &method.counters).collect()
@@ -336,7 +348,7 @@ pub(crate) fn is_service(name: &str) -> bool {
 
 /// Service and method of `/service/method`; the service may contain slashes.
 pub(crate) fn names(path: &str) -> Option<(&str, &str)> {
-    path.strip_prefix('/').unwrap_or(path).rsplit_once('/')
+    path.strip_prefix('/')?.rsplit_once('/')
 }
 
 fn find(service: &str, name: &str) -> Option<&'static Method> {
@@ -361,6 +373,11 @@ mod tests {
         let range = counters("etcdserverpb.KV", "Range").map(Counters::path);
         assert_eq!(range.as_deref(), Some("/etcdserverpb.KV/Range"));
         assert!(counters("etcdserverpb.Watch", "Range").is_none());
+        assert_eq!(
+            of_path(b"/etcdserverpb.KV/Range").map(Counters::path),
+            range
+        );
+        assert!(of_path(b"/etcdserverpb.KV.Range").is_none());
     }
 
     #[test]

@@ -1,59 +1,171 @@
 //! Passes each request of the client port to its protocol: gRPC, the gateway or plain HTTP.
+//!
+//! gRPC needs HTTP/2, which browsers do not use without TLS. Over HTTP/1.1 a web page could send
+//! such a request, past the check of the Host header.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, Version};
+use futures::StreamExt as _;
+use http::request::Parts;
+use http::uri::PathAndQuery;
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use http2::{Block, Code, Stream};
 use hyper::body::Incoming;
 
+use crate::body::{ReplyBody, RequestBody};
 use crate::config::Serves;
-use crate::connections::{self, Connection};
+use crate::connections::{self, Activity, Connection};
 use crate::context::Context;
-use crate::grpc::headers::{self, ContentType};
-use crate::grpc::response::{ReplyBody, error_response};
-use crate::{gateway, grpc, http as plain_http};
+use crate::grpc::headers::{self, Head, Refusal};
+use crate::link::Outbound;
+use crate::status::Status;
+use crate::{gateway, http as plain_http};
 
-/// Answers a request on a listener that serves these protocols.
-pub(crate) async fn answer(
+/// The headers of a request of HTTP/2 that needs a call.
+pub(crate) enum Accepted {
+    Grpc(Head),
+    /// Or the error for headers that are too large.
+    Http(Result<Box<Parts>, Status>),
+}
+
+impl Accepted {
+    /// The end of the call's `grpc-timeout`. The gateway has its own timer.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self {
+            Self::Grpc(head) => head.deadline,
+            Self::Http(_) => None,
+        }
+    }
+}
+
+/// Parses the headers that `protocol` has just received. Returns `None` if it has ended the stream
+/// because they are invalid.
+pub(crate) fn accept(
+    protocol: &mut http2::Connection,
+    stream: Stream,
+    serves: Serves,
+    is_tls: bool,
+    now: Instant,
+) -> Option<Accepted> {
+    let size = connections::check_headers(protocol.fields());
+    let is_grpc_type = |(name, value)| name == b"content-type" && headers::is_grpc(value);
+    if serves == Serves::Grpc || protocol.fields().any(is_grpc_type) {
+        let head = size
+            .map_err(|status| Refusal::status(StatusCode::OK, &status, None))
+            .and_then(|()| Head::parse(protocol.fields(), serves.is_grpc_go(is_tls), now));
+        match head {
+            Ok(head) => return Some(Accepted::Grpc(head)),
+            Err(Refusal::Response(block)) => protocol.send_headers(stream, &block, true),
+            Err(Refusal::Malformed) => protocol.reset(stream, Code::PROTOCOL_ERROR),
+        }
+        return None;
+    }
+    if !protocol.check_http(stream) {
+        return None;
+    }
+    let head = size.map(|()| http_head(protocol.fields())).transpose();
+    if head.is_none() {
+        protocol.reset(stream, Code::PROTOCOL_ERROR);
+    }
+    head.map(Accepted::Http)
+}
+
+/// `None` if a field is invalid.
+fn http_head<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<Box<Parts>> {
+    let (mut head, ()) = Request::new(()).into_parts();
+    head.version = Version::HTTP_2;
+    let mut authority = None;
+    for (name, value) in fields {
+        match name {
+            b":method" => head.method = Method::from_bytes(value).ok()?,
+            b":path" => head.uri = PathAndQuery::try_from(value).ok()?.into(),
+            b":authority" => authority = Some(HeaderValue::from_bytes(value).ok()?),
+            [b':', ..] => {}
+            _ => {
+                let name = HeaderName::from_bytes(name).ok()?;
+                (head.headers).append(name, HeaderValue::from_bytes(value).ok()?);
+            }
+        }
+    }
+    if let Some(authority) = authority {
+        head.headers.entry(header::HOST).or_insert(authority);
+    }
+    // The Host check would take a name that is not text for a missing one.
+    let host = head.headers.get(header::HOST);
+    (host.is_none_or(|host| host.to_str().is_ok())).then(|| Box::new(head))
+}
+
+/// Answers a request of HTTP/2 that is not gRPC. `activity` marks the connection as used.
+pub(crate) async fn answer_http2(
+    context: &Arc<Context>,
+    serves: Serves,
+    connection: &Connection,
+    activity: Arc<Activity>,
+    head: Result<Box<Parts>, Status>,
+    to: Outbound,
+) {
+    let omits_body = head.as_ref().is_ok_and(|head| head.method == Method::HEAD);
+    let response = match head {
+        Ok(head) => {
+            let request = Request::from_parts(*head, RequestBody::Http2(to.inbound()));
+            answer(context, serves, connection, request).await
+        }
+        Err(status) => headers_too_large(&status),
+    };
+    drop(activity);
+    let (head, body) = response.into_parts();
+    let block = (head.headers.iter()).fold(Block::status(head.status.as_u16()), |block, field| {
+        block.with(field.0, field.1)
+    });
+    match body {
+        ReplyBody::Full(data) => {
+            let data = data.unwrap_or_default();
+            let block = block.with(header::CONTENT_LENGTH, data.len().to_string());
+            to.headers(&block, omits_body || data.is_empty());
+            to.data(data, true);
+        }
+        ReplyBody::Pieces(mut pieces) => {
+            to.headers(&block, omits_body);
+            while !omits_body && let Some(piece) = pieces.next().await {
+                to.data(piece, false);
+                to.drained().await;
+            }
+            to.data(Bytes::new(), true);
+        }
+    }
+}
+
+/// Answers a request of HTTP/1.
+pub(crate) async fn answer_http1(
     context: &Arc<Context>,
     serves: Serves,
     connection: &Connection,
     request: Request<Incoming>,
 ) -> Response<ReplyBody> {
-    if let Err(status) = connections::check_headers(&request) {
-        let too_large = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-        return match headers::content_type(request.headers()) {
-            ContentType::Grpc(_) => error_response(&status),
-            _ => full(plain_http::response::error(too_large, &status.message)),
-        };
+    let uri = request.uri();
+    let target = uri.path_and_query().map_or("", PathAndQuery::as_str);
+    let authority = uri.authority().map_or("", |authority| authority.as_str());
+    let line = [(":path", target), (":authority", authority)];
+    let line = line.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
+    let headers = request.headers().iter();
+    let headers = headers.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
+    if let Err(status) = connections::check_headers(headers.chain(line)) {
+        return headers_too_large(&status);
     }
-    // Plain HTTP is boxed, so that the tasks of gRPC calls stay small.
-    let as_http = |request| Box::pin(answer_http(context, serves, connection, request));
-    let content_type = match (serves, headers::content_type(request.headers())) {
-        (Serves::Metrics, _) => {
-            return full(Box::pin(plain_http::metrics_or_health(context, request)).await);
-        }
-        (Serves::Http, _) => return as_http(request).await,
-        // gRPC needs HTTP/2, which browsers do not use without TLS. Over HTTP/1.1 a web page
-        // could send such a request, past the check of the Host header.
-        (Serves::All, _) if request.version() < Version::HTTP_2 => {
-            return as_http(request).await;
-        }
-        (_, ContentType::Grpc(content_type)) => content_type,
-        (Serves::All, ContentType::Other) => return as_http(request).await,
-        (_, ContentType::Bad | ContentType::Other) => {
-            return grpc::bad_content_type(request.headers());
-        }
-    };
-    grpc::answer(context, connection, request, content_type).await
+    match serves {
+        Serves::Metrics => full(plain_http::metrics_or_health(context, request).await),
+        _ => answer(context, serves, connection, request.map(RequestBody::Http1)).await,
+    }
 }
 
 /// Answers a request that is not gRPC, in the order of etcd's `accessController`.
-async fn answer_http(
+async fn answer(
     context: &Arc<Context>,
     serves: Serves,
     connection: &Connection,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Response<ReplyBody> {
     let config = &context.config;
     let target =
@@ -61,46 +173,27 @@ async fn answer_http(
     let refusal = plain_http::refusal(config, connection, &request).or_else(|| {
         (target.as_ref()).and_then(|_| gateway::refusal(context, connection, request.headers()))
     });
-    // hyper omits the body of a response to HEAD only in HTTP/1.
-    let omits_body = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
-    let finish = |response: Response<ReplyBody>| match omits_body {
-        true => full(response.map(|_| Bytes::new())),
-        false => response,
-    };
     if let Some(refusal) = refusal {
-        gateway::discard(request.into_body());
-        return finish(full(refusal));
+        request.into_body().discard();
+        return full(refusal);
     }
     let origin = plain_http::allowed_origin(config, serves, &request);
     let mut response = match target {
         _ if request.method() == Method::OPTIONS => full(Response::new(Bytes::new())),
         Some(target) => gateway::answer(context, connection, target, request).await,
-        None => full(plain_http::route(context, request.map(gateway::discard)).await),
+        None => full(plain_http::route(context, request.map(RequestBody::discard)).await),
     };
     if let Some(origin) = origin {
         plain_http::allow_origin(response.headers_mut(), origin);
     }
-    finish(response)
+    response
+}
+
+fn headers_too_large(status: &Status) -> Response<ReplyBody> {
+    let too_large = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+    full(plain_http::response::error(too_large, &status.message))
 }
 
 fn full(response: Response<Bytes>) -> Response<ReplyBody> {
     response.map(ReplyBody::from)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The task of each request is allocated and copied with room for the largest handler. Box what
-    /// only some requests need.
-    #[test]
-    fn the_task_of_a_request_stays_small() {
-        type Handler<F> =
-            fn(&'static Arc<Context>, Serves, &'static Connection, Request<Incoming>) -> F;
-        fn size<F>(_: Handler<F>) -> usize {
-            size_of::<F>()
-        }
-        let size = size(answer);
-        assert!(size <= 5 * 1024, "{size} bytes");
-    }
 }

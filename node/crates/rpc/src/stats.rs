@@ -2,7 +2,7 @@
 //!
 //! The counters are static, as in etcd. Each method has one set, in the table of the module `methods`.
 
-use std::sync::RwLock;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -49,13 +49,32 @@ static RECEIVED_BYTES: AtomicU64 = AtomicU64::new(0);
 /// etcd `client_grpc_sent_bytes_total`
 static SENT_BYTES: AtomicU64 = AtomicU64::new(0);
 
-/// See [`count_over_limit`].
-static OVER_LIMIT: AtomicU64 = AtomicU64::new(0);
-
 /// Version, unary calls, streams.
 type Client = (String, AtomicU64, AtomicU64);
 
-static CLIENTS: RwLock<Vec<Client>> = RwLock::new(Vec::new());
+static CLIENTS: [OnceLock<Client>; CLIENT_VERSIONS_MAX] =
+    [const { OnceLock::new() }; CLIENT_VERSIONS_MAX];
+
+/// The counters of the clients with one version; none beyond [`CLIENT_VERSIONS_MAX`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ClientVersion(Option<&'static Client>);
+
+impl ClientVersion {
+    /// Finds or adds the counters of a version.
+    pub(crate) fn of(version: Option<&str>) -> Self {
+        let version = version.unwrap_or("unknown");
+        let new = || (version.to_owned(), AtomicU64::new(0), AtomicU64::new(0));
+        let mut clients = CLIENTS.iter().map(|client| client.get_or_init(new));
+        Self(clients.find(|client| client.0 == version))
+    }
+
+    fn count(self, is_unary: bool) {
+        if let Some((_, unary, streams)) = self.0 {
+            let counter = if is_unary { unary } else { streams };
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
 
 impl Counters {
     pub(crate) const fn new(service: &'static str, name: &'static str, kind: Kind) -> Self {
@@ -82,12 +101,17 @@ impl Counters {
     }
 
     /// Counts a call from a client of this version; with `timed` also its duration.
-    pub(crate) fn start(&'static self, client_version: &str, timed: bool) -> Call {
+    pub(crate) fn start(
+        &'static self,
+        version: ClientVersion,
+        timed: bool,
+        began: Instant,
+    ) -> Call {
         self.started.fetch_add(1, Ordering::Relaxed);
-        count_client(client_version, self.is_unary());
+        version.count(self.is_unary());
         Call {
             method: self,
-            began: Instant::now(),
+            began,
             timed,
             ended: false,
             span: Span::default(),
@@ -100,6 +124,12 @@ impl Counters {
         RECEIVED_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    /// Counts a sent message.
+    pub(crate) fn send(&self, bytes: usize) {
+        self.sent.fetch_add(1, Ordering::Relaxed);
+        SENT_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
     fn labels(&self) -> String {
         let Self { service, name, .. } = self;
         let kind = match self.kind {
@@ -109,11 +139,6 @@ impl Counters {
         };
         format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
     }
-}
-
-/// Counts a client connection that was closed because it reached a limit of HTTP/2.
-pub(crate) fn count_over_limit() {
-    OVER_LIMIT.fetch_add(1, Ordering::Relaxed);
 }
 
 /// A call between its start and its end. If it is dropped before [`Call::end`], the client has
@@ -138,12 +163,6 @@ impl Call {
         self.began.elapsed()
     }
 
-    /// Counts a sent message.
-    pub(crate) fn send(&self, bytes: usize) {
-        self.method.sent.fetch_add(1, Ordering::Relaxed);
-        SENT_BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
     /// Counts the end of the call; only the first call of this function has an effect.
     pub(crate) fn end(&mut self, code: Code) {
         if std::mem::replace(&mut self.ended, true) {
@@ -164,34 +183,6 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.end(Code::Canceled);
-    }
-}
-
-fn count_client(version: &str, unary: bool) {
-    let add = |client: &Client| {
-        let counter = if unary { &client.1 } else { &client.2 };
-        counter.fetch_add(1, Ordering::Relaxed);
-    };
-    let is_it = |client: &&Client| client.0 == version;
-    {
-        let clients = CLIENTS
-            .read()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
-        if let Some(client) = clients.iter().find(is_it) {
-            return add(client);
-        }
-    }
-    let mut clients = CLIENTS
-        .write()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
-    if clients.iter().find(is_it).is_none() {
-        if clients.len() >= CLIENT_VERSIONS_MAX {
-            return;
-        }
-        clients.push((version.to_owned(), AtomicU64::new(0), AtomicU64::new(0)));
-    }
-    if let Some(client) = clients.iter().find(is_it) {
-        add(client);
     }
 }
 
@@ -250,16 +241,9 @@ pub(crate) fn write(text: &mut Text, methods: &[&Counters]) {
         "The total number of bytes sent to grpc clients.",
         bytes(&SENT_BYTES),
     );
-    text.counter(
-        "quorate_client_connections_over_limit_total",
-        "Client connections closed because they reached a limit of HTTP/2: cancelled calls, small frames or frames after the end of a call.",
-        bytes(&OVER_LIMIT),
-    );
-    let clients = CLIENTS
-        .read()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
-    let clients: Vec<(String, u64)> = clients
+    let clients: Vec<(String, u64)> = CLIENTS
         .iter()
+        .filter_map(OnceLock::get)
         .flat_map(|(version, unary, stream)| {
             // The client's text must not end the label.
             let version = version.replace(['"', '\\', '\n'], "?");
@@ -296,7 +280,7 @@ mod tests {
     #[test]
     fn a_client_cannot_fill_memory_with_versions_nor_break_the_text() {
         for number in 0..2 * CLIENT_VERSIONS_MAX {
-            count_client(&format!("{number}\"}} 1\n"), true);
+            ClientVersion::of(Some(&format!("{number}\"}} 1\n"))).count(true);
         }
         let mut text = Text::default();
         write(&mut text, &[]);

@@ -49,6 +49,8 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
 
+const NO_ERROR: [u8; 4] = [0; 4];
+const FLOW_CONTROL_ERROR: [u8; 4] = [0, 0, 0, 3];
 const CANCEL: [u8; 4] = [0, 0, 0, 8];
 
 fn call_headers(path: &str) -> [(&str, &str); 6] {
@@ -159,11 +161,11 @@ impl Connection {
         }
     }
 
-    /// Returns the next frame, and panics if the connection is closed or a call is reset.
+    /// Returns the next frame, and panics if the connection is closed or a call is reset with an error.
     fn next_alive(&mut self) -> Frame {
         let frame = self.next();
         assert!(
-            ![GOAWAY, RST_STREAM].contains(&frame.kind),
+            frame.kind != GOAWAY && (frame.kind != RST_STREAM || frame.payload == NO_ERROR),
             "frame of kind {} on stream {}: {}",
             frame.kind,
             frame.stream,
@@ -323,28 +325,21 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     assert_eq!(metrics::total(&metrics::of(&endpoint), OVER_LIMIT), 0.0);
 }
 
-/// A client that sends requests but never reads the responses reaches a limit, which a metric
-/// counts.
+/// The member stops reading the requests of a client that does not read the responses.
 #[test]
-fn a_connection_that_only_sends_is_closed_and_counted() {
+fn a_stream_that_only_sends_is_limited_by_its_window() {
     let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("connection_limit", "etcdctl is missing; run `make tools`");
     };
-    let endpoint = cluster.members[0].endpoint();
-    let mut connection = Connection::open(&endpoint, 0);
+    let mut connection = Connection::open(&cluster.members[0].endpoint(), 0);
     let mut burst = Burst::default().call(1, KEEP_ALIVE);
-    for _ in 0..36_000 {
+    // Seven bytes each, which is more than the window of 256 KiB.
+    for _ in 0..50_000 {
         burst = burst.message(1, &pb::LeaseKeepAliveRequest { id: 7 });
     }
-    // The connection may be closed before everything is sent.
-    let _ = connection.0.write_all(&burst.0);
-    let _ = connection.0.read_to_end(&mut Vec::new());
-    eventually(
-        "the metric",
-        Duration::from_secs(5),
-        || match metrics::total(&metrics::of(&endpoint), OVER_LIMIT) {
-            1.0 => Ok(()),
-            count => Err(format!("{count}")),
-        },
-    );
+    connection.send(burst);
+    let mut frames = std::iter::repeat_with(|| connection.next());
+    let end = frames.find(|frame| [RST_STREAM, GOAWAY].contains(&frame.kind));
+    let end = end.map(|frame| (frame.kind, frame.payload));
+    assert_eq!(end, Some((RST_STREAM, FLOW_CONTROL_ERROR.to_vec())));
 }

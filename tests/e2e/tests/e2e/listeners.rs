@@ -192,7 +192,7 @@ fn put(endpoint: &str) -> Option<tonic::Code> {
 
 /// docs/known-differences.md: a member logs at its start which flags have no effect.
 #[test]
-fn flags_without_effect_are_logged_and_pings_are_not_limited() {
+fn flags_without_effect_are_logged_and_pings_are_limited() {
     let flags = [
         "--grpc-keepalive-min-time=7s",
         "--feature-gates=TxnModeWriteWithSharedBuffer=false",
@@ -211,7 +211,6 @@ fn flags_without_effect_are_logged_and_pings_are_not_limited() {
     };
     let log = quorate.members[0].log_text();
     for words in [
-        "--grpc-keepalive-min-time=7s has no effect",
         "feature gate TxnModeWriteWithSharedBuffer=false has no effect",
         "scheme is http or unix while key and cert files are present; ignoring key and cert files",
     ] {
@@ -221,11 +220,13 @@ fn flags_without_effect_are_logged_and_pings_are_not_limited() {
             "{words:?} is not in:\n{log}"
         );
     }
-    assert_eq!(
-        pings(&etcd.members[0]),
-        Pinged::GoAway("too_many_pings".to_owned())
-    );
-    assert_eq!(pings(&quorate.members[0]), Pinged::Answered);
+    for cluster in [&etcd, &quorate] {
+        let too_many = Pinged::GoAway("too_many_pings".to_owned());
+        assert_eq!(pings(&cluster.members[0]), too_many);
+    }
+    let metrics = crate::metrics::of(&quorate.members[0].endpoint());
+    let closed = "quorate_client_connections_over_limit_total";
+    assert_eq!(crate::metrics::total(&metrics, closed), 1.0);
 }
 
 /// The result of pings without a pause.

@@ -24,11 +24,12 @@ use crate::counted::Counted;
 use crate::grpc::response::{self, PREFIX_BYTES};
 use crate::invoke::Front;
 use crate::memory::{self, Held};
+use crate::metadata::Metadata;
 use crate::rules::Rules;
 use crate::status::Status;
 use crate::stream::{Outgoing, Responses};
 use crate::unread::{self, Recipient};
-use crate::{metadata, methods, spans, stats};
+use crate::{methods, spans, stats};
 
 /// The client of a call, and what its headers request.
 pub(super) struct Client {
@@ -65,19 +66,20 @@ pub(super) async fn run(
             Err(status) => return Reply::Failed(status),
         },
     };
-    let version = metadata::client_version(&client.metadata);
-    let mut counted = Counted::start(route.counters, version, client.remote, &context.config);
-    let span = counted.trace(&client.metadata, client.local);
+    let metadata = &Metadata::of(&client.metadata);
+    let (config, began) = (&context.config, std::time::Instant::now());
+    let mut counted = Counted::start(route.counters, metadata, client.remote, config, began);
+    let span = counted.trace(metadata, client.local);
     let result = {
         let front = Gateway {
-            metadata: &client.metadata,
+            metadata,
             reader,
             payload,
             logged: &counted.request,
         };
         let answer = pin!(async {
             // A certificate never identifies the user of the gateway.
-            let call = metadata::read_call(&client.metadata, None, span.clone())?;
+            let call = metadata.call(None, span.clone())?;
             let (service, name) = (route.service, route.name);
             match methods::dispatch(context.clone(), call, service, name, front).await?? {
                 Answer::Stream(mut responses, _) => {
@@ -161,7 +163,7 @@ impl Lines {
             Ok(Some(Outgoing::Message(message))) => {
                 let message = without_prefix(message);
                 if let Some(call) = &self.call {
-                    call.send(message.len());
+                    call.method().send(message.len());
                 }
                 let json = Json::new(&self.route.response, message);
                 match json.whole((r#"{"result":"#, "}\n"), &self.client).await {
@@ -196,7 +198,7 @@ fn without_prefix(mut message: Bytes) -> Bytes {
 
 /// A call whose handler has not begun.
 struct Gateway<'a> {
-    metadata: &'a HeaderMap,
+    metadata: &'a Metadata,
     reader: Reader,
     /// The request of a method that has only one.
     payload: Bytes,
@@ -216,7 +218,7 @@ impl Front for Gateway<'_> {
     type Requests = Reader;
 
     fn change_options(&self) -> Result<ChangeOptions, Status> {
-        metadata::read_change_options(self.metadata)
+        self.metadata.change_options()
     }
 
     async fn request<Q: Message + Default>(
@@ -238,11 +240,8 @@ impl Front for Gateway<'_> {
     }
 
     async fn unary_response<R: Message + 'static>(message: R, is_write: bool) -> Self::Response {
-        match response::encode_response(message).await {
-            Ok(message) => Ok(Answer::Unary(without_prefix(message), None)),
-            Err(status) if is_write => Err(status.after_write()),
-            Err(status) => Err(status),
-        }
+        let message = response::encode_response(message, is_write).await?;
+        Ok(Answer::Unary(without_prefix(message), None))
     }
 
     fn add_digest(response: &mut Self::Response, digest: Digest) {

@@ -77,12 +77,9 @@ pub(super) fn write_success(headers: &mut HeaderMap, digest: Option<Digest>) {
     let Some(digest) = digest else {
         return;
     };
-    let mut metadata = HeaderMap::new();
-    crate::metadata::write_digest(&mut metadata, digest);
-    for (key, value) in &metadata {
-        let name = HeaderName::try_from(format!("{METADATA}{key}"));
-        headers.insert(name.expect("two valid names"), value.clone());
-    }
+    let name = HeaderName::try_from(format!("{METADATA}{}", crate::metadata::DIGEST));
+    let value = crate::metadata::printable(&digest.to_string());
+    headers.insert(name.expect("two valid names"), value);
 }
 
 /// Writes the metadata `quorate-reason` of an error.

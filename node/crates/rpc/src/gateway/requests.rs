@@ -4,16 +4,14 @@ use std::pin::pin;
 
 use api::Code;
 use bytes::Bytes;
-use http_body::Body as _;
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use prost::Message;
 use tokio::sync::mpsc;
 
 use super::from_json;
 use super::routes::Route;
 use super::split::{self, Object, Rejected, Splitter};
-use crate::arrival::{self, REFUSED_READ, REQUEST_ARRIVAL_MAX};
+use crate::arrival::{self, REQUEST_ARRIVAL_MAX};
+use crate::body::RequestBody;
 use crate::config::Config;
 use crate::memory::{self, Held};
 use crate::status::Status;
@@ -21,7 +19,7 @@ use crate::stream::Requests;
 
 /// Where the text of the requests comes from.
 pub(super) enum Source {
-    Body(Incoming),
+    Body(RequestBody),
     /// The messages of a websocket.
     Messages(mpsc::Receiver<Result<Bytes, Status>>),
     Ended,
@@ -134,13 +132,9 @@ impl Reader {
         // Even when it is empty, it keeps the memory of the whole part.
         self.part = Bytes::new();
         let next = match &mut self.source {
-            Source::Body(body) if !body.is_end_stream() => body.frame().await.map(|frame| {
-                let cancelled =
-                    |error| Status::new(Code::Canceled, format!("context canceled: {error}"));
-                Ok(frame.map_err(cancelled)?.into_data().unwrap_or_default())
-            }),
+            Source::Body(body) => body.next().await.transpose(),
             Source::Messages(messages) => messages.recv().await,
-            Source::Body(_) | Source::Ended => None,
+            Source::Ended => None,
         };
         let Some(part) = next.transpose()? else {
             self.source = Source::Ended;
@@ -188,20 +182,7 @@ impl Requests for Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         if let Source::Body(body) = std::mem::replace(&mut self.source, Source::Ended) {
-            discard(body);
+            body.discard();
         }
-    }
-}
-
-/// Reads and drops the body of a request that is answered without it. Otherwise the connection would
-/// be reset, and a client that is still sending might never see the response.
-pub(crate) fn discard(mut body: Incoming) {
-    if !body.is_end_stream()
-        && let Ok(runtime) = tokio::runtime::Handle::try_current()
-    {
-        runtime.spawn(async move {
-            let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-            let _ = tokio::time::timeout(REFUSED_READ, rest).await;
-        });
     }
 }

@@ -298,10 +298,10 @@ async fn send(output: &Output, opcode: OpCode, payload: &[u8]) -> io::Result<()>
     };
     let mut formatted = Vec::new();
     (header.format(payload.len() as u64, &mut formatted)).map_err(io::Error::other)?;
-    // The connection gathers both until the flush.
+    // One write for both, and so one TLS record.
+    let mut frame = bytes::Buf::chain(&formatted[..], payload);
     let mut output = output.lock().await;
-    output.write_all(&formatted).await?;
-    output.write_all(payload).await?;
+    output.write_all_buf(&mut frame).await?;
     output.flush().await
 }
 

@@ -1,47 +1,208 @@
 //! The headers of a gRPC call, parsed like in grpc-go.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::Code;
-use http::{HeaderMap, HeaderValue};
+use http::StatusCode;
+use http2::Block;
 
+use super::response::{self, CONTENT_TYPE};
+use crate::metadata::Metadata;
+use crate::methods;
+use crate::stats::Counters;
 use crate::status::Status;
 
 /// gRPC's `TimeoutValue` has at most eight digits and one letter for the unit.
 const TIMEOUT_BYTES_MAX: usize = 9;
 
-/// The protocol of a content type.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ContentType {
-    /// gRPC, with the content type of the response.
-    Grpc(HeaderValue),
-    /// An invalid content type of gRPC.
-    Bad,
-    /// Plain HTTP.
-    Other,
+/// What the headers of a call request.
+pub(crate) struct Head {
+    pub(super) path: Path,
+    pub(super) metadata: Metadata,
+    pub(super) encoding: Encoding,
+    /// The part of the content type after `+` or `;`, which the response repeats.
+    pub(super) subtype: Option<Box<str>>,
+    /// When the headers arrived.
+    pub(super) began: Instant,
+    /// The end of `grpc-timeout`.
+    pub deadline: Option<Instant>,
 }
 
-/// Recognizes `application/grpc`, alone or with a subtype after `+` or `;`.
-pub(crate) fn content_type(headers: &HeaderMap) -> ContentType {
-    const BASE: &str = "application/grpc";
-    let Some(given) = headers.get(http::header::CONTENT_TYPE) else {
-        return ContentType::Other;
-    };
-    let text = given.to_str().unwrap_or_default().to_ascii_lowercase();
-    let Some(rest) = text.strip_prefix(BASE) else {
-        return ContentType::Other;
-    };
-    match rest.as_bytes().first() {
-        None => ContentType::Grpc(HeaderValue::from_static(BASE)),
-        Some(b'+' | b';') if rest.len() == 1 => ContentType::Grpc(HeaderValue::from_static(BASE)),
-        Some(b'+' | b';') => HeaderValue::from_str(&format!("{BASE}+{}", &rest[1..]))
-            .map_or(ContentType::Bad, ContentType::Grpc),
-        Some(_) => ContentType::Bad,
+/// `:path`
+pub(super) enum Path {
+    Known(&'static Counters),
+    Unknown(Box<str>),
+}
+
+impl Path {
+    /// The counters of a known method.
+    pub(super) fn counters(&self) -> Option<&'static Counters> {
+        match self {
+            Self::Known(counters) => Some(counters),
+            Self::Unknown(_) => None,
+        }
     }
 }
 
+/// `grpc-encoding`
+#[derive(PartialEq, Eq)]
+pub(super) enum Encoding {
+    Identity,
+    Gzip,
+    Unknown(Box<str>),
+}
+
+/// The answer to headers that begin no call.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    Response(Block),
+    /// The stream is reset.
+    Malformed,
+}
+
+impl Refusal {
+    /// A response that has only this status.
+    pub(crate) fn status(http: StatusCode, status: &Status, subtype: Option<&str>) -> Self {
+        Self::Response(response::trailers_only(http, status, subtype))
+    }
+}
+
+impl Head {
+    /// Parses the fields of a request that has arrived `now`. The checks and their order are those of
+    /// grpc-go's `operateHeaders`, which accepts any `:authority`, `:scheme` and `te`. Only its own
+    /// transport `needs_authority`.
+    pub(crate) fn parse<'a>(
+        fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        needs_authority: bool,
+        now: Instant,
+    ) -> Result<Self, Refusal> {
+        let [mut method, mut path, mut encoding, mut bad_type]: [&[u8]; 4] = Default::default();
+        let (mut authorities, mut hosts, mut has_connection) = (0, 0, false);
+        let (mut subtype, mut deadline, mut invalid) = (None, None, None);
+        let mut metadata = Metadata::default();
+        for (name, value) in fields {
+            match name {
+                b":method" => method = value,
+                b":path" => path = value,
+                b":authority" => authorities += 1,
+                b":scheme" | b"te" | b"user-agent" => {}
+                b"host" => hosts += 1,
+                b"connection" => has_connection = true,
+                b"content-type" => match content_subtype(value) {
+                    Some(valid) => subtype = Some(valid),
+                    None => bad_type = value,
+                },
+                b"grpc-encoding" => encoding = value,
+                b"grpc-timeout" => match timeout(value) {
+                    Ok(timeout) => deadline = now.checked_add(timeout),
+                    Err(status) => invalid = Some(status),
+                },
+                _ if name.ends_with(b"-bin") => {
+                    invalid = check_binary(name, value).err().or(invalid)
+                }
+                _ => metadata.add(name, value),
+            }
+        }
+        let is_grpc = subtype.is_some();
+        let subtype = subtype.flatten();
+        let refuse = |http, code, text: String| {
+            Err(Refusal::status(
+                http,
+                &Status::new(code, text),
+                subtype.as_deref(),
+            ))
+        };
+        if hosts > 1 {
+            let text = format!(
+                "num values of :authority: {authorities}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec"
+            );
+            return refuse(StatusCode::BAD_REQUEST, Code::Internal, text);
+        }
+        if has_connection {
+            return Err(Refusal::Malformed);
+        }
+        if !is_grpc {
+            let text = format!("invalid gRPC request content-type {:?}", lossy(bad_type));
+            return refuse(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                Code::InvalidArgument,
+                text,
+            );
+        }
+        if let Some(status) = invalid {
+            return refuse(StatusCode::BAD_REQUEST, status.code, status.message);
+        }
+        if needs_authority && authorities + hosts == 0 {
+            let text = "no host or :authority header present".to_owned();
+            return refuse(StatusCode::BAD_REQUEST, Code::Internal, text);
+        }
+        if method != b"POST" {
+            let method = lossy(method);
+            let text =
+                format!("Received a HEADERS frame with :method {method:?} which should be POST");
+            return refuse(StatusCode::METHOD_NOT_ALLOWED, Code::Internal, text);
+        }
+        Ok(Self {
+            path: methods::of_path(path).map_or_else(|| Path::Unknown(lossy(path)), Path::Known),
+            metadata,
+            encoding: match encoding {
+                b"" | b"identity" => Encoding::Identity,
+                b"gzip" => Encoding::Gzip,
+                other => Encoding::Unknown(lossy(other)),
+            },
+            subtype,
+            began: now,
+            deadline,
+        })
+    }
+}
+
+fn lossy(bytes: &[u8]) -> Box<str> {
+    String::from_utf8_lossy(bytes).into()
+}
+
+/// Whether a content type is meant as gRPC's, even if it is invalid.
+pub(crate) fn is_grpc(content_type: &[u8]) -> bool {
+    let base = content_type.get(..CONTENT_TYPE.len());
+    base.is_some_and(|base| base.eq_ignore_ascii_case(CONTENT_TYPE.as_bytes()))
+}
+
+/// The subtype of `application/grpc`, which may follow after `+` or `;`. `None` for another type.
+fn content_subtype(content_type: &[u8]) -> Option<Option<Box<str>>> {
+    if !is_grpc(content_type) {
+        return None;
+    }
+    match &content_type[CONTENT_TYPE.len()..] {
+        [] | [b'+' | b';'] => Some(None),
+        [b'+' | b';', subtype @ ..] => Some(Some(lossy(&subtype.to_ascii_lowercase()))),
+        _ => None,
+    }
+}
+
+/// Checks that binary metadata is base64, with or without padding. The error has Go's position.
+fn check_binary(name: &[u8], value: &[u8]) -> Result<(), Status> {
+    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/".contains(byte);
+    let position = match value.iter().position(|byte| !is_digit(byte)) {
+        None => (value.len() % 4 == 1).then(|| value.len() - 1),
+        Some(at) => match (value.len() % 4, at % 4, &value[at..]) {
+            (0, 2, [b'=', b'=', rest @ ..]) | (0, 3, [b'=', rest @ ..]) => {
+                (!rest.is_empty()).then(|| value.len() - rest.len())
+            }
+            _ => Some(at),
+        },
+    };
+    let Some(position) = position else {
+        return Ok(());
+    };
+    let (name, value) = (lossy(name), lossy(value));
+    let text = format!(
+        "malformed binary metadata {value:?} in header {name:?}: illegal base64 data at input byte {position}"
+    );
+    Err(Status::new(Code::Internal, text))
+}
+
 /// grpc-go's error for a path without service and method.
-pub(crate) fn malformed_path(path: &str) -> Status {
+pub(super) fn malformed_path(path: &str) -> Status {
     Status::new(
         Code::Unimplemented,
         format!("malformed method name: {path:?}"),
@@ -52,11 +213,9 @@ pub(crate) fn malformed_path(path: &str) -> Status {
 ///
 /// # Errors
 /// The value cannot be parsed. The text is grpc-go's; the HTTP status is 400.
-pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(value) = headers.get("grpc-timeout") else {
-        return Ok(None);
-    };
-    let text = value.to_str().unwrap_or_default();
+fn timeout(value: &[u8]) -> Result<Duration, Status> {
+    let text = str::from_utf8(value).ok().filter(|text| text.is_ascii());
+    let text = text.unwrap_or_default();
     let malformed = |why: String| {
         Status::new(
             Code::Internal,
@@ -76,7 +235,7 @@ pub(crate) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
         let why = format!("strconv.ParseUint: parsing {digits:?}: invalid syntax");
         Status::new(Code::Internal, format!("malformed grpc-timeout: {why}"))
     })?;
-    Ok(Some(Duration::from_nanos(count.saturating_mul(nanos))))
+    Ok(Duration::from_nanos(count.saturating_mul(nanos)))
 }
 
 /// The nanoseconds of the last letter of a timeout.
@@ -96,36 +255,28 @@ pub(crate) fn unit_nanos(unit: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn headers(name: &'static str, value: &str) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        headers.insert(name, HeaderValue::from_str(value).expect("a value"));
-        headers
-    }
-
     #[test]
     fn timeouts_have_eight_digits_and_a_unit() {
-        let of = |value: &str| timeout(&headers("grpc-timeout", value));
-        assert_eq!(of("10S"), Ok(Some(Duration::from_secs(10))));
-        assert_eq!(of("99999999n"), Ok(Some(Duration::from_nanos(99_999_999))));
-        assert_eq!(of("99999999H"), Ok(Some(Duration::from_nanos(u64::MAX))));
-        for bad in ["", "S", "100000000n", "10x", "xxS", "-1S"] {
+        let of = |value: &str| timeout(value.as_bytes());
+        assert_eq!(of("10S"), Ok(Duration::from_secs(10)));
+        assert_eq!(of("99999999n"), Ok(Duration::from_nanos(99_999_999)));
+        assert_eq!(of("99999999H"), Ok(Duration::from_nanos(u64::MAX)));
+        for bad in ["", "S", "100000000n", "10x", "xxS", "-1S", "1é"] {
             let error = of(bad).expect_err(bad);
             assert!(
                 error.message.starts_with("malformed grpc-timeout: "),
                 "{error:?}"
             );
         }
-        assert_eq!(timeout(&HeaderMap::new()), Ok(None));
     }
 
     #[test]
     fn a_subtype_is_returned_and_a_longer_type_is_invalid() {
-        let of = |value: &str| content_type(&headers("content-type", value));
-        let grpc = |value: &'static str| ContentType::Grpc(HeaderValue::from_static(value));
-        assert_eq!(of("application/grpc"), grpc("application/grpc"));
-        assert_eq!(of("application/gRPC+Proto"), grpc("application/grpc+proto"));
-        assert_eq!(of("application/grpc;x"), grpc("application/grpc+x"));
-        assert_eq!(of("application/grpcx"), ContentType::Bad);
-        assert_eq!(of("application/json"), ContentType::Other);
+        let of = |value: &str| content_subtype(value.as_bytes());
+        assert_eq!(of("application/grpc"), Some(None));
+        assert_eq!(of("application/gRPC+Proto"), Some(Some("proto".into())));
+        assert_eq!(of("application/grpc;x"), Some(Some("x".into())));
+        assert_eq!(of("application/grpcx"), None);
+        assert!(is_grpc(b"application/grpcx") && !is_grpc(b"application/json"));
     }
 }

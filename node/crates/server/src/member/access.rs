@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use api::etcdserverpb as pb;
 use apply::PermissionCheck;
 use auth::Identity;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderValue;
 use parking_lot::Mutex;
 use platform::{RealRng, Rng as _};
 use raftpb::MemberId;
@@ -40,16 +40,11 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the metadata `token`, or `authorization` as clients of the JSON gateway send it.
+    /// The credentials of a client with this token, and with this common name in its certificate.
     #[must_use]
-    pub fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
-        let token = headers
-            .get("token")
-            .or_else(|| headers.get(http::header::AUTHORIZATION));
-        // A gateway marks the calls that it forwards, and its certificate is not that of their user.
-        let common_name = common_name.filter(|_| !headers.contains_key("grpcgateway-accept"));
+    pub fn new(token: Option<HeaderValue>, common_name: Option<Arc<str>>) -> Credentials {
         Credentials {
-            token: token.cloned().map(|mut token| {
+            token: token.map(|mut token| {
                 token.set_sensitive(true);
                 token
             }),

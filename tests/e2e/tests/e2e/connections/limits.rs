@@ -151,9 +151,9 @@ fn grpc_is_not_served_over_http1_and_not_offered_to_web_pages() {
     assert!(http1(&quorate, "OPTIONS", "/health").contains("access-control-allow-origin: *"));
 }
 
-/// docs/known-differences.md: the HTTP/2 library rejects these headers before our code sees them.
+/// HTTP/2 forbids most of these headers, but clients send them, and grpc-go accepts them.
 #[test]
-fn calls_with_invalid_http2_headers_are_reset() {
+fn calls_with_unusual_http2_headers_are_served() {
     let (Some(etcd), Some(quorate)) = (
         Cluster::start(&Spec::of(Kind::Etcd, 1)),
         Cluster::start(&Spec::of(Kind::Quorate, 1)),
@@ -190,18 +190,18 @@ fn calls_with_invalid_http2_headers_are_reset() {
         }
     };
     let mut differences = Vec::new();
-    for (name, value, by_quorate) in [
-        (":authority", "127.0.0.1:2379", true),
-        (":authority", "", false),
-        (":authority", "http://127.0.0.1:2379/", false),
-        (":authority", "unix:///run/x", false),
-        (":scheme", "", true),
-        (":scheme", "a b", false),
-        ("te", "gzip", false),
+    for (name, value) in [
+        (":authority", "127.0.0.1:2379"),
+        (":authority", ""),
+        (":authority", "http://127.0.0.1:2379/"),
+        (":authority", "unix:///run/x"),
+        (":scheme", ""),
+        (":scheme", "a b"),
+        ("te", "gzip"),
     ] {
         let [etcd, quorate] =
             [&etcd, &quorate].map(|cluster| is_served(&cluster.members[0], name, value));
-        if (etcd, quorate) != (true, by_quorate) {
+        if (etcd, quorate) != (true, true) {
             differences.push((name, value, etcd, quorate));
         }
     }
