@@ -108,7 +108,7 @@ impl Connection {
     }
 
     /// Fills `slices` with the next bytes to write, and returns how many it has filled. Without large
-    /// data that is one.
+    /// data that is one. They can change with each call before [`written`](Self::written).
     pub fn output<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         self.output.slices(slices)
     }

@@ -46,6 +46,7 @@ async fn session(rng: &mut SeededRng) -> bool {
         .initial_connection_window_size(*pick(rng, &[65_535, 1 << 24]))
         .header_table_size(*pick(rng, &[0, 4096]))
         .initial_max_send_streams(1)
+        .data_frame_budget(1 << 30)
         .handshake::<_, Bytes>(near)
         .await
         .unwrap();
