@@ -109,7 +109,8 @@ pub(crate) const ROWS: &[Row] = &[
              --total=40000",
         )
     },
-    // Few requests, because etcd serves only some hundred of them a second.
+    // Few requests, because etcd serves only some hundred of them a second. With fewer still, the
+    // first ranges of `--quick`, which may find no keys, would change the mean size of a response.
     Row {
         key: None,
         ..row(
@@ -117,7 +118,7 @@ pub(crate) const ROWS: &[Row] = &[
             "txn-mixed, 300 clients, range with limit 10 over all keys",
             Mode::Plain,
             "txn-mixed k --conns=50 --clients=300 --key-size=32 --key-space-size=10000 \
-             --val-size=512 --rw-ratio=2 --limit=10 --total=6000",
+             --val-size=512 --rw-ratio=2 --limit=10 --total=12000",
         )
     },
     row(
