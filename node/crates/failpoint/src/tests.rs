@@ -140,9 +140,15 @@ fn failpoints_are_set_over_http() {
         Ok(())
     };
     assert_eq!(fail(), Err("no space".to_owned()));
+    let is_set = || {
+        crate::failpoint!("defragdbFail", is set => return true);
+        false
+    };
+    assert!(is_set());
     let cleared = request("DELETE /defragdbFail", "");
     assert!(cleared.starts_with("HTTP/1.1 204"), "{cleared}");
     assert_eq!(fail(), Ok(()));
+    assert!(!is_set());
 }
 
 #[test]

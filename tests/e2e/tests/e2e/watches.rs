@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A watch on its own connection.
 struct Watch {
     /// The stream ends when this is dropped.
-    _requests: mpsc::UnboundedSender<pb::WatchRequest>,
+    requests: mpsc::UnboundedSender<pb::WatchRequest>,
     responses: Streaming<pb::WatchResponse>,
 }
 
@@ -52,7 +52,7 @@ impl Watch {
             .expect("the stream does not end");
         assert!(created.created, "{created:?}");
         Self {
-            _requests: requests,
+            requests,
             responses,
         }
     }
@@ -77,7 +77,7 @@ impl Watch {
         let created = responses.message().await?;
         assert!(created.is_some_and(|created| created.created));
         Ok(Self {
-            _requests: requests,
+            requests,
             responses,
         })
     }
@@ -283,6 +283,74 @@ fn a_slow_watcher_delays_no_other_client_and_misses_no_event() {
                     next
                 );
                 next += 1;
+            }
+        }
+    });
+}
+
+/// The applier sends the events of a few streams, and their tasks those of the others and of a stream
+/// with many watchers. Large values do not fit into a connection's buffer and take the queue.
+#[test]
+fn events_keep_their_order_whichever_thread_sends_them() {
+    const PUTS: i64 = 40;
+    const WATCHERS: i64 = 40;
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("watch_order", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let value =
+        |revision: i64| vec![revision as u8; if revision % 16 == 0 { 140_000 } else { 900 }];
+    runtime().block_on(async {
+        let create = pb::WatchCreateRequest {
+            key: "k".into(),
+            prev_kv: true,
+            ..Default::default()
+        };
+        let request = |request| pb::WatchRequest {
+            request_union: Some(request),
+        };
+        let mut watches = Vec::new();
+        for watchers in [1, 1, 1, 1, 1, 2, WATCHERS] {
+            let mut watch = Watch::create(&endpoint, create.clone()).await;
+            for _ in 1..watchers {
+                let create = request(RequestUnion::CreateRequest(create.clone()));
+                watch.requests.send(create).expect("the stream is open");
+                assert!(watch.next().await.created);
+            }
+            watches.push((watch, vec![2; watchers as usize]));
+        }
+        let mut kv = client(std::slice::from_ref(&endpoint));
+        let mut last = pb::ResponseHeader::default();
+        for revision in 2..2 + PUTS {
+            let put = pb::PutRequest {
+                key: "k".into(),
+                value: value(revision).into(),
+                ..Default::default()
+            };
+            let response = kv.put(put).await.expect("the put succeeds").into_inner();
+            last = response.header.expect("the response has a header");
+            let progress = request(RequestUnion::ProgressRequest(Default::default()));
+            let (watch, _) = &watches[revision as usize % watches.len()];
+            watch.requests.send(progress).expect("the stream is open");
+        }
+        for (mut watch, mut next) in watches {
+            while next.iter().any(|next| *next <= last.revision) {
+                let response = watch.next().await;
+                let header = response.header.expect("the response has a header");
+                let revision = header.revision;
+                assert_eq!(header, pb::ResponseHeader { revision, ..last });
+                if response.events.is_empty() {
+                    assert!(next.iter().all(|next| *next == revision + 1), "{next:?}");
+                }
+                for event in response.events {
+                    let next = &mut next[response.watch_id as usize];
+                    let kv = event.kv.expect("the event has a key-value pair");
+                    assert_eq!(kv.mod_revision, *next);
+                    assert!(kv.value == value(*next));
+                    let prior = event.prev_kv.map(|kv| kv.value.to_vec());
+                    assert!(prior == (*next > 2).then(|| value(*next - 1)));
+                    *next += 1;
+                }
             }
         }
     });
