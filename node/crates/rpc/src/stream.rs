@@ -72,7 +72,6 @@ pub(crate) struct Responses {
     pub receiver: mpsc::Receiver<Outgoing>,
     /// To be set to the connection of the call.
     pub recipient: Recipient,
-    #[allow(dead_code)]
     pub outlet: OutletSlot,
 }
 
