@@ -69,11 +69,12 @@ impl Refusal {
 
 impl Head {
     /// Parses the fields of a request that has arrived `now`. The checks and their order are those of
-    /// grpc-go's `operateHeaders`, which accepts any `:authority`, `:scheme` and `te`. Only its own
-    /// transport `needs_authority`.
+    /// grpc-go's `operateHeaders`, which accepts any `:authority`, `:scheme` and `te`. Unless the
+    /// port `is_grpc_go`, etcd uses Go's HTTP/2 server, which needs no authority, allows several
+    /// hosts and ignores a query.
     pub(crate) fn parse<'a>(
         fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-        needs_authority: bool,
+        is_grpc_go: bool,
         now: Instant,
     ) -> Result<Self, Refusal> {
         let [mut method, mut path, mut encoding, mut bad_type]: [&[u8]; 4] = Default::default();
@@ -112,7 +113,7 @@ impl Head {
                 subtype.as_deref(),
             ))
         };
-        if hosts > 1 {
+        if is_grpc_go && hosts > 1 {
             let text = format!(
                 "num values of :authority: {authorities}, num values of host: {hosts}, both must only have 1 value as per HTTP/2 spec"
             );
@@ -132,7 +133,7 @@ impl Head {
         if let Some(status) = invalid {
             return refuse(StatusCode::BAD_REQUEST, status.code, status.message);
         }
-        if needs_authority && authorities + hosts == 0 {
+        if is_grpc_go && authorities + hosts == 0 {
             let text = "no host or :authority header present".to_owned();
             return refuse(StatusCode::BAD_REQUEST, Code::Internal, text);
         }
@@ -141,6 +142,9 @@ impl Head {
             let text =
                 format!("Received a HEADERS frame with :method {method:?} which should be POST");
             return refuse(StatusCode::METHOD_NOT_ALLOWED, Code::Internal, text);
+        }
+        if !is_grpc_go && let Some(query) = path.iter().position(|byte| *byte == b'?') {
+            path = &path[..query];
         }
         Ok(Self {
             path: methods::of_path(path).map_or_else(|| Path::Unknown(lossy(path)), Path::Known),
