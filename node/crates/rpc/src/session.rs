@@ -180,9 +180,10 @@ impl<'a> Session<'a> {
                 let left = self.receive(state, input.filled(), now);
                 if !left.is_empty() {
                     self.unread = left.to_vec();
-                    break;
+                    return Ok(false);
                 }
             }
+            limits::count_http2(http2::Limit::Work);
             Ok(false)
         })
     }
