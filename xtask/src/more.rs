@@ -126,6 +126,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
+    // Other sequences of HTTP/2 frames on etcd and on Quorate, and longer floods.
+    LongSuite {
+        name: "http2",
+        packages: &["e2e"],
+        only: &["connections::compared", "connections::floods"],
+        seeds: Seeds::Count(1_000),
+        cases: 0,
+        environment: &[("QUORATE_FLOOD_S", "5")],
+        at_once: 2,
+        rounds: 3,
+        test_max_s: 300,
+        only_without_budget: false,
+        failpoints: false,
+    },
     // Longer walks of administrators' procedures, with four versions of etcd and with Quorate.
     LongSuite {
         name: "procedures",
@@ -294,7 +308,7 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
-    // Patroni, OpenStack's libraries, jetcd and other real clients.
+    // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
         name: APPLICATIONS,
         packages: &["e2e"],

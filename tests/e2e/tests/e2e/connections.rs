@@ -4,7 +4,12 @@
 //! The HTTP/2 frames are written by hand, because client libraries merge small frames and send no
 //! reset for a call that the server has not seen yet.
 
+mod cases;
+mod compared;
+mod floods;
+mod keepalive;
 mod limits;
+pub(crate) mod raw;
 mod stopping;
 
 use std::io::{Read as _, Write as _};

@@ -1,6 +1,6 @@
 //! TLS on the client port and between members, next to real etcd members and with etcdctl.
 
-mod hostile;
+pub(crate) mod hostile;
 mod senders;
 
 use std::io::{BufRead as _, BufReader};

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use pb::request_op::Request;
-use testkit::Member;
 
 use super::*;
 use crate::api::wire::{Response, Step, Wire, framed_bytes, http1, http1_with};
@@ -149,63 +148,6 @@ fn grpc_is_not_served_over_http1_and_not_offered_to_web_pages() {
     assert!(allows(&etcd));
     assert!(!allows(&quorate));
     assert!(http1(&quorate, "OPTIONS", "/health").contains("access-control-allow-origin: *"));
-}
-
-/// HTTP/2 forbids most of these headers, but clients send them, and grpc-go accepts them.
-#[test]
-fn calls_with_unusual_http2_headers_are_served() {
-    let (Some(etcd), Some(quorate)) = (
-        Cluster::start(&Spec::of(Kind::Etcd, 1)),
-        Cluster::start(&Spec::of(Kind::Quorate, 1)),
-    ) else {
-        return report_skipped_test("headers", MISSING);
-    };
-    let is_served = |member: &Member, name: &str, value: &str| {
-        let mut headers = call_headers(RANGE);
-        for header in &mut headers {
-            if header.0 == name {
-                header.1 = value;
-            }
-        }
-        let request = pb::RangeRequest {
-            key: "k".into(),
-            ..Default::default()
-        };
-        let mut connection = Connection::open(&member.endpoint(), 1 << 20);
-        connection.send(Burst::default().headers(1, &headers).frame(
-            DATA,
-            END_STREAM,
-            1,
-            &framed(&request),
-        ));
-        loop {
-            match connection.next() {
-                Frame { kind: HEADERS, .. } => return true,
-                Frame {
-                    kind: RST_STREAM | GOAWAY,
-                    ..
-                } => return false,
-                _ => {}
-            }
-        }
-    };
-    let mut differences = Vec::new();
-    for (name, value) in [
-        (":authority", "127.0.0.1:2379"),
-        (":authority", ""),
-        (":authority", "http://127.0.0.1:2379/"),
-        (":authority", "unix:///run/x"),
-        (":scheme", ""),
-        (":scheme", "a b"),
-        ("te", "gzip"),
-    ] {
-        let [etcd, quorate] =
-            [&etcd, &quorate].map(|cluster| is_served(&cluster.members[0], name, value));
-        if (etcd, quorate) != (true, true) {
-            differences.push((name, value, etcd, quorate));
-        }
-    }
-    assert!(differences.is_empty(), "{differences:?}");
 }
 
 #[test]

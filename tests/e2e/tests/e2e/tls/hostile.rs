@@ -73,7 +73,7 @@ fn begin_handshakes(address: &str) -> VecDeque<TcpStream> {
 }
 
 /// The largest resident memory that a process has had, in MiB.
-fn peak_memory(pid: u32) -> u64 {
+pub(crate) fn peak_memory(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
