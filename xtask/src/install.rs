@@ -1,4 +1,4 @@
-//! Installs packages of Debian, Python and Java into the user's cache, without root.
+//! Installs packages of Debian, conda-forge, Python, Java and Node into the user's cache, without root.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -42,6 +42,20 @@ rm -rf "$1/jars"
 mvn --batch-mode --quiet --file "$2/pom.xml" dependency:copy-dependencies -DoutputDirectory="$1/jars"
 "#;
 
+const NPM_INSTALL: &str = r#"
+mkdir -p "$1"
+cp "$2/package.json" "$2/package-lock.json" "$1"
+cd "$1"
+# This copy would mark the installation as complete.
+trap 'rm package-lock.json' EXIT
+npm ci --silent --ignore-scripts --no-audit --no-fund
+"#;
+
+const CONDA_CREATE: &str = r#"
+rm -rf "$1"
+micromamba create --quiet --yes --override-channels --channel conda-forge --prefix "$1" --file "$2/packages.txt"
+"#;
+
 /// Returns the program on `PATH`, or else the one from Debian's package of the same name. The package
 /// is only unpacked, which starts no service as an installation would.
 pub(crate) fn debian(name: &str) -> Result<PathBuf> {
@@ -65,6 +79,19 @@ pub(crate) fn python(name: &str) -> Result<PathBuf> {
 pub(crate) fn maven(name: &str) -> Result<PathBuf> {
     pinned(name, &["pom.xml"], MAVEN_COPY, |_| Ok(())).map_err(|error| {
         format!("{error}; install Maven and a JDK: apt-get install maven default-jdk-headless")
+    })
+}
+
+/// Returns a directory whose `node_modules` has the packages of `tests/tools/NAME/package-lock.json`.
+pub(crate) fn npm(name: &str) -> Result<PathBuf> {
+    pinned(name, &["package-lock.json"], NPM_INSTALL, |_| Ok(()))
+        .map_err(|error| format!("{error}; install Node and npm: apt-get install npm"))
+}
+
+/// Returns an environment with the packages of conda-forge that `tests/tools/NAME/packages.txt` pins.
+pub(crate) fn conda(name: &str) -> Result<PathBuf> {
+    pinned(name, &["packages.txt"], CONDA_CREATE, |_| Ok(())).map_err(|error| {
+        format!("{error}; this step needs micromamba on PATH: https://mamba.readthedocs.io")
     })
 }
 

@@ -1,4 +1,5 @@
-//! The tools that come from packages of Debian, Python, Java or Rust.
+//! The tools that come from packages of Debian, conda-forge, Python, Java, Node or Rust, and the Go
+//! programs that only the suite `applications` needs.
 //!
 //! `target/tools/NAME` links to the program, or to the directory of the installation.
 
@@ -21,10 +22,51 @@ const TOOLS: &[(&str, Install)] = &[
     ("postgresql", postgresql),
     ("jetcd", install::maven),
     ("etcd-client", etcd_client),
+    ("go-clients", go_clients),
+    ("node-clients", install::npm),
+    ("grpcio", install::python),
+    // Has etcd's Go client 3.5.0.
+    ("coredns-1.8.4", install::conda),
+    ("h2spec", h2spec),
+    ("http2-programs", http2_programs),
 ];
 
 /// The tools that only the long suite `applications` needs. They are installed only if they are named.
-pub(crate) const APPLICATIONS: &[&str] = &["applications", "postgresql", "jetcd", "etcd-client"];
+pub(crate) const APPLICATIONS: &[&str] = &[
+    "applications",
+    "postgresql",
+    "jetcd",
+    "etcd-client",
+    "go-clients",
+    "node-clients",
+    "grpcio",
+    "coredns-1.8.4",
+    "h2spec",
+    "http2-programs",
+];
+
+/// Defines `build` for the next two scripts, with the flags of [`tools`], so that all use the same
+/// entries of Go's build cache.
+const GO_BUILD: &str = r#"
+cd "$2"
+build() {
+    CGO_ENABLED=0 go build -mod=readonly -trimpath -gcflags=all=-dwarf=false '-ldflags=-s -w' "$@"
+}
+"#;
+
+/// The modules of two etcd servers also pin the clients of the same versions.
+const GO_CLIENTS: &str = r#"
+build -o "$1/3.4.13" -modfile=3.4.13.mod -tags=client34
+build -o "$1/3.5.0" -modfile=3.5.0.mod
+build -o "$1/3.5.9" -modfile=3.5.9.mod
+build -o "$1/3.5.35" -modfile=../etcd-3.5.35/go.mod
+build -o "$1/3.6" -modfile=../etcd-last-release/go.mod
+build -o "$1/3.7"
+"#;
+
+const H2SPEC: &str = r#"
+build -o "$1/h2spec" github.com/summerwind/h2spec/cmd/h2spec
+"#;
 
 const CARGO_BUILD: &str = r#"
 "${CARGO:-cargo}" build --locked --manifest-path "$2/Cargo.toml" --target-dir "$1"
@@ -80,4 +122,39 @@ fn etcd_client(name: &str) -> Result<PathBuf> {
         Ok(())
     })?;
     Ok(home.join("debug/contention"))
+}
+
+/// A directory with one program for each version of etcd's Go client.
+fn go_clients(name: &str) -> Result<PathBuf> {
+    let sources = [
+        "main.go",
+        "client.go",
+        "client34.go",
+        "go.mod",
+        "3.4.13.mod",
+        "3.5.0.mod",
+        "3.5.9.mod",
+        "../etcd-3.5.35/go.mod",
+        "../etcd-last-release/go.mod",
+    ];
+    let script = format!("{GO_BUILD}{GO_CLIENTS}");
+    install::pinned(name, &sources, &script, |_| Ok(()))
+}
+
+fn h2spec(name: &str) -> Result<PathBuf> {
+    let script = format!("{GO_BUILD}{H2SPEC}");
+    Ok(install::pinned(name, &["go.mod"], &script, |_| Ok(()))?.join(name))
+}
+
+/// The root directory below which nginx, HAProxy and h2load are, unless they are on `PATH`.
+fn http2_programs(name: &str) -> Result<PathBuf> {
+    let programs = ["nginx", "haproxy", "h2load"];
+    if programs
+        .into_iter()
+        .all(|one| install::on_path(one).is_some())
+    {
+        return Ok(PathBuf::from("/"));
+    }
+    let packages = ["nginx", "haproxy", "nghttp2-client"];
+    install::debian_root(name, &packages, "each of nginx, haproxy and h2load")
 }

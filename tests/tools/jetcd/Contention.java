@@ -8,6 +8,7 @@ import io.etcd.jetcd.election.LeaderResponse;
 import io.etcd.jetcd.election.NoLeaderException;
 import io.etcd.jetcd.election.NotLeaderException;
 import io.etcd.jetcd.options.GetOption;
+import java.io.File;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -16,7 +17,10 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
 
-/** Contends for a lock and in an election with jetcd. Each of three clients has its own URL. */
+/**
+ * Contends for a lock and in an election with jetcd. Each of three clients has its own URL. With
+ * TLS, CA_FILE names the certificate of the authority.
+ */
 public class Contention {
   static final int TIMEOUT_S = 60;
   static final int ROUNDS = 10;
@@ -26,7 +30,13 @@ public class Contention {
     try {
       var clients = new ArrayList<Client>();
       for (var url : urls) {
-        clients.add(Client.builder().endpoints(url).build());
+        var builder = Client.builder().endpoints(url);
+        var authority = System.getenv("CA_FILE");
+        if (authority != null) {
+          builder.sslContext(context -> context.trustManager(new File(authority)));
+          builder.authority("localhost");
+        }
+        clients.add(builder.build());
       }
       aLockProtectsACounter(clients);
       aRevokedLeaseReleasesTheLock(clients.get(0), clients.get(1));

@@ -4,8 +4,12 @@
 //! with the calls and the assertions are in `tests/tools`. All tests pass with etcd as
 //! `QUORATE_BIN`.
 
+mod clients;
+mod h2spec;
 mod patroni;
+mod proxies;
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -41,7 +45,7 @@ fn a_websocket_watch_serves_vitastors_monitor() {
 
 #[test]
 fn jetcd_contends_for_a_lock_and_in_an_election() {
-    run_on_all_members(installed("jetcd").map(|jetcd| {
+    run_with_and_without_tls(installed("jetcd").map(|jetcd| {
         let mut java = Command::new("java");
         // The optimising compiler only costs time in such a short run.
         java.args(["-XX:TieredStopAtLevel=1", "--class-path"])
@@ -53,7 +57,7 @@ fn jetcd_contends_for_a_lock_and_in_an_election() {
 
 #[test]
 fn the_rust_client_contends_for_a_lock_and_in_an_election() {
-    run_on_all_members(installed("etcd-client").map(Command::new));
+    run_with_and_without_tls(installed("etcd-client").map(Command::new));
 }
 
 #[test]
@@ -81,8 +85,18 @@ fn run_on_all_members(command: Option<Command>) {
     if let Some(mut command) = command
         && let Some(store) = Store::plain(&[])
     {
-        let members = store.cluster.members.iter();
-        run(command.args(members.map(|member| &member.client_url)));
+        run(command.args(store.urls()));
+    }
+}
+
+/// Runs a program with the URLs of all members as its last arguments.
+fn run_with_and_without_tls(command: Option<Command>) {
+    let Some(command) = command else { return };
+    for store in Store::with_and_without_tls() {
+        let mut client = store.client(command.get_program());
+        let variables = command.get_envs();
+        client.envs(variables.filter_map(|(name, value)| Some((name, value?))));
+        run(client.args(command.get_args()).args(store.urls()));
     }
 }
 
@@ -110,6 +124,26 @@ impl Store {
         store.cluster.start_all();
         store.leader();
         Some(store)
+    }
+
+    /// A plain store, and then one with TLS on the client port, without client certificates.
+    fn with_and_without_tls() -> impl Iterator<Item = Self> {
+        let with_tls = || {
+            let mut store = Self::prepare(&[])?;
+            let authority = Authority::new(store.cluster.dir(), "ca");
+            let files = authority.issue(&Request::default());
+            let flags = [
+                format!("--cert-file={}", files.cert()),
+                format!("--key-file={}", files.key()),
+            ];
+            secure(&mut store.cluster, true, &flags);
+            store.tls = Some((authority, files));
+            store.cluster.start_all();
+            store.leader();
+            Some(store)
+        };
+        let plain = Self::plain(&[]).into_iter();
+        plain.chain(std::iter::once_with(with_tls).flatten())
     }
 
     /// With mutual TLS on both ports, and auth: [`USER`] may use the keys with `prefix`. The gateway
@@ -160,6 +194,20 @@ impl Store {
         let spec = Spec::of(Kind::Quorate, 3);
         let cluster = Cluster::prepare(&flags.iter().fold(spec, |spec, flag| spec.flag(flag)))?;
         Some(Self { cluster, tls: None })
+    }
+
+    fn urls(&self) -> Vec<&str> {
+        let members = self.cluster.members.iter();
+        members.map(|member| member.client_url.as_str()).collect()
+    }
+
+    /// A command for a program of `tests/tools`, which finds the authority in `CA_FILE`.
+    fn client(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command.env("no_proxy", "127.0.0.1").env_remove("CA_FILE");
+        command.env_remove("PYTHONOPTIMIZE");
+        command.envs(self.tls.iter().map(|(ca, _)| ("CA_FILE", ca.cert())));
+        command
     }
 
     /// The index of the leader.
@@ -227,14 +275,27 @@ fn python(launcher: &[String], program: &str) -> Option<Command> {
     Some(command)
 }
 
-/// Runs a program that must succeed.
-fn run(command: &mut Command) {
+/// A command for nginx, HAProxy or h2load.
+fn http2_program(name: &str) -> Option<Command> {
+    let root = installed("http2-programs")?;
+    let mut files = ["usr/sbin", "usr/bin"]
+        .map(|dir| root.join(dir).join(name))
+        .into_iter();
+    let mut command = Command::new(files.find(|file| file.exists()).unwrap_or(name.into()));
+    let libraries = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    command.env("LD_LIBRARY_PATH", root.join(libraries));
+    Some(command)
+}
+
+/// Runs a program that must succeed, and returns its output.
+fn run(command: &mut Command) -> String {
     let mut process = Process::start(command);
     let status = eventually("the exit of the program", TIMEOUT, || {
         let status = process.child.try_wait().expect("it is a child process");
         status.ok_or_else(|| format!("{command:?} is running"))
     });
     assert!(status.success(), "{command:?}: {status}");
+    process.output()
 }
 
 /// A process that is killed when it is dropped. If the test fails, its output is printed.

@@ -1,12 +1,12 @@
 //! Contends for a lock and in an election with the crate etcd-client: `contention URL URL URL`.
 //!
-//! Each client uses another member.
+//! Each client uses another member. With TLS, `CA_FILE` names the certificate of the authority.
 
 use std::time::Duration;
 
 use etcd_client::{
-    Client, Error, GetOptions, LeaseGrantOptions, LockOptions, ObserveStream, ProclaimOptions,
-    ResignOptions,
+    Certificate, Client, ConnectOptions, Error, GetOptions, LeaseGrantOptions, LockOptions,
+    ObserveStream, ProclaimOptions, ResignOptions, TlsOptions,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -19,9 +19,13 @@ type Result<T = ()> = std::result::Result<T, Error>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
+    let options = std::env::var_os("CA_FILE").map(|file| {
+        let authority = Certificate::from_pem(std::fs::read(file).expect("CA_FILE is readable"));
+        ConnectOptions::new().with_tls(TlsOptions::new().ca_certificate(authority))
+    });
     let mut clients = Vec::new();
     for url in std::env::args().skip(1) {
-        clients.push(Client::connect([url], None).await?);
+        clients.push(Client::connect([url], options.clone()).await?);
     }
     let clients: [Client; 3] = clients.try_into().ok().expect("three URLs");
     a_lock_protects_a_counter(clients.clone()).await?;
