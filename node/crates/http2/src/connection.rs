@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::frame::{U31_MAX, WINDOW_BYTES_DEFAULT, kind, setting};
 use crate::hpack::Decoder;
 use crate::output::Output;
-use crate::ping::{Due, Strikes, Timer};
+use crate::ping::{Answers, Due, Strikes, Timer};
 use crate::receive::Reader;
 use crate::streams::{ReceiveWindow, Response, Streams};
 use crate::{Close, Code, Config, Event, Limit, Stream};
@@ -40,6 +40,7 @@ pub struct Connection {
     pub(crate) send_window_initial: i64,
     pub(crate) keepalive: Option<Timer>,
     pub(crate) strikes: Strikes,
+    pub(crate) answers: Answers,
     /// A bit for each [`Limit`] that the caller has not taken.
     limits: u8,
 }
@@ -96,6 +97,7 @@ impl Connection {
             send_window_initial: WINDOW_BYTES_DEFAULT.into(),
             keepalive: config.keepalive.map(|settings| Timer::new(settings, now)),
             strikes: Strikes::default(),
+            answers: Answers::default(),
             limits: 0,
         }
     }
@@ -131,18 +133,21 @@ impl Connection {
         self.streams.shrink();
     }
 
-    /// When to call [`tick`](Self::tick). Only `tick` and `shut_down` can make it earlier, so a timer
-    /// need not be set again after other calls.
+    /// When to call [`tick`](Self::tick). Only `receive`, `tick` and `shut_down` can make it earlier.
     pub fn deadline(&self) -> Option<Duration> {
         let keepalive = self.keepalive.as_ref().map(|timer| timer.deadline);
-        match self.phase {
-            Phase::Announced { deadline } => Some(deadline.min(keepalive.unwrap_or(deadline))),
-            _ => keepalive,
-        }
+        let go_away = match self.phase {
+            Phase::Announced { deadline } => Some(deadline),
+            _ => None,
+        };
+        let times = [keepalive, go_away, self.answers.deadline()];
+        times.into_iter().flatten().min()
     }
 
-    /// Does what is due at `now`: keepalive and the second GOAWAY. It may be called early.
+    /// Does what is due at `now`: keepalive, a delayed answer to a ping, and the second GOAWAY. It may
+    /// be called early.
     pub fn tick(&mut self, now: Duration) {
+        self.answers.tick(now, &mut self.output);
         match self.keepalive.as_mut().and_then(|timer| timer.tick(now)) {
             Some(Due::Ping) => self.output.frame(kind::PING, 0, 0, &[0; 8]),
             Some(Due::Close) => self.close(Close::KeepaliveTimeout),
@@ -197,6 +202,7 @@ impl Connection {
 
     /// Ends the connection and all of its streams.
     pub(crate) fn close(&mut self, close: Close) {
+        self.answers.release(&mut self.output);
         let reason = match close {
             Close::Violation(code, text) => Some((code, text)),
             // Clients of gRPC compare this text, and then double their interval.

@@ -1,7 +1,9 @@
-//! Keepalive in both directions, with the rules of grpc-go.
+//! Keepalive in both directions, with the rules of grpc-go, and the answers to frequent pings.
 
 use std::time::Duration;
 
+use crate::frame::{flag, kind};
+use crate::output::Output;
 use crate::{Keepalive, PingPolicy};
 
 /// Pings that may be too early. The next one closes the connection.
@@ -28,12 +30,71 @@ impl Strikes {
             true => policy.interval_min,
             false => INTERVAL_WITHOUT_STREAM,
         };
-        if std::mem::take(&mut self.has_sent) {
+        if self.has_sent {
             self.count = 0;
         } else if last.is_some_and(|last| now.saturating_sub(last) < interval) {
             self.count += 1;
         }
         self.count > STRIKES_MAX
+    }
+}
+
+/// A ping that follows data, and the previous answer within this time, is a probe of the bandwidth.
+/// grpc-go sends one whenever data arrives and none is in flight, and each wakes the server.
+const PROBE_INTERVAL_MAX: Duration = Duration::from_millis(25);
+
+/// The answer to a probe waits this long, so that the client sends fewer. It is sent earlier when
+/// data waits for a window, which the client enlarges after the answer.
+const PROBE_DELAY: Duration = Duration::from_millis(100);
+
+/// The answers to the client's pings.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    last: Option<Duration>,
+    /// The payload of a probe, and when its answer is due.
+    held: Option<([u8; 8], Duration)>,
+}
+
+impl Answers {
+    /// Answers a ping now or later. `follows_data`: the server has sent data since the last one.
+    pub(crate) fn ping(
+        &mut self,
+        payload: &[u8],
+        follows_data: bool,
+        now: Duration,
+        output: &mut Output,
+    ) {
+        let is_frequent = (self.last).is_some_and(|last| now < last + PROBE_INTERVAL_MAX);
+        match payload.try_into() {
+            Ok(payload) if follows_data && is_frequent && self.held.is_none() => {
+                self.held = Some((payload, now + PROBE_DELAY));
+            }
+            _ => {
+                self.release(output);
+                output.frame(kind::PING, flag::ACK, 0, payload);
+                self.last = Some(now);
+            }
+        }
+    }
+
+    /// When [`tick`](Self::tick) has work.
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        self.held.map(|(_, due)| due)
+    }
+
+    pub(crate) fn tick(&mut self, now: Duration, output: &mut Output) {
+        if self.deadline().is_some_and(|due| due <= now) {
+            self.release(output);
+            self.last = Some(now);
+        }
+    }
+
+    /// Sends the answer that waits, if there is one. The next ping is answered at once.
+    pub(crate) fn release(&mut self, output: &mut Output) {
+        self.last = None;
+        if let Some((payload, _)) = self.held.take() {
+            output.frame(kind::PING, flag::ACK, 0, &payload);
+        }
     }
 }
 

@@ -207,13 +207,15 @@ impl Connection {
             }
             return Ok(None);
         }
-        self.output.frame(kind::PING, flag::ACK, 0, payload);
+        let follows_data = self.strikes.has_sent;
+        (self.answers).ping(payload, follows_data, now, &mut self.output);
         let has_streams = self.streams() > 0;
-        match self.config.ping_policy {
-            Some(policy) if self.strikes.ping(policy, has_streams, now) => {
-                Err(Close::Limit(Limit::Pings))
-            }
-            _ => Ok(None),
+        let is_too_many = (self.config.ping_policy)
+            .is_some_and(|policy| self.strikes.ping(policy, has_streams, now));
+        self.strikes.has_sent = false;
+        match is_too_many {
+            true => Err(Close::Limit(Limit::Pings)),
+            false => Ok(None),
         }
     }
 

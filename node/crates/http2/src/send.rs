@@ -124,6 +124,8 @@ impl Connection {
             && self.output.len() < OUTPUT_DATA_BYTES_MAX
             && let Some(slot) = self.streams.ready.pop()
         {
+            // A client that reads queued data may need a larger window.
+            self.answers.release(&mut self.output);
             if let Some(stream) = self.streams.at(slot) {
                 self.send_next(stream);
             }
@@ -175,6 +177,7 @@ impl Connection {
         self.fill_output();
         if self.queued(stream) > 0 {
             self.streams[stream].is_waiting = true;
+            self.answers.release(&mut self.output);
         }
     }
 

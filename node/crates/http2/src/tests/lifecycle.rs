@@ -56,6 +56,44 @@ fn a_response_clears_the_strikes() {
     }
 }
 
+/// Sends data, and returns the server's frames after the ping with which the client reacts.
+fn probe(client: &mut Client, stream: Stream, pause: Duration) -> Vec<String> {
+    client.now += pause;
+    client.server.send_with(stream, |buffer| buffer.push(1));
+    client.read();
+    client.send(&ping());
+    client.read()
+}
+
+#[test]
+fn only_frequent_probes_of_the_bandwidth_wait_for_their_answer() {
+    let (short, long) = (Duration::from_millis(1), Duration::from_millis(100));
+    let mut client = with_policy();
+    let stream = client.open(1, false);
+    assert_eq!(probe(&mut client, stream, long), ["ping ack"]);
+    assert_eq!(probe(&mut client, stream, long), ["ping ack"]);
+    assert!(probe(&mut client, stream, short).is_empty());
+    client.now += long;
+    assert_eq!(client.server.deadline(), Some(client.now));
+    client.server.tick(client.now);
+    assert_eq!(client.read(), ["ping ack"]);
+
+    // Another ping does not overtake it.
+    assert!(probe(&mut client, stream, short).is_empty());
+    client.send(&ping());
+    assert_eq!(client.read(), ["ping ack", "ping ack"]);
+
+    // Nothing waits while the window is too small.
+    assert!(probe(&mut client, stream, short).is_empty());
+    let large = vec![0; 1 << 20];
+    client.server.send_data(stream, large.into(), false);
+    assert!(client.read().contains(&"ping ack".to_owned()));
+    for _ in 0..3 {
+        client.send(&[window_update(0, 100), window_update(1, 100), ping()].concat());
+        assert_eq!(client.read(), ["data 1 100", "ping ack"]);
+    }
+}
+
 #[test]
 fn a_silent_client_gets_a_ping_and_is_then_closed() {
     let keepalive = Keepalive {
