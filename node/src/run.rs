@@ -317,8 +317,7 @@ fn defragment(bootstrapped: &mut Bootstrapped, free_bytes_min: u64) -> Result<()
     Ok(())
 }
 
-/// One serving runtime for every two cores: the threads of raft, WAL, applier and committer need
-/// the rest.
+/// One serving runtime for every two cores: the workers and the committer need the rest.
 fn serving_runtimes() -> u8 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / 2).clamp(1, 16) as u8
