@@ -165,7 +165,11 @@ impl Connection {
         if !is_new {
             return match self.streams.find(id) {
                 Some(stream) => Ok(self.on_trailers(stream, summary, end)),
-                None if self.resets.contains(&id) => Ok(None),
+                // Valid trailers may have crossed the reset.
+                None if self.resets.contains(&id) => Ok(match end && summary.pseudo == 0 {
+                    true => None,
+                    false => self.reset_id(id, Code::PROTOCOL_ERROR),
+                }),
                 None => {
                     violation("HEADERS for a stream that is closed, or whose identifier is even")
                 }
