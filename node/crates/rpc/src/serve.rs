@@ -30,6 +30,9 @@ use crate::session::Session;
 /// period.
 const FLUSH: Duration = Duration::from_millis(500);
 
+/// The bytes in which [`detect`] looks for the protocol. hyper rejects a longer line that is invalid.
+const FIRST_READ_BYTES: usize = 64;
+
 /// The time for a connection to end after GOAWAY, when its file descriptor or its memory is needed.
 const GOAWAY: Duration = Duration::from_secs(1);
 
@@ -130,7 +133,8 @@ pub async fn serve(
 }
 
 /// Returns whether the client uses HTTP/2, and the bytes that were read to find that out. As in etcd, a
-/// listener for one protocol closes a connection with the other.
+/// listener for one protocol closes a connection with the other, and a plain one for both closes a
+/// connection with neither.
 async fn detect(socket: &mut Socket, serves: Serves) -> std::io::Result<(bool, Vec<u8>)> {
     let has_chosen_http2 = match &socket {
         tls::Stream::Tls(stream) => stream.get_ref().1.alpn_protocol() == Some(b"h2"),
@@ -139,14 +143,29 @@ async fn detect(socket: &mut Socket, serves: Serves) -> std::io::Result<(bool, V
     if serves != Serves::All || has_chosen_http2 {
         return Ok((matches!(serves, Serves::All | Serves::Grpc), Vec::new()));
     }
-    let (mut first, mut length) = ([0; http2::PREFACE.len()], 0);
-    while length < first.len() && http2::PREFACE.starts_with(&first[..length]) {
+    let (mut first, mut length) = ([0; FIRST_READ_BYTES], 0);
+    while length < http2::PREFACE.len() && http2::PREFACE.starts_with(&first[..length]) {
         match socket.read(&mut first[length..]).await? {
             0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
             read => length += read,
         }
     }
-    Ok((first == *http2::PREFACE, first[..length].to_vec()))
+    let first = &first[..length];
+    let is_http2 = first.starts_with(http2::PREFACE);
+    if !is_http2 && matches!(socket, tls::Stream::Plain(_)) && !may_be_http1(first) {
+        return Err(std::io::ErrorKind::InvalidData.into());
+    }
+    Ok((is_http2, first.to_vec()))
+}
+
+/// False if the first line is complete and does not end with a version of HTTP/1.
+fn may_be_http1(first: &[u8]) -> bool {
+    let first = first.trim_ascii_start();
+    let end = first.iter().position(|byte| *byte == b'\n');
+    end.is_none_or(|end| {
+        let line = first[..end].trim_ascii_end();
+        (line.split_last()).is_some_and(|(_minor, rest)| rest.ends_with(b" HTTP/1."))
+    })
 }
 
 /// Serves an HTTP/1 connection, and the websocket that it may become.
