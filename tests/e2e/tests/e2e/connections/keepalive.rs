@@ -104,7 +104,12 @@ fn a_silent_client_is_pinged_and_closed_unless_it_answers() {
         "--grpc-keepalive-interval=1s",
         "--grpc-keepalive-timeout=2s",
     ];
-    let Some(servers) = Server::pair(Port::Plain, &flags) else {
+    let pairs = [Port::Plain, Port::Tls].map(|port| Server::pair(port, &flags));
+    let [
+        Some([etcd, quorate]),
+        Some([etcd_with_tls, quorate_with_tls]),
+    ] = &pairs
+    else {
         return report_skipped_test("server_pings", MISSING);
     };
     let silent = |server: &Server| {
@@ -123,12 +128,17 @@ fn a_silent_client_is_pinged_and_closed_unless_it_answers() {
         }
         assert_eq!(client.probe(1), Outcome::Served);
     };
+    let mut unwatched = etcd_with_tls.connect();
     std::thread::scope(|scope| {
-        for server in &servers {
+        for server in [etcd, quorate, quorate_with_tls] {
             scope.spawn(|| silent(server));
             scope.spawn(|| answering(server));
         }
     });
+    // docs/known-differences.md: etcd has sent no ping there, so the first one is an answer.
+    unwatched.send(&Burst::default().frame(PING, 0, 0, &[0; 8]));
+    let first = unwatched.next_of(&[PING]);
+    assert_eq!(first.map(|ping| ping.flags), Some(ACK));
 }
 
 #[test]
