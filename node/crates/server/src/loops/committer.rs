@@ -31,6 +31,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// After commits, free memory is returned to the system this often.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The same without commits, for the memory of reads and of closed connections.
+const IDLE_RELEASE_INTERVAL: Duration = Duration::from_secs(30);
+
 type DefragmentDone = oneshot::Sender<Result<backend::Defragmented, backend::Error>>;
 
 /// Requests to the thread, and its state.
@@ -287,7 +290,8 @@ fn run(
             }
             lock_has_failed = locked.is_err();
         }
-        if committed && released.elapsed() >= RELEASE_INTERVAL {
+        let since = released.elapsed();
+        if committed && since >= RELEASE_INTERVAL || since >= IDLE_RELEASE_INTERVAL {
             platform::release_unused_memory();
             released = Instant::now();
             committed = false;
