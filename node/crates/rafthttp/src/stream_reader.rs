@@ -236,9 +236,8 @@ async fn read(
         if let Some(end) = end {
             return end;
         }
-        if batch_bytes >= BATCH_BYTES_MAX {
-            workers::yield_now().await;
-        }
+        // Raft's turn is queued behind this task.
+        workers::yield_now().await;
     }
 }
 

@@ -50,8 +50,8 @@ pub(crate) trait Outlet: Send + Sync {
     /// call: the caller must call [`Outlet::flush`] or [`Outlet::wake`] afterwards.
     ///
     /// Appends all or nothing. Returns false if the windows or the buffer have no room for all of
-    /// it, or for any other reason; the caller then uses the [`Sender`]. The protocol limits and
-    /// counts the memory of what it has accepted.
+    /// it, or for any other reason; the caller then uses the [`Sender`]. The protocol limits the
+    /// memory of what it has accepted.
     fn try_send(&self, parts: &[&[u8]]) -> bool;
 
     /// Writes the connection's buffer to the socket on this thread, and leaves what the socket does
