@@ -1,13 +1,22 @@
-//! A socket with a write timeout.
+//! The deadlines of connections: a socket with a write timeout, and timers that fire together.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
+
+/// The first multiple of `interval` after `time`. The timers of all streams use these, so that one
+/// wake-up serves them all.
+pub(crate) fn next_multiple(time: Instant, interval: Duration) -> Instant {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let past = time.duration_since(*ORIGIN).as_nanos() % interval.as_nanos().max(1);
+    time + (interval - Duration::from_nanos(past as u64))
+}
 
 /// A socket of tokio or of [`workers`].
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}

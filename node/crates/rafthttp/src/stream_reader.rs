@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::client::StreamBody;
 use crate::codec::{Decoder, StreamKind, is_link_heartbeat};
+use crate::deadline::next_multiple;
 use crate::error::{Error, chain};
 use crate::peer::Peer;
 use crate::pipeline::precondition;
@@ -32,6 +33,9 @@ use crate::version::header;
 /// Bytes of messages that are passed to raft in one batch. Everything that is ready on the socket
 /// is read first, up to this limit, so that one turn of raft takes it all.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// See [`own_if_small`].
+const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// A response that is not a stream is one line.
 const REFUSAL_BYTES_MAX: usize = 4096;
@@ -187,7 +191,7 @@ async fn read(
                     Poll::Ready(Some(Ok(data))) => {
                         silence.broken = true;
                         peer.stats.add_received(data.len());
-                        decoder.push(data);
+                        decoder.push(own_if_small(data));
                         if let Err(error) = drain(&mut decoder, &mut batch, &mut batch_bytes) {
                             end = Some(Err(Error::Codec {
                                 url: url.with(kind.path()),
@@ -238,6 +242,14 @@ async fn read(
         }
         // Raft's turn is queued behind this task.
         workers::yield_now().await;
+    }
+}
+
+/// An entry stays in the log for a while, and would keep the whole buffer that it was read into.
+fn own_if_small(data: Bytes) -> Bytes {
+    match data.len() <= COPIED_BYTES_MAX {
+        true => Bytes::copy_from_slice(&data),
+        false => data,
     }
 }
 
@@ -305,7 +317,7 @@ fn refuse(peer: &Peer, message: &Message, reason: &str) -> bool {
 
 /// Detects an idle connection without resetting a timer for each piece that arrives: a timer fires
 /// four times in a read timeout and checks whether anything has arrived since. An idle connection
-/// is therefore detected after between 1 and 1.25 read timeouts.
+/// is therefore detected after about 1 to 1.25 read timeouts.
 struct Silence {
     limit: Duration,
     broken: bool,
@@ -328,6 +340,7 @@ impl Silence {
     fn next(&mut self) -> Option<Instant> {
         self.quiet = if self.broken { 0 } else { self.quiet + 1 };
         self.broken = false;
-        (self.quiet < CHECKS).then(|| Instant::now() + self.limit / CHECKS)
+        let interval = self.limit / CHECKS;
+        (self.quiet < CHECKS).then(|| next_multiple(Instant::now() + interval / 2, interval))
     }
 }

@@ -27,6 +27,7 @@ use tokio::time::{Instant, Sleep};
 
 use crate::client::data_frame;
 use crate::codec::{Encoder, StreamKind, link_heartbeat};
+use crate::deadline::next_multiple;
 use crate::peer::Peer;
 
 /// Bytes that one poll of the body encodes at most; one large message may exceed it. hyper polls
@@ -261,7 +262,8 @@ impl StreamWriterBody {
 
     /// Encodes queued messages, up to [`FRAME_BYTES_MAX`].
     fn encode_batch(&mut self) -> Bytes {
-        if self.buffer.capacity() < BUFFER_BYTES / 16 {
+        // Its start is still in the processor's cache.
+        if !self.buffer.try_reclaim(BUFFER_BYTES) && self.buffer.capacity() < BUFFER_BYTES / 16 {
             self.buffer.reserve(BUFFER_BYTES);
         }
         let (mut messages, mut bytes) = (0, 0);
@@ -297,7 +299,7 @@ impl Body for StreamWriterBody {
                     if body.heartbeat.as_mut().poll(cx).is_pending() {
                         return Poll::Pending;
                     }
-                    let next = Instant::now() + body.interval;
+                    let next = next_multiple(Instant::now(), body.interval);
                     body.heartbeat.as_mut().reset(next);
                     body.encoder.encode(&link_heartbeat(), &mut body.buffer);
                     body.peer.stats.add_sent(body.buffer.len());

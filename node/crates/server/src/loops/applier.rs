@@ -54,6 +54,9 @@ const ROOM_POLL: Duration = Duration::from_millis(100);
 /// The interval between two steps of a compaction while there is nothing to apply.
 const COMPACTION_POLL: Duration = Duration::from_millis(1);
 
+/// The wait of an applier that has no step to do: only a job can give it one.
+const NOTHING_TO_DO: Duration = Duration::from_secs(3600);
+
 /// Whether the applier continues.
 enum Flow {
     Continue,
@@ -159,7 +162,7 @@ impl ApplierLoop {
             return COMPACTION_POLL;
         }
         if !self.applier.mvcc().is_compacting() {
-            return Duration::from_secs(1);
+            return NOTHING_TO_DO;
         }
         if !self.applier.backend().has_room() {
             return ROOM_POLL;
