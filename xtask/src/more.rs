@@ -447,6 +447,12 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     }
     let built = needs(false).then(everything).transpose()?;
     let with_failpoints = needs(true).then(with_failpoints).transpose()?;
+    // Also of the suites that the budget will not reach: the next commit may start with them.
+    for suite in order(0, &chosen) {
+        if let (Some(built), false) = (&built, suite.failpoints) {
+            programs_of(suite, built)?;
+        }
+    }
     let start = Instant::now();
     let deadline = budget.map(|budget| start + budget);
     let seed = suites::commit_seed();
@@ -550,13 +556,8 @@ struct Ran {
     interrupted: bool,
 }
 
-fn run_round(
-    suite: &'static LongSuite,
-    round: u64,
-    seed: u64,
-    deadline: Option<Instant>,
-    built: &Built,
-) -> Result<Ran> {
+/// The tests of a suite. Fails if it names one that does not exist.
+fn programs_of(suite: &LongSuite, built: &Built) -> Result<Vec<TestProgram>> {
     let programs: Vec<TestProgram> = match suite.packages {
         [] => suites::fast_programs(built)?,
         names => built
@@ -579,6 +580,17 @@ fn run_round(
         ));
     }
     suites::names_match(suite.name, &programs)?;
+    Ok(programs)
+}
+
+fn run_round(
+    suite: &'static LongSuite,
+    round: u64,
+    seed: u64,
+    deadline: Option<Instant>,
+    built: &Built,
+) -> Result<Ran> {
+    let programs = programs_of(suite, built)?;
     let chosen = variables(suite, round, seed);
     let settings: Vec<String> = chosen
         .iter()

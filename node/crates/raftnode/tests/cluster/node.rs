@@ -641,7 +641,7 @@ fn the_leader_returns_the_read_context_of_a_peer_unchanged() {
 fn answer_to_a_read(cluster: &mut Cluster, reader: u64) -> Vec<MessageType> {
     cluster.node(reader).inputs.reads.push(1);
     cluster.turn(reader);
-    let mut request = cluster.wire.pop_front().unwrap();
+    let mut request = cluster.wire.pop_front().expect("a request");
     request.to = 1;
     cluster.node(1).inputs.messages.push(request);
     cluster.turn(1);
