@@ -163,7 +163,6 @@ fn config(rng: &mut SeededRng) -> Config {
         keepalive: rng.one_in(2).then_some(Keepalive { interval, timeout }),
         ping_policy: rng.one_in(4).then_some(PingPolicy {
             interval_min: interval,
-            permit_without_stream: false,
         }),
     }
 }

@@ -14,7 +14,6 @@
 //!
 //! Times are durations since any moment that is fixed for the connection.
 //! There is no server push, and priorities are ignored.
-
 //!
 //! Where RFC 9113 and etcd differ, etcd decides; see [`Config::strict`].
 //! A flood does not close the connection, because real clients send bursts too. No frame leaves

@@ -34,17 +34,18 @@ impl Output {
         self.buffer.len() - self.start + self.shared_bytes
     }
 
+    fn header(&mut self, kind: u8, flags: u8, id: u32, length: usize) {
+        let header = Header {
+            length,
+            kind,
+            flags,
+            id,
+        };
+        self.buffer.extend_from_slice(&header.encode());
+    }
+
     pub(crate) fn frame(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
-        let length = payload.len();
-        self.buffer.extend_from_slice(
-            &Header {
-                length,
-                kind,
-                flags,
-                id,
-            }
-            .encode(),
-        );
+        self.header(kind, flags, id, payload.len());
         self.buffer.extend_from_slice(payload);
     }
 
@@ -87,15 +88,7 @@ impl Output {
             self.merge(id, length, flags);
             return data.advance(length);
         }
-        self.buffer.extend_from_slice(
-            &Header {
-                length,
-                kind,
-                flags,
-                id,
-            }
-            .encode(),
-        );
+        self.header(kind, flags, id, length);
         self.shared
             .push_back((self.buffer.len(), data.split_to(length)));
         self.shared_bytes += length;

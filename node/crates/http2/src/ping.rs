@@ -26,7 +26,7 @@ impl Strikes {
     /// Counts a ping, and returns whether it is one too many.
     pub(crate) fn ping(&mut self, policy: PingPolicy, has_streams: bool, now: Duration) -> bool {
         let last = self.last_ping.replace(now);
-        let interval = match has_streams || policy.permit_without_stream {
+        let interval = match has_streams {
             true => policy.interval_min,
             false => INTERVAL_WITHOUT_STREAM,
         };

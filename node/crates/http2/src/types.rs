@@ -36,10 +36,8 @@ pub struct Keepalive {
 /// is too early closes the connection with `too_many_pings`.
 #[derive(Debug, Clone, Copy)]
 pub struct PingPolicy {
-    /// The least time between two pings.
+    /// The least time between two pings. Without a stream it is two hours, as in etcd.
     pub interval_min: Duration,
-    /// Whether that time also holds without a stream; otherwise it is two hours then, as in etcd.
-    pub permit_without_stream: bool,
 }
 
 /// A stream of one connection. It stays safe to use after the stream has ended.

@@ -13,8 +13,8 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Raft, as the transport sees it.
 ///
-/// The functions are called on the peers' runtime, by the workers, or from [`crate::Handle::send`]. They must not
-/// block and must not call the transport: push to a queue and return.
+/// The functions are called on the peers' runtime, by the workers, or from [`crate::Handle::send`].
+/// They must not block and must not call the transport: push to a queue and return.
 pub trait Raft: Send + Sync + 'static {
     /// Receives messages in the order of their arrival. The transport has checked only that they
     /// are addressed to this member, not from a removed member and within the size limits;

@@ -68,34 +68,29 @@ pub(crate) fn count_closed_connection() {
 
 /// Writes the metrics.
 pub(crate) fn write(text: &mut Text) {
-    let values: Vec<(String, u64)> = LABELS
-        .iter()
-        .zip(&EXCEEDED)
-        .map(|(label, count)| (format!("limit=\"{label}\""), count.load(Ordering::Relaxed)))
-        .collect();
     text.labelled(
         "quorate_client_requests_over_limit_total",
         "counter",
         "Requests of clients that failed at a limit.",
-        &values,
+        &series(LABELS, &EXCEEDED),
     );
-    let values: Vec<(String, u64)> = (http2::Limit::ALL.iter().zip(&HTTP2_REACHED))
-        .map(|(limit, count)| {
-            (
-                format!("limit=\"{}\"", limit.name()),
-                count.load(Ordering::Relaxed),
-            )
-        })
-        .collect();
     text.labelled(
         "quorate_client_http2_limits_reached_total",
         "counter",
         "Times that a client connection reached a limit of HTTP/2.",
-        &values,
+        &series(http2::Limit::ALL.map(http2::Limit::name), &HTTP2_REACHED),
     );
     text.counter(
         "quorate_client_connections_over_limit_total",
         "Client connections closed because they reached a limit of HTTP/2: too many pings, or a header block that is too large.",
         CLOSED_CONNECTIONS.load(Ordering::Relaxed),
     );
+}
+
+/// The counts with their values of the label `limit`.
+fn series<const N: usize>(labels: [&str; N], counts: &[AtomicU64; N]) -> Vec<(String, u64)> {
+    let pairs = labels.iter().zip(counts);
+    pairs
+        .map(|(label, count)| (format!("limit=\"{label}\""), count.load(Ordering::Relaxed)))
+        .collect()
 }

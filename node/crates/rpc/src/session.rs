@@ -336,7 +336,6 @@ fn settings(config: &Config, is_grpc_go: bool) -> http2::Config {
         }),
         ping_policy: is_grpc_go.then_some(http2::PingPolicy {
             interval_min: config.keepalive_min_time,
-            permit_without_stream: false,
         }),
     }
 }

@@ -11,7 +11,6 @@ fn seconds(count: u64) -> Duration {
 fn with_policy() -> Client {
     let policy = PingPolicy {
         interval_min: seconds(5),
-        permit_without_stream: false,
     };
     Client::new(Config {
         ping_policy: Some(policy),

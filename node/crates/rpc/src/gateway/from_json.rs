@@ -36,7 +36,7 @@ const OPTIONS: DeserializeOptions = DeserializeOptions::new().deny_unknown_field
 static CONVERTING: Semaphore = Semaphore::const_new(2);
 
 /// Converts a request without delaying other clients.
-pub(crate) async fn convert(
+pub(super) async fn convert(
     descriptor: &'static MessageDescriptor,
     object: Object,
 ) -> Result<Bytes, Rejected> {

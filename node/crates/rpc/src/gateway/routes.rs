@@ -45,7 +45,7 @@ pub(crate) struct Route {
 
 impl Route {
     /// Whether a call may wait without limit.
-    pub(crate) fn is_lasting(&self) -> bool {
+    pub(super) fn is_lasting(&self) -> bool {
         self.streams_responses || matches!(self.name, "Lock" | "Campaign")
     }
 }
@@ -81,7 +81,7 @@ impl Target {
 }
 
 /// grpc-gateway's error for [`Target::Unknown`].
-pub(crate) fn not_found() -> Status {
+pub(super) fn not_found() -> Status {
     Status::new(Code::NotFound, "Not Found")
 }
 

@@ -67,17 +67,17 @@ pub(crate) struct Splitter {
 }
 
 /// The size limit of a request in JSON.
-pub(crate) fn json_bytes_max(config: &Config) -> usize {
+pub(super) fn json_bytes_max(config: &Config) -> usize {
     config.message_bytes_max().saturating_mul(JSON_BYTES_FACTOR)
 }
 
 /// The limit of [`Object::values`].
-pub(crate) fn json_values_max(config: &Config) -> usize {
+pub(super) fn json_values_max(config: &Config) -> usize {
     apply::check::operations_max(config.max_txn_ops).saturating_mul(JSON_VALUES_PER_OPERATION)
 }
 
 /// Counts a request of more than `max` bytes, and returns its error.
-pub(crate) fn too_large(max: usize) -> Status {
+pub(super) fn too_large(max: usize) -> Status {
     Limit::JsonSize.count();
     let text = format!(
         "quorate: the request has more than {max} bytes of JSON: send a smaller one, or raise --max-request-bytes"
@@ -95,7 +95,7 @@ impl Splitter {
     }
 
     /// Whether an object has begun and not ended.
-    pub(crate) fn is_within_object(&self) -> bool {
+    pub(super) fn is_within_object(&self) -> bool {
         self.depth > 0
     }
 

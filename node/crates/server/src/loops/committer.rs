@@ -1,8 +1,9 @@
 //! The committer: the thread that writes the database file.
 //!
 //! It commits a batch when the applier has filled one, and at the latest
-//! `--backend-batch-interval` after its first change. If the disk is full it retries. Meanwhile the batch can be read from
-//! memory, [`Control::failure`] returns the cause, and a leader transfers its leadership.
+//! `--backend-batch-interval` after its first change. If the disk is full it retries. Meanwhile the
+//! batch can be read from memory, [`Control::failure`] returns the cause, and a leader transfers its
+//! leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
