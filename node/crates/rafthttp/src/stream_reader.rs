@@ -160,7 +160,7 @@ async fn read_on_workers(
     shared.workers.run(reading).await.unwrap_or_else(|| {
         let error = Error::Broken {
             url: url.with(kind.path()),
-            reason: "its reader panicked".to_owned(),
+            reason: "its reader panicked, which is a bug to report with this log".to_owned(),
         };
         (Err(error), std::time::Instant::now())
     })

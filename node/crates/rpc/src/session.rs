@@ -271,7 +271,15 @@ impl<'a> Session<'a> {
             }
             Close::Limit(limit) => {
                 limits::count_closed_connection();
-                tracing::warn!(limit = limit.name(), %peer, "closed a client connection that reached a limit of HTTP/2");
+                let advice = match limit {
+                    http2::Limit::Pings => {
+                        "the client must not ping more often than --grpc-keepalive-min-time, nor while it has no call; change its keepalive, or lower the flag"
+                    }
+                    _ => &format!(
+                        "the client must send at most {HEADER_LIST_BYTES_MAX} bytes of headers in a request"
+                    ),
+                };
+                tracing::warn!(limit = limit.name(), %peer, advice, "closed a client connection that reached a limit of HTTP/2");
             }
         }
         self.calls.cancel_all();

@@ -29,6 +29,16 @@ mod sys;
 mod tests;
 mod timer;
 
+use std::io;
+
 pub use pool::{Kind, Spawned, Workers, run_here, run_next, yield_now};
 pub use socket::Socket;
 pub use timer::Timer;
+
+/// Adds to the system's error what could not be created, and which limit to raise.
+fn not_created(what: &'static str, limit: &'static str) -> impl Fn(io::Error) -> io::Error {
+    move |error| {
+        let text = format!("cannot create {what}: {error}; raise the limit of {limit}");
+        io::Error::new(error.kind(), text)
+    }
+}

@@ -15,6 +15,7 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 
 use crate::events::Events;
+use crate::not_created;
 
 /// Polls of quick tasks in a row, after which a thread passes the remaining ones on. They would
 /// otherwise delay its blocking task, or its caller, for as long as their input keeps coming.
@@ -67,8 +68,9 @@ impl Workers {
         stack_bytes: usize,
         runtime: runtime::Handle,
     ) -> io::Result<Workers> {
+        let events = Events::new().map_err(not_created("an event queue", "open files"))?;
         let pool = Arc::new(Pool {
-            events: Arc::new(Events::new()?),
+            events: Arc::new(events),
             passed_on: Mutex::default(),
             runtime,
             is_stopped: AtomicBool::new(false),
@@ -77,7 +79,8 @@ impl Workers {
         for _ in 0..=blocking_max {
             let pool = pool.clone();
             let thread = std::thread::Builder::new().name("worker".to_owned());
-            thread.stack_size(stack_bytes).spawn(move || pool.work())?;
+            let started = thread.stack_size(stack_bytes).spawn(move || pool.work());
+            started.map_err(not_created("a thread", "processes or of memory"))?;
         }
         Ok(workers)
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use crate::events::Watched;
 use crate::pool::Workers;
-use crate::sys;
+use crate::{not_created, sys};
 
 /// The timer of one task.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Timer {
 
 impl Timer {
     pub fn new(workers: &Workers) -> io::Result<Timer> {
-        let timer = sys::timerfd()?;
+        let timer = sys::timerfd().map_err(not_created("a timer", "open files"))?;
         Ok(Timer {
             watched: workers.events().add(timer.as_fd(), false)?,
             timer,
