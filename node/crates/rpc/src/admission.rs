@@ -71,8 +71,8 @@ pub(crate) fn admit(context: &Context, call: &Call, learner_may: bool) -> Result
     Ok(())
 }
 
-/// With `hasleader`, delays a stream that lasts while an election is in progress: the clients of a
-/// leader that has stopped arrive just then.
+/// With `hasleader`, delays a call while an election is in progress: the clients of a leader that
+/// has stopped reopen their streams just then.
 pub(crate) async fn wait_for_election(context: &Context, call: &Call) {
     let member = &context.member;
     if call.require_leader

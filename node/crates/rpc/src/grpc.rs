@@ -115,6 +115,7 @@ pub(crate) async fn answer(
             if let Some(call) = &mut call {
                 call.end(result.as_ref().err().map_or(Code::OK, |status| status.code));
             }
+            announce_stop(context, &to);
             to.headers(&response::trailers(&result), true);
         }
         Err(status) => {
@@ -123,8 +124,17 @@ pub(crate) async fn answer(
                 counted.end(status.code, None);
             }
             let only = response::trailers_only(http::StatusCode::OK, &status, subtype);
+            announce_stop(context, &to);
             to.headers(&only, true);
         }
+    }
+}
+
+/// Sends GOAWAY if the member stops. A handler can notice the stop before its connection does, and
+/// a client whose call ends without GOAWAY repeats it on the same connection.
+fn announce_stop(context: &Context, to: &Outbound) {
+    if context.member.lifecycle.is_stopping() {
+        to.shut_down_connection();
     }
 }
 

@@ -72,6 +72,9 @@ where
     H: Future<Output = Result<R, Status>>,
 {
     let request = front.request(rules, &context.config).await?;
+    if rules.waits_for_election {
+        admission::wait_for_election(&context, &call).await;
+    }
     admit_and_permit(&context, &call, rules, &request).await?;
     let is_write = (rules.is_write)(&request);
     let span = call.span.child(|| (rules.span)(&request));

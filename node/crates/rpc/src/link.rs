@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Instant;
 
 use api::Code;
 use bytes::Bytes;
@@ -38,6 +39,8 @@ pub(crate) struct Link {
     state: Mutex<Option<State>>,
     /// Wakes the connection's task.
     pub task: Waker,
+    /// The origin of the times of [`http2::Connection`].
+    pub began: Instant,
 }
 
 /// The content of a [`Link`].
@@ -77,6 +80,14 @@ impl Link {
         Self {
             state: Mutex::new(Some(state)),
             task,
+            began: Instant::now(),
+        }
+    }
+
+    /// Sends GOAWAY, once. The connection ends when its calls have ended.
+    pub(crate) fn shut_down(&self) {
+        if let Some(mut state) = self.lock() {
+            state.protocol.shut_down(self.began.elapsed());
         }
     }
 
@@ -243,6 +254,11 @@ impl Outbound {
         if let Some(mut state) = self.link.lock() {
             state.protocol.send_headers(self.stream, block, end);
         }
+    }
+
+    /// Sends GOAWAY on the connection of this stream. Only for the connection's task.
+    pub(crate) fn shut_down_connection(&self) {
+        self.link.shut_down();
     }
 
     /// Sends a part of the body. Only for the connection's task.

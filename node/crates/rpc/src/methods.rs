@@ -204,7 +204,7 @@ methods! {
                 needs: |_| Nothing;
             "Authenticate" at "/v3/auth/authenticate":
                 unary(pb::AuthenticateRequest) => auth::authenticate,
-                needs: |_| Nothing;
+                needs: |_| Nothing, waits_for_election: true;
             "AuthEnable" at "/v3/auth/enable":
                 unary(pb::AuthEnableRequest) => auth::enable,
                 needs: |_| CheckedByHandler;

@@ -15,6 +15,9 @@ pub(crate) struct Rules<Q> {
     pub served_by_learner: fn(&Q) -> bool,
     /// Whether the call runs on every member, also with `hasleader` and no leader. Default: no.
     pub always_admitted: bool,
+    /// Whether a unary call with `hasleader` waits for an election, as lasting streams do. Go clients
+    /// log in before they open a stream, and give it up if that fails. Default: no.
+    pub waits_for_election: bool,
     /// Whether a request has an effect, and a response that can be too large to be sent. Default: no.
     pub is_write: fn(&Q) -> bool,
     /// Limits the lists in a request that is still protobuf, because their items need much more memory
@@ -33,6 +36,7 @@ impl<Q> Rules<Q> {
             needs,
             served_by_learner: |_| false,
             always_admitted: false,
+            waits_for_election: false,
             is_write: |_| false,
             check_encoded: |_, _| Ok(()),
             explain_undecodable: |_| None,

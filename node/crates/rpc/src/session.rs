@@ -69,8 +69,6 @@ pub(crate) struct Session<'a> {
     open: &'a OpenConnection,
     link: Arc<Link>,
     calls: Calls<'a, Stream, Accepted>,
-    /// The origin of the times of [`http2::Connection`].
-    began: Instant,
     /// Input that had to wait for a later turn.
     unread: Vec<u8>,
     timer: Pin<Box<Sleep>>,
@@ -93,7 +91,6 @@ impl<'a> Session<'a> {
     ) -> Self {
         let settings = settings(&context.config, serves.is_grpc_go(client.is_tls));
         let protocol = http2::Connection::new(settings, Duration::ZERO);
-        let began = Instant::now();
         Self {
             context,
             serves,
@@ -101,9 +98,8 @@ impl<'a> Session<'a> {
             open,
             calls: Calls::new(task.clone()),
             link: Arc::new(Link::new(protocol, socket, task)),
-            began,
             unread,
-            timer: Box::pin(tokio::time::sleep_until(began.into())),
+            timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             timer_at: None,
             shrink_at: None,
             close_at: None,
@@ -113,9 +109,7 @@ impl<'a> Session<'a> {
 
     /// Sends GOAWAY. The session ends when its calls have ended.
     pub(crate) fn shut_down(&mut self) {
-        if let Some(mut state) = self.link.lock() {
-            state.protocol.shut_down(self.began.elapsed());
-        }
+        self.link.shut_down();
     }
 
     /// Returns whether work is left for another turn.
@@ -190,7 +184,7 @@ impl<'a> Session<'a> {
 
     /// Passes input to the protocol, and returns the part that has to wait.
     fn receive<'i>(&mut self, state: &mut State, mut input: &'i [u8], now: Instant) -> &'i [u8] {
-        let time = now.duration_since(self.began);
+        let time = now.duration_since(self.link.began);
         while let Some(event) = state.protocol.receive(&mut input, time) {
             match event {
                 Event::Request { stream, end } => {
@@ -245,7 +239,7 @@ impl<'a> Session<'a> {
         if self.close_at.is_some_and(|at| at <= now) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        state.protocol.tick(now.duration_since(self.began));
+        state.protocol.tick(now.duration_since(self.link.began));
         self.calls.expire(now);
         if self.shrink_at.take_if(|at| *at <= now).is_some() {
             state.shrink();
@@ -292,7 +286,8 @@ impl<'a> Session<'a> {
         if state.has_grown && self.shrink_at.is_none() {
             self.shrink_at = Some(now + SHRINK_DELAY);
         }
-        let protocol = (state.protocol.deadline()).and_then(|time| self.began.checked_add(time));
+        let protocol =
+            (state.protocol.deadline()).and_then(|time| self.link.began.checked_add(time));
         let times = [protocol, self.calls.deadline(), self.shrink_at];
         let next = (self.close_at).or_else(|| times.into_iter().flatten().min());
         let Some(next) = next.filter(|next| self.timer_at.is_none_or(|at| *next < at)) else {

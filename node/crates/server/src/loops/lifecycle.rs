@@ -95,7 +95,12 @@ impl Lifecycle {
 
     /// Whether this member stops, or will because a peer has applied its removal.
     pub fn is_leaving(&self) -> bool {
-        self.stopping.borrow().is_some() || !self.removal_known.borrow().is_empty()
+        self.is_stopping() || !self.removal_known.borrow().is_empty()
+    }
+
+    /// Whether this member must stop.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.borrow().is_some()
     }
 
     /// Stops the member because of an error.
