@@ -269,12 +269,14 @@ impl Sum {
             failed,
             unfinished,
             hung,
+            output,
             ..
         } in outcomes
         {
             if *failed > 0 {
+                let panics = panics(output);
                 self.failures
-                    .push(format!("suite {suite}: {program}: {failed} failed"));
+                    .push(format!("suite {suite}: {program}: {failed} failed{panics}"));
             }
             if *unfinished > 0 {
                 self.failures.push(format!(
@@ -488,6 +490,17 @@ pub(crate) fn environment(built: &Built) -> Vec<(String, String)> {
     environment
 }
 
+/// The start of the first panic messages in the output of a test program, each line after a line
+/// break. The summary repeats them, because a CI may keep only the end of a long log.
+fn panics(output: &str) -> String {
+    let messages = output.split("\nthread ").skip(1).take(5);
+    let lines = messages.flat_map(|message| {
+        let lines = message.lines().take(8);
+        lines.take_while(|line| !line.is_empty() && *line != "stack backtrace:")
+    });
+    lines.map(|line| format!("\n   {line:.400}")).collect()
+}
+
 pub(crate) fn print_outcome(outcome: &Outcome) {
     let Outcome {
         program,
@@ -598,6 +611,12 @@ pub(crate) fn commit_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_summary_repeats_the_messages_of_panics() {
+        let output = "test a ... FAILED\n\nthread 'a' panicked at a.rs:1:\nleft: 1\nstack backtrace:\n  0: a\n";
+        assert_eq!(panics(output), "\n   'a' panicked at a.rs:1:\n   left: 1");
+    }
 
     #[test]
     fn the_budgets_add_up_to_at_most_twenty_minutes() {
