@@ -248,6 +248,17 @@ impl RaftNode {
         effects.persist
     }
 
+    /// On a leader, no member can have applied an entry after this index. It can be ahead of
+    /// [`Effects::committed`]: two followers commit an entry before it is durable on their leader. A new
+    /// leader does not know yet what its predecessor has committed.
+    pub fn acknowledged_max(&self) -> u64 {
+        let raft = &self.raw.raft;
+        match raft.state == StateRole::Leader && !raft.commit_to_current_term() {
+            true => raft.raft_log.last_index(),
+            false => raft.raft_log.committed,
+        }
+    }
+
     /// Returns the current state of this member.
     pub fn status(&self) -> Status {
         let raft = &self.raw.raft;

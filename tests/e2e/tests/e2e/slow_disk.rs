@@ -77,6 +77,33 @@ fn slow_fsyncs_are_logged_like_by_etcd() {
     }
 }
 
+/// The followers commit a change, and one of them acknowledges it, before the leader has applied it.
+#[test]
+fn a_leader_with_a_slow_log_disk_knows_the_leases_that_a_follower_has_acknowledged() {
+    let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("slow_leader", MISSING);
+    };
+    let dir = cluster.dir().to_owned();
+    let delay = SyncDelay::of(&mut cluster.members[0], ".wal", &dir);
+    cluster.start_all();
+    move_leader(&cluster, 0);
+    delay.set(Duration::from_millis(500));
+    let (one, other) = (cluster.members[1].etcdctl(), cluster.members[2].etcdctl());
+    let grant = || {
+        let granted = one.json(&["lease", "grant", "300"]);
+        format!("{:016x}", granted["ID"].as_i64().expect("an ID"))
+    };
+    let id = grant();
+    let renewed = other.ok(&["lease", "keep-alive", "--once", &id]);
+    assert_eq!(renewed, format!("lease {id} keepalived with TTL(300)\n"));
+    let id = grant();
+    let lease = other.json(&["lease", "timetolive", &id]);
+    assert_eq!(lease["granted-ttl"].as_i64(), Some(300), "{lease}");
+    one.ok(&["lease", "revoke", &id]);
+    let lease = other.json(&["lease", "timetolive", &id]);
+    assert_eq!(lease["ttl"].as_i64(), Some(-1), "{lease}");
+}
+
 /// Writes to the disk of the leader's database hang without an error; the WAL is on another disk.
 #[test]
 fn a_leader_with_a_hanging_database_disk_hands_over_and_stops() {

@@ -201,6 +201,9 @@ impl RaftLoop {
         let received = received_snapshots(&inputs.messages);
         self.node.turn_into(inputs, &mut kept.effects);
         self.drop_ignored_snapshots(&received, &kept.effects);
+        // Before the messages that let followers acknowledge these entries to their clients.
+        self.progress
+            .set_acknowledged_max(self.node.acknowledged_max());
         self.dispatch(kept);
         self.progress.offer_status(ticked, || self.node.status());
         if let Some(stop) = kept.effects.stop.take() {

@@ -243,7 +243,7 @@ impl Member {
         credentials: &Credentials,
     ) -> Result<(), api::Error> {
         // Not `wait_applied`, whose time limit is much shorter than that of the change.
-        if leader != self.id || self.progress.applied() < self.progress.committed() {
+        if leader != self.id || !self.progress.has_applied_acknowledged() {
             raft_client.linearizable_read().await?;
         }
         self.require_root(raft_client, credentials).await

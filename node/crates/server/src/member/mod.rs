@@ -409,7 +409,7 @@ impl Member {
 
     /// Waits until everything that is committed now is applied (etcd `waitAppliedIndex`).
     pub(crate) async fn wait_applied(&self, raft_client: &RaftClient) -> Result<(), api::Error> {
-        if self.progress.applied() >= self.progress.committed() {
+        if self.progress.has_applied_acknowledged() {
             return Ok(());
         }
         let read = raft_client.linearizable_read();

@@ -38,6 +38,8 @@ pub struct RaftProgress {
     leader_changes: AtomicU64,
     committed: AtomicU64,
     applied: AtomicU64,
+    /// See [`raftnode::RaftNode::acknowledged_max`].
+    acknowledged_max: AtomicU64,
     last_tick_ms: AtomicU64,
     /// A raft loop that has not ticked for this long is paused.
     pause_min: Duration,
@@ -65,6 +67,7 @@ impl RaftProgress {
             leader_changes: AtomicU64::new(0),
             committed: AtomicU64::new(applied),
             applied: AtomicU64::new(applied),
+            acknowledged_max: AtomicU64::new(applied),
             last_tick_ms: AtomicU64::new(0),
             pause_min: PAUSE_TICKS * tick,
             pauses: AtomicU64::new(0),
@@ -133,6 +136,11 @@ impl RaftProgress {
         self.applied.load(Ordering::Acquire)
     }
 
+    /// On a leader: whether it has applied every entry that any member has acknowledged to a client.
+    pub(crate) fn has_applied_acknowledged(&self) -> bool {
+        self.acknowledged_max.load(Ordering::Acquire) <= self.applied()
+    }
+
     /// Rejects a new proposal if the applier is too far behind.
     pub(crate) fn admit_proposal(&self) -> Result<(), api::Error> {
         self.admit_within(UNAPPLIED_MAX)
@@ -192,6 +200,11 @@ impl RaftProgress {
     /// Called by the raft loop when it passes entries to the applier.
     pub(crate) fn set_committed(&self, index: u64) {
         self.committed.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// Called by the raft loop before it sends the messages of a turn.
+    pub(crate) fn set_acknowledged_max(&self, index: u64) {
+        self.acknowledged_max.store(index, Ordering::Release);
     }
 
     /// Called by the raft loop after each turn. `make` is only called if a new status is due.
