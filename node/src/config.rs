@@ -427,6 +427,7 @@ mod tests {
             ),
             ("feature-gates", "LeaseCheckpoint=true", ""),
             ("quorate-membership-rule", "etcd", ""),
+            ("hold-cluster-version", "3.5", ""),
             ("client-cert-file", "other", CLIENT_TLS),
             ("client-key-file", "other", CLIENT_TLS),
             ("client-crl-file", "other", CLIENT_TLS),

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use jwt::Jwt;
 use server::config::{
     Auth, AuthToken, AutoCompaction, Background, Cluster, Features, QUOTA_BYTES_DEFAULT, Raft,
-    Requests, Storage, Transport,
+    Requests, Storage, Transport, VersionHold,
 };
 use tls::{Connector, Protocols};
 
@@ -78,7 +78,18 @@ pub(super) fn cluster(
         strict_reconfig_check: given.bool("strict-reconfig-check"),
         strict_membership_rule,
         max_learners: positive(given, "max-learners")? as usize,
+        version_hold: version_hold(given)?,
     })
+}
+
+/// `--hold-cluster-version`; an empty value is no hold.
+fn version_hold(given: &Given) -> Result<Option<VersionHold>> {
+    match given.text("hold-cluster-version") {
+        "" => Ok(None),
+        text => text.parse().map(Some).map_err(|expected| {
+            anyhow!("invalid value {text:?} for flag --hold-cluster-version: {expected}")
+        }),
+    }
 }
 
 /// `--initial-cluster`. Without it, the cluster is this member alone until discovery finds others.

@@ -14,7 +14,7 @@ This page lists the settings of the [member](#member) and of the [operator](#ope
 
 ## Member
 
-These are the flags of `quorate`: all flags of etcd 3.7, and those that begin with `--quorate-`.
+These are the flags of `quorate`: all flags of etcd 3.7, `--hold-cluster-version`, and those that begin with `--quorate-`.
 [How settings are read](../flags.md) describes their precedence, special values and the configuration file.
 With the operator, use the [fields of the cluster](../configuration.md) instead.
 

@@ -9,6 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use crate::version_hold::VersionHold;
+
 /// The etcd version that this member reports to clients and peers. It is only raised when the tests
 /// pass against that version of etcd.
 pub const ANNOUNCED_VERSION: &str = "3.7.3";
@@ -68,6 +70,8 @@ pub struct Cluster {
     pub strict_membership_rule: bool,
     /// `--max-learners`
     pub max_learners: usize,
+    /// `--hold-cluster-version`
+    pub version_hold: Option<VersionHold>,
 }
 
 /// Heartbeats and elections. The timeout of requests follows from them.
@@ -242,6 +246,7 @@ impl Default for Cluster {
             strict_reconfig_check: true,
             strict_membership_rule: true,
             max_learners: 1,
+            version_hold: None,
         }
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! Each module uses only modules above it in this list:
 //!
-//! - [`config`], `log_window`: the configuration, and helpers.
+//! - `version_hold`, [`config`], `log_window`: the configuration, and helpers.
 //! - [`state`]: the shared state of the threads: the stores, the progress of raft, information
 //!   about peers.
 //! - [`metrics`]: counters and histograms, and the text format of `/metrics`.
@@ -37,6 +37,7 @@ mod peers;
 pub mod reconfig_check;
 pub mod start;
 mod state;
+mod version_hold;
 
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};

@@ -21,6 +21,7 @@ const RESERVED: &[&str] = &[
     "discovery-[a-z-]+",
     "strict-reconfig-check",
     "quorate-membership-rule",
+    "hold-cluster-version",
     "max-learners",
     "pre-vote",
     "(peer-)?(client-)?(cert|key)-file",

@@ -45,6 +45,9 @@ pub fn start(
     spawn(member, sync_watchers(m()));
     spawn(member, corrupt::check_periodically(m(), c()));
     spawn(member, corrupt::check_compactions(m(), c()));
+    if let Some(hold) = member.config.cluster.version_hold.clone() {
+        spawn(member, versions::log_hold(m(), hold));
+    }
     if let Some(mode) = member.config.background.auto_compaction {
         spawn(member, compact(m(), c(), mode));
     }

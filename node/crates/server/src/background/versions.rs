@@ -1,5 +1,5 @@
-//! The cluster version, which the leader decides from the versions of all members, and the end of a
-//! downgrade.
+//! The cluster version, which the leader decides from the versions of all members, the end of a
+//! downgrade, and the log lines of a hold.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use crate::config::ANNOUNCED_VERSION;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
 use crate::member::downgrade::{is_downgrade, set_downgrade};
+use crate::version_hold::{Effect, VersionHold};
 
 /// How often the leader checks the versions of its members (etcd `monitorVersionInterval`: 5 s).
 const VERSION_INTERVAL: Duration = Duration::from_secs(4);
@@ -28,11 +29,21 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The cluster version while the versions of some members are unknown (etcd `MinClusterVersion`).
 const VERSION_FIRST: &str = "3.0.0";
 
+/// The version that a member announces to its peers.
+struct Announced {
+    name: String,
+    /// Without the patch version.
+    version: Version,
+    /// The member runs Quorate and announces an older version than this program has.
+    is_held: bool,
+}
+
 /// Sets the cluster version to the lowest version of its members while this member is the leader.
 pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let mut leadership = member.progress.leadership();
     let first: Option<Version> = VERSION_FIRST.parse().ok();
     let mut undecided_since: Option<Instant> = None;
+    let mut holders = Vec::new();
     loop {
         let wait = match member.state.get().cluster.get().version() {
             None => member.config.raft.tick,
@@ -52,10 +63,14 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         }
         let Some(term) = member.progress.leading_term() else {
             undecided_since = None;
+            holders.clear();
             continue;
         };
         let versions = member_versions(&member, wait.max(VERSION_FIRST_INTERVAL)).await;
-        let lowest = versions.and_then(|versions| versions.into_iter().min());
+        if let Some(versions) = &versions {
+            log_holders(versions, &mut holders);
+        }
+        let lowest = versions.and_then(|all| all.into_iter().map(|one| one.version).min());
         if lowest
             .as_ref()
             .is_some_and(|lowest| *lowest < PEER_VERSION_MIN)
@@ -87,6 +102,51 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         if let Err(error) = member.propose_here(&raft_client, request, term).await {
             tracing::warn!(%error, "failed to update the cluster version");
         }
+    }
+}
+
+/// Logs the members that hold the cluster version, unless they are those in `logged`. The owner
+/// thus finds a member on which the flag was forgotten.
+fn log_holders(versions: &[Announced], logged: &mut Vec<String>) {
+    let holders = versions.iter().filter(|one| one.is_held);
+    let mut holders: Vec<String> = holders.map(|one| one.name.clone()).collect();
+    holders.sort();
+    if holders != *logged && !holders.is_empty() {
+        tracing::info!(
+            members = holders.join(","),
+            "these members hold the cluster version with --hold-cluster-version"
+        );
+    }
+    *logged = holders;
+}
+
+/// Logs what the hold of this member does, at the start and after each change of the cluster
+/// version.
+pub(super) async fn log_hold(member: Arc<Member>, hold: VersionHold) {
+    // Until then, a joining member applies the earlier versions of its cluster.
+    let _ = (member.lifecycle.published().wait_for(|done| *done)).await;
+    let mut logged = None;
+    loop {
+        let cluster = member.state.get().cluster.get().version().cloned();
+        let cluster = cluster.filter(|version| *version >= PEER_VERSION_MIN);
+        if let Some(version) = cluster.as_ref().filter(|_| cluster != logged) {
+            let now = format!("{}.{}", version.major, version.minor);
+            match hold.effect(version) {
+                Effect::Holds => tracing::info!(
+                    "holding the cluster version at {hold}, so that etcd {hold} can start on the data and join; to end this, remove --hold-cluster-version from all members"
+                ),
+                Effect::MayRise => tracing::warn!(
+                    "the cluster version is {now}, and --hold-cluster-version={hold} lets it rise to {hold}: to keep the way back to etcd {now}, set --hold-cluster-version={now}"
+                ),
+                Effect::TooLate => tracing::warn!(
+                    "the cluster version is already {now}, and --hold-cluster-version={hold} does not lower it, so etcd {hold} can neither start on the data nor join: lower it with `etcdctl downgrade enable {}.{}`, or remove the flag",
+                    version.major,
+                    version.minor - 1
+                ),
+            }
+        }
+        logged = cluster;
+        tokio::time::sleep(VERSION_FIRST_INTERVAL).await;
     }
 }
 
@@ -167,8 +227,13 @@ pub(super) async fn end_downgrades(member: Arc<Member>, raft_client: Arc<RaftCli
     }
 }
 
-/// Ends the downgrade if every member runs its target.
-async fn end_downgrade(member: &Member, raft_client: &RaftClient, versions: &[Version], term: u64) {
+/// Ends the downgrade if every member runs or holds its target.
+async fn end_downgrade(
+    member: &Member,
+    raft_client: &RaftClient,
+    versions: &[Announced],
+    term: u64,
+) {
     let target = member
         .state
         .get()
@@ -180,7 +245,7 @@ async fn end_downgrade(member: &Member, raft_client: &RaftClient, versions: &[Ve
     let Ok(target) = target.parse::<Version>() else {
         return;
     };
-    if versions.is_empty() || versions.iter().any(|version| *version != target.to_minor()) {
+    if versions.is_empty() || versions.iter().any(|one| one.version != target.to_minor()) {
         return;
     }
     tracing::info!(cluster_version = %target, "the cluster has been downgraded");
@@ -191,9 +256,22 @@ async fn end_downgrade(member: &Member, raft_client: &RaftClient, versions: &[Ve
 }
 
 /// The versions of all members; `None` if one of them does not respond in time.
-async fn member_versions(member: &Member, timeout: Duration) -> Option<Vec<Version>> {
+async fn member_versions(member: &Member, timeout: Duration) -> Option<Vec<Announced>> {
     let cluster = member.state.get().cluster.get();
-    let mut versions = vec![minor(ANNOUNCED_VERSION)?];
+    let announced = |name: &str, version: &str, is_quorate: bool| {
+        let version = minor(version)?;
+        Some(Announced {
+            name: name.to_owned(),
+            is_held: is_quorate && version < minor(ANNOUNCED_VERSION)?,
+            version,
+        })
+    };
+    let own = announced(
+        &member.config.cluster.name,
+        &member.version_for_peers(),
+        true,
+    )?;
+    let mut versions = vec![own];
     let deadline = Instant::now() + timeout;
     for other in cluster.members().filter(|other| other.id != member.id) {
         let versions_of_other = member.peers.versions(&other.peer_urls, deadline).await?;
@@ -203,7 +281,12 @@ async fn member_versions(member: &Member, timeout: Duration) -> Option<Vec<Versi
                 .peer_diagnostics
                 .learner_limit(other.id, theirs, ours);
         }
-        versions.push(minor(&versions_of_other.server)?);
+        let is_quorate = versions_of_other.quorate.is_some();
+        versions.push(announced(
+            &other.name,
+            &versions_of_other.server,
+            is_quorate,
+        )?);
     }
     Some(versions)
 }

@@ -2,12 +2,14 @@
 //!
 //! A client enables a downgrade through raft. The leader then lowers the cluster version (see
 //! [`crate::background`]), each member changes the schema of its database, and the members can be
-//! replaced by the older version. When all members run it, the leader ends the downgrade.
+//! replaced by the older version. When all members run it, or hold it with
+//! `--hold-cluster-version`, the leader ends the downgrade.
 
 use api::etcdserverpb as pb;
 use api::membershippb;
 use membership::{Membership, Version};
 
+use crate::bootstrap::startup_check::PEER_VERSION_MIN;
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
 
@@ -63,7 +65,10 @@ impl Member {
         let version = cluster
             .version()
             .ok_or(api::Error::ClusterVersionUnavailable)?;
-        if !is_downgrade(version, target) {
+        // With a hold, Quorate alone can have version 3.5, and neither it nor etcd 3.5 could go on
+        // below that.
+        let is_too_old = self.config.cluster.version_hold.is_some() && *target < PEER_VERSION_MIN;
+        if !is_downgrade(version, target) || is_too_old {
             return Err(api::Error::InvalidDowngradeTargetVersion);
         }
         if cluster.downgrade().enabled {

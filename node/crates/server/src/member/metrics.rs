@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::config::{ANNOUNCED_VERSION, QUORATE_VERSION};
 use crate::member::Member;
 use crate::metrics::process;
+use crate::version_hold::Effect;
 use metrics::Text;
 
 impl Member {
@@ -107,6 +108,16 @@ impl Member {
         if let Some(version) = state.cluster.get().version() {
             text.labelled("etcd_cluster_version", "gauge", "Which version is running. 1 for 'cluster_version' label with current cluster version", &[(format!("cluster_version=\"{}.{}\"", version.major, version.minor), 1)]);
         }
+        let hold = self.config.cluster.version_hold.as_ref();
+        let cluster = state.cluster.get();
+        let is_held = hold.is_some_and(|hold| {
+            (cluster.version()).is_none_or(|version| hold.effect(version) != Effect::TooLate)
+        });
+        text.gauge(
+            "quorate_cluster_version_held",
+            "1 if this member has --hold-cluster-version and the cluster version is not above it, otherwise 0.",
+            u64::from(is_held),
+        );
         text.histogram(
             "etcd_disk_wal_fsync_duration_seconds",
             "The latency distributions of fsync called by WAL.",

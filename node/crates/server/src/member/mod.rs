@@ -356,7 +356,7 @@ impl Member {
 
     /// The body of `GET /version` on the client port, with the same fields as in etcd.
     pub fn version_json(&self) -> String {
-        format!("{{{}}}", self.versions())
+        format!("{{{}}}", self.versions(ANNOUNCED_VERSION))
     }
 
     /// The body of `GET /version` on the peer port. The additional fields show other members that
@@ -364,13 +364,22 @@ impl Member {
     pub(crate) fn peer_version_json(&self) -> String {
         format!(
             "{{{},\"quorate\":\"{QUORATE_VERSION}\",\"maxLearners\":{}}}",
-            self.versions(),
+            self.versions(&self.version_for_peers()),
             self.config.cluster.max_learners
         )
     }
 
+    /// The version of this member from which a leader decides the cluster version.
+    pub(crate) fn version_for_peers(&self) -> String {
+        let Some(hold) = &self.config.cluster.version_hold else {
+            return ANNOUNCED_VERSION.to_owned();
+        };
+        let cluster = self.state.get().cluster.get();
+        hold.announced(cluster.version()).to_string()
+    }
+
     /// The fields in etcd's order. Versions contain no characters that JSON escapes.
-    fn versions(&self) -> String {
+    fn versions(&self, server: &str) -> String {
         let cluster = self.state.get().cluster.get();
         let cluster = cluster
             .version()
@@ -384,7 +393,7 @@ impl Member {
             }
         };
         format!(
-            "\"etcdserver\":\"{ANNOUNCED_VERSION}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\""
+            "\"etcdserver\":\"{server}\",\"etcdcluster\":\"{cluster}\",\"storage\":\"{storage}\""
         )
     }
 

@@ -228,6 +228,7 @@ fn flags() -> BTreeMap<String, Type> {
                 // A flag of a former version, which etcd does not have.
                 _ if default.starts_with('(') => continue,
                 _ if name == "version" || name.starts_with("quorate-") => continue,
+                _ if name == "hold-cluster-version" => continue,
                 "true" | "false" => Type::Switch,
                 _ if name == "memory-mlock" => Type::Switch,
                 _ if name == "heartbeat-interval" || name == "election-timeout" => Type::Number,
