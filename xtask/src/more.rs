@@ -308,6 +308,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
+    // Clusters of each version of etcd with 1 GB move to Quorate, back, and to Quorate again.
+    LongSuite {
+        name: "migration",
+        packages: &["e2e"],
+        only: &["migration::long::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 2_700,
+        only_without_budget: true,
+        failpoints: false,
+    },
     // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
         name: APPLICATIONS,

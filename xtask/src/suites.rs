@@ -40,8 +40,9 @@ enum Packages {
     Modules(&'static [(&'static str, &'static [&'static str])]),
 }
 
-/// Modules that only `make more` runs, because `make test` does not install their tools.
-const ONLY_LONG: &[(&str, &str)] = &[("e2e", "applications::")];
+/// Modules that only `make more` runs, because `make test` does not install their tools or has no
+/// time for them.
+const ONLY_LONG: &[(&str, &str)] = &[("e2e", "applications::"), ("e2e", "migration::long::")];
 
 /// Each other test of the workspace is in exactly one suite. Naming a package that does not exist is
 /// an error.

@@ -26,6 +26,7 @@ mod locks;
 mod logs;
 mod membership;
 mod metrics;
+mod migration;
 mod permissions;
 mod procedures;
 mod profiles;
