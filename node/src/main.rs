@@ -9,6 +9,7 @@ mod journal;
 mod log;
 mod ports;
 mod process_limits;
+mod review;
 mod rotation;
 mod run;
 mod security;
@@ -33,6 +34,8 @@ fn main() -> ExitCode {
         Some("local") => command(local::main(&arguments[1..]), 2),
         Some("bench") => command(bench::main(&arguments[1..]), 2),
         Some("explain") => command(explain::main(&arguments[1..]), 2),
+        Some("migrate") => migrate::main(&arguments[1..], review::command_line)
+            .unwrap_or_else(|error| command(Err(error), 2)),
         // Like every other error of this command.
         Some("util") => command(offline::main(&arguments[1..]), 1),
         Some(name @ ("grpc-proxy" | "gateway")) => usage(&format!(

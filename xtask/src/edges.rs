@@ -33,6 +33,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("api", &[]),
     normal("raftpb", &[]),
     pure("quorum", &[]),
+    pure("migration", &["quorum"]),
     pure("http2", &[]),
     normal("platform", &[]),
     normal("metrics", &[]),
@@ -134,6 +135,19 @@ pub(crate) const CRATES: &[Crate] = &[
         &["api", "cli", "client", "offline", "platform", "quorum"],
     ),
     normal(
+        "migrate",
+        &[
+            "api",
+            "cli",
+            "client",
+            "explain",
+            "migration",
+            "platform",
+            "tls",
+            "x509",
+        ],
+    ),
+    normal(
         "quorate",
         &[
             "bench",
@@ -142,6 +156,8 @@ pub(crate) const CRATES: &[Crate] = &[
             "failpoint",
             "jwt",
             "local",
+            "migrate",
+            "migration",
             "offline",
             "platform",
             "rpc",

@@ -27,6 +27,8 @@ const TOOLS: &[(&str, Install)] = &[
     ("grpcio", install::python),
     // Has etcd's Go client 3.5.0.
     ("coredns-1.8.4", install::conda),
+    // The newest version that cannot run next to Quorate.
+    ("etcd-3.4.16", install::conda),
     ("h2spec", h2spec),
     ("http2-programs", http2_programs),
 ];
@@ -41,6 +43,7 @@ pub(crate) const APPLICATIONS: &[&str] = &[
     "node-clients",
     "grpcio",
     "coredns-1.8.4",
+    "etcd-3.4.16",
     "h2spec",
     "http2-programs",
 ];

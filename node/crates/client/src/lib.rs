@@ -13,6 +13,7 @@
 
 mod frame;
 mod gather;
+mod page;
 mod security;
 
 use std::fmt;
@@ -26,12 +27,12 @@ use h2::{Ping, PingPong, RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TE, USER_AGENT};
 use http::{Method, Request, Uri};
 use prost::Message;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
 use frame::Messages;
 pub use frame::framed;
 use gather::Gather;
+pub use page::{Page, metrics};
 use security::Protocol;
 pub use security::Security;
 
@@ -39,9 +40,6 @@ pub use security::Security;
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// HTTP/2 flow-control window of a connection, shared by its streams.
 const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
-
-/// Largest accepted `/metrics` page. A member's has a few hundred kilobytes.
-const METRICS_BYTES_MAX: u64 = 16 << 20;
 
 /// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -344,21 +342,6 @@ impl Exchange {
             }
         }
     }
-}
-
-/// Reads `/metrics` of an endpoint of [`Security::endpoint`].
-pub async fn metrics(endpoint: &str, security: &Security) -> std::io::Result<String> {
-    let mut socket = security.connect_http1(endpoint).await?;
-    // HTTP 1.0, so that the response is not chunked.
-    let request = format!("GET /metrics HTTP/1.0\r\nHost: {endpoint}\r\n\r\n");
-    socket.write_all(request.as_bytes()).await?;
-    socket.flush().await?;
-    let mut response = Vec::new();
-    socket
-        .take(METRICS_BYTES_MAX)
-        .read_to_end(&mut response)
-        .await?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 fn template(endpoint: &str) -> Result<Request<()>, Error> {

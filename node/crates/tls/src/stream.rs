@@ -28,6 +28,11 @@ impl PeerCertificate {
     pub fn is_valid_for(&self, host: &str) -> bool {
         self.0.is_valid_for(host)
     }
+
+    /// When it expires, in seconds since 1970.
+    pub fn not_after(&self) -> i64 {
+        self.0.not_after()
+    }
 }
 
 impl<S> Stream<S> {

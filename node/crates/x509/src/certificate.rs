@@ -134,6 +134,11 @@ impl Certificate {
         self.extensions.names.include(host)
     }
 
+    /// The end of the period of validity, in seconds since 1970.
+    pub fn not_after(&self) -> i64 {
+        self.not_after
+    }
+
     /// Whether `now`, in seconds since 1970, is within the period of validity. Go's clock has
     /// fractions of a second, so the last second is not.
     pub fn is_valid_at(&self, now: i64) -> bool {

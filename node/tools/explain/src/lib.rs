@@ -38,10 +38,15 @@ use clap::Parser;
 use client::Security;
 use platform::{Disk, RealDisk};
 
-/// etcdctl's default endpoint.
-const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
+pub use observed::{Alarm, Answer, Listed, Program};
+pub use poll::poll;
+pub use text::{bytes, columns};
 
-const TIMEOUT_MS_MAX: u64 = 60_000;
+/// etcdctl's default endpoint.
+pub const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
+
+/// The largest value of `--timeout`.
+pub const TIMEOUT_MS_MAX: u64 = 60_000;
 
 /// Diagnoses a cluster and suggests what to do.
 ///

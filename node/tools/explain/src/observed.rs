@@ -21,54 +21,59 @@ pub(crate) struct PolledEndpoint {
 
 /// The state of one member and its view of the cluster. An ID is zero if there is none.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answer {
-    pub(crate) cluster: u64,
-    pub(crate) member: u64,
-    pub(crate) leader: u64,
-    pub(crate) term: u64,
-    pub(crate) committed: u64,
-    pub(crate) applied: u64,
-    pub(crate) revision: i64,
-    pub(crate) is_learner: bool,
+pub struct Answer {
+    pub cluster: u64,
+    pub member: u64,
+    pub leader: u64,
+    pub term: u64,
+    pub committed: u64,
+    pub applied: u64,
+    pub revision: i64,
+    pub is_learner: bool,
     /// The etcd version that the member reports.
-    pub(crate) version: String,
-    pub(crate) program: Program,
-    pub(crate) database_bytes: i64,
-    pub(crate) database_used_bytes: i64,
+    pub version: String,
+    pub program: Program,
+    pub database_bytes: i64,
+    pub database_used_bytes: i64,
     /// Zero or less if unknown or unlimited.
-    pub(crate) quota_bytes: i64,
-    pub(crate) alarms: Vec<Alarm>,
+    pub quota_bytes: i64,
+    pub alarms: Vec<Alarm>,
+    /// etcd 3.5 does not report it.
+    pub is_downgrading: bool,
+    /// The member has `--hold-cluster-version`.
+    pub holds_version: bool,
     /// The member's own member list, not linearizable.
-    pub(crate) members: Vec<Listed>,
+    pub members: Vec<Listed>,
     /// Whether the member is connected to each peer; `None` without metrics.
-    pub(crate) connected: Option<BTreeMap<u64, bool>>,
+    pub connected: Option<BTreeMap<u64, bool>>,
 }
 
 /// The server software of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Program {
+pub enum Program {
     Quorate,
     Etcd,
     #[default]
     Unknown,
 }
 
+/// An active alarm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Alarm {
-    pub(crate) member: u64,
+pub struct Alarm {
+    pub member: u64,
     /// For example `NOSPACE` or `CORRUPT`.
-    pub(crate) kind: String,
+    pub kind: String,
 }
 
 /// An entry of a member list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listed {
-    pub(crate) id: u64,
+pub struct Listed {
+    pub id: u64,
     /// Empty until the member has started.
-    pub(crate) name: String,
-    pub(crate) peer_urls: Vec<String>,
-    pub(crate) client_urls: Vec<String>,
-    pub(crate) is_learner: bool,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    pub is_learner: bool,
 }
 
 /// A data directory.

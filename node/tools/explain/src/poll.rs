@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use client::{Connection, Error, Security};
+use client::{Connection, Error, Page, Security};
 use tokio::task::JoinSet;
 
 use crate::observed::{Alarm, Answer, Listed, PolledEndpoint, Program};
@@ -68,7 +68,7 @@ async fn round(
     for (index, endpoint) in endpoints.iter().cloned().enumerate() {
         let security = security.clone();
         polls.spawn(async move {
-            let answer = poll(&endpoint, &security, timeout).await;
+            let answer = poll(&endpoint, &security, None, timeout).await;
             let polled = PolledEndpoint { endpoint, answer };
             (index, polled)
         });
@@ -81,11 +81,20 @@ async fn round(
     polled.into_iter().map(|(_, polled)| polled).collect()
 }
 
-async fn poll(endpoint: &str, security: &Security, timeout: Duration) -> Result<Answer, String> {
+/// Queries one endpoint of [`Security::endpoint`], with a token of `Authenticate` if there is one.
+///
+/// # Errors
+/// Why there is no status, without the endpoint.
+pub async fn poll(
+    endpoint: &str,
+    security: &Security,
+    token: Option<&str>,
+    timeout: Duration,
+) -> Result<Answer, String> {
     let late = |_| format!("no answer within {timeout:?}");
     let metrics = tokio::time::timeout(timeout, client::metrics(endpoint, security));
     let (answer, metrics) = tokio::join!(
-        tokio::time::timeout(timeout, calls(endpoint, security)),
+        tokio::time::timeout(timeout, calls(endpoint, security, token)),
         metrics
     );
     let mut answer = answer.map_err(late)?.map_err(|error| {
@@ -94,15 +103,23 @@ async fn poll(endpoint: &str, security: &Security, timeout: Duration) -> Result<
         let short = text.strip_prefix(&format!("cannot connect to {endpoint}: "));
         short.unwrap_or(&text).to_owned()
     })?;
-    if let Ok(Ok(metrics)) = metrics {
+    if let Ok(Ok(Page { body: metrics, .. })) = metrics {
         answer.program = program(&metrics);
         answer.connected = Some(connected(&metrics));
+        answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
+        // The status of etcd 3.5 has no quota.
+        if answer.quota_bytes == 0 {
+            answer.quota_bytes = gauge(&metrics, "etcd_server_quota_backend_bytes");
+        }
     }
     Ok(answer)
 }
 
-async fn calls(endpoint: &str, security: &Security) -> Result<Answer, Error> {
+async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Result<Answer, Error> {
     let mut connection = Connection::open_with(endpoint, security).await?;
+    if let Some(token) = token {
+        connection.authorize(token)?;
+    }
     let mut second = connection.clone();
     // Not linearizable, so that the member answers from its own state without a quorum.
     let list = pb::MemberListRequest {
@@ -135,6 +152,8 @@ async fn calls(endpoint: &str, security: &Security) -> Result<Answer, Error> {
             .iter()
             .filter_map(|text| alarm(text))
             .collect(),
+        is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
+        holds_version: false,
         members: list
             .members
             .into_iter()
@@ -177,6 +196,15 @@ fn program(metrics: &str) -> Program {
         (false, true) => Program::Etcd,
         _ => Program::Unknown,
     }
+}
+
+/// The value of a metric without labels; zero if it is missing.
+fn gauge(metrics: &str, name: &str) -> i64 {
+    let mut lines = metrics.lines();
+    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value
+        .and_then(|value| value.parse::<f64>().ok())
+        .unwrap_or(0.0) as i64
 }
 
 fn connected(metrics: &str) -> BTreeMap<u64, bool> {

@@ -50,6 +50,8 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         database_used_bytes: 18_000_000,
         quota_bytes: 2 << 30,
         alarms: Vec::new(),
+        is_downgrading: false,
+        holds_version: false,
         members: members.iter().map(|id| listed(*id)).collect(),
         connected: Some(
             members

@@ -137,7 +137,7 @@ fn row(member: &Member) -> [String; 11] {
 }
 
 /// Writes a table whose columns are two spaces apart.
-fn columns<const N: usize>(rows: &[[String; N]], text: &mut String) {
+pub fn columns<const N: usize>(rows: &[[String; N]], text: &mut String) {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     for row in rows {
         let mut line = String::from("  ");
@@ -301,7 +301,7 @@ fn role(member: &Listed) -> &'static str {
 }
 
 /// Formats a number of bytes with a decimal unit.
-fn bytes(bytes: u64) -> String {
+pub fn bytes(bytes: u64) -> String {
     match bytes {
         0..1_000_000 => format!("{:.0} kB", bytes as f64 / 1e3),
         1_000_000..1_000_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),

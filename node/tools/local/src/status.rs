@@ -42,7 +42,7 @@ impl Probe {
         let answer = tokio::time::timeout(STATUS_TIMEOUT, async {
             let status = self.status().await?;
             let metrics = client::metrics(&self.endpoint, &Security::default()).await;
-            let handled = metrics.ok().as_deref().and_then(handled);
+            let handled = metrics.ok().and_then(|page| handled(&page.body));
             Ok::<_, Error>(Answer { status, handled })
         });
         match answer.await {

@@ -81,6 +81,13 @@ fn apisix_detects_a_certificate_with_a_common_name() {
     apisix("with_common_name", Store::secure("/apisix", USER));
 }
 
+#[test]
+fn etcd_3_4_can_move_only_from_a_snapshot() {
+    if let Some(home) = installed("etcd-3.4.16") {
+        crate::migrate_check::expect_too_old(&home.join("bin/etcd"));
+    }
+}
+
 fn run_on_all_members(command: Option<Command>) {
     if let Some(mut command) = command
         && let Some(store) = Store::plain(&[])

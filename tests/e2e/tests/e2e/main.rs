@@ -26,6 +26,7 @@ mod locks;
 mod logs;
 mod membership;
 mod metrics;
+mod migrate_check;
 mod migration;
 mod permissions;
 mod procedures;

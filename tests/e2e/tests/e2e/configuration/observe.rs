@@ -210,9 +210,10 @@ impl Machine {
                 facts.insert("idle watch", text(idle_watch(&mut connection).await));
             }
             let page = client::metrics(ENDPOINT, &Security::default()).await;
-            let page = page.unwrap_or_default();
-            facts.insert("HTTP", page.split(' ').nth(1).unwrap_or("none").to_owned());
-            let origin = page.to_lowercase().contains("allow-origin: *");
+            let status = page.as_ref().map(|page| page.status.to_string());
+            facts.insert("HTTP", status.unwrap_or_else(|_| "none".to_owned()));
+            let origin =
+                page.is_ok_and(|page| page.header("Access-Control-Allow-Origin") == Some("*"));
             facts.insert("every origin", origin.to_string());
             for (name, port) in [("clients", 2443), ("peers", 2380)] {
                 facts.insert(name, self.admitted(port).await);
@@ -231,7 +232,7 @@ impl Machine {
         let mut admitted = Vec::new();
         for (name, security) in &self.callers {
             let page = client::metrics(&format!("https://127.0.0.1:{port}"), security).await;
-            if page.is_ok_and(|page| page.starts_with("HTTP/")) {
+            if page.is_ok() {
                 admitted.push(*name);
             }
         }

@@ -119,6 +119,9 @@ fn etcd_3_5_and_quorate_start_on_a_snapshot_of_a_held_cluster() {
     for index in machines {
         assert_has_key(&mut world, index);
     }
+    // etcd 3.5 reads the cluster version from the v2 store, where a restore writes none, and sets it
+    // when it leads.
+    world.lead(machines[0]);
     world.await_version("3.5");
 }
 

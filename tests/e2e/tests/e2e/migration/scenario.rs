@@ -157,7 +157,7 @@ impl Move {
             .dialer
             .fill(&world.members[0].client_url, keys, value_bytes);
         let clients = Clients::start(&world.dialer, urls(&world), load);
-        for step in ["snapshot", "status"] {
+        for step in ["check", "snapshot", "status"] {
             world.run(&Step::named(step).on("node1", &world.members[0]));
         }
         Move {
@@ -243,9 +243,11 @@ impl Move {
         std::fs::remove_dir_all(&removed.data_dir).expect("the test's own directory");
     }
 
-    /// Checks that all members print the same hash and the same members.
+    /// Checks that the move can go on, and that all members print the same hash and the same
+    /// members.
     fn compare(&mut self) {
         let world = &mut self.world;
+        world.run(&Step::named("check").on("node1", &world.members[0]));
         for name in ["hashes", "members"] {
             let hosts = ["node1", "node2", "node3"].into_iter().zip(&world.members);
             let step = hosts.fold(Step::named(name), |step, (host, member)| {
@@ -286,7 +288,7 @@ fn urls(world: &World) -> Vec<String> {
 
 /// Prints a line, and appends it to the file of `QUORATE_FIGURES`, which `make more` prints.
 fn figure(line: &str) {
-    println!("{line}");
+    eprintln!("{line}");
     if let Some(path) = std::env::var_os("QUORATE_FIGURES") {
         let file = std::fs::File::options()
             .create(true)

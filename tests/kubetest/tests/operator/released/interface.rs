@@ -19,12 +19,13 @@ use crate::world::{workspace, world};
 type Names = BTreeSet<String>;
 
 /// The commands that the help of no other command lists.
-const COMMANDS: [&str; 8] = [
+const COMMANDS: [&str; 9] = [
     "kubectl-quorate",
     "quorate",
     "quorate bench",
     "quorate explain",
     "quorate local",
+    "quorate migrate",
     "quorate util",
     "quorate-backup",
     "quorate-operator",
@@ -266,6 +267,7 @@ fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
     };
     for (command, words) in [
         ("quorate explain", &["--json"][..]),
+        ("quorate migrate check", &["--json"]),
         ("quorate bench put", &["--json", "--total=1", "--clients=1"]),
         (
             "quorate-backup save",

@@ -1,0 +1,131 @@
+//! The rules of a migration: whether and how a running etcd cluster can move to Quorate.
+//!
+//! ```text
+//!   Observed ─▶ Cluster ─▶ rules ─▶ findings ─▶ Verdict, methods, procedure
+//!    (data)   (one entry            (a severity, a code,
+//!             for each member)       and the next step)
+//! ```
+//!
+//! There are two [methods](Method). A finding concerns one of them or both, and a method is possible
+//! if no [blocker](Severity::Blocker) concerns it. What could not be observed is a finding too.
+//!
+//! [`assess`] is a pure function. `quorate migrate check` collects its input, and the crate has no
+//! dependency that would keep the operator from doing the same.
+//!
+//! Messages contain text from the cluster as it is; whoever prints them escapes it.
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod finding;
+mod observed;
+mod procedure;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod version;
+
+pub use cluster::{Cluster, Member};
+pub use finding::{Code, Finding, Method, Severity};
+pub use observed::{
+    Access, Alarm, Disk, Endpoint, Failure, Flags, Listed, Login, NewCertificate, NewMember,
+    Observed, Peer, PeerReply, Status, Token, V2,
+};
+pub use quorum::MemberId;
+pub use rules::SETTINGS;
+pub use version::Version;
+
+use finding::Findings;
+
+/// Whether the cluster can move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// At least one method is possible; this one is recommended.
+    Ready(Method),
+    /// Every member runs Quorate already, so no rule is applied.
+    Moved,
+    /// Each method has a blocker.
+    NotYet,
+    /// A member is too old to run next to Quorate, so a move needs an outage or an upgrade.
+    SnapshotOnly,
+    /// The cluster could not be examined.
+    Unknown,
+}
+
+impl Verdict {
+    /// A stable identifier for programs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Verdict::Ready(_) => "ready",
+            Verdict::Moved => "moved",
+            Verdict::NotYet => "not_yet",
+            Verdict::SnapshotOnly => "snapshot_only",
+            Verdict::Unknown => "unknown",
+        }
+    }
+}
+
+/// The result of [`assess`].
+#[derive(Clone, Debug)]
+pub struct Report {
+    pub verdict: Verdict,
+    /// `None` if the verdict is [`Verdict::Unknown`].
+    pub cluster: Option<Cluster>,
+    /// The methods that were assessed, and whether each is possible.
+    pub methods: Vec<(Method, bool)>,
+    /// The most severe first.
+    pub findings: Vec<Finding>,
+    /// The steps of the recommended method; empty unless the verdict is [`Verdict::Ready`].
+    pub procedure: Vec<String>,
+}
+
+/// Applies the rules, for one method or for both.
+pub fn assess(observed: &Observed, wanted: Option<Method>) -> Report {
+    let mut findings = Findings::of(wanted);
+    let cluster = match rules::identify(observed, &mut findings) {
+        Some(cluster) if !cluster.members.iter().all(Member::runs_quorate) => cluster,
+        cluster => {
+            return Report {
+                verdict: cluster
+                    .as_ref()
+                    .map_or(Verdict::Unknown, |_| Verdict::Moved),
+                cluster,
+                methods: Vec::new(),
+                findings: findings.sorted(),
+                procedure: Vec::new(),
+            };
+        }
+    };
+    rules::apply(observed, &cluster, &mut findings);
+    let findings = findings.sorted();
+    let methods = wanted.map_or(vec![Method::InPlace, Method::Join], |method| vec![method]);
+    let methods: Vec<(Method, bool)> = methods
+        .into_iter()
+        .map(|method| (method, !findings.iter().any(|one| one.blocks(method))))
+        .collect();
+    let verdict = verdict(&cluster, &methods, &findings);
+    let procedure = match verdict {
+        Verdict::Ready(method) => procedure::steps(method, &cluster),
+        _ => Vec::new(),
+    };
+    Report {
+        verdict,
+        cluster: Some(cluster),
+        methods,
+        findings,
+        procedure,
+    }
+}
+
+fn verdict(cluster: &Cluster, methods: &[(Method, bool)], findings: &[Finding]) -> Verdict {
+    if findings.iter().any(|one| one.code == Code::VersionTooOld) {
+        return Verdict::SnapshotOnly;
+    }
+    // An exchange needs no new machines, but it must not cost the quorum if a join is possible.
+    let preferred = match cluster.tolerates_a_restart() {
+        true => [Method::InPlace, Method::Join],
+        false => [Method::Join, Method::InPlace],
+    };
+    let mut preferred = preferred.into_iter();
+    let possible = preferred.find(|method| methods.contains(&(*method, true)));
+    possible.map_or(Verdict::NotYet, Verdict::Ready)
+}

@@ -1,0 +1,78 @@
+//! The list of the rules, by subject.
+
+mod auth;
+mod data;
+mod flags;
+mod members;
+mod network;
+mod versions;
+
+pub use flags::SETTINGS;
+
+use crate::cluster::Cluster;
+use crate::finding::{Code, Findings};
+use crate::observed::{Access, Failure, Observed};
+
+/// Finds the cluster behind the given endpoints, or reports why there is none to assess.
+pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<Cluster> {
+    if matches!(observed.access, Access::Required | Access::Rejected) {
+        auth::credentials(&observed.access, findings);
+        return None;
+    }
+    let given = || observed.endpoints.iter().filter(|one| one.is_given);
+    let ids: Vec<(&str, u64)> = given()
+        .filter_map(|one| Some((one.url.as_str(), one.answer.as_ref().ok()?.cluster)))
+        .collect();
+    if let Some((url, id)) = ids.first() {
+        if let Some((other_url, other)) = ids.iter().find(|(_, other)| other != id) {
+            findings.add(
+                Code::ClustersDiffer,
+                None,
+                format!("{url} belongs to cluster {id:x}, but {other_url} to cluster {other:x}"),
+                "pass the endpoints of one cluster",
+            );
+            return None;
+        }
+        if let Some(cluster) = Cluster::of(observed, *id) {
+            return Some(cluster);
+        }
+    }
+    for endpoint in given() {
+        let url = &endpoint.url;
+        match &endpoint.answer {
+            Ok(_) => findings.add(
+                Code::NoAnswer,
+                None,
+                format!("{url} returns no member list: it is a learner, or is still joining"),
+                "pass the endpoint of a voter",
+            ),
+            Err(Failure::Unreachable(error)) => findings.add(
+                Code::NoAnswer,
+                None,
+                format!("{url} does not answer: {error}"),
+                "check that the member runs, and the endpoint; with TLS, also --cacert, --cert and --key",
+            ),
+            // The failed login is the cause.
+            Err(Failure::Denied(_)) if matches!(observed.access, Access::Unknown(_)) => {
+                auth::credentials(&observed.access, findings);
+            }
+            Err(Failure::Denied(error)) => findings.add(
+                Code::AccessDenied,
+                None,
+                format!("{url} does not return its status: {error}"),
+                "pass a user with the role root",
+            ),
+        }
+    }
+    None
+}
+
+/// Applies all rules to a cluster.
+pub(crate) fn apply(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
+    versions::check(observed, cluster, findings);
+    members::check(observed, cluster, findings);
+    data::check(observed, cluster, findings);
+    auth::check(observed, cluster, findings);
+    network::check(observed, cluster, findings);
+    flags::check(cluster, findings);
+}

@@ -1,0 +1,125 @@
+//! Rules for the versions of the members and of the cluster.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::Cluster;
+use crate::finding::{Code, Findings};
+use crate::observed::{Observed, Status};
+use crate::version::Version;
+
+/// An older member crashes at the log entry with which a Quorate member publishes itself.
+const PEER_MIN: Version = Version::new(3, 5, 0);
+/// The oldest version that is tested next to Quorate.
+const TESTED_MIN: Version = Version::new(3, 5, 16);
+/// From this version on, etcd repairs the promotions and removals that its database has missed.
+const REPAIRING_MIN: Version = Version::new(3, 5, 26);
+/// The series that Quorate implements.
+const SERIES_MAX: Version = Version::new(3, 7, 0);
+
+pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
+    for status in cluster.old_statuses() {
+        of_member(status, findings);
+    }
+    let versions = cluster.old_statuses();
+    let versions = versions.filter_map(|status| Version::parse(&status.version));
+    let series: BTreeSet<Version> = versions.map(Version::series).collect();
+    if series.len() > 1 {
+        let series: Vec<String> = series.iter().map(|one| one.major_minor()).collect();
+        findings.add(
+            Code::VersionsDiffer,
+            None,
+            format!("the members run etcd {}", series.join(" and ")),
+            "finish or undo the upgrade of etcd first, so that there is one version to go back to",
+        );
+    }
+    if let Some(version) = cluster.version.filter(|version| *version < PEER_MIN)
+        && !findings.has(Code::VersionTooOld)
+    {
+        findings.add(
+            Code::ClusterVersionLow,
+            None,
+            format!("the cluster version is {}, expected 3.5 or newer", version.major_minor()),
+            "it rises a few seconds after all members run 3.5 or newer; start or upgrade the members that do not answer",
+        );
+    }
+    if cluster.statuses().any(|status| status.is_downgrading)
+        || observed.peers.iter().any(|peer| peer.is_downgrading)
+    {
+        findings.add(
+            Code::DowngradeEnabled,
+            None,
+            "a downgrade is enabled",
+            "finish it, or run `etcdctl downgrade cancel`",
+        );
+    }
+    if cluster.old_statuses().next().is_some() {
+        for status in cluster.statuses().filter(|status| status.is_quorate) {
+            of_moved(status, cluster, findings);
+        }
+    }
+}
+
+fn of_moved(status: &Status, cluster: &Cluster, findings: &mut Findings) {
+    findings.add(
+        Code::PartlyMoved,
+        Some(status.member),
+        "Quorate runs here already",
+        "continue with the members that run etcd",
+    );
+    let can_rise = |version: &Version| (PEER_MIN..SERIES_MAX).contains(version);
+    if let Some(version) = cluster.version.filter(can_rise).map(Version::major_minor)
+        && !status.holds_version
+    {
+        findings.add(
+            Code::HoldMissing,
+            Some(status.member),
+            format!("the member does not hold the cluster version; if none does, the way back to etcd {version} closes with the last old member"),
+            format!("restart it with --hold-cluster-version={version}"),
+        );
+    }
+}
+
+fn of_member(status: &Status, findings: &mut Findings) {
+    let upgrade = format!("upgrade one member after the other to etcd {REPAIRING_MIN} or newer");
+    let (code, message, next_step) = match Version::parse(&status.version) {
+        None => (
+            Code::VersionUnsupported,
+            format!("{:?} is not a version of etcd", status.version),
+            "check that the endpoint is a member of etcd, not a proxy or another store".to_owned(),
+        ),
+        Some(version) if version < PEER_MIN => (
+            Code::VersionTooOld,
+            format!("etcd {version} cannot run in one cluster with Quorate"),
+            format!(
+                "{upgrade}, one minor version at a time; or stop the clients, save a snapshot and restore it for Quorate"
+            ),
+        ),
+        Some(version) if version < TESTED_MIN => (
+            Code::VersionUnsupported,
+            format!(
+                "etcd {version} is older than {TESTED_MIN}, the oldest that is tested next to Quorate"
+            ),
+            upgrade,
+        ),
+        Some(version) if version < REPAIRING_MIN => (
+            Code::VersionLacksFixes,
+            format!(
+                "the database of etcd {version} can have missed promotions and removals of members; Quorate corrects its own copy, but the old members do not"
+            ),
+            format!("{upgrade} first"),
+        ),
+        Some(version) if version.series() > SERIES_MAX => (
+            Code::VersionUnsupported,
+            format!(
+                "etcd {version} is newer than {}, which Quorate implements",
+                SERIES_MAX.major_minor()
+            ),
+            format!(
+                "use a newer Quorate, or downgrade the cluster to {}",
+                SERIES_MAX.major_minor()
+            ),
+        ),
+        Some(_) => return,
+    };
+    findings.add(code, Some(status.member), message, next_step);
+}

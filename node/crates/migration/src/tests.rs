@@ -1,0 +1,331 @@
+//! Each case changes the observations of a healthy cluster in one respect.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+const CLUSTER: u64 = 0xc1;
+const NOW_S: i64 = 1_800_000_000;
+const DAY_S: i64 = 24 * 3600;
+
+fn listed(id: u64) -> Listed {
+    Listed {
+        id: MemberId(id),
+        name: format!("m{id}"),
+        peer_urls: vec![format!("https://10.0.0.{id}:2380")],
+        client_urls: vec![format!("https://10.0.0.{id}:2379")],
+        is_learner: false,
+    }
+}
+
+/// Voters of etcd 3.6 with TLS, of which the first leads.
+fn healthy(voters: u64) -> Observed {
+    let endpoint = |id| Endpoint {
+        url: listed(id).client_urls.remove(0),
+        is_given: id == 1,
+        answer: Ok(Status {
+            cluster: CLUSTER,
+            member: MemberId(id),
+            leader: Some(MemberId(1)),
+            term: 2,
+            applied: 10_000,
+            version: "3.6.16".to_owned(),
+            cluster_version: Some("3.6.0".to_owned()),
+            database_bytes: 1_000_000_000,
+            database_used_bytes: 900_000_000,
+            quota_bytes: 2 << 30,
+            members: (1..=voters).map(listed).collect(),
+            flags: Some(Flags::default()),
+            not_after_s: Some(NOW_S + 30 * DAY_S),
+            ..Status::default()
+        }),
+    };
+    let peer = |id| Peer {
+        url: listed(id).peer_urls.remove(0),
+        reply: PeerReply::Cluster(CLUSTER),
+        untrusted: None,
+        not_after_s: Some(NOW_S + 30 * DAY_S),
+        round_trip_us: Some(100_000),
+        is_downgrading: false,
+    };
+    Observed {
+        now_s: NOW_S,
+        access: Access::Open,
+        endpoints: (1..=voters).map(endpoint).collect(),
+        peers: (1..=voters).map(peer).collect(),
+        new_member: NewMember {
+            name: Some("new".to_owned()),
+            peer_urls: vec!["https://10.0.0.9:2380".to_owned()],
+            certificate: Some(NewCertificate {
+                not_after_s: NOW_S + 30 * DAY_S,
+                ..NewCertificate::default()
+            }),
+        },
+        disk: Some(Disk {
+            path: "/data".to_owned(),
+            free_bytes: 10_000_000_000,
+        }),
+    }
+}
+
+impl Observed {
+    fn status(&mut self, index: usize) -> &mut Status {
+        self.endpoints[index].answer.as_mut().unwrap()
+    }
+
+    fn all(&mut self, change: impl Fn(&mut Status)) {
+        (0..self.endpoints.len()).for_each(|index| change(self.status(index)));
+    }
+
+    fn flags(&mut self, index: usize) -> &mut Flags {
+        self.status(index).flags.as_mut().unwrap()
+    }
+
+    fn set(&mut self, name: &'static str, value: &str) {
+        for index in 0..self.endpoints.len() {
+            self.flags(index).settings.insert(name, value.to_owned());
+        }
+    }
+
+    fn versions(&mut self, version: &str) {
+        self.all(|status| {
+            status.version = version.to_owned();
+            status.cluster_version = Some(version.to_owned());
+        });
+    }
+
+    fn alarm(&mut self, kind: &str) {
+        let (member, kind) = (MemberId(2), kind.to_owned());
+        let alarm = Alarm { member, kind };
+        self.all(|status| status.alarms.push(alarm.clone()));
+    }
+
+    fn login(&mut self, token: Option<Token>) -> &mut Login {
+        self.access = Access::Granted(Login {
+            is_root: true,
+            lacks_root_role: false,
+            token,
+        });
+        let Access::Granted(login) = &mut self.access else {
+            unreachable!("set just now")
+        };
+        login
+    }
+
+    fn certificate(&mut self) -> &mut NewCertificate {
+        self.new_member.certificate.as_mut().unwrap()
+    }
+
+    fn free(&mut self, bytes: u64) {
+        self.disk.as_mut().unwrap().free_bytes = bytes;
+    }
+}
+
+fn refused() -> Result<Status, Failure> {
+    Err(Failure::Unreachable("refused".to_owned()))
+}
+
+fn denied() -> Result<Status, Failure> {
+    Err(Failure::Denied("permission denied".to_owned()))
+}
+
+fn jwt(rsa_bits: usize) -> Option<Token> {
+    let rsa_bits = Some(rsa_bits);
+    Some(Token::Jwt { rsa_bits })
+}
+
+/// The possible methods or else the verdict, and each code with the IDs of its members.
+fn outcome(observed: &Observed, wanted: Option<Method>) -> String {
+    let report = assess(observed, wanted);
+    let possible = report
+        .methods
+        .iter()
+        .filter(|(_, is_possible)| *is_possible);
+    let mut text = match (report.verdict, possible.count()) {
+        (Verdict::Ready(_), 2) => "both:".to_owned(),
+        (Verdict::Ready(method), _) => format!("{}:", method.as_str()),
+        (verdict, _) => format!("{}:", verdict.as_str()),
+    };
+    // Every visible command line has this note.
+    for finding in report
+        .findings
+        .iter()
+        .filter(|one| one.code != Code::VariablesUnseen)
+    {
+        assert!(!finding.next_step.is_empty());
+        text += &format!(" {}", finding.code.as_str());
+        text.extend(finding.members.iter().map(|id| format!("@{id}")));
+    }
+    text
+}
+
+type Case = (fn(&mut Observed), &'static str);
+
+#[rustfmt::skip]
+const CASES: &[Case] = &[
+    (|_| {}, "both:"),
+    // Nothing to assess.
+    (|it| it.endpoints[0].answer = refused(), "unknown: no_answer"),
+    (|it| it.all(|status| status.members.clear()), "unknown: no_answer"),
+    (|it| { it.endpoints[1].is_given = true; it.status(1).cluster = 7 }, "unknown: clusters_differ"),
+    (|it| it.access = Access::Required, "unknown: credentials_required"),
+    (|it| it.access = Access::Rejected, "unknown: credentials_rejected"),
+    (|it| { it.access = Access::Unknown("late".into()); it.endpoints[0].answer = denied() }, "unknown: auth_unknown"),
+    (|it| it.endpoints[0].answer = denied(), "unknown: access_denied"),
+    // Versions.
+    (|it| it.versions("3.4.37"), "snapshot_only: version_too_old@1@2@3 v2_unchecked"),
+    (|it| it.versions("3.5.15"), "not_yet: version_unsupported@1@2@3 v2_unchecked"),
+    (|it| it.versions("3.5.16"), "both: version_lacks_fixes@1@2@3 v2_unchecked"),
+    (|it| it.versions("3.5.25"), "both: version_lacks_fixes@1@2@3 v2_unchecked"),
+    (|it| it.versions("3.5.26"), "both: v2_unchecked"),
+    (|it| it.versions("3.7.99-rc.1"), "both:"),
+    (|it| it.versions("3.8.0"), "not_yet: version_unsupported@1@2@3"),
+    (|it| it.status(1).version = "3".into(), "not_yet: version_unsupported@2"),
+    (|it| it.status(1).version = "3.7.3".into(), "both: versions_differ"),
+    (|it| it.status(1).cluster_version = Some("3.0.0".into()), "not_yet: cluster_version_low"),
+    (|it| it.status(1).is_downgrading = true, "not_yet: downgrade_enabled"),
+    (|it| it.peers[1].is_downgrading = true, "not_yet: downgrade_enabled"),
+    (|it| it.status(1).is_quorate = true, "both: hold_missing@2 partly_moved@2"),
+    (|it| { it.status(1).is_quorate = true; it.status(1).holds_version = true }, "both: partly_moved@2"),
+    (|it| { it.versions("3.7.3"); it.status(1).is_quorate = true }, "both: partly_moved@2"),
+    (|it| it.all(|status| status.is_quorate = true), "moved:"),
+    // Members.
+    (|it| it.all(|status| status.leader = None), "not_yet: no_leader"),
+    (|it| { it.endpoints[2].answer = refused(); it.peers[2].reply = PeerReply::Unreachable("refused".into()) }, "not_yet: member_unreachable@3"),
+    (|it| it.status(2).cluster = 7, "not_yet: member_unreachable@3"),
+    (|it| it.endpoints[2].answer = denied(), "not_yet: access_denied@3"),
+    (|it| it.all(|status| status.members.push(Listed { id: MemberId(4), ..Listed::default() })), "not_yet: member_not_started@4"),
+    (|it| it.status(2).leader = None, "not_yet: member_disconnected@3"),
+    (|it| it.status(0).disconnected.push(MemberId(2)), "not_yet: member_disconnected@2"),
+    (|it| it.status(0).disconnected.push(MemberId(9)), "both:"),
+    (|it| it.status(2).applied = 5_000, "not_yet: member_behind@3"),
+    (|it| it.status(2).applied = 5_001, "both:"),
+    (|it| it.status(1).members[2].is_learner = true, "not_yet: memberships_differ@2"),
+    (|it| it.status(1).members.push(listed(4)), "not_yet: memberships_differ@2"),
+    (|it| it.status(1).members[0].peer_urls.clear(), "not_yet: memberships_differ@2"),
+    (|it| it.status(1).members.reverse(), "both:"),
+    (|it| it.alarm("NOSPACE"), "not_yet: alarm_nospace@2"),
+    (|it| it.alarm("CORRUPT"), "not_yet: alarm_corrupt@2"),
+    (|it| it.alarm("NEW"), "not_yet: alarm@2"),
+    (|it| it.all(|status| status.members[2].is_learner = true), "in-place: learner_present@3 restart_costs_quorum"),
+    (|it| it.all(|status| status.members[2].name = "m1".into()), "in-place: name_in_use@1@3"),
+    (|it| it.new_member.name = Some("m2".into()), "in-place: name_in_use@2"),
+    // Data.
+    (|it| it.status(1).v2 = V2::HasKeys, "not_yet: v2_keys"),
+    (|it| it.status(1).v2 = V2::Served, "both: v2_served"),
+    (|it| it.all(|status| status.quota_bytes = 1_250_000_000), "both: space_low@1@2@3 settings_to_copy@1@2@3"),
+    (|it| it.all(|status| status.quota_bytes = -1), "both: settings_to_copy@1@2@3"),
+    (|it| it.all(|status| status.quota_bytes = 0), "both:"),
+    (|it| it.status(0).database_bytes = u64::MAX, "not_yet: disk_full space_low@1 database_fragmented@1"),
+    (|it| it.status(1).database_used_bytes = 500_000_000, "both: database_fragmented@2"),
+    (|it| it.free(1_499_999_999), "not_yet: disk_full"),
+    (|it| it.free(1_500_000_000), "both: disk_small"),
+    (|it| it.disk = None, "both: disk_unchecked"),
+    // Auth.
+    (|it| it.access = Access::Unknown("late".into()), "not_yet: auth_unknown"),
+    (|it| _ = it.login(Some(Token::Simple)), "both: tokens_simple"),
+    (|it| _ = it.login(jwt(2048)), "both: tokens_jwt"),
+    (|it| _ = it.login(jwt(1024)), "not_yet: jwt_key_unsupported"),
+    (|it| _ = it.login(None), "both: tokens_unknown"),
+    (|it| { it.login(None); it.set("auth-token", "jwt") }, "both: tokens_jwt"),
+    (|it| it.login(Some(Token::Simple)).is_root = false, "in-place: root_required tokens_simple"),
+    (|it| it.login(Some(Token::Simple)).lacks_root_role = true, "both: tokens_simple root_role_missing"),
+    // The network.
+    (|it| it.peers[1].reply = PeerReply::Unreachable("refused".into()), "in-place: peer_unreachable@2"),
+    (|it| it.peers[1].reply = PeerReply::Cluster(7), "in-place: peer_unreachable@2"),
+    (|it| it.peers[1].reply = PeerReply::Rejected("bad".into()), "in-place: peer_rejects_certificate@2"),
+    (|it| it.peers[1].reply = PeerReply::Unsupported("short".into()), "not_yet: certificate_unsupported@2"),
+    (|it| it.peers[1].untrusted = Some("unknown".into()), "in-place: peer_untrusted@2"),
+    (|it| { it.new_member.certificate = None; it.peers[1].reply = PeerReply::Rejected("none".into()) }, "both: peer_tls_unchecked"),
+    (|it| it.all(|status| status.members.iter_mut().for_each(|one| one.peer_urls = vec!["http://a:1".into()])), "both: peer_tls_unchecked"),
+    (|it| it.certificate().problems.push("is wrong".into()), "in-place: new_certificate_unfit"),
+    (|it| it.certificate().not_after_s -= 1, "both: certificate_expires"),
+    (|it| it.certificate().authorities_not_after_s = Some(NOW_S), "not_yet: certificate_expired"),
+    (|it| it.peers[1].not_after_s = Some(NOW_S + 1), "both: certificate_expires@2"),
+    (|it| it.status(1).not_after_s = Some(i64::MIN), "not_yet: certificate_expired@2"),
+    (|it| it.new_member.peer_urls = listed(3).peer_urls, "in-place: peer_url_in_use@3"),
+    (|it| { it.peers[0].url = "https://[::1]:2380".into(); it.all(|status| status.members[0].peer_urls = vec!["https://[::1]:2380".into()]) }, "both: peer_url_local@1"),
+    (|it| it.peers[2].round_trip_us = Some(101_000), "both: round_trip_high@3"),
+    (|it| it.set("election-timeout", "500"), "both: round_trip_high@1@2@3 settings_to_copy@1@2@3"),
+    (|it| it.endpoints.push(Endpoint { url: "http://a:1".into(), is_given: true, answer: refused() }), "both: endpoint_unreachable"),
+    (|it| { let mut own = it.endpoints[1].clone(); own.answer = refused(); it.endpoints[1].url = "http://a:1".into(); it.endpoints.push(own) }, "both: endpoint_unreachable@2"),
+    // Flags.
+    (|it| it.flags(1).forces_new_cluster = true, "join: force_new_cluster@2"),
+    (|it| it.flags(1).errors.push("wrong".into()), "both: flag_rejected@2"),
+    (|it| it.flags(1).warnings.push("old".into()), "both: flag_warning@2"),
+    (|it| _ = it.flags(1).settings.insert("max-learners", "2".into()), "both: settings_differ settings_to_copy@2"),
+    (|it| it.status(1).quota_bytes = 4 << 30, "both: settings_differ settings_to_copy@2"),
+    (|it| it.status(1).flags = None, "both: flags_unseen@2"),
+    (|it| it.flags(1).is_empty = true, "both: flags_unseen@2"),
+    (|it| { it.flags(1).is_from_file = true; it.flags(1).forces_new_cluster = true }, "both: flags_unseen@2"),
+];
+
+#[test]
+fn each_observation_has_its_findings_and_each_code_a_case() {
+    let mut found = BTreeSet::new();
+    for (number, (change, expected)) in CASES.iter().enumerate() {
+        let mut observed = healthy(3);
+        change(&mut observed);
+        assert_eq!(outcome(&observed, None), *expected, "case {number}");
+        found.extend(assess(&observed, None).findings.iter().map(|one| one.code));
+    }
+    assert_eq!(found, Code::ALL.iter().copied().collect());
+}
+
+#[test]
+fn a_method_has_only_its_own_findings() {
+    let mut observed = healthy(3);
+    observed.peers[0].untrusted = Some("unknown".to_owned());
+    // Enough only for a disk that has the database already.
+    observed.free(4_000_000_000);
+    assert_eq!(outcome(&observed, Some(Method::InPlace)), "in-place:");
+    assert_eq!(
+        outcome(&observed, Some(Method::Join)),
+        "not_yet: peer_untrusted@1 disk_small"
+    );
+}
+
+#[test]
+fn the_procedure_keeps_the_quorum_and_the_way_back() {
+    for (voters, method, order) in [
+        (1, Method::Join, ": m1\n"),
+        (2, Method::Join, ": m2, then m1\n"),
+        (3, Method::InPlace, ": m2, then m3, then m1\n"),
+    ] {
+        let report = assess(&healthy(voters), None);
+        assert_eq!(report.verdict, Verdict::Ready(method));
+        let steps = report.procedure.join("\n");
+        assert!(
+            steps.contains(order) && steps.contains("--hold-cluster-version=3.6\n"),
+            "{steps}"
+        );
+    }
+}
+
+#[test]
+fn the_settings_to_copy_can_be_pasted_into_a_shell() {
+    let mut observed = healthy(3);
+    observed.set("cors", "*'; halt");
+    observed.set("auth-token", "jwt");
+    observed.all(|status| status.quota_bytes = 8 << 30);
+    let findings = assess(&observed, None).findings;
+    let found = findings.iter().find(|one| one.code == Code::SettingsToCopy);
+    assert_eq!(
+        found.unwrap().next_step,
+        r"give each new member --cors='*'\''; halt' --quota-backend-bytes=8589934592 and the same --auth-token"
+    );
+}
+
+#[test]
+fn the_page_lists_each_code_with_its_severity_and_method() {
+    let page = include_str!("../../../../docs/migrate-check.md");
+    for code in Code::ALL {
+        let method = code.method().map_or("both", Method::as_str);
+        let row = format!(
+            "| `{}` | {} | {method} |",
+            code.as_str(),
+            code.severity().as_str()
+        );
+        assert!(page.contains(&row), "{row}");
+    }
+}

@@ -1,0 +1,44 @@
+//! Versions of etcd.
+
+use std::fmt;
+
+/// A version of etcd, without its pre-release part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version {
+    major: u64,
+    minor: u64,
+    patch: u64,
+}
+
+impl Version {
+    pub(crate) const fn new(major: u64, minor: u64, patch: u64) -> Version {
+        Version {
+            major,
+            minor,
+            patch,
+        }
+    }
+
+    /// Parses `3.5.16` or `3.6.0-rc.1`.
+    pub(crate) fn parse(text: &str) -> Option<Version> {
+        let mut numbers = text.split(['-', '+']).next()?.split('.');
+        let mut number = || numbers.next()?.parse().ok();
+        Some(Version::new(number()?, number()?, number()?))
+    }
+
+    /// The first version with the same major and minor number, which is what a cluster agrees on.
+    pub(crate) fn series(self) -> Version {
+        Version { patch: 0, ..self }
+    }
+
+    /// `3.5` for 3.5.16.
+    pub fn major_minor(self) -> String {
+        format!("{}.{}", self.major, self.minor)
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
+    }
+}

@@ -1,0 +1,112 @@
+//! The order of the requests.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use migration::{Access, Disk, Listed, Observed};
+
+use super::access::{self, Credentials};
+use super::clients::Clients;
+use super::new_member::{self, Prepared};
+use super::peers;
+use crate::Review;
+
+/// Client URLs, and as many peer URLs, that are taken from member lists, which are data from the
+/// network. A member beyond them is reported as unreachable.
+const LISTED_URLS_MAX: usize = 100;
+
+/// What to observe.
+pub(super) struct Target {
+    pub(super) endpoints: Vec<String>,
+    pub(super) credentials: Credentials,
+    pub(super) new_member: Prepared,
+    pub(super) data_dir: Option<PathBuf>,
+    pub(super) timeout: Duration,
+    pub(super) review: Review,
+}
+
+/// # Errors
+/// The free space of the directory cannot be read.
+pub(super) async fn all(target: Target) -> Result<Observed> {
+    let (timeout, security) = (target.timeout, &target.credentials.security);
+    let mut observed = Observed {
+        now_s: new_member::now_s(),
+        new_member: target.new_member.observed,
+        ..Observed::default()
+    };
+    if let Some(path) = target.data_dir {
+        observed.disk = Some(disk(path, timeout).await?);
+    }
+
+    let mut known = BTreeSet::new();
+    let given = target
+        .endpoints
+        .iter()
+        .map(|text| match security.endpoint(text) {
+            url if url.contains("://") => url,
+            address => format!("http://{address}"),
+        });
+    let given: Vec<String> = given.filter(|url| known.insert(url.clone())).collect();
+    let (access, token) = access::find(&given, &target.credentials, timeout).await;
+    observed.access = access;
+    if matches!(observed.access, Access::Required | Access::Rejected) {
+        return Ok(observed);
+    }
+
+    let clients = Clients {
+        security: security.clone(),
+        token,
+        timeout,
+        review: target.review,
+    };
+    observed.endpoints = each(given, |url| clients.clone().query(url, true)).await;
+
+    let answers = observed.endpoints.iter();
+    let answers = answers.filter_map(|endpoint| endpoint.answer.as_ref().ok());
+    let listed: Vec<&Listed> = answers.flat_map(|status| &status.members).collect();
+    let client_urls = unknown(listed.iter().flat_map(|it| &it.client_urls), known);
+    let peer_urls = unknown(listed.iter().flat_map(|it| &it.peer_urls), BTreeSet::new());
+    let dialer = target.new_member.dialer;
+    let (endpoints, peers) = tokio::join!(
+        each(client_urls, |url| clients.clone().query(url, false)),
+        each(peer_urls, |url| peers::probe(url, dialer.clone(), timeout))
+    );
+    observed.endpoints.extend(endpoints);
+    observed.peers = peers;
+    Ok(observed)
+}
+
+/// The URLs that are not known yet, each once.
+fn unknown<'a>(urls: impl Iterator<Item = &'a String>, mut known: BTreeSet<String>) -> Vec<String> {
+    let new = urls.filter(|url| known.insert((*url).clone()));
+    new.take(LISTED_URLS_MAX).cloned().collect()
+}
+
+/// Queries all URLs concurrently, and returns the results in their order.
+async fn each<F>(urls: Vec<String>, query: impl Fn(String) -> F) -> Vec<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let tasks: Vec<_> = urls.into_iter().map(query).map(tokio::spawn).collect();
+    let mut results = Vec::new();
+    for task in tasks {
+        results.push(task.await.expect("a query neither panics nor is aborted"));
+    }
+    results
+}
+
+/// On another thread, because a network file system can hang.
+async fn disk(path: PathBuf, timeout: Duration) -> Result<Disk> {
+    let shown = path.display().to_string();
+    let failed =
+        || format!("--data-dir: cannot read the free space of {shown}; name an existing directory");
+    let read = tokio::task::spawn_blocking(move || platform::free_bytes(&path));
+    let read = tokio::time::timeout(timeout, read).await;
+    let free_bytes = read.with_context(failed)??.with_context(failed)?;
+    Ok(Disk {
+        path: shown,
+        free_bytes,
+    })
+}

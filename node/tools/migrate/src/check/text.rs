@@ -1,0 +1,184 @@
+//! Formats the report as text, with the verdict at its end, where a terminal shows it.
+
+use std::fmt::Write as _;
+
+use migration::{Access, Cluster, Finding, Member, Method, Observed, Report, Token, Verdict};
+
+/// Text from the cluster is cut off after this many characters in a cell of the table, and in a line.
+const CELL_CHARACTERS_MAX: usize = 100;
+const LINE_CHARACTERS_MAX: usize = 2000;
+
+pub(super) fn render(report: &Report, observed: &Observed) -> String {
+    let mut text = String::new();
+    if let Some(cluster) = &report.cluster {
+        summary(cluster, observed, &mut text);
+    }
+    if !report.findings.is_empty() {
+        text.push_str("findings\n");
+        for (number, one) in (1..).zip(&report.findings) {
+            finding(number, one, report, &mut text);
+        }
+        text.push('\n');
+    }
+    verdict(report, &mut text);
+    text
+}
+
+fn summary(cluster: &Cluster, observed: &Observed, text: &mut String) {
+    let version = cluster.version.map(|version| version.major_minor());
+    let auth = match &observed.access {
+        Access::Open => "off",
+        Access::Granted(login) => match login.token {
+            Some(Token::Simple) => "on, with simple tokens",
+            Some(Token::Jwt { .. }) => "on, with JSON Web Tokens",
+            None => "on",
+        },
+        _ => "unknown",
+    };
+    let version = version.as_deref().unwrap_or("unknown");
+    let _ = writeln!(
+        text,
+        "cluster {:x}, version {version}, auth {auth}\n",
+        cluster.id
+    );
+    let head = [
+        "member",
+        "name",
+        "role",
+        "program",
+        "database",
+        "quota",
+        "peer URLs",
+        "round trip",
+    ];
+    let mut rows = vec![head.map(str::to_owned)];
+    rows.extend(cluster.members.iter().map(|member| row(member, cluster)));
+    explain::columns(&rows, text);
+    text.push('\n');
+}
+
+fn row(member: &Member, cluster: &Cluster) -> [String; 8] {
+    let (listed, status) = (&member.listed, member.status.as_ref());
+    let role = match listed.is_learner {
+        true => "learner",
+        false if cluster.leader == Some(listed.id) => "leader",
+        false => "voter",
+    };
+    let cells = [
+        Some(listed.id.to_string()),
+        Some(listed.name.clone()).filter(|name| !name.is_empty()),
+        Some(role.to_owned()),
+        status.map(|status| match status.is_quorate {
+            true => format!("quorate (etcd {})", status.version),
+            false => format!("etcd {}", status.version),
+        }),
+        status.map(|status| explain::bytes(status.database_bytes)),
+        status.and_then(|status| match u64::try_from(status.quota_bytes) {
+            Ok(0) => None,
+            Ok(quota) => Some(explain::bytes(quota)),
+            Err(_) => Some("none".to_owned()),
+        }),
+        Some(listed.peer_urls.join(",")),
+        member
+            .round_trip_us
+            .map(|us| format!("{:.1} ms", us as f64 / 1e3)),
+    ];
+    cells.map(|cell| printable(cell.as_deref().unwrap_or("-"), CELL_CHARACTERS_MAX))
+}
+
+fn finding(number: usize, finding: &Finding, report: &Report, text: &mut String) {
+    let code = finding.code;
+    let mut head = format!("{} {}", code.severity().as_str(), code.as_str());
+    if let Some(method) = code.method().filter(|_| report.methods.len() > 1) {
+        let _ = write!(head, " ({} only)", method.as_str());
+    }
+    if let Some(cluster) = report
+        .cluster
+        .as_ref()
+        .filter(|_| !finding.members.is_empty())
+    {
+        let names: Vec<String> = finding.members.iter().map(|id| cluster.name(*id)).collect();
+        let _ = write!(head, ": {}", names.join(", "));
+    }
+    let number = format!("  {number}. ");
+    let indent = " ".repeat(number.len());
+    line(&number, &head, text);
+    line(&indent, &finding.message, text);
+    line(&indent, &format!("do: {}", finding.next_step), text);
+}
+
+fn verdict(report: &Report, text: &mut String) {
+    let meaning = match report.verdict {
+        Verdict::Ready(_) => "ready; the cluster can move to Quorate",
+        Verdict::Moved => "moved; all members run Quorate",
+        Verdict::NotYet => "not yet; resolve the blockers, and check again",
+        Verdict::SnapshotOnly => "only from a snapshot, or after an upgrade of etcd",
+        Verdict::Unknown => "unknown; the cluster could not be examined",
+    };
+    let _ = writeln!(text, "verdict: {meaning}");
+    let members = report.cluster.iter().flat_map(|cluster| &cluster.members);
+    let mut statuses = members.filter_map(|member| member.status.as_ref());
+    if report.verdict == Verdict::Moved && statuses.any(|status| status.holds_version) {
+        text.push_str("  to finish, restart each member without --hold-cluster-version\n");
+    }
+    if !matches!(report.verdict, Verdict::Ready(_) | Verdict::NotYet) {
+        return;
+    }
+    for (method, is_possible) in &report.methods {
+        let state = match is_possible {
+            true if report.verdict == Verdict::Ready(*method) => "possible, recommended".to_owned(),
+            true => "possible".to_owned(),
+            false => format!("blocked by {}", blockers(report, *method)),
+        };
+        let _ = writeln!(text, "  {:<8}  {state}", method.as_str());
+    }
+    if let Verdict::Ready(method) = report.verdict {
+        let _ = writeln!(text, "\nprocedure ({})", method.as_str());
+        for (number, step) in (1..).zip(&report.procedure) {
+            line(&format!("  {number}. "), step, text);
+        }
+    }
+}
+
+fn blockers(report: &Report, method: Method) -> String {
+    let blockers = report.findings.iter().filter(|one| one.blocks(method));
+    let mut codes: Vec<&str> = blockers.map(|one| one.code.as_str()).collect();
+    codes.dedup();
+    codes.join(", ")
+}
+
+fn line(start: &str, content: &str, text: &mut String) {
+    let _ = writeln!(text, "{start}{}", printable(content, LINE_CHARACTERS_MAX));
+}
+
+/// Escapes what a terminal would not show as a character, such as line breaks and escape sequences.
+fn printable(text: &str, characters_max: usize) -> String {
+    let mut characters = text.chars();
+    let mut shown = String::new();
+    for character in characters.by_ref().take(characters_max) {
+        match character {
+            '"' | '\'' | '\\' => shown.push(character),
+            _ => shown.extend(character.escape_debug()),
+        }
+    }
+    if characters.next().is_some() {
+        shown.push('…');
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_from_the_cluster_cannot_control_the_terminal() {
+        let text = "\"\u{e9}\"\n\u{1b}[2J\u{9b}\u{202e}";
+        assert_eq!(
+            printable(text, 20),
+            "\"\u{e9}\"\\n\\u{1b}[2J\\u{9b}\\u{202e}"
+        );
+        assert_eq!(printable("abc", 3), "abc");
+        assert_eq!(printable("abcd", 3), "abc…");
+    }
+}

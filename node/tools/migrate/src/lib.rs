@@ -1,0 +1,38 @@
+//! `quorate migrate`: the commands that move a cluster from etcd to Quorate.
+//!
+//! `check` observes a running cluster; its rules are those of the crate `migration`.
+#![forbid(unsafe_code)]
+
+mod check;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+
+/// Reads the command line of another member, without its program. The parser of the member's flags
+/// is in the program, which therefore passes this function.
+pub type Review = fn(&[String]) -> migration::Flags;
+
+/// Moves a cluster from etcd to Quorate.
+#[derive(Parser)]
+#[command(name = "quorate migrate", arg_required_else_help = true)]
+struct Flags {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Check(check::Flags),
+}
+
+/// Runs the command with the arguments after `migrate`, and returns its exit code.
+///
+/// # Errors
+/// Invalid flags, or a file that cannot be used. A problem of the cluster is part of the report.
+pub fn main(arguments: &[String], review: Review) -> Result<ExitCode> {
+    match cli::parse::<Flags>(arguments)?.command {
+        Command::Check(flags) => check::run(flags, review),
+    }
+}
