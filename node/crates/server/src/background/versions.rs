@@ -198,7 +198,11 @@ fn downgrade_target(cluster: &membership::Membership, lowest: Option<&Version>) 
     if target == *decided {
         return None;
     }
-    if !is_downgrade(decided, &target) || !is_downgrade(lowest, &target) {
+    // A member of etcd 3.5 accepts a target that is too old for this one.
+    if !is_downgrade(decided, &target)
+        || !is_downgrade(lowest, &target)
+        || target < PEER_VERSION_MIN
+    {
         tracing::error!(
             %target, cluster_version = %decided, minimal_server_version = %lowest,
             "cannot downgrade to the target"

@@ -65,10 +65,8 @@ impl Member {
         let version = cluster
             .version()
             .ok_or(api::Error::ClusterVersionUnavailable)?;
-        // With a hold, Quorate alone can have version 3.5, and neither it nor etcd 3.5 could go on
-        // below that.
-        let is_too_old = self.config.cluster.version_hold.is_some() && *target < PEER_VERSION_MIN;
-        if !is_downgrade(version, target) || is_too_old {
+        // Quorate cannot be a member of a cluster below that version.
+        if !is_downgrade(version, target) || *target < PEER_VERSION_MIN {
             return Err(api::Error::InvalidDowngradeTargetVersion);
         }
         if cluster.downgrade().enabled {

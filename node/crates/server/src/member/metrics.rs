@@ -111,11 +111,11 @@ impl Member {
         let hold = self.config.cluster.version_hold.as_ref();
         let cluster = state.cluster.get();
         let is_held = hold.is_some_and(|hold| {
-            (cluster.version()).is_none_or(|version| hold.effect(version) != Effect::TooLate)
+            (cluster.version()).is_none_or(|version| hold.effect(version) == Effect::Holds)
         });
         text.gauge(
             "quorate_cluster_version_held",
-            "1 if this member has --hold-cluster-version and the cluster version is not above it, otherwise 0.",
+            "1 if --hold-cluster-version of this member keeps the cluster at its current version, otherwise 0.",
             u64::from(is_held),
         );
         text.histogram(

@@ -16,10 +16,6 @@ fn etcd_3_5_starts_again_with_the_hold_and_not_without_it() {
     world.await_holders();
     world.await_log(0, "holding the cluster version at 3.5");
     assert_eq!(held_metric(&mut world), "1");
-    let downgrade = Step::named("downgrade").on("node1", &world.members[0]);
-    let below = downgrade.with("enable 3.6", "enable 3.4");
-    let refusal = world.change(&below, Some("invalid downgrade target version"));
-    assert_eq!(refusal, None);
     restart(&mut world, 0, "start-etcd");
     assert_has_key(&mut world, 0);
 
@@ -92,7 +88,26 @@ fn one_member_holds(others: &str) {
         };
         world.lead(next);
         world.await_version(version);
+        if (others, version) == ("start-final", "3.5") {
+            let downgrade = Step::named("downgrade").on("node1", &world.members[first]);
+            let below = downgrade.with("enable 3.6", "enable 3.4");
+            let refusal = world.change(&below, Some("invalid downgrade target version"));
+            assert_eq!(refusal, None);
+        }
     }
+}
+
+#[test]
+fn a_hold_above_the_cluster_version_does_not_count() {
+    let Some(mut world) = World::new(ETCD_3_5, Access::Open) else {
+        return;
+    };
+    world.held = "3.6";
+    let [quorate, etcd] = [(); 2].map(|()| world.machine());
+    world.spawn(etcd, Step::named("start-etcd"));
+    world.start(quorate, Step::named("start-held"));
+    world.await_log(quorate, "set --hold-cluster-version=3.5");
+    assert_eq!(held_metric(&mut world), "0");
 }
 
 #[test]
