@@ -44,12 +44,22 @@ impl Cluster {
         let leader = leader.and_then(|status| status.leader);
         let lists = all().filter(|status| !status.members.is_empty());
         let list = lists.min_by_key(|status| Some(status.member) != leader)?;
+        // Any other endpoint can be a load balancer, whose pages come from several members.
+        let is_own = |url: &String| {
+            let owners = list.members.iter();
+            owners.filter(|one| one.client_urls.contains(url)).count() == 1
+        };
         let members = list.members.iter().map(|listed| {
+            let answers = observed.endpoints.iter();
+            let status = answers
+                .filter_map(|one| Some((&one.url, one.answer.as_ref().ok()?)))
+                .filter(|(_, status)| (status.cluster, status.member) == (id, listed.id))
+                .min_by_key(|(url, _)| !is_own(url));
             let peers = observed.peers.iter();
             let peers = peers.filter(|peer| listed.peer_urls.contains(&peer.url));
             Member {
                 listed: listed.clone(),
-                status: all().find(|status| status.member == listed.id).cloned(),
+                status: status.map(|(_, status)| status.clone()),
                 round_trip_us: peers.filter_map(|peer| peer.round_trip_us).min(),
             }
         });

@@ -95,6 +95,7 @@ codes! {
     DowngradeEnabled "downgrade_enabled" Blocker BOTH;
     VersionLacksFixes "version_lacks_fixes" Warning BOTH;
     VersionsDiffer "versions_differ" Warning BOTH;
+    ProgramUnknown "program_unknown" Warning BOTH;
     HoldMissing "hold_missing" Warning BOTH;
     PartlyMoved "partly_moved" Note BOTH;
 

@@ -83,7 +83,9 @@ pub struct Status {
     pub version: String,
     pub cluster_version: Option<String>,
     pub is_quorate: bool,
-    /// The member has `--hold-cluster-version`.
+    /// The metrics of this member could not be read, so it may run Quorate nevertheless.
+    pub is_program_unknown: bool,
+    /// `--hold-cluster-version` of the member keeps the cluster at its version.
     pub holds_version: bool,
     pub is_downgrading: bool,
     pub database_bytes: u64,

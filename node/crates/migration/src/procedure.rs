@@ -14,13 +14,18 @@ pub(crate) fn steps(method: Method, cluster: &Cluster) -> Vec<String> {
     old.sort_by_key(|member| Some(member.listed.id) == cluster.leader);
     let names: Vec<String> = old.iter().map(|it| cluster.name(it.listed.id)).collect();
     let names = names.join(", then ");
+    let mut flags = cluster.old_statuses().filter_map(|it| it.flags.as_ref());
+    let settings = match flags.any(|flags| !flags.errors.is_empty()) {
+        true => "settings (without the rejected flags)",
+        false => "settings",
+    };
 
     let mut steps = vec!["save a snapshot: `etcdctl snapshot save before.db`".to_owned()];
     match method {
         Method::InPlace => steps.extend([
             format!("take one member after the other: {names}"),
             "if it leads, and there is another voter, move the leadership: `etcdctl move-leader ID`".to_owned(),
-            format!("stop etcd; start quorate with the same settings and data directory, and with {hold}"),
+            format!("stop etcd; start quorate with the same {settings} and data directory, and with {hold}"),
         ]),
         Method::Join => steps.extend([
             format!("replace one member after the other: {names}"),

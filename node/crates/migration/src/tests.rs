@@ -189,6 +189,8 @@ const CASES: &[Case] = &[
     (|it| { it.status(1).is_quorate = true; it.status(1).holds_version = true }, "both: partly_moved@2"),
     (|it| { it.versions("3.7.3"); it.status(1).is_quorate = true }, "both: partly_moved@2"),
     (|it| it.all(|status| status.is_quorate = true), "moved:"),
+    (|it| it.status(1).is_program_unknown = true, "both: program_unknown@2"),
+    (|it| { let mut balancer = it.endpoints[1].clone(); balancer.url = "https://all:2379".into(); it.endpoints.insert(0, balancer); it.status(0).is_quorate = true }, "both:"),
     // Members.
     (|it| it.all(|status| status.leader = None), "not_yet: no_leader"),
     (|it| { it.endpoints[2].answer = refused(); it.peers[2].reply = PeerReply::Unreachable("refused".into()) }, "not_yet: member_unreachable@3"),
@@ -300,6 +302,15 @@ fn the_procedure_keeps_the_quorum_and_the_way_back() {
             "{steps}"
         );
     }
+}
+
+#[test]
+fn the_procedure_leaves_out_flags_that_quorate_rejects() {
+    let mut observed = healthy(3);
+    let steps = |observed: &Observed| assess(observed, None).procedure.concat();
+    assert!(!steps(&observed).contains("rejected"));
+    observed.flags(1).errors.push("wrong".to_owned());
+    assert!(steps(&observed).contains("without the rejected flags"));
 }
 
 #[test]

@@ -29,9 +29,11 @@ impl PeerCertificate {
         self.0.is_valid_for(host)
     }
 
-    /// When it expires, in seconds since 1970.
-    pub fn not_after(&self) -> i64 {
-        self.0.not_after()
+    /// When it expires, in seconds since 1970. `None` for a certificate like those of `--auto-tls`,
+    /// which nobody verifies, and which etcd uses beyond that date.
+    pub fn expiry(&self) -> Option<i64> {
+        let is_automatic = self.0.is_self_issued() && self.0.common_name().is_empty();
+        (!is_automatic).then(|| self.0.not_after())
     }
 }
 
@@ -111,5 +113,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
             Stream::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
             Stream::Tls(stream) => Pin::new(stream.as_mut()).poll_shutdown(cx),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn an_automatic_certificate_has_no_expiry() {
+        let self_signed = |part| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name = DistinguishedName::new();
+            params.distinguished_name.push(part, "etcd");
+            let signed = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            PeerCertificate(Arc::new(Certificate::parse(signed.der()).unwrap()))
+        };
+        assert_eq!(self_signed(DnType::OrganizationName).expiry(), None);
+        assert!(self_signed(DnType::CommonName).expiry().is_some());
     }
 }

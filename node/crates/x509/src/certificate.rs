@@ -134,6 +134,11 @@ impl Certificate {
         self.extensions.names.include(host)
     }
 
+    /// Whether it names itself as its issuer. The signature is not verified.
+    pub fn is_self_issued(&self) -> bool {
+        self.issuer == self.subject
+    }
+
     /// The end of the period of validity, in seconds since 1970.
     pub fn not_after(&self) -> i64 {
         self.not_after

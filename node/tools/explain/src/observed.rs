@@ -32,6 +32,8 @@ pub struct Answer {
     pub is_learner: bool,
     /// The etcd version that the member reports.
     pub version: String,
+    /// Empty for etcd 3.5.
+    pub storage_version: String,
     pub program: Program,
     pub database_bytes: i64,
     pub database_used_bytes: i64,
@@ -40,7 +42,7 @@ pub struct Answer {
     pub alarms: Vec<Alarm>,
     /// etcd 3.5 does not report it.
     pub is_downgrading: bool,
-    /// The member has `--hold-cluster-version`.
+    /// `--hold-cluster-version` of the member keeps the cluster at its version.
     pub holds_version: bool,
     /// The member's own member list, not linearizable.
     pub members: Vec<Listed>,

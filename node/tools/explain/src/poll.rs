@@ -103,7 +103,11 @@ pub async fn poll(
         let short = text.strip_prefix(&format!("cannot connect to {endpoint}: "));
         short.unwrap_or(&text).to_owned()
     })?;
-    if let Ok(Ok(Page { body: metrics, .. })) = metrics {
+    // Behind a load balancer, the second connection can reach another member.
+    let own_id = format!("etcd_server_id{{server_id=\"{:x}\"}}", answer.member);
+    if let Ok(Ok(Page { body: metrics, .. })) = metrics
+        && metrics.contains(&own_id)
+    {
         answer.program = program(&metrics);
         answer.connected = Some(connected(&metrics));
         answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
@@ -154,6 +158,7 @@ async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Resu
             .collect(),
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
         holds_version: false,
+        storage_version: status.storage_version,
         members: list
             .members
             .into_iter()

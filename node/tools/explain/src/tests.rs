@@ -52,6 +52,7 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         alarms: Vec::new(),
         is_downgrading: false,
         holds_version: false,
+        storage_version: String::new(),
         members: members.iter().map(|id| listed(*id)).collect(),
         connected: Some(
             members

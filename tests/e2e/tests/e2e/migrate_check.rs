@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use testkit::pki::{Authority, Files, Request};
+use testkit::ports::free;
 use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, quorate, report_skipped_test, tool};
 
 use crate::tls::secure;
@@ -238,6 +239,22 @@ fn a_cluster_of_quorate_has_moved() {
 }
 
 #[test]
+fn a_port_without_http_shows_the_version_to_hold() {
+    let http = format!("--listen-client-http-urls=http://127.0.0.1:{}", free());
+    let spec = Spec::of(Kind::Quorate, 1).flag("--hold-cluster-version=3.6");
+    let Some(mut cluster) = Cluster::prepare(&spec.flag(&http)) else {
+        return report_skipped_test("migrate_check", MISSING);
+    };
+    cluster.members[0].spawn();
+    let expected = "0 ready: program_unknown flags_unseen";
+    eventually("the cluster version", DEADLINE, || {
+        let report = until(&cluster, &["--method=join"], expected);
+        let is_held = report["cluster"]["cluster_version"] == "3.6";
+        is_held.then_some(()).ok_or_else(|| report.to_string())
+    });
+}
+
+#[test]
 fn a_downgrade_and_an_alarm_are_blockers() {
     let Some(cluster) = start("etcd", 1, &["--quota-backend-bytes=1000000"]) else {
         return;
@@ -280,7 +297,7 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
     let Some(mut cluster) = prepare("etcd-3.5.35", 1, &flags) else {
         return;
     };
-    let (member, name) = (&mut cluster.members[0], "a\u{1b}[2J\nverdict");
+    let (member, name) = (&mut cluster.members[0], "a\u{1b}[2J\nverdict\u{9b}");
     member.flags.push(format!("--name={name}"));
     let initial = format!("--initial-cluster={name}={}", member.peer_url);
     member.flags.push(initial);
@@ -297,6 +314,7 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
         finding(&report, "settings_to_copy")["next_step"],
         "give each new member --feature-gates=InitialCorruptCheck=true --max-txn-ops=512"
     );
+    assert!(!text(&run(&cluster, &["--json"], &[])).contains('\u{9b}'));
     let output = text(&run(&cluster, &[&dir], &[]));
     assert!(
         output.contains("--enable-v2: etcd has removed the v2 API"),

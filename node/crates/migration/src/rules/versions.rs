@@ -19,6 +19,14 @@ const SERIES_MAX: Version = Version::new(3, 7, 0);
 pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
     for status in cluster.old_statuses() {
         of_member(status, findings);
+        if status.is_program_unknown {
+            findings.add(
+                Code::ProgramUnknown,
+                Some(status.member),
+                "the metrics of the member cannot be read at its endpoint, so it is taken for etcd",
+                "if it runs Quorate already, it needs no move; confirm the version to hold with `etcdcluster` at /version of its HTTP port",
+            );
+        }
     }
     let versions = cluster.old_statuses();
     let versions = versions.filter_map(|status| Version::parse(&status.version));

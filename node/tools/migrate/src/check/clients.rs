@@ -39,7 +39,10 @@ impl Clients {
         );
         let answer = match answer {
             Ok(answer) => Ok(Status {
-                cluster_version: version.json["etcdcluster"].as_str().map(str::to_owned),
+                // The storage version follows the cluster version, and needs no HTTP.
+                cluster_version: (version.json["etcdcluster"].as_str())
+                    .or(Some(&answer.storage_version[..]).filter(|text| !text.is_empty()))
+                    .map(str::to_owned),
                 not_after_s: version.not_after_s,
                 flags: arguments(&variables.json).map(|words| (self.review)(&words)),
                 v2: v2(&v2_root),
@@ -59,7 +62,7 @@ impl Clients {
     async fn fetch(&self, endpoint: &str, path: &str) -> Fetched {
         let fetch = async {
             let socket = self.security.connect_http1(endpoint).await.ok()?;
-            let not_after_s = socket.peer_certificate().map(|it| it.not_after());
+            let not_after_s = socket.peer_certificate().and_then(|it| it.expiry());
             let page = Page::get(socket, endpoint, path).await.ok()?;
             Some(Fetched {
                 status: page.status,
@@ -96,6 +99,7 @@ fn status(answer: Answer) -> Status {
         applied: answer.applied,
         version: answer.version,
         is_quorate: answer.program == Program::Quorate,
+        is_program_unknown: answer.program == Program::Unknown,
         holds_version: answer.holds_version,
         is_downgrading: answer.is_downgrading,
         database_bytes: bytes(answer.database_bytes),
