@@ -102,12 +102,13 @@ pub(crate) fn run(kind: Kind) {
 /// Renews all certificates twice and restarts each node, while the writes continue.
 fn renew_and_restart(nodes: &mut [Node], writer: &mut Writer) {
     writer.wait_for_writes(WRITES);
-    renew(nodes, YEAR);
     let start = Instant::now();
+    renew(nodes, YEAR);
     nodes[0].restart(UPGRADED[0]);
     wait_for_api_server(&nodes[0]);
-    // Enough time for the same with the next node, also on a slow machine.
-    let lifetime = start.elapsed() * 4 + Duration::from_secs(3);
+    // Enough time for the same with the next node, also on a slow machine, and if the API server
+    // pauses before it connects again.
+    let lifetime = start.elapsed() * 3 + Duration::from_secs(15);
     writer.wait_for_writes(WRITES);
 
     renew(nodes, lifetime);
