@@ -215,7 +215,8 @@ pub(crate) fn replay(
         offset,
         crc,
         torn,
-        last_index,
+        // The last record can be an entry that the snapshot covers.
+        last_index: last_index.max(after.index),
         index,
     };
     Ok((recovered, tail))

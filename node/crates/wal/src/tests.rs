@@ -295,6 +295,27 @@ fn a_snapshot_record_is_valid_once_it_is_committed() {
 
 /// The log holds entries appended by a leader without a quorum, then a snapshot from its successor.
 #[test]
+fn a_log_continues_after_its_snapshot_if_an_older_entry_is_last() {
+    let disk = MemDisk::new();
+    let snapshot = SnapshotRecord {
+        index: 15,
+        term: 1,
+        conf_state: Some(ConfState::default()),
+    };
+    let mut wal = create(&disk);
+    wal.save_snapshot(&snapshot).unwrap();
+    wal.save(Some(&state(1, 1, 15)), &[entry(3, 1, b"old")])
+        .unwrap();
+    wal.close().unwrap();
+    let open = || Wal::open(Arc::new(disk.clone()), dir(), snapshot.clone()).unwrap();
+    let next = [entry(16, 1, b"next")];
+    let (mut wal, _) = open();
+    wal.save(None, &next).unwrap();
+    wal.close().unwrap();
+    assert_eq!(open().1.entries, next);
+}
+
+#[test]
 fn a_received_snapshot_replaces_the_entries_after_it() {
     let snapshot = SnapshotRecord {
         index: 3,
