@@ -293,7 +293,6 @@ fn a_snapshot_record_is_valid_once_it_is_committed() {
     ));
 }
 
-/// The log holds entries appended by a leader without a quorum, then a snapshot from its successor.
 #[test]
 fn a_log_continues_after_its_snapshot_if_an_older_entry_is_last() {
     let disk = MemDisk::new();
@@ -315,6 +314,7 @@ fn a_log_continues_after_its_snapshot_if_an_older_entry_is_last() {
     assert_eq!(open().1.entries, next);
 }
 
+/// The log holds entries appended by a leader without a quorum, then a snapshot from its successor.
 #[test]
 fn a_received_snapshot_replaces_the_entries_after_it() {
     let snapshot = SnapshotRecord {
