@@ -41,6 +41,9 @@ const E2E: Suite = Suite {
     alone: &[
         "TestCtlV3AuthCertCNWithWithConcurrentOperation",
         "TestCtlV3AuthFromKeyPerm",
+        // These expect that etcdctl has started and sent its requests within 100 ms.
+        "TestCtlV3Elect",
+        "TestCtlV3Lock",
         "TestCurlV3_MaxStreams*",
         "TestEtcdHealthyWithTinySnapshotCatchupEntries",
         "TestFailoverOnDefrag",
