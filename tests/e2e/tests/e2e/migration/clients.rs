@@ -122,6 +122,9 @@ pub(super) struct Gaps {
 #[derive(Default)]
 struct Record {
     urls: Vec<String>,
+    /// The watchers begin after it. For one that begins earlier, etcd reads all data, and applies
+    /// nothing meanwhile.
+    revision_before: i64,
     /// The revision of each key whose write was acknowledged.
     acknowledged: BTreeMap<Bytes, i64>,
     last_acknowledgement: Option<Instant>,
@@ -160,10 +163,14 @@ impl Clients {
             ttl_s,
         } = load;
         let first = urls[0].clone();
+        let before = eventually("a first write", PATIENCE, || {
+            dialer.call::<pb::PutResponse>(&first, PUT, &put("start"))
+        });
         let shared = Client {
             dialer: dialer.clone(),
             record: Arc::new(Mutex::new(Record {
                 urls,
+                revision_before: before.header.unwrap_or_default().revision,
                 ..Record::default()
             })),
             turn: 0,
@@ -354,9 +361,10 @@ impl Client {
 
     /// Records the events after the last recorded one, until the stream ends.
     async fn follow(&self, mut connection: Connection, watcher: usize) -> Result<(), Error> {
+        let before = self.record().revision_before;
         let last = self.record().events[watcher]
             .last()
-            .map_or(0, |event| event.0);
+            .map_or(before, |event| event.0);
         let create = pb::WatchCreateRequest {
             key: "load/".into(),
             range_end: "load0".into(),
