@@ -239,10 +239,14 @@ impl World {
     pub(super) fn join(&mut self, via: usize, run: Run) -> usize {
         // A joining etcd member compares its version with the cluster's. The leader sets that only
         // while it reaches every member, so not between an addition and the start of the learner.
+        let has_newer = self.nodes.iter().any(|node| node.run.0.minor() > 5);
         for other in 0..self.nodes.len() {
+            // After a restore, etcd 3.5 has no version until it leads; that of the others is enough.
+            let may_lack = has_newer && self.nodes[other].run.0.minor() == 5;
             self.until("a cluster version", |world| {
                 let version = world.version(other, "etcdcluster");
-                (version.starts_with("3.") && version != "3.0.0")
+                (version.starts_with("3.") && version != "3.0.0"
+                    || may_lack && version == "not_decided")
                     .then_some(())
                     .ok_or(version)
             });
