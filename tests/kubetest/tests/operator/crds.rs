@@ -683,8 +683,10 @@ fn crds_are_accepted_without_a_warning() {
     };
     let crds = workspace().join("crds");
     let file = crds.to_str().expect("the path is valid UTF-8");
+    // A dry run, because another test changes the CRDs of this API server.
     world.kubectl(&[
         "apply",
+        "--dry-run=server",
         "--server-side",
         "--force-conflicts",
         "--warnings-as-errors",
