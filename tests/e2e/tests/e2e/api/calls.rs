@@ -1338,6 +1338,17 @@ fn leases() -> Vec<Call> {
     let grant = |id: i64, ttl: i64| pb::LeaseGrantRequest { id, ttl };
     let keep = |id: i64| Step::Send(framed(&pb::LeaseKeepAliveRequest { id }));
     let ttl = |id: i64, keys: bool| pb::LeaseTimeToLiveRequest { id, keys };
+    // The remaining TTL may be some seconds less on one side.
+    let remaining = |payload: &Bytes| -> Bytes {
+        let mut response =
+            pb::LeaseTimeToLiveResponse::decode(payload.clone()).expect("the response is valid");
+        assert!(
+            (0..60).contains(&(response.granted_ttl - response.ttl)),
+            "{response:?}"
+        );
+        response.ttl = 0;
+        response.encode_to_vec().into()
+    };
     vec![
         Call::unary("new", GRANT, &grant(100, 1000)),
         Call::unary("exists", GRANT, &grant(100, 1000)).expected("lease already exists"),
@@ -1380,7 +1391,7 @@ fn leases() -> Vec<Call> {
         ),
         Call::unary("unknown", TIME_TO_LIVE, &ttl(999, true)),
         Call::unary("none", TIME_TO_LIVE, &ttl(0, false)),
-        Call::unary("known", TIME_TO_LIVE, &ttl(100, false)),
+        Call::unary("known", TIME_TO_LIVE, &ttl(100, false)).masked(remaining),
         Call::unary(
             "one key",
             PUT,
@@ -1389,14 +1400,7 @@ fn leases() -> Vec<Call> {
                 ..put("l3", "x")
             },
         ),
-        Call::unary("keys", TIME_TO_LIVE, &ttl(104, true)).masked(|payload| {
-            // The remaining TTL may be a second less on one side.
-            let response = pb::LeaseTimeToLiveResponse::decode(payload.clone())
-                .expect("the response is valid");
-            pb::LeaseTimeToLiveResponse { ttl: 0, ..response }
-                .encode_to_vec()
-                .into()
-        }),
+        Call::unary("keys", TIME_TO_LIVE, &ttl(104, true)).masked(remaining),
         Call::new(
             "keep-alive",
             KEEP_ALIVE,
@@ -1705,10 +1709,10 @@ pub(crate) fn quorate_only() -> Vec<Call> {
         Call::new(
             "deadline exceeded",
             WATCH,
-            vec![create(on("k", "")), Step::Expect(1)],
+            // No second message follows, so the call waits for the end of the stream.
+            vec![create(on("k", "")), Step::Expect(2)],
         )
         .header("grpc-timeout", "100m")
-        .patient()
         .differs("grpc-status: 4"),
         Call::unary(
             "unknown action",
