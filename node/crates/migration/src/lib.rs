@@ -9,10 +9,10 @@
 //! There are two [methods](Method). A finding concerns one of them or both, and a method is possible
 //! if no [blocker](Severity::Blocker) concerns it. What could not be observed is a finding too.
 //!
-//! [`assess`] is a pure function. `quorate migrate check` collects its input, and the crate has no
-//! dependency that would keep the operator from doing the same.
+//! [`assess`] is a pure function. `quorate migrate check` collects its input, also in the Pod that
+//! the operator starts before a migration.
 //!
-//! Messages contain text from the cluster as it is; whoever prints them escapes it.
+//! Messages contain text from the cluster as it is; the caller escapes it.
 #![forbid(unsafe_code)]
 
 mod cluster;

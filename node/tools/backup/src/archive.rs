@@ -25,6 +25,9 @@ use api::mvccpb::Event;
 use clap::Args;
 use jiff::Timestamp;
 use prost::Message as _;
+use replica::member::{self, CALL_TIMEOUT, Endpoints, Member, STREAM_TIMEOUT, within};
+use replica::state::State;
+use replica::watch::Watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -32,11 +35,8 @@ use crate::audit::Audit;
 use crate::codec::Codec;
 use crate::history::{Diverged, History, Point};
 use crate::layout::{Directory, Gap, Head, Segment, Transaction, UNKNOWN_TTL};
-use crate::member::{self, CALL_TIMEOUT, Endpoints, Member, STREAM_TIMEOUT, within};
 use crate::progress::Progress;
-use crate::state::State;
 use crate::store::{self, Store};
-use crate::watch::Watch;
 use crate::{head, one_line};
 
 /// A segment is written early when its events have this size.
@@ -231,7 +231,7 @@ impl<'a> Archiver<'a> {
         end.check(codec, current, |_| Ok(None))?;
         let next = head.revision.saturating_add(1);
         // Before the keys are read, so that events get their times meanwhile.
-        let mut watch = Watch::start(&mut member, next)?;
+        let mut watch = Watch::start(&member, next)?;
         let mut state = member.state_at(head.revision)?;
         if let Some(state) = &state {
             end.check(codec, current, |_| Ok(Some(state.sum())))?;
@@ -248,7 +248,7 @@ impl<'a> Archiver<'a> {
             None => {
                 // The revisions after a gap need a new snapshot, so there is no use for older ones.
                 head = empty_archive(&mut member, codec)?;
-                watch = Watch::start(&mut member, head.revision.saturating_add(1))?;
+                watch = Watch::start(&member, head.revision.saturating_add(1))?;
                 let state = member.state_at(head.revision)?.context(
                     "the cluster was compacted while its keys were read; let compactions keep the revisions of some minutes",
                 )?;
@@ -357,7 +357,7 @@ impl<'a> Archiver<'a> {
     }
 
     fn query_lease(&mut self, id: i64) {
-        let mut connection = self.member.connection.clone();
+        let mut connection = self.member.connection();
         self.lease_queries.spawn(async move {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             connection

@@ -9,7 +9,8 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use object_store::{GetOptions, GetRange, GetResult, ObjectMeta, ObjectStore};
 
-use crate::{one_line, wait};
+use crate::one_line;
+use replica::wait;
 
 /// A download fails after this many requests in a row without a new byte. The library repeats each.
 const FRUITLESS_MAX: u32 = 3;

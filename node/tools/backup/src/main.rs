@@ -20,7 +20,6 @@ mod archive;
 mod audit;
 mod check;
 mod codec;
-mod database;
 mod delete;
 mod download;
 mod encryption;
@@ -30,16 +29,14 @@ mod head;
 mod history;
 mod layout;
 mod leases;
-mod member;
 mod progress;
 mod replay;
 mod restore;
 mod save;
 mod signed;
-mod state;
+mod snapshot;
 mod store;
 mod target;
-mod watch;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -108,11 +105,7 @@ fn run(flags: &Flags) -> Result<String> {
     hide_files_from_others();
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .context("cannot start a thread")?;
+    let runtime = replica::runtime()?;
     let _entered = runtime.enter();
     // The first process of a container ignores signals that it does not handle.
     let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
@@ -140,11 +133,6 @@ fn run(flags: &Flags) -> Result<String> {
 fn hide_files_from_others() {
     // SAFETY: umask takes an integer, accesses no memory, and cannot fail.
     unsafe { libc::umask(0o027) };
-}
-
-/// Blocks the main thread on a future.
-fn wait<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Handle::current().block_on(future)
 }
 
 /// An error with its causes, for the status of an object.

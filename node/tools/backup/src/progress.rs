@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use replica::wait;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::layout::Head;
-use crate::wait;
 
 /// A connection is closed after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,18 +8,17 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use jiff::Timestamp;
-use mvcc::{COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, Mvcc};
+use mvcc::Mvcc;
 use prost::Message as _;
+use replica::database::Database;
+use replica::state::State;
 
-use crate::database::Database;
 use crate::history::Point;
 use crate::layout::{Directory, Manifest, Segment, Segments, Transaction};
 use crate::leases::Leases;
 use crate::progress::Progress;
-use crate::state::State;
 use crate::store::Store;
 
 /// A time is rejected if the result could lack a revision that was made more than this before it.
@@ -97,7 +96,8 @@ impl Replay {
                     }
                     return leases.write(&mut database.writer).map(|()| state_at);
                 }
-                apply(database, transaction)?;
+                let continues = database.apply(transaction.revision, &transaction.events)?;
+                ensure!(continues, foreign(transaction.revision));
                 advance(&mut state, transaction)?;
                 for event in &transaction.events {
                     leases.record(&segment, event);
@@ -108,7 +108,8 @@ impl Replay {
             if uncommitted >= COMMIT_BYTES {
                 uncompacted += std::mem::take(&mut uncommitted);
                 if uncompacted >= database.size_bytes()? / COMPACT_DIVISOR {
-                    compact(database)?;
+                    database.compact(database.mvcc.revision())?;
+                    while database.compaction_step()? {}
                     uncompacted = 0;
                 }
                 database.commit()?;
@@ -209,42 +210,6 @@ fn advance(state: &mut State, transaction: &Transaction) -> Result<()> {
     state.apply(&transaction.events);
     let agrees = transaction.state.is_none_or(|sum| sum == state.sum());
     ensure!(agrees, foreign(transaction.revision));
-    Ok(())
-}
-
-fn apply(database: &mut Database, transaction: &Transaction) -> Result<()> {
-    let foreign = || foreign(transaction.revision);
-    let mut txn = database.keys.txn(&mut database.writer);
-    for event in &transaction.events {
-        let kv = event
-            .kv
-            .as_ref()
-            .filter(|kv| !kv.key.is_empty())
-            .with_context(foreign)?;
-        if event.r#type() == EventType::Delete {
-            ensure!(txn.delete_range(&kv.key, &[])?.len() == 1, foreign());
-        } else {
-            txn.put(kv.key.clone(), kv.value.clone(), kv.lease)?;
-        }
-    }
-    let made = txn.end().with_context(foreign)?;
-    let numbers = |kv: &KeyValue| (kv.create_revision, kv.mod_revision, kv.version);
-    let found = made.changes.iter().map(|change| numbers(&change.kv));
-    let expected = transaction.events.iter().flat_map(|event| &event.kv);
-    ensure!(
-        made.revision == transaction.revision && found.eq(expected.map(numbers)),
-        foreign()
-    );
-    Ok(())
-}
-
-fn compact(database: &mut Database) -> Result<()> {
-    let Database {
-        keys, writer, mvcc, ..
-    } = database;
-    keys.compact(writer, mvcc.revision())?;
-    while mvcc.compaction_hash_step(HASH_STEP_RECORDS)? {}
-    while keys.compact_step(writer, COMPACT_STEP_RECORDS)? != CompactStep::Idle {}
     Ok(())
 }
 

@@ -1,17 +1,8 @@
 //! `restore`: creates the data directory of a new cluster with one member.
 //!
-//! The directory is that of a member that has just installed a raft snapshot: a database, and a log
-//! without entries. Members that join therefore receive the database. Keys, leases, users and roles
-//! are kept; members and alarms are not.
-//!
-//! The directory is built under another name and then renamed, so a member never starts on a part
-//! of it.
+//! It has the snapshot, the archived revisions up to a target, and a revision that no client has seen.
 
-use std::fs::{self, DirBuilder, File};
-use std::ops::ControlFlow;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use api::authpb::{User, UserAddOptions};
@@ -19,25 +10,20 @@ use backend::{Bucket, Writer};
 use bytes::Bytes;
 use clap::Args;
 use jiff::Timestamp;
-use membership::{LEARNERS_MAX_DEFAULT, Member, Membership};
-use platform::RealDisk;
+use membership::Member;
 use prost::Message as _;
-use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
+use replica::database::Database;
+use replica::directory::NewDirectory;
 use serde_json::json;
-use snap::Snapshotter;
-use wal::{SnapshotRecord, Wal};
 
-use crate::database::Database;
 use crate::layout::{Directory, Manifest};
 use crate::progress::Progress;
+use crate::snapshot;
 use crate::store::{self, Store};
 use crate::target::{self, Target};
 
 /// Added to a revision that is ahead of the clock: more than a week of 1000 writes per second.
 const REVISION_INCREASE: i64 = 1_000_000_000;
-
-/// No cluster reaches this index or term. A snapshot with a higher one is rejected.
-const INDEX_MAX: u64 = 1 << 60;
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
@@ -89,17 +75,14 @@ impl Flags {
 
 /// Returns the restored revision and its time as JSON, unless the data is restored already.
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
-    let urls = membership::parse_urls(&flags.initial_advertise_peer_urls)?;
-    let initial = [(flags.name.clone(), urls)].into();
-    let membership =
-        Membership::seed(&initial, &flags.initial_cluster_token, LEARNERS_MAX_DEFAULT)?;
-    let member = membership
-        .members()
-        .next()
-        .expect("the list has one member");
+    let (urls, token) = (
+        &flags.initial_advertise_peer_urls,
+        &flags.initial_cluster_token,
+    );
+    let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
     let finished = flags.data_dir.join("member");
     if finished.try_exists()? {
-        return check_restored(&finished, member);
+        return check_restored(&finished, directory.member());
     }
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
@@ -108,10 +91,8 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
         .map(|target| target::plan(&store, &flags.snapshot, target));
     let replay = replay.transpose()?;
 
-    let unfinished = flags.data_dir.join("member.restoring");
-    prepare(&unfinished).with_context(|| format!("cannot create {}", unfinished.display()))?;
-    let file = unfinished.join("snap/db");
-    let mut database = Database::download(&store, &flags.snapshot, &flags.sha256, &file, progress)?;
+    let file = directory.prepare()?;
+    let mut database = snapshot::download(&store, &flags.snapshot, &flags.sha256, &file, progress)?;
     adapt_auth(&mut database.writer, flags)?;
     let time = match replay {
         Some(replay) => Some(replay.run(&store, &mut database, progress)?),
@@ -126,14 +107,8 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     database
         .writer
         .put(Bucket::Meta, b"scheduledCompactRev", scheduled);
-    let position = replace_members(&mut database.writer, member)?;
-    database.commit()?;
-    write_log(&unfinished, &membership, member, position)?;
-    File::open(&unfinished)?.sync_all()?;
-    fs::rename(&unfinished, &finished)?;
-    File::open(&flags.data_dir)?.sync_all()?;
-    File::open(flags.data_dir.join(".."))?.sync_all()?;
-    let cluster_id = format!("{:016x}", membership.cluster_id());
+    directory.finish(&mut database)?;
+    let cluster_id = format!("{:016x}", directory.cluster_id());
     let result = json!({"revision": revision, "time": time, "keys": keys,
         "clusterID": cluster_id, "raisedRevision": raised});
     Ok(result.to_string())
@@ -160,16 +135,6 @@ fn check_restored(directory: &Path, member: &Member) -> Result<String> {
         .get(Bucket::Members, member.id.to_string().as_bytes())?;
     record.with_context(exists)?;
     Ok(format!("{} is restored already", directory.display()))
-}
-
-fn prepare(directory: &Path) -> std::io::Result<()> {
-    if directory.try_exists()? {
-        fs::remove_dir_all(directory)?;
-    }
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory.join("snap"))
 }
 
 /// A revision that no client has seen: the time in microseconds, since no cluster makes a million
@@ -202,82 +167,5 @@ fn adapt_auth(writer: &mut Writer, flags: &Flags) -> Result<()> {
             user.encode_to_vec().into(),
         );
     }
-    Ok(())
-}
-
-/// Makes `member` the only one, as if by one more entry of the log. Returns its position.
-fn replace_members(writer: &mut Writer, member: &Member) -> Result<SnapshotRecord> {
-    for bucket in [Bucket::Members, Bucket::MembersRemoved, Bucket::Alarm] {
-        let mut keys = Vec::new();
-        writer.scan(bucket, &[0], None, &mut |key, _| {
-            keys.push(key.to_vec());
-            ControlFlow::Continue(())
-        })?;
-        for key in keys {
-            writer.delete(bucket, &key);
-        }
-    }
-    writer.delete(Bucket::Cluster, b"downgrade");
-    writer.put(
-        Bucket::Members,
-        member.id.to_string().as_bytes(),
-        member.to_json().into(),
-    );
-    let conf_state = ConfState {
-        voters: vec![member.id.0],
-        ..ConfState::default()
-    };
-    membership::store::save_conf_state(writer, &conf_state);
-    let applied = writer.applied();
-    ensure!(
-        applied.index.max(applied.term) < INDEX_MAX,
-        "the snapshot is damaged: it has the index {} and the term {}",
-        applied.index,
-        applied.term
-    );
-    let (index, term) = (applied.index + 1, applied.term + 1);
-    writer.end_entry(index, term);
-    Ok(SnapshotRecord {
-        index,
-        term,
-        conf_state: Some(conf_state),
-    })
-}
-
-fn write_log(
-    directory: &Path,
-    membership: &Membership,
-    member: &Member,
-    position: SnapshotRecord,
-) -> Result<()> {
-    let disk = Arc::new(RealDisk);
-    let ids = wal::Metadata {
-        node_id: member.id.0,
-        cluster_id: membership.cluster_id(),
-    };
-    let mut wal = Wal::create(disk.clone(), &directory.join("wal"), ids)?;
-    wal.save_snapshot(&position)?;
-    let SnapshotRecord {
-        index,
-        term,
-        conf_state,
-    } = position;
-    wal.save(
-        Some(&HardState {
-            term,
-            vote: 0,
-            commit: index,
-        }),
-        &[],
-    )?;
-    wal.close()?;
-    Snapshotter::new(disk, &directory.join("snap")).save(&Snapshot {
-        data: membership::v2store::encode(membership).into(),
-        metadata: Some(SnapshotMetadata {
-            conf_state,
-            index,
-            term,
-        }),
-    })?;
     Ok(())
 }

@@ -11,22 +11,23 @@
 //! the snapshot still shows that the file is intact.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::etcdserverpb::{HashKvRequest, HashKvResponse, SnapshotRequest, SnapshotResponse};
+use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use clap::Args;
 use jiff::Timestamp;
+use replica::database::{self, Database};
+use replica::member::{self, Endpoints, Member};
 
 use crate::codec::{Hashing, hex};
-use crate::database::{self, Database, WrongObject};
 use crate::head;
 use crate::history::{Diverged, History, Point};
 use crate::layout::{Directory, Manifest, Verification, new_attempt};
-use crate::member::{self, CALL_TIMEOUT, Endpoints, Member, STREAM_TIMEOUT, within};
 use crate::progress::Progress;
+use crate::snapshot::{self, WrongObject};
 use crate::store::{self, Store};
 
 /// Attempts to receive a snapshot. A restart of the member makes one fail.
@@ -115,7 +116,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let sha256 = hex(encoded.finish()?);
 
     std::fs::remove_file(&file)?;
-    let verified = match Database::download(&store, &key, &sha256, &file, progress) {
+    let verified = match snapshot::download(&store, &key, &sha256, &file, progress) {
         // This says nothing about the upload, which may be the only copy.
         Err(error) if !error.is::<WrongObject>() => {
             return Err(error.context(format!(
@@ -145,7 +146,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
         database_bytes: restored.size_bytes()?,
         revision,
         hash,
-        storage_version: restored.storage_version,
+        storage_version: restored.storage_version.unwrap_or_default(),
         cluster_id: member.cluster_id,
         time,
         verification,
@@ -185,32 +186,15 @@ fn receive_with_retries(
     attempt().with_context(|| format!("cannot get a snapshot in {ATTEMPTS} attempts"))
 }
 
-fn receive(mut member: Member, file: &Path, progress: &Progress) -> Result<Received> {
-    const FULL: &str =
-        "cannot write to the scratch directory, which needs the size of the database";
+fn receive(member: Member, file: &Path, progress: &Progress) -> Result<Received> {
     progress.step(format!("receiving a snapshot from {}", member.endpoint));
-    let call = member
-        .connection
-        .exchange("/etcdserverpb.Maintenance/Snapshot");
-    let mut stream = within(CALL_TIMEOUT, call)?;
-    stream.send_last(&SnapshotRequest::default())?;
-    let mut output = database::create(file)?;
-    let (mut done, mut time) = (0, None);
-    while let Some(message) =
-        member.while_alive(STREAM_TIMEOUT, stream.next::<SnapshotResponse>())?
-    {
-        time.get_or_insert_with(Timestamp::now);
-        output.write_all(&message.blob).context(FULL)?;
-        done += message.blob.len() as u64;
-        progress.advance(done, done.saturating_add(message.remaining_bytes));
-    }
-    output.flush().context(FULL)?;
+    let time = member.save_snapshot(file, |done, all| progress.advance(done, all))?;
     progress.step("checking the database");
     Ok(Received {
         checksum: database::remove_checksum(file)?,
         database: Database::open(file)?,
         member,
-        time: time.context("the member sent no snapshot")?,
+        time,
     })
 }
 
@@ -223,7 +207,7 @@ fn hash_of(member: &Member, snapshot: &Database, progress: &Progress) -> Option<
     let request = HashKvRequest {
         revision: if revision == compacted { 0 } else { revision },
     };
-    let mut connection = member.connection.clone();
+    let mut connection = member.connection();
     let call = connection.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
     let cause = match member.while_alive(HASH_TIMEOUT, call) {
         Ok(hash) if hash.hash_revision == revision && hash.compact_revision == compacted => {

@@ -17,13 +17,13 @@ use object_store::{
     Certificate, ClientOptions, Error, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt as _, PutResult, RetryConfig,
 };
+use replica::wait;
 use serde::de::DeserializeOwned;
 
 use crate::advice::{Advisor, read_secret};
 use crate::codec::Codec;
 use crate::download::Download;
 use crate::encryption::Key;
-use crate::wait;
 
 /// The size of parts, unless an object would have too many. Two parts are in memory.
 const PART_BYTES_MIN: usize = 8 << 20;

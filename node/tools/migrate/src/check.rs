@@ -15,6 +15,7 @@ mod json;
 mod new_member;
 mod observe;
 mod peers;
+mod summary;
 mod text;
 
 use std::io::{ErrorKind, Write as _};
@@ -66,6 +67,9 @@ pub(crate) struct Flags {
     /// Print the report as JSON; docs/migrate-check.md describes it
     #[arg(long)]
     json: bool,
+    /// Also write a short report for the operator to this file
+    #[arg(long, value_name = "FILE")]
+    summary_file: Option<PathBuf>,
     #[command(flatten)]
     new_member: new_member::Flags,
 }
@@ -73,7 +77,7 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
     let is_join = flags.new_member.is_given();
     let wanted = flags.method.or(is_join.then_some(Method::Join));
-    let as_json = flags.json;
+    let (as_json, summary_file) = (flags.json, flags.summary_file.clone());
     let target = target(flags, review)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -84,6 +88,10 @@ pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
     runtime.shutdown_background();
     let observed = observed?;
     let report = migration::assess(&observed, wanted);
+    if let Some(file) = summary_file {
+        std::fs::write(&file, summary::render(&report, &observed))
+            .with_context(|| format!("--summary-file: cannot write {}", file.display()))?;
+    }
     let output = match as_json {
         true => json::render(&report, &observed),
         false => text::render(&report, &observed),

@@ -1,9 +1,11 @@
 //! `quorate migrate`: the commands that move a cluster from etcd to Quorate.
 //!
-//! `check` observes a running cluster; its rules are those of the crate `migration`.
+//! `check` observes a running cluster; its rules are those of the crate `migration`. `mirror` copies
+//! a cluster that no member can join.
 #![forbid(unsafe_code)]
 
 mod check;
+mod mirror;
 
 use std::process::ExitCode;
 
@@ -25,6 +27,7 @@ struct Flags {
 #[derive(Subcommand)]
 enum Command {
     Check(check::Flags),
+    Mirror(mirror::Flags),
 }
 
 /// Runs the command with the arguments after `migrate`, and returns its exit code.
@@ -34,5 +37,6 @@ enum Command {
 pub fn main(arguments: &[String], review: Review) -> Result<ExitCode> {
     match cli::parse::<Flags>(arguments)?.command {
         Command::Check(flags) => check::run(flags, review),
+        Command::Mirror(flags) => mirror::run(&flags).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -4,12 +4,15 @@
 mod clients;
 mod hold;
 mod long;
+mod mirror;
 mod page;
 mod scenario;
 mod world;
 
 use scenario::{Form, Procedure};
-use world::{Access, ETCD_3_5, ETCD_3_6};
+use world::{Access, ETCD_3_5, ETCD_3_6, PATIENCE};
+
+use crate::load::runtime;
 
 #[test]
 fn etcd_3_6_with_tls_is_exchanged_in_both_directions() {

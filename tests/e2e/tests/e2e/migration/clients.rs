@@ -13,8 +13,7 @@ use testkit::eventually;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::world::PATIENCE;
-use crate::load::runtime;
+use super::{PATIENCE, runtime};
 
 const WRITERS: usize = 6;
 const WATCHERS: usize = 3;
@@ -39,9 +38,9 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Opens connections with the credentials of the cluster.
 #[derive(Clone, Default)]
-pub(super) struct Dialer {
-    pub(super) security: Security,
-    pub(super) token: Option<String>,
+pub(crate) struct Dialer {
+    pub(crate) security: Security,
+    pub(crate) token: Option<String>,
 }
 
 impl Dialer {
@@ -56,7 +55,7 @@ impl Dialer {
     }
 
     /// One call on a connection of its own.
-    pub(super) fn call<T: Message + Default>(
+    pub(crate) fn call<T: Message + Default>(
         &self,
         url: &str,
         path: &'static str,
@@ -68,7 +67,7 @@ impl Dialer {
     }
 
     /// Writes `count` keys with values of this size.
-    pub(super) fn fill(&self, url: &str, count: usize, value_bytes: usize) {
+    pub(crate) fn fill(&self, url: &str, count: usize, value_bytes: usize) {
         const AT_ONCE: usize = 16;
         let value = Bytes::from(vec![b'x'; value_bytes]);
         let fill = async |first: usize| {
@@ -102,20 +101,20 @@ impl Dialer {
 
 /// What the clients do.
 #[derive(Clone, Copy)]
-pub(super) struct Load {
+pub(crate) struct Load {
     /// The pause between two writes of one writer.
-    pub(super) write_pause: Duration,
-    pub(super) leases: i64,
-    pub(super) ttl_s: i64,
+    pub(crate) write_pause: Duration,
+    pub(crate) leases: i64,
+    pub(crate) ttl_s: i64,
 }
 
 /// The longest times without an acknowledged write.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Gaps {
+pub(crate) struct Gaps {
     /// Of the cluster: no writer has received a response.
-    pub(super) all_writers: Duration,
+    pub(crate) all_writers: Duration,
     /// Of one writer, which also waits for a write that was dropped.
-    pub(super) one_writer: Duration,
+    pub(crate) one_writer: Duration,
 }
 
 /// What the clients share.
@@ -148,7 +147,7 @@ struct Client {
 }
 
 /// The running clients. They end when this is dropped.
-pub(super) struct Clients {
+pub(crate) struct Clients {
     shared: Client,
     leases: i64,
     _tasks: JoinSet<()>,
@@ -156,7 +155,7 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Starts the clients, and grants the leases, each with a key.
-    pub(super) fn start(dialer: &Dialer, urls: Vec<String>, load: Load) -> Clients {
+    pub(crate) fn start(dialer: &Dialer, urls: Vec<String>, load: Load) -> Clients {
         let Load {
             write_pause,
             leases,
@@ -209,12 +208,12 @@ impl Clients {
     }
 
     /// Gives the clients other endpoints. Each keeps its connection until that fails.
-    pub(super) fn set_urls(&self, urls: Vec<String>) {
+    pub(crate) fn set_urls(&self, urls: Vec<String>) {
         self.shared.record().urls = urls;
     }
 
     /// Waits for further writes, and returns the gaps since the last call.
-    pub(super) fn take_gaps(&self) -> Gaps {
+    pub(crate) fn take_gaps(&self) -> Gaps {
         let goal = self.shared.record().acknowledged.len() + 2 * WRITERS;
         self.wait("more writes", |record| record.acknowledged.len() >= goal);
         std::mem::take(&mut self.shared.record().gaps)
@@ -222,7 +221,7 @@ impl Clients {
 
     /// Checks that each member has all acknowledged writes and the keys of all leases, that each
     /// watcher has received each write once and in order, and that the leases can be renewed.
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         let (urls, acknowledged, renewals) = {
             let record = self.shared.record();
             (

@@ -24,3 +24,13 @@ cases! {
     etcd_3_5_with_a_password_is_exchanged: ETCD_3_5, Password, Exchange;
     etcd_3_6_with_a_password_is_replaced: ETCD_3_6, Password, Join;
 }
+
+#[test]
+fn a_mirror_follows_large_values_with_tls() {
+    super::mirror::run(ETCD_3_6, Access::Tls, 20_000, 50_000);
+}
+
+#[test]
+fn a_mirror_follows_many_keys() {
+    super::mirror::run(ETCD_3_7, Access::Open, 300_000, 1000);
+}

@@ -1,11 +1,14 @@
-//! The commands of `docs/migrate-from-etcd.md`, and the output that the page shows.
+//! The commands of `docs/migrate-from-etcd.md` and `migrate-mirror.md`, and the output that they show.
 //!
 //! Each block of code follows a comment `<!-- step: NAME -->`. A block of `sh` is a script. In a
 //! block of `console`, the lines that begin with `$` are the script, and the others its output.
 
 use testkit::Member;
 
-const PAGE: &str = include_str!("../../../../../docs/migrate-from-etcd.md");
+const PAGE: &str = concat!(
+    include_str!("../../../../../docs/migrate-from-etcd.md"),
+    include_str!("../../../../../docs/migrate-mirror.md")
+);
 
 /// A block of the page.
 pub(super) struct Step {

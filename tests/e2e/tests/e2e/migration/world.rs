@@ -160,6 +160,12 @@ impl World {
         let user = format!("root:{PASSWORD}");
         self.shell_env.push(("ETCDCTL_USER".into(), user.into()));
         self.repeat(&format!("{etcdctl} auth enable"), None);
+        self.log_in();
+    }
+
+    /// Gives the clients that start from now on a token of root.
+    pub(super) fn log_in(&mut self) {
+        self.dialer.token = None;
         let request = pb::AuthenticateRequest {
             name: "root".into(),
             password: PASSWORD.into(),
@@ -205,7 +211,12 @@ impl World {
             false => Kind::Quorate,
         };
         member.program = Some("bash".into());
-        member.flags = vec!["-c".to_owned(), format!("exec {script}")];
+        let exec = if script.contains("exec ") {
+            ""
+        } else {
+            "exec "
+        };
+        member.flags = vec!["-c".to_owned(), format!("{exec}{script}")];
         member.env.clone_from(&self.shell_env);
         member.env.push(("FLAGS".into(), flags.join(" ").into()));
         member.spawn();

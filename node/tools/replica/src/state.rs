@@ -20,7 +20,7 @@ const PAGE_KEYS_FIRST: usize = 8;
 const PAGE_KEYS_MAX: usize = 128;
 
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub struct State {
     /// The term of each key, by the digest of the key.
     terms: BTreeMap<[u8; 16], u64>,
     sum: u64,
@@ -29,7 +29,7 @@ pub(crate) struct State {
 impl State {
     /// Reads all keys of one revision. `page` gets the first key and the limit, and returns `None`
     /// if the revision is compacted; so does this function then.
-    pub(crate) fn read(
+    pub fn read(
         mut page: impl FnMut(Bytes, i64) -> Result<Option<Vec<KeyValue>>>,
     ) -> Result<Option<Self>> {
         let (mut state, mut from) = (Self::default(), Bytes::from_static(b"\0"));
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Applies the events of one revision. Applying them again changes nothing.
-    pub(crate) fn apply(&mut self, events: &[Event]) {
+    pub fn apply(&mut self, events: &[Event]) {
         for event in events {
             if let Some(kv) = &event.kv {
                 let is_put = event.r#type() == EventType::Put;
@@ -60,7 +60,8 @@ impl State {
         }
     }
 
-    pub(crate) fn sum(&self) -> u64 {
+    /// The checksum.
+    pub fn sum(&self) -> u64 {
         self.sum
     }
 

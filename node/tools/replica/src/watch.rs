@@ -18,14 +18,17 @@ use crate::wait;
 /// Responses of this size may wait during an upload; beyond that the member holds the events back.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
-pub(crate) struct Watch {
+/// It ends when it is dropped.
+pub struct Watch {
     responses: mpsc::UnboundedReceiver<(WatchResponse, Timestamp, OwnedSemaphorePermit)>,
     task: JoinHandle<Result<Infallible>>,
 }
 
 impl Watch {
-    pub(crate) fn start(member: &mut Member, start_revision: i64) -> Result<Self> {
-        let call = member.connection.exchange("/etcdserverpb.Watch/Watch");
+    /// Watches from this revision on.
+    pub fn start(member: &Member, start_revision: i64) -> Result<Self> {
+        let mut connection = member.connection();
+        let call = connection.exchange("/etcdserverpb.Watch/Watch");
         let mut stream = within(CALL_TIMEOUT, call)?;
         stream.send(&WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
@@ -53,7 +56,7 @@ impl Watch {
     }
 
     /// The next response and its time; `None` at the deadline.
-    pub(crate) fn next(&mut self, deadline: Instant) -> Result<Option<(WatchResponse, Timestamp)>> {
+    pub fn next(&mut self, deadline: Instant) -> Result<Option<(WatchResponse, Timestamp)>> {
         match wait(tokio::time::timeout_at(deadline, self.responses.recv())) {
             Ok(Some((response, received, _))) => Ok(Some((response, received))),
             Ok(None) => match wait(&mut self.task)?? {},

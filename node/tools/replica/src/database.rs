@@ -1,59 +1,60 @@
 //! A snapshot in a local file: a database followed by its SHA-256, as etcd sends it.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, BufWriter, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
 use backend::{Backend, Committer, Writer};
-use mvcc::{Mvcc, MvccWriter, RangeOptions, ReadView as _};
+use mvcc::{
+    COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, Mvcc, MvccWriter, RangeOptions,
+    ReadView as _,
+};
 use platform::RealDisk;
+use ring::digest::{Context, SHA256};
 
-use crate::codec::{Hashing, hex};
-use crate::progress::Progress;
 use crate::state::State;
-use crate::store::Store;
 
 const CHECKSUM_BYTES: usize = 32;
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The error for a stored object that is not the expected one.
-#[derive(Debug)]
-pub(crate) struct WrongObject(String);
-
-impl std::error::Error for WrongObject {}
-
-impl std::fmt::Display for WrongObject {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 /// An open database. Nothing is written to its file before [`Database::commit`].
-pub(crate) struct Database {
-    pub(crate) writer: Writer,
-    pub(crate) mvcc: Arc<Mvcc>,
-    pub(crate) keys: MvccWriter,
-    pub(crate) storage_version: String,
+pub struct Database {
+    pub writer: Writer,
+    pub mvcc: Arc<Mvcc>,
+    pub keys: MvccWriter,
+    /// `None` for a database of etcd 3.4.
+    pub storage_version: Option<String>,
     file: PathBuf,
     committer: Committer,
 }
 
 impl Database {
     /// Checks every page and every record, as a member does at its start.
-    pub(crate) fn open(file: &Path) -> Result<Self> {
+    pub fn open(file: &Path) -> Result<Self> {
+        let database = Self::open_any(file)?;
+        ensure!(
+            database.storage_version.is_some(),
+            "the snapshot has no storage version, expected one of etcd 3.5 or later; restore it with etcd, upgrade that, and save a new snapshot"
+        );
+        Ok(database)
+    }
+
+    /// The same, also for a database of etcd 3.4.
+    pub fn open_any(file: &Path) -> Result<Self> {
         // The backend would create it.
         ensure!(file.try_exists()?, "{} does not exist", file.display());
         let (backend, mut writer, committer) =
             Backend::open(Arc::new(RealDisk), file, backend::Options::default())
                 .context("the snapshot is not a valid database")?;
-        let version = membership::store::schema_version(&backend.view())?.context(
-            "the snapshot has no storage version, expected one of etcd 3.5 or later; restore it with etcd, upgrade that, and save a new snapshot",
-        )?;
+        let version = membership::store::schema_version(&backend.view())?.map(|it| it.to_string());
         membership::store::check_schema(&backend.view()).with_context(|| {
+            let version = version.as_deref().unwrap_or_default();
             format!("the snapshot has the storage version {version}; use a version of Quorate that supports it")
         })?;
         let (mvcc, keys, _) =
@@ -62,45 +63,14 @@ impl Database {
             writer,
             mvcc,
             keys,
-            storage_version: version.to_string(),
+            storage_version: version,
             file: file.to_owned(),
             committer,
         })
     }
 
-    /// Downloads a snapshot into a file, checks both of its checksums, and opens it.
-    pub(crate) fn download(
-        store: &Store,
-        key: &str,
-        sha256: &str,
-        file: &Path,
-        progress: &Progress,
-    ) -> Result<Self> {
-        progress.step("downloading the snapshot");
-        let object = store.get_snapshot(key)?;
-        let size = object.size();
-        let mut stored = Hashing::new(progress.reading(object, size));
-        let decoded = store.codec.decode(&mut stored).and_then(|mut snapshot| {
-            let mut output = create(file)?;
-            io::copy(&mut snapshot, &mut output)?;
-            Ok(output.flush()?)
-        });
-        // A wrong checksum explains an error of the decoder, so it is reported first.
-        let found = hex(stored.finish()?);
-        ensure!(
-            found.eq_ignore_ascii_case(sha256),
-            WrongObject(format!(
-                "the snapshot is damaged, truncated or another one: its SHA-256 is {found}, expected {sha256}; check the key, or use another backup"
-            ))
-        );
-        decoded.context("cannot unpack the snapshot")?;
-        progress.step("checking the database");
-        remove_checksum(file)?;
-        Self::open(file)
-    }
-
     /// Reads all keys at a revision; `None` if it is compacted.
-    pub(crate) fn state_at(&self, revision: i64) -> Result<Option<State>> {
+    pub fn state_at(&self, revision: i64) -> Result<Option<State>> {
         State::read(|key, limit| {
             let options = RangeOptions {
                 end: b"\0",
@@ -116,17 +86,55 @@ impl Database {
     }
 
     /// Reads all current keys.
-    pub(crate) fn state(&self) -> Result<State> {
+    pub fn state(&self) -> Result<State> {
         let state = self.state_at(0)?;
         state.context("the current revision of the snapshot is compacted")
     }
 
-    pub(crate) fn size_bytes(&self) -> Result<u64> {
+    /// Applies the events of the next revision. Returns whether they continue this database, which is
+    /// the case if they give the same revision and the same versions of the keys.
+    pub fn apply(&mut self, revision: i64, events: &[Event]) -> Result<bool> {
+        let mut txn = self.keys.txn(&mut self.writer);
+        for event in events {
+            let Some(kv) = event.kv.as_ref().filter(|kv| !kv.key.is_empty()) else {
+                return Ok(false);
+            };
+            if event.r#type() != EventType::Delete {
+                txn.put(kv.key.clone(), kv.value.clone(), kv.lease)?;
+            } else if txn.delete_range(&kv.key, &[])?.len() != 1 {
+                return Ok(false);
+            }
+        }
+        let Some(made) = txn.end() else {
+            return Ok(false);
+        };
+        let numbers = |kv: &KeyValue| (kv.create_revision, kv.mod_revision, kv.version);
+        let found = made.changes.iter().map(|change| numbers(&change.kv));
+        let expected = events.iter().flat_map(|event| &event.kv);
+        Ok(made.revision == revision && found.eq(expected.map(numbers)))
+    }
+
+    /// Begins a compaction, which [`Database::compaction_step`] continues, or a member at its start.
+    pub fn compact(&mut self, revision: i64) -> Result<()> {
+        Ok(self.keys.compact(&mut self.writer, revision)?)
+    }
+
+    /// Returns whether the compaction has more steps.
+    pub fn compaction_step(&mut self) -> Result<bool> {
+        Ok(self.mvcc.compaction_hash_step(HASH_STEP_RECORDS)?
+            || self
+                .keys
+                .compact_step(&mut self.writer, COMPACT_STEP_RECORDS)?
+                != CompactStep::Idle)
+    }
+
+    /// The size of the file.
+    pub fn size_bytes(&self) -> Result<u64> {
         Ok(self.file.metadata()?.len())
     }
 
     /// Writes all changes to the file, and syncs it.
-    pub(crate) fn commit(&mut self) -> Result<()> {
+    pub fn commit(&mut self) -> Result<()> {
         self.writer.end_local();
         let all = self.committer.commit_all(Duration::ZERO)?;
         assert!(all, "the only writer has ended its changes");
@@ -135,7 +143,7 @@ impl Database {
 }
 
 /// Creates a file that only its owner can read.
-pub(crate) fn create(file: &Path) -> Result<BufWriter<File>> {
+pub fn create(file: &Path) -> Result<BufWriter<File>> {
     let created = File::options()
         .write(true)
         .create(true)
@@ -147,7 +155,7 @@ pub(crate) fn create(file: &Path) -> Result<BufWriter<File>> {
 }
 
 /// Verifies the checksum at the end of a snapshot, and cuts it off.
-pub(crate) fn remove_checksum(file: &Path) -> Result<[u8; CHECKSUM_BYTES]> {
+pub fn remove_checksum(file: &Path) -> Result<[u8; CHECKSUM_BYTES]> {
     let mut file = File::options().read(true).write(true).open(file)?;
     let size = file.metadata()?.len();
     // etcd's test: pages are multiples of 512 bytes.
@@ -156,7 +164,14 @@ pub(crate) fn remove_checksum(file: &Path) -> Result<[u8; CHECKSUM_BYTES]> {
         "the object is truncated or not a snapshot: its {size} bytes do not end with a checksum; expected a backup or a file of `etcdctl snapshot save`"
     );
     let size = size - CHECKSUM_BYTES as u64;
-    let found = Hashing::new((&file).take(size)).finish()?;
+    let mut content = BufReader::with_capacity(WRITE_BYTES, (&file).take(size));
+    let mut hash = Context::new(&SHA256);
+    while let read @ [_, ..] = content.fill_buf()? {
+        let length = read.len();
+        hash.update(read);
+        content.consume(length);
+    }
+    let found = hash.finish();
     let mut checksum = [0; CHECKSUM_BYTES];
     file.read_exact(&mut checksum)?;
     ensure!(

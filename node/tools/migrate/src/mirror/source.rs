@@ -1,0 +1,151 @@
+//! What a mirror queries of its source, next to the snapshot and the watch. etcd 3.4 has all but the
+//! status of auth.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use api::etcdserverpb as pb;
+use client::Error;
+use replica::member::{Member, STREAM_TIMEOUT};
+
+/// The member reads its whole database for a hash.
+const HASH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Leases that are queried at the same time.
+const QUERIES_MAX: usize = 64;
+
+/// What shows a change of users, roles or passwords.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Auth {
+    /// Whether it is enabled, and the number that each change raises.
+    Revision(bool, u64),
+    /// The source has no such number, but it has no users and no roles either.
+    Unused,
+    Unknown,
+}
+
+fn call<T: prost::Message + Default>(
+    member: &Member,
+    path: &'static str,
+    request: &impl prost::Message,
+    timeout: Duration,
+) -> Result<Result<T, Error>> {
+    let mut connection = member.connection();
+    member.while_alive(timeout, async {
+        Ok(connection.unary::<T>(path, request).await)
+    })
+}
+
+fn unary<T: prost::Message + Default>(
+    member: &Member,
+    path: &'static str,
+    request: &impl prost::Message,
+) -> Result<T> {
+    Ok(call(member, path, request, STREAM_TIMEOUT)??)
+}
+
+pub(super) fn auth(member: &Member) -> Result<Auth> {
+    let (path, request) = ("/etcdserverpb.Auth/AuthStatus", pb::AuthStatusRequest {});
+    match call::<pb::AuthStatusResponse>(member, path, &request, STREAM_TIMEOUT)? {
+        Err(Error::Status { code, .. }) if code == api::Code::Unimplemented as u32 => {}
+        status => return Ok(status.map(|it| Auth::Revision(it.enabled, it.auth_revision))?),
+    }
+    let request = pb::AuthUserListRequest {};
+    let users: pb::AuthUserListResponse = unary(member, "/etcdserverpb.Auth/UserList", &request)?;
+    let request = pb::AuthRoleListRequest {};
+    let roles: pb::AuthRoleListResponse = unary(member, "/etcdserverpb.Auth/RoleList", &request)?;
+    let is_unused = users.users.is_empty() && roles.roles.is_empty();
+    Ok(if is_unused {
+        Auth::Unused
+    } else {
+        Auth::Unknown
+    })
+}
+
+/// The hash of the member's current revision, which is in the header.
+pub(super) fn hash(member: &Member) -> Result<(pb::HashKvResponse, i64)> {
+    let (path, request) = (
+        "/etcdserverpb.Maintenance/HashKV",
+        pb::HashKvRequest { revision: 0 },
+    );
+    let hash: pb::HashKvResponse = call(member, path, &request, HASH_TIMEOUT)??;
+    let header = hash.header.as_ref().context("the hash has no header")?;
+    let revision = if hash.hash_revision > 0 {
+        hash.hash_revision
+    } else {
+        header.revision
+    };
+    Ok((hash, revision))
+}
+
+/// The revision of the last compaction, if it is above `known` and not above `current`. Only the
+/// costly hash reports it, so this searches for the first revision that can be read.
+pub(super) fn compaction(member: &Member, known: i64, current: i64) -> Result<Option<i64>> {
+    let is_compacted = |revision| -> Result<bool> {
+        let request = pb::RangeRequest {
+            key: "\0".into(),
+            count_only: true,
+            serializable: true,
+            revision,
+            ..pb::RangeRequest::default()
+        };
+        match call::<pb::RangeResponse>(member, "/etcdserverpb.KV/Range", &request, STREAM_TIMEOUT)?
+        {
+            Err(Error::Status { text, .. }) if text.contains("compacted") => Ok(true),
+            read => Ok(read.map(|_| false)?),
+        }
+    };
+    let (mut compacted, mut readable) = (known.max(1), current);
+    if compacted >= readable || !is_compacted(compacted)? || is_compacted(readable)? {
+        return Ok(None);
+    }
+    while readable - compacted > 1 {
+        let middle = compacted.midpoint(readable);
+        match is_compacted(middle)? {
+            true => compacted = middle,
+            false => readable = middle,
+        }
+    }
+    Ok(Some(readable))
+}
+
+pub(super) fn leases(member: &Member) -> Result<Vec<i64>> {
+    let request = pb::LeaseLeasesRequest {};
+    let list: pb::LeaseLeasesResponse = unary(member, "/etcdserverpb.Lease/LeaseLeases", &request)?;
+    Ok(list.leases.iter().map(|lease| lease.id).collect())
+}
+
+/// The IDs with the TTLs with which they were granted. A lease that has ended is left out.
+pub(super) fn granted(member: &Member, ids: &[i64]) -> Result<Vec<(i64, i64)>> {
+    let mut granted = Vec::new();
+    for ids in ids.chunks(QUERIES_MAX) {
+        let connection = member.connection();
+        let queries = ids.iter().map(|&id| {
+            let mut connection = connection.clone();
+            tokio::spawn(async move {
+                let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+                let path = "/etcdserverpb.Lease/LeaseTimeToLive";
+                connection
+                    .unary::<pb::LeaseTimeToLiveResponse>(path, &request)
+                    .await
+            })
+        });
+        for query in queries.collect::<Vec<_>>() {
+            let lease = member.while_alive(STREAM_TIMEOUT, async { Ok(query.await) })???;
+            granted.extend((lease.granted_ttl > 0).then_some((lease.id, lease.granted_ttl)));
+        }
+    }
+    Ok(granted)
+}
+
+/// The alarm makes every member reject puts and new leases, but no deletions.
+pub(super) fn stop_writes(member: &Member) -> Result<()> {
+    let request = pb::StatusRequest {};
+    let status: pb::StatusResponse = unary(member, "/etcdserverpb.Maintenance/Status", &request)?;
+    let request = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: status.leader,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    unary::<pb::AlarmResponse>(member, "/etcdserverpb.Maintenance/Alarm", &request).map(drop)
+}

@@ -1,0 +1,169 @@
+//! Turns a database into the data directory of a new cluster with one member.
+//!
+//! The directory is that of a member that has just installed a raft snapshot: a database, and a log
+//! without entries. Members that join therefore receive the database. Keys, leases, users and roles
+//! are kept; members and alarms are not.
+//!
+//! The directory is built under another name and then renamed, so a member never starts on a part
+//! of it.
+
+use std::fs::{self, DirBuilder, File};
+use std::ops::ControlFlow;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use backend::{Bucket, Writer};
+use membership::{LEARNERS_MAX_DEFAULT, Member, Membership};
+use platform::RealDisk;
+use raftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
+use snap::Snapshotter;
+use wal::{SnapshotRecord, Wal};
+
+use crate::database::Database;
+
+/// No cluster reaches this index or term. A snapshot with a higher one is rejected.
+const INDEX_MAX: u64 = 1 << 60;
+
+/// A data directory that is being built.
+pub struct NewDirectory {
+    data_dir: PathBuf,
+    membership: Membership,
+}
+
+impl NewDirectory {
+    /// The IDs are derived from the peer URLs and the token, as for a new cluster.
+    pub fn new(data_dir: &Path, name: &str, peer_urls: &[String], token: &str) -> Result<Self> {
+        let initial = [(name.to_owned(), membership::parse_urls(peer_urls)?)].into();
+        Ok(Self {
+            data_dir: data_dir.to_owned(),
+            membership: Membership::seed(&initial, token, LEARNERS_MAX_DEFAULT)?,
+        })
+    }
+
+    /// The only member.
+    pub fn member(&self) -> &Member {
+        let mut members = self.membership.members();
+        members.next().expect("the list has one member")
+    }
+
+    /// The ID of the new cluster.
+    pub fn cluster_id(&self) -> u64 {
+        self.membership.cluster_id()
+    }
+
+    /// Removes what an earlier attempt has left. Returns the path for the database.
+    pub fn prepare(&self) -> Result<PathBuf> {
+        let unfinished = self.unfinished();
+        let prepare = || {
+            if unfinished.try_exists()? {
+                fs::remove_dir_all(&unfinished)?;
+            }
+            let mut builder = DirBuilder::new();
+            builder
+                .recursive(true)
+                .mode(0o700)
+                .create(unfinished.join("snap"))
+        };
+        prepare().with_context(|| format!("cannot create {}", unfinished.display()))?;
+        Ok(unfinished.join("snap/db"))
+    }
+
+    /// Commits the database at the path of [`NewDirectory::prepare`], and completes the directory.
+    pub fn finish(&self, database: &mut Database) -> Result<()> {
+        if database.storage_version.is_none() {
+            // No member starts in a cluster of version 3.4. The leader sets the version again.
+            database.writer.delete(Bucket::Cluster, b"clusterVersion");
+        }
+        let position = replace_members(&mut database.writer, self.member())?;
+        database.commit()?;
+        let unfinished = self.unfinished();
+        write_log(&unfinished, &self.membership, self.member(), position)?;
+        File::open(&unfinished)?.sync_all()?;
+        fs::rename(&unfinished, self.data_dir.join("member"))?;
+        File::open(&self.data_dir)?.sync_all()?;
+        Ok(File::open(self.data_dir.join(".."))?.sync_all()?)
+    }
+
+    fn unfinished(&self) -> PathBuf {
+        self.data_dir.join("member.restoring")
+    }
+}
+
+/// Makes `member` the only one, as if by one more entry of the log. Returns its position.
+fn replace_members(writer: &mut Writer, member: &Member) -> Result<SnapshotRecord> {
+    for bucket in [Bucket::Members, Bucket::MembersRemoved, Bucket::Alarm] {
+        let mut keys = Vec::new();
+        writer.scan(bucket, &[0], None, &mut |key, _| {
+            keys.push(key.to_vec());
+            ControlFlow::Continue(())
+        })?;
+        for key in keys {
+            writer.delete(bucket, &key);
+        }
+    }
+    writer.delete(Bucket::Cluster, b"downgrade");
+    writer.put(
+        Bucket::Members,
+        member.id.to_string().as_bytes(),
+        member.to_json().into(),
+    );
+    let conf_state = ConfState {
+        voters: vec![member.id.0],
+        ..ConfState::default()
+    };
+    membership::store::save_conf_state(writer, &conf_state);
+    let applied = writer.applied();
+    ensure!(
+        applied.index.max(applied.term) < INDEX_MAX,
+        "the snapshot is damaged: it has the index {} and the term {}",
+        applied.index,
+        applied.term
+    );
+    let (index, term) = (applied.index + 1, applied.term + 1);
+    writer.end_entry(index, term);
+    Ok(SnapshotRecord {
+        index,
+        term,
+        conf_state: Some(conf_state),
+    })
+}
+
+fn write_log(
+    directory: &Path,
+    membership: &Membership,
+    member: &Member,
+    position: SnapshotRecord,
+) -> Result<()> {
+    let disk = Arc::new(RealDisk);
+    let ids = wal::Metadata {
+        node_id: member.id.0,
+        cluster_id: membership.cluster_id(),
+    };
+    let mut wal = Wal::create(disk.clone(), &directory.join("wal"), ids)?;
+    wal.save_snapshot(&position)?;
+    let SnapshotRecord {
+        index,
+        term,
+        conf_state,
+    } = position;
+    wal.save(
+        Some(&HardState {
+            term,
+            vote: 0,
+            commit: index,
+        }),
+        &[],
+    )?;
+    wal.close()?;
+    Snapshotter::new(disk, &directory.join("snap")).save(&Snapshot {
+        data: membership::v2store::encode(membership).into(),
+        metadata: Some(SnapshotMetadata {
+            conf_state,
+            index,
+            term,
+        }),
+    })?;
+    Ok(())
+}

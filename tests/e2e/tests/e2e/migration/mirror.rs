@@ -1,0 +1,172 @@
+//! `docs/migrate-mirror.md`: a mirror follows etcd while clients write, and takes its clients over.
+
+use std::io::Write as _;
+
+use api::etcdserverpb as pb;
+
+use super::clients::{Clients, Load};
+use super::page::Step;
+use super::world::{Access, ETCD_3_5, Source, World};
+
+const LOAD: Load = Load {
+    write_pause: std::time::Duration::from_millis(50),
+    leases: 20,
+    ttl_s: 120,
+};
+
+const EQUAL: &str = "to switch, run `kill -USR1 ";
+
+#[test]
+fn a_mirror_has_the_revisions_leases_and_users_of_etcd_3_5() {
+    run(ETCD_3_5, Access::Password, 200, 100);
+}
+
+/// The mirror's own process, which the shell of the page has started. It ends with the test.
+struct Process(String);
+
+impl Process {
+    fn of(world: &mut World, index: usize) -> Process {
+        world.await_log(index, EQUAL);
+        let log = world.members[index].log_text();
+        let (_, rest) = log.split_once(EQUAL).expect("the line was awaited");
+        Process(rest.split('`').next().expect("a process ID").to_owned())
+    }
+
+    fn signal(&self, world: &World, signal: &str) {
+        world
+            .shell(&format!("kill -{signal} {}", self.0))
+            .expect("the mirror runs");
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let command = std::fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
+        if String::from_utf8_lossy(&command).contains("migrate\0mirror") {
+            let kill = format!("kill -9 {}", self.0);
+            let _ = std::process::Command::new("sh")
+                .args(["-c", &kill])
+                .status();
+        }
+    }
+}
+
+pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usize) {
+    let Some(mut world) = World::new(source, access) else {
+        return;
+    };
+    world
+        .flags
+        .push("--quota-backend-bytes=8000000000".to_owned());
+    let old = world.machine();
+    world.start(old, Step::named("start-etcd"));
+    if access == Access::Password {
+        world.enable_auth();
+    }
+    let old_url = world.members[old].client_url.clone();
+    world.dialer.fill(&old_url, keys, value_bytes);
+    let etcdctl = |world: &mut World, url: &str, words: &str| {
+        world
+            .repeat(&format!("etcdctl --endpoints={url} {words}"), None)
+            .expect("its output")
+    };
+
+    let new = world.machine();
+    let new_url = world.members[new].client_url.clone();
+    let flags = match access {
+        Access::Open => "",
+        Access::Password => "--user=$ETCDCTL_USER",
+        Access::Tls => "--cacert=$ETCDCTL_CACERT --cert=$ETCDCTL_CERT --key=$ETCDCTL_KEY",
+    };
+    let step = Step::named("mirror")
+        .with("--stop-writes", &format!("--stop-writes {flags}"))
+        .with(
+            "/var/lib/quorate",
+            &world.members[new].data_dir.display().to_string(),
+        )
+        .on("node1", &world.members[old])
+        .on("node4", &world.members[new]);
+    world.spawn(new, step);
+    let mirror = Process::of(&mut world, new);
+
+    // Neither a new user nor a compaction ahead of the mirror is in its watch.
+    if access == Access::Password {
+        etcdctl(&mut world, &old_url, "user add late:word");
+        world.await_log(new, "a user or a role of the source has changed");
+        world.log_in();
+    }
+    mirror.signal(&world, "STOP");
+    world.members[old].kill();
+    world.start(old, Step::named("start-etcd"));
+    etcdctl(&mut world, &old_url, "put a b");
+    etcdctl(&mut world, &old_url, "del --prefix a");
+    let compact = |world: &mut World| {
+        let put = pb::PutRequest {
+            key: "compacted".into(),
+            ..Default::default()
+        };
+        let put: pb::PutResponse = world.ask(old, "/etcdserverpb.KV/Put", &put);
+        let revision = put.header.expect("a header").revision;
+        etcdctl(world, &old_url, &format!("compact --physical {revision}"));
+    };
+    compact(&mut world);
+    let before = world.members[new].log_text().matches(EQUAL).count();
+    mirror.signal(&world, "CONT");
+    world.until("equal hashes after the compaction", |world| {
+        let log = world.members[new].log_text();
+        (log.matches(EQUAL).count() > before)
+            .then_some(())
+            .ok_or(log)
+    });
+
+    // A compaction that the mirror follows, and leases with and without keys.
+    compact(&mut world);
+    let clients = Clients::start(&world.dialer, vec![old_url.clone(), new_url.clone()], LOAD);
+    let granted = etcdctl(&mut world, &old_url, "lease grant 777");
+    let lease = granted.split(' ').nth(1).expect("the ID").to_owned();
+    world.await_log(new, "lag: ");
+    clients.take_gaps();
+    world.run(&Step::named("switch").with("MIRROR_PID", &mirror.0));
+    world.await_log(new, "ready to serve client requests");
+    clients.set_urls(vec![new_url.clone()]);
+
+    let hash = |world: &mut World, index, revision| {
+        let path = "/etcdserverpb.Maintenance/HashKV";
+        let hash: pb::HashKvResponse = world.ask(index, path, &pb::HashKvRequest { revision });
+        (
+            hash.hash,
+            hash.compact_revision,
+            hash.header.expect("a header").revision,
+        )
+    };
+    let gaps = clients.take_gaps();
+    let (expected, compacted, revision) = hash(&mut world, old, 0);
+    let log = world.members[new].log_text();
+    assert!(
+        log.contains(&format!("switched at revision {revision}, ")),
+        "{log}"
+    );
+    let found = hash(&mut world, new, revision);
+    assert_eq!((found.0, found.1), (expected, compacted));
+    let ttl = etcdctl(&mut world, &new_url, &format!("lease timetolive {lease}"));
+    assert!(ttl.contains("granted with TTL(777s)"), "{ttl}");
+    if access == Access::Password {
+        let late = format!("ETCDCTL_USER=late:word etcdctl --endpoints={new_url} user get late");
+        world.repeat(&late, None);
+    }
+    world.run(&Step::named("disarm").on("node1", &world.members[old]));
+    etcdctl(&mut world, &old_url, "put after disarm");
+    // The watchers and the renewals have stayed with the source.
+    world.members[old].kill();
+    clients.check();
+    let figure = format!(
+        "etcd {}, {access:?}, {keys} keys of {value_bytes} bytes, mirror: writes stopped for {:.0?} (target 2s)\n",
+        source.version, gaps.all_writers
+    );
+    // The harness captures only the macros for printing.
+    if keys * value_bytes > 1_000_000 {
+        std::io::stderr()
+            .write_all(figure.as_bytes())
+            .expect("standard error is open");
+    }
+}
