@@ -3,6 +3,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod memory;
+pub(crate) mod migration;
 pub(crate) mod objects;
 pub(crate) mod reconciliation;
 pub(crate) mod records;

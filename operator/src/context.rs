@@ -17,7 +17,7 @@ use manifests::Settings;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use self::auth_cache::AuthCache;
+use self::auth_cache::{AuthCache, LoginCache};
 use self::certificate_cache::Certificates;
 use crate::cluster::memory::Memory;
 use crate::cluster::objects::Nodes;
@@ -106,13 +106,13 @@ impl Scope<'_> {
         self.context.with_cache(&self.key, change)
     }
 
-    /// The client for the members, with the operator's certificate if the cluster uses TLS.
+    /// The client for the members, with the operator's certificate and login if the cluster needs them.
     pub(crate) fn members(&self) -> Members {
-        let credentials = self.with_cache(|cache| {
-            let certificates = cache.certificates.as_ref();
-            certificates.map(|certificates| certificates.credentials.clone())
-        });
-        self.context.members.with(credentials)
+        self.with_cache(|cache| {
+            let credentials = cache.certificates.as_ref().map(|it| it.credentials.clone());
+            let login = cache.login.as_ref().map(|it| Arc::clone(&it.login));
+            self.context.members.with(credentials, login)
+        })
     }
 }
 
@@ -131,6 +131,8 @@ pub(crate) struct ClusterCache {
     /// for a cluster with TLS
     pub certificates: Option<Certificates>,
     pub auth: AuthCache,
+    /// for a cluster in which the operator logs in as root
+    pub login: Option<LoginCache>,
     /// whether a node is left for a volume, by UID of its claim, and when that was read
     pub nodes: HashMap<String, (Nodes, Instant)>,
     /// why a Pod does not start, by UID of the Pod, and when that was read

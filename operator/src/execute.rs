@@ -15,6 +15,7 @@ mod client_service;
 mod dispatch;
 mod error;
 mod member_objects;
+mod migration;
 mod pods;
 
 use std::time::Duration;
@@ -44,6 +45,9 @@ const RESPONSES_MAX_AGE: Duration = Duration::from_secs(5);
 /// If the action is a record, writes it into `status` and returns true. The write of the status
 /// then executes it.
 pub(crate) fn record_action(status: &mut QuorateClusterStatus, current: &Reconciliation) -> bool {
+    if let Some(planner::Action::RecordMigration(stage)) = &current.plan.action {
+        return crate::status::migration::record(status, *stage, current);
+    }
     let template = |revision: &str| template_of(&current.objects, revision);
     let action = current.plan.action.as_ref();
     action.is_some_and(|action| records::write(status, action, template, current.observed.now_ms))
@@ -60,7 +64,12 @@ pub(crate) async fn execute(
     let context = scope.context;
     let plan = &current.plan;
     let Some(action) = &plan.action else {
-        let idle = plan.waiting.iter().all(WaitingOn::is_note) && plan.summary.operation.is_none();
+        // A dry run and a cluster that was handed over wait only for a change of their spec.
+        let is_final = |reason: &WaitingOn| match reason {
+            WaitingOn::AwaitingApproval { .. } => current.objects.awaits_source(),
+            reason => reason.is_note() || *reason == WaitingOn::HandedOver,
+        };
+        let idle = plan.waiting.iter().all(is_final) && plan.summary.operation.is_none();
         let idle = idle && !waits_only_for_auth(current);
         // With short lifetimes, a step in the change of an authority could miss the expiry.
         let renewal = read_interval(&current.objects.cluster, 0);
@@ -86,7 +95,7 @@ async fn attempt(
     action: &planner::Action,
 ) -> Result<Action, Error> {
     let context = scope.context;
-    let members = scope.members();
+    let members = scope.members().and_etcd(&current.responses.etcd_urls);
     let clients = Clients {
         client: &context.client,
         members: &members,
@@ -98,8 +107,7 @@ async fn attempt(
     }
     tracing::info!(cluster = %scope.key, act = %action, "acting");
     let work = dispatch(clients, current, action);
-    // Remedies take longer. They are idempotent, and may run twice at the same time.
-    let done = if action.remedy().is_some() {
+    let done = if action.takes_long() {
         work.await
     } else {
         within(action.name(), work).await
@@ -108,7 +116,7 @@ async fn attempt(
         Ok(Done::Yes) => {
             context.http_state.metrics.act(action.name());
             scope.with_cache(|cache| cache.memory.done(action, now_ms()));
-            if action.calls_member() {
+            if action.calls_member() || action.changes_source() {
                 let event = ClusterEvent {
                     kind: EventType::Normal,
                     reason: action.name().to_owned(),

@@ -212,6 +212,7 @@ impl Fixture {
                 nodes: BTreeMap::new(),
                 warnings: BTreeMap::new(),
                 lacks_certificates: false,
+                migration: Default::default(),
             },
             memory: Memory::default(),
         }
@@ -236,7 +237,7 @@ impl Fixture {
         cluster.metadata.finalizers = Some(vec![CLUSTER_FINALIZER.to_owned()]);
         let (mut members, mut pods, mut claims) = (Vec::new(), Vec::new(), Vec::new());
         for number in 0..replicas {
-            let template = manifests::template(&cluster.spec, crd::Transport::Plain);
+            let template = manifests::template(cluster, crd::Transport::Plain);
             let mut member =
                 manifests::member_object(cluster, number.into(), number == 0, template);
             member.metadata.uid = Some("member".to_owned());
@@ -313,7 +314,7 @@ impl Fixture {
             }),
             leader_url: Some("http://127.0.0.1:1".to_owned()),
             committed: 10,
-            compacted: 0,
+            ..MemberResponses::default()
         }
     }
 

@@ -3,22 +3,29 @@
 //! Every call has a deadline, and every failure is a value: a member that does not respond is
 //! neither healthy nor lost.
 
+pub(crate) mod compare;
 pub(crate) mod credentials;
+pub(crate) mod login;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tonic::Request;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::member_client::credentials::Credentials;
+use crate::member_client::login::Login;
 
 /// A member that does not respond within this time counts as silent.
 pub(crate) const ASK: Duration = Duration::from_secs(2);
@@ -83,6 +90,13 @@ impl Error {
         matches!(self, Error::Refused { status, .. }
             if api::Error::from_text(status.message()) == *error)
     }
+
+    /// Whether a login could help.
+    fn is_denial(&self) -> bool {
+        use api::Error::{InvalidAuthToken, PermissionDenied, UserEmpty, UserNotFound};
+        let denials = [UserEmpty, InvalidAuthToken, UserNotFound, PermissionDenied];
+        denials.iter().any(|denial| self.is(denial))
+    }
 }
 
 /// The error's text, with the reason that a Quorate member adds in metadata.
@@ -104,7 +118,25 @@ pub(crate) struct Members {
     channels: Arc<Mutex<HashMap<String, Connection>>>,
     /// for `https` URLs
     credentials: Option<Credentials>,
+    login: Option<Arc<Login>>,
+    /// Client URLs of etcd members. Their certificates have their own hosts, not the cluster's name.
+    etcd_urls: Arc<[String]>,
 }
+
+/// Adds the token of a login to each request.
+#[derive(Clone)]
+struct Token(Option<AsciiMetadataValue>);
+
+impl Interceptor for Token {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
+        if let Some(token) = &self.0 {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        Ok(request)
+    }
+}
+
+type Authorized = InterceptedService<Channel, Token>;
 
 struct Connection {
     channel: Channel,
@@ -119,6 +151,14 @@ pub(crate) struct MemberStatus {
     pub served: bool,
 }
 
+/// Why a member has returned no status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Silence {
+    Unreachable,
+    /// it answers, but not to the operator
+    Denied,
+}
+
 /// The member list of the leader, from a linearizable read.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberList {
@@ -131,16 +171,32 @@ pub(crate) struct MemberList {
 
 impl Members {
     /// The same connections, for a cluster with these credentials.
-    pub(crate) fn with(&self, credentials: Option<Credentials>) -> Self {
+    pub(crate) fn with(&self, credentials: Option<Credentials>, login: Option<Arc<Login>>) -> Self {
         Self {
             channels: Arc::clone(&self.channels),
             credentials,
+            login,
+            etcd_urls: Arc::default(),
         }
     }
 
+    /// The same client, which also reaches members of etcd at these URLs.
+    pub(crate) fn and_etcd(mut self, urls: &[String]) -> Self {
+        self.etcd_urls = urls.into();
+        self
+    }
+
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.login.as_deref()
+    }
+
     pub(crate) fn channel(&self, url: &str) -> Result<Channel, Error> {
-        let credentials = self.credentials.as_ref();
-        let credentials = credentials.filter(|_| url.starts_with("https:"));
+        let credentials = self.credentials.clone();
+        let credentials = match self.etcd_urls.iter().any(|etcd| etcd == url) {
+            true => credentials.map(Credentials::for_any_host),
+            false => credentials,
+        };
+        let credentials = credentials.as_ref().filter(|_| url.starts_with("https:"));
         let mut channels = self.channels.lock();
         if let Some(known) = channels.get(url) {
             let same = match (&known.credentials, credentials) {
@@ -179,27 +235,90 @@ impl Members {
         self.channels.lock().remove(url);
     }
 
-    /// Reads a member's status, and a key: linearizable from a voter, serializable from a learner.
-    pub(crate) async fn ask(&self, url: &str) -> Option<MemberStatus> {
-        let status = tokio::time::timeout(ASK, self.status_and_read(url)).await;
-        match status {
-            Ok(Ok(status)) => Some(status),
-            Ok(Err(error)) => {
-                tracing::debug!(url, %error, "the member did not respond");
-                self.forget(url);
-                None
+    /// Repeats a request once after a login, if the member has denied it.
+    async fn logged_in<T, F>(&self, url: &str, request: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let Some(login) = &self.login else {
+            return request().await;
+        };
+        let token = login.token();
+        let denied = match request().await {
+            Err(error) if error.is_denial() => error,
+            result => return result,
+        };
+        {
+            let _only_one = login.renewal.lock().await;
+            if login.token() == token {
+                let Some((urls, passwords)) = login.attempts(url) else {
+                    return Err(denied);
+                };
+                login.record(self.log_in(&urls, &passwords).await);
             }
-            Err(_) => {
-                tracing::debug!(url, "the member did not respond in time");
-                self.forget(url);
-                None
-            }
+        }
+        match login.token() == token {
+            true => Err(denied),
+            false => request().await,
         }
     }
 
+    /// Returns a token of root and its password, from the first member that decides.
+    async fn log_in(
+        &self,
+        urls: &[String],
+        passwords: &[String],
+    ) -> Result<(AsciiMetadataValue, String), String> {
+        let mut why = "its Secret is missing, or has no password under that key".to_owned();
+        let deadline = tokio::time::Instant::now() + CALL;
+        'members: for url in urls {
+            for password in passwords {
+                let request = pb::AuthenticateRequest {
+                    name: "root".to_owned(),
+                    password: password.clone(),
+                };
+                let channel = self.channel(url).map_err(|error| error.to_string())?;
+                let mut client =
+                    AuthClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+                let call = answer("login", 2 * ASK, client.authenticate(request));
+                let Ok(result) = tokio::time::timeout_at(deadline, call).await else {
+                    return Err(format!("no member has answered within {CALL:?}"));
+                };
+                let error = match result {
+                    Ok(response) => {
+                        let token = response
+                            .token
+                            .parse()
+                            .map_err(|_| "the token is not ASCII")?;
+                        return Ok((token, password.clone()));
+                    }
+                    Err(error) => error,
+                };
+                why = error.to_string();
+                if !error.is(&api::Error::AuthFailed) {
+                    continue 'members;
+                }
+            }
+            break;
+        }
+        Err(why)
+    }
+
+    /// Reads a member's status, and a key: linearizable from a voter, serializable from a learner.
+    pub(crate) async fn ask(&self, url: &str) -> Result<MemberStatus, Silence> {
+        let read = || within_ask("status", self.status_and_read(url));
+        self.logged_in(url, read).await.map_err(|error| {
+            tracing::debug!(url, %error, "the member did not respond");
+            if error.is_denial() {
+                return Silence::Denied;
+            }
+            self.forget(url);
+            Silence::Unreachable
+        })
+    }
+
     async fn status_and_read(&self, url: &str) -> Result<MemberStatus, Error> {
-        let channel = self.channel(url)?;
-        let mut client = maintenance(channel.clone());
+        let mut client = self.maintenance(url)?;
         let status = client.status(bounded(pb::StatusRequest {}, ASK));
         let status = answer("status", ASK, status).await?;
         let read = pb::RangeRequest {
@@ -210,10 +329,12 @@ impl Members {
         };
         // Half of the time: without a quorum the read gets no response, and the status has to count
         // all the same.
-        let mut client = kv(channel);
+        let mut client = self.kv(url)?;
         let read = client.range(bounded(read, ASK / 2));
         let served = match answer("read", ASK / 2, read).await {
             Ok(_) => true,
+            // etcd 3.5 returns its status to every client.
+            Err(error) if error.is_denial() && self.login.is_some() => return Err(error),
             // A user or a role was changed during the read.
             Err(error) => error.is(&api::Error::AuthOldRevision),
         };
@@ -222,23 +343,28 @@ impl Members {
 
     /// The member list and the alarms; `None`: they could not be read.
     pub(crate) async fn member_list(&self, url: &str) -> Option<MemberList> {
-        match tokio::time::timeout(ASK, self.member_list_of(url)).await {
-            Ok(Ok(member_list)) => Some(member_list),
-            Ok(Err(error)) => {
-                tracing::debug!(url, %error, "the membership cannot be read");
-                None
-            }
-            Err(_) => None,
-        }
+        let read = || within_ask("member list", self.member_list_of(url));
+        let list = self.logged_in(url, read).await;
+        list.inspect_err(|error| tracing::debug!(url, %error, "the membership cannot be read"))
+            .ok()
     }
 
-    async fn member_list_of(&self, url: &str) -> Result<MemberList, Error> {
-        let channel = self.channel(url)?;
-        let mut client = cluster(channel.clone());
+    /// The member list alone. A request for the alarms is an entry of the log.
+    pub(crate) async fn members(&self, url: &str) -> Option<pb::MemberListResponse> {
+        self.logged_in(url, || self.members_of(url)).await.ok()
+    }
+
+    async fn members_of(&self, url: &str) -> Result<pb::MemberListResponse, Error> {
+        let mut client = self.cluster(url)?;
         let list = client.member_list(bounded(pb::MemberListRequest { linearizable: true }, ASK));
         let list = answer("member list", ASK, list).await?;
         few("member list", list.members.len(), MEMBERS_MAX)?;
-        let mut client = maintenance(channel);
+        Ok(list)
+    }
+
+    async fn member_list_of(&self, url: &str) -> Result<MemberList, Error> {
+        let list = self.members_of(url).await?;
+        let mut client = self.maintenance(url)?;
         let alarms = client.alarm(bounded(pb::AlarmRequest::default(), ASK));
         let alarms = answer("alarms", ASK, alarms).await?;
         few("alarms", alarms.alarms.len(), ALARMS_MAX)?;
@@ -252,7 +378,7 @@ impl Members {
 
     /// Whether the store is compacted beyond this revision.
     pub(crate) async fn is_compacted(&self, url: &str, revision: i64) -> bool {
-        let Ok(channel) = self.channel(url) else {
+        let Ok(mut client) = self.kv(url) else {
             return false;
         };
         let read = pb::RangeRequest {
@@ -262,7 +388,6 @@ impl Members {
             revision,
             ..pb::RangeRequest::default()
         };
-        let mut client = kv(channel);
         let read = client.range(bounded(read, ASK));
         answer("read", ASK, read)
             .await
@@ -279,13 +404,13 @@ impl Members {
             peer_urls: vec![peer_url.to_owned()],
             is_learner: true,
         };
-        let mut client = cluster(self.channel(url)?);
+        let mut client = self.cluster(url)?;
         let call = client.member_add(conditional(request, expected));
         answer("member add", CALL, call).await.map(drop)
     }
 
     pub(crate) async fn promote(&self, url: &str, id: u64, expected: &str) -> Result<(), Error> {
-        let mut client = cluster(self.channel(url)?);
+        let mut client = self.cluster(url)?;
         let call = client.member_promote(conditional(pb::MemberPromoteRequest { id }, expected));
         answer("member promote", CALL, call).await.map(drop)
     }
@@ -302,20 +427,20 @@ impl Members {
             id,
             peer_urls: vec![peer_url.to_owned()],
         };
-        let mut client = cluster(self.channel(url)?);
+        let mut client = self.cluster(url)?;
         let call = client.member_update(conditional(request, expected));
         answer("member update", CALL, call).await.map(drop)
     }
 
     pub(crate) async fn remove(&self, url: &str, id: u64, expected: &str) -> Result<(), Error> {
-        let mut client = cluster(self.channel(url)?);
+        let mut client = self.cluster(url)?;
         let call = client.member_remove(conditional(pb::MemberRemoveRequest { id }, expected));
         answer("member remove", CALL, call).await.map(drop)
     }
 
     /// To be called on the leader.
     pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), Error> {
-        let mut client = maintenance(self.channel(url)?);
+        let mut client = self.maintenance(url)?;
         let call = client.move_leader(bounded(pb::MoveLeaderRequest { target_id: to }, CALL));
         answer("move leader", CALL, call).await.map(drop)
     }
@@ -326,7 +451,7 @@ impl Members {
             revision,
             physical: true,
         };
-        let mut client = kv(self.channel(url)?);
+        let mut client = self.kv(url)?;
         let call = client.compact(bounded(request, LONG_CALL));
         match answer("compact", LONG_CALL, call).await {
             // Another client has compacted to this revision.
@@ -336,7 +461,7 @@ impl Members {
     }
 
     pub(crate) async fn defragment(&self, url: &str) -> Result<(), Error> {
-        let mut client = maintenance(self.channel(url)?);
+        let mut client = self.maintenance(url)?;
         let call = client.defragment(bounded(pb::DefragmentRequest {}, LONG_CALL));
         answer("defragment", LONG_CALL, call).await.map(drop)
     }
@@ -352,10 +477,37 @@ impl Members {
             member_id: member,
             alarm: alarm.into(),
         };
-        let mut client = maintenance(self.channel(url)?);
+        let mut client = self.maintenance(url)?;
         let call = client.alarm(bounded(request, CALL));
         answer("disarm", CALL, call).await.map(drop)
     }
+
+    fn authorized(&self, url: &str) -> Result<Authorized, Error> {
+        let token = Token(self.login().and_then(Login::token));
+        Ok(InterceptedService::new(self.channel(url)?, token))
+    }
+
+    fn cluster(&self, url: &str) -> Result<ClusterClient<Authorized>, Error> {
+        Ok(ClusterClient::new(self.authorized(url)?).max_decoding_message_size(ANSWER_BYTES_MAX))
+    }
+
+    fn kv(&self, url: &str) -> Result<KvClient<Authorized>, Error> {
+        Ok(KvClient::new(self.authorized(url)?).max_decoding_message_size(ANSWER_BYTES_MAX))
+    }
+
+    fn maintenance(&self, url: &str) -> Result<MaintenanceClient<Authorized>, Error> {
+        let client = MaintenanceClient::new(self.authorized(url)?);
+        Ok(client.max_decoding_message_size(ANSWER_BYTES_MAX))
+    }
+}
+
+/// Limits several calls together.
+async fn within_ask<T>(
+    what: &'static str,
+    calls: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let result = tokio::time::timeout(ASK, calls).await;
+    result.unwrap_or(Err(Error::Silent { what, within: ASK }))
 }
 
 /// Waits for the whole response: gRPC's deadline ends with its first byte.
@@ -377,18 +529,6 @@ fn few(what: &'static str, found: usize, most: usize) -> Result<(), Error> {
     } else {
         Err(Error::TooMany { what, found, most })
     }
-}
-
-fn cluster(channel: Channel) -> ClusterClient<Channel> {
-    ClusterClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
-}
-
-fn kv(channel: Channel) -> KvClient<Channel> {
-    KvClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
-}
-
-fn maintenance(channel: Channel) -> MaintenanceClient<Channel> {
-    MaintenanceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
 fn refused(what: &'static str) -> impl FnOnce(tonic::Status) -> Error {

@@ -15,6 +15,7 @@ pub(crate) mod default_image;
 pub(crate) mod desired;
 mod member_facts;
 mod membership;
+pub(crate) mod migration;
 pub(crate) mod objects;
 pub(crate) mod pod_facts;
 pub(crate) mod pod_warnings;
@@ -116,6 +117,7 @@ pub(crate) fn observed(
             }
         },
         failed: memory.failed.clone(),
+        migration: migration::migration(objects, responses, memory, now_ms)?,
     })
 }
 

@@ -21,6 +21,7 @@ use crate::cluster::responses::MemberResponses;
 use crate::context::Scope;
 use crate::ensure::WriteErrors;
 use crate::ensure::auth::ensure_auth;
+use crate::ensure::auth::login::ensure_login;
 use crate::ensure::certificates::{ensure_certificates, has_certificates, tls_status};
 use crate::ensure::claims::ensure_claims;
 use crate::ensure::finalizers::ensure_finalizers;
@@ -29,6 +30,7 @@ use crate::ensure::services::{ensure_services, has_services};
 use crate::error::{Error, within};
 use crate::execute::{execute, record_action};
 use crate::intervals::{AFTER_ACTION, DETAILS_MAX_AGE, WAITING};
+use crate::observe::migration::objects::read_migration;
 use crate::observe::objects::read_again;
 use crate::observe::pod_warnings::read_pod_warnings;
 use crate::observe::poll::poll_members;
@@ -61,6 +63,10 @@ pub(crate) async fn reconcile(
     let certificates = ensure_certificates(scope, &objects, may_change(&objects.cluster)).await;
     objects.lacks_certificates = certificates.is_err();
 
+    let login = ensure_login(scope, &objects, may_change(&objects.cluster));
+    let login = within("reading the password of root", login).await;
+
+    objects.migration = read_migration(scope, &objects).await;
     let responses = poll_members(scope, &objects).await;
     let mut current = observe_and_plan(scope, objects, responses, DETAILS_MAX_AGE).await?;
     if current.plan.action.is_some() || current.objects.misses_pod_or_claim() {
@@ -73,6 +79,7 @@ pub(crate) async fn reconcile(
     let cluster = &current.objects.cluster;
     let mut errors = WriteErrors {
         certificates: certificates.err(),
+        auth: login.err(),
         ..WriteErrors::default()
     };
     if may_change(cluster) {
@@ -88,7 +95,7 @@ pub(crate) async fn reconcile(
     if may_change(cluster) {
         match ensure_auth(scope, &current).await {
             Ok(true) => return Ok(Action::requeue(AFTER_ACTION)),
-            auth => errors.auth = auth.err(),
+            auth => errors.auth = errors.auth.or(auth.err()),
         }
     }
 

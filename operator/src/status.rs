@@ -14,6 +14,7 @@ pub(crate) mod faults;
 pub(crate) mod gauges;
 pub(crate) mod member;
 mod messages;
+pub(crate) mod migration;
 pub(crate) mod recovery_order;
 pub(crate) mod report;
 pub(crate) mod waiting;

@@ -20,7 +20,7 @@ watched:
   - apiGroups: ["quorate.dev"]
     resources: ["quoratebackupschedules"]
     verbs: ["get", "list", "watch"]
-  # create and delete the backups of schedules; add and remove the finalizer
+  # create and delete the backups of schedules, and create that of a migration; add and remove the finalizer
   - apiGroups: ["quorate.dev"]
     resources: ["quoratebackups"]
     verbs: ["get", "list", "watch", "create", "patch", "delete"]
@@ -32,10 +32,14 @@ watched:
   - apiGroups: [""]
     resources: ["pods", "persistentvolumeclaims"]
     verbs: ["get", "list", "watch", "create", "patch", "delete"]
-  # names of members, and the address for clients
+  # names of members, and the address for clients; route those of spec.migration.services
   - apiGroups: [""]
     resources: ["services"]
     verbs: ["get", "list", "watch", "create", "patch"]
+  # stop the Pods of etcd that a migration has replaced
+  - apiGroups: ["apps"]
+    resources: ["statefulsets/scale"]
+    verbs: ["get", "patch"]
   # read the range of user IDs that OpenShift admits; a Role grants this for its own namespace
   - apiGroups: [""]
     resources: ["namespaces"]

@@ -521,7 +521,7 @@ mod tests {
     fn cluster_and_backup() -> (QuorateCluster, QuorateBackup) {
         let mut cluster = Fixture::settled().objects.cluster.as_ref().clone();
         let target = json!({"generation": 1, "replicas": 1, "version": "0.1.0", "revision": "r",
-            "template": manifests::template(&cluster.spec, crd::Transport::Plain)});
+            "template": manifests::template(&cluster, crd::Transport::Plain)});
         cluster.status.get_or_insert_default().target =
             serde_json::from_value(target).expect("a target");
         let spec = json!({"clusterName": "a", "store": {"s3": {"bucket": "b"}}});

@@ -22,7 +22,7 @@ use super::shared::{Backups, POLL};
 use super::state::{State, is_hibernated};
 use super::task::{self, creation_message, only};
 use crate::intervals::AT_REST;
-use crate::kubernetes::caches::matching;
+use crate::kubernetes::caches::{filled, matching};
 use crate::kubernetes::requests::{answer, merging, posting};
 use crate::metrics::schedules::Gauges;
 use crate::observe::backup_pods::{self, Progress};
@@ -39,8 +39,7 @@ pub(super) async fn reconcile(
     if schedule.metadata.deletion_timestamp.is_some() {
         return Ok(None);
     }
-    // The writer of the cache lives as long as this controller.
-    let _ = shared.backups.wait_until_ready().await;
+    filled(&shared.backups).await;
     let (spec, name) = (&schedule.spec, schedule.name_any());
     let cluster = shared.cluster(schedule, &spec.cluster_name);
     let target = cluster.as_ref().and_then(|(cluster, tls)| {
@@ -154,9 +153,9 @@ async fn run_archiver(
             let build = |settings: &_| archive_pod(schedule, source, cluster, *tls, settings);
             creation_message(&task::create_pod(shared, schedule, build).await).into()
         }
-        (Some(pod), Some((_, source, tls)))
+        (Some(pod), Some((cluster, source, tls)))
             if pod.labels().get(REVISION_LABEL)
-                == Some(&archive_revision(schedule, source, *tls))
+                == Some(&archive_revision(schedule, source, cluster, *tls))
                 && pod.metadata.deletion_timestamp.is_none()
                 && !is_given_up_by_its_node(&pod)
                 && !crate::observe::default_image::needs_new_one(

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use planner::{Action, ClusterId, FailedAction};
 
 use super::objects::ClusterObjects;
-use super::responses::{MemberResponses, cluster_id};
+use super::responses::{MemberResponses, cluster_id, etcd_key};
 use crate::clock::ms;
 use crate::member_client::MemberStatus;
 
@@ -27,12 +27,17 @@ const FAILED_MAX: usize = 64;
 /// action, or the conflict is permanent.
 const REPEATS_MAX: u32 = 3;
 
+/// Voters are compared again after this time, as after a long wait for the owner of a migration.
+const COMPARED_KEPT_MS: u64 = 300_000;
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory {
     /// by member
     pub times: BTreeMap<String, Times>,
     /// actions that have failed and not succeeded since
     pub failed: Vec<FailedAction>,
+    /// the membership whose voters were last found equal, and when
+    compared: Option<(String, u64)>,
     /// the last action, and how often it came in a row
     last: Option<(Action, u32)>,
 }
@@ -48,7 +53,17 @@ impl Memory {
         times >= REPEATS_MAX
     }
 
+    /// The digest of the membership whose voters were found equal a short time ago.
+    pub(crate) fn compared(&self, now_ms: u64) -> Option<String> {
+        let (digest, at_ms) = self.compared.as_ref()?;
+        (now_ms.saturating_sub(*at_ms) < COMPARED_KEPT_MS).then(|| digest.clone())
+    }
+
     pub(crate) fn done(&mut self, action: &Action, now_ms: u64) {
+        if let Action::CompareMembers { digest } = action {
+            self.compared = Some((digest.clone(), now_ms));
+            self.last = None;
+        }
         if self.repeats(action) {
             let why = "it succeeded several times, but is necessary again; check whether another controller or an \
                        admission policy reverts it";
@@ -97,17 +112,16 @@ impl Memory {
         now_ms: u64,
     ) {
         let mut times = BTreeMap::new();
-        for member in &objects.members {
-            let name = member.name_any();
-            let old = self.times.get(&name).copied().unwrap_or_else(|| {
-                let status = member.status.as_ref();
-                Times {
-                    good_ms: None,
-                    bad_ms: status.and_then(|status| status.bad_since.as_ref()).map(ms),
-                    silent_ms: status
-                        .and_then(|status| status.silent_since.as_ref())
-                        .map(ms),
-                }
+        let own = objects.members.iter();
+        let own = own.map(|member| (member.name_any(), member.status.as_ref()));
+        let etcd = responses.etcd_ids.iter().map(|id| (etcd_key(*id), None));
+        for (name, status) in own.chain(etcd) {
+            let old = self.times.get(&name).copied().unwrap_or_else(|| Times {
+                good_ms: None,
+                bad_ms: status.and_then(|status| status.bad_since.as_ref()).map(ms),
+                silent_ms: status
+                    .and_then(|status| status.silent_since.as_ref())
+                    .map(ms),
             });
             let ours = |response: &MemberStatus| {
                 recorded.is_none_or(|recorded| recorded.0 == cluster_id(response))

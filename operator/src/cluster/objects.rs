@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Resource, ResourceExt as _};
 
+use super::migration::MigrationObjects;
 use crate::kubernetes::ownership::controller;
 use crate::kubernetes::unreadable::{self, Unreadable};
 
@@ -44,6 +45,7 @@ pub(crate) struct ClusterObjects {
     pub warnings: BTreeMap<String, String>,
     /// the certificates for `spec.tls` are missing or invalid, so members without TLS continue so
     pub lacks_certificates: bool,
+    pub migration: MigrationObjects,
 }
 
 impl ClusterObjects {
@@ -107,7 +109,6 @@ impl ClusterObjects {
 
 /// The template of a revision: from the spec, the recorded target, or another member.
 pub(crate) fn template_of(objects: &ClusterObjects, revision: &str) -> Option<MemberTemplate> {
-    let spec = &objects.cluster.spec;
     let transports = Transport::ALL;
     let target = objects
         .cluster
@@ -116,7 +117,7 @@ pub(crate) fn template_of(objects: &ClusterObjects, revision: &str) -> Option<Me
         .and_then(|status| status.target.as_ref());
     transports
         .into_iter()
-        .map(|transport| manifests::template(spec, transport))
+        .map(|transport| manifests::template(&objects.cluster, transport))
         .chain(target.map(|target| target.template.clone()))
         .chain(
             objects
@@ -146,6 +147,7 @@ mod tests {
             nodes: BTreeMap::new(),
             warnings: BTreeMap::new(),
             lacks_certificates: false,
+            migration: Default::default(),
         };
         let spec = json!({"clusterName": "a", "number": 0, "template": {"version": "0.1.0"}});
         let mut member = QuorateMember::new(

@@ -14,6 +14,8 @@ pub(crate) enum Error {
     /// written by a newer operator, or by hand
     #[error("status.operation of type {kind:?} is unknown to this operator: {why}")]
     Operation { kind: Kind, why: &'static str },
+    #[error("status.migration.record.stage is unknown to this operator: a newer operator wrote it")]
+    MigrationStage,
     #[error("status.clusterID: {0}")]
     ClusterId(crd::Error),
     #[error("{place} is {text:?}, expected a version such as 0.1.0")]

@@ -16,10 +16,19 @@ use crate::member_client::{MemberList, MemberStatus};
 pub(crate) struct MemberResponses {
     /// when the poll began
     pub at: Option<Instant>,
+    /// by the name of the object, or by [`etcd_key`]
     pub(crate) by_member: BTreeMap<String, MemberStatus>,
+    /// the client URL of each response
+    pub(crate) urls: BTreeMap<String, String>,
+    /// members that answer, but not to the operator
+    pub(crate) denied: Vec<String>,
+    /// during a migration, the members without an object
+    pub(crate) etcd_ids: Vec<u64>,
+    /// the URLs at which these were polled
+    pub(crate) etcd_urls: Vec<String>,
     /// linearizable
     pub member_list: Option<MemberList>,
-    /// client URL of the leader, if it is a member with an object
+    /// client URL of the leader, if it has responded
     pub(crate) leader_url: Option<String>,
     /// commit index of the leader, read before the last status of the other members
     pub committed: u64,
@@ -31,6 +40,11 @@ impl MemberResponses {
     pub(crate) fn is_older_than(&self, age: Duration) -> bool {
         self.at.is_none_or(|at| at.elapsed() > age)
     }
+}
+
+/// The key of a member without an object. No object has such a name.
+pub(crate) fn etcd_key(id: u64) -> String {
+    format!("etcd/{id:x}")
 }
 
 /// The host of a member.

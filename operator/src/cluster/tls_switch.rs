@@ -59,9 +59,16 @@ fn goal(wanted: Transport, members: &[MemberTransport]) -> Goal {
 }
 
 /// The connections that the spec asks for.
-fn wanted(spec: &crd::QuorateClusterSpec) -> Transport {
+fn wanted(cluster: &crd::QuorateCluster) -> Transport {
+    let spec = &cluster.spec;
+    let joins = cluster.migration_source().is_some() && cluster.is_mixed();
     match (spec.tls.enabled, spec.tls.allow_plaintext) {
         (false, _) => Transport::Plain,
+        // Between the members, the connections are those of the source.
+        (true, true) if joins => match cluster.etcd_peer_urls().into_iter().all(is_tls) {
+            true => Transport::PeerTls,
+            false => Transport::Mixed,
+        },
         // A client that can connect to the peer port can write as any user.
         (true, true) if spec.auth.enabled => Transport::PeerTls,
         (true, true) => Transport::Mixed,
@@ -98,15 +105,22 @@ impl ClusterObjects {
         let members: Vec<_> = members.collect();
         let wanted = match self.lacks_certificates && !self.needs_certificates() {
             true => Transport::Plain,
-            false => wanted(&self.cluster.spec),
+            false => wanted(&self.cluster),
         };
+        // The operator needs its certificate until it has disabled authentication, or until the store
+        // has the password with which it logs in.
+        let may_log_in = self.cluster.root_login().is_some() && !self.cluster.is_auth_pending();
+        let is_needed = self.cluster.auth_status().is_some() && self.needs_certificates();
         match wanted {
-            // The operator needs its certificate until it has disabled authentication.
-            Transport::Plain if self.cluster.auth_status().is_some() => {
-                goal(Transport::Mixed, &members)
-            }
+            Transport::Plain if is_needed && !may_log_in => goal(Transport::Mixed, &members),
             wanted => goal(wanted, &members),
         }
+    }
+
+    /// Whether the store may deny requests that have no token of root.
+    pub(crate) fn needs_login(&self) -> bool {
+        let has_users = self.cluster.auth_status().is_some();
+        self.cluster.root_login().is_some() || has_users && !self.keeps_tls()
     }
 
     /// Whether all members accept TLS, and no change is in progress after which one does not.

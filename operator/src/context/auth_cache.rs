@@ -1,12 +1,14 @@
 //! What the operator keeps of a cluster's users and roles between two reconciles.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crd::QuorateCluster;
 
 use super::certificate_cache::Trigger;
 use crate::cluster::accounts::Accounts;
+use crate::member_client::login::Login;
 
 /// Pause after a failure, in which membership changes are not delayed.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -29,6 +31,16 @@ pub(crate) struct AuthCache {
     pub problem: Option<String>,
     /// How many attempts in a row have failed, and when the first one did.
     pub failures: Option<(u32, Instant)>,
+}
+
+/// The operator's login as root, and what is known of the Secrets with its passwords.
+#[derive(Clone)]
+pub(crate) struct LoginCache {
+    pub login: Arc<Login>,
+    /// when, and for which generation of the spec, the Secrets were read
+    pub read: (Instant, Option<i64>),
+    /// the password in the operator's own Secret
+    pub kept: Option<String>,
 }
 
 /// The result of the last attempt that reached its end.

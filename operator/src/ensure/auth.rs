@@ -9,12 +9,14 @@
 //! created, so the operator may be killed after any request.
 //!
 //! The operator's user is the common name of its certificate. A login needs a quorum and a certificate
-//! does not, so members report their status to the operator also while there is none.
+//! does not, so members report their status to the operator also while there is none. Without
+//! TLS, the operator logs in as root (`login.rs`).
 //!
 //! At rest this costs one `AuthStatus` call per reconcile, whose revision shows changes by others.
 
 mod changes;
 mod client;
+pub(crate) mod login;
 mod passwords;
 mod restored;
 
@@ -53,6 +55,10 @@ pub(crate) async fn ensure_auth(
     if !cluster.spec.auth.is_used() && old.is_none() {
         return Ok(false);
     }
+    // Each change of a user ends the JSON Web Tokens of all clients, and would stay after a rollback.
+    if cluster.is_mixed() || current.objects.awaits_source() {
+        return Ok(false);
+    }
     // A removal needs recent responses of the members, and must not wait for this work.
     if current
         .plan
@@ -75,7 +81,10 @@ pub(crate) async fn ensure_auth(
         return write_auth_status(scope, current, Some(recorded)).await;
     }
     let client = Client::new(&scope.members(), leader_url)?;
-    let desired = changes::desired(&cluster.spec.auth, &client_user);
+    let mut desired = changes::desired(&cluster.spec.auth, &client_user);
+    if !current.objects.keeps_tls() {
+        changes::remove_certificate_accounts(&mut desired, &cluster.spec.auth);
+    }
     let mut cache = scope.with_cache(|cache| std::mem::take(&mut cache.auth));
     let mut new = Some(recorded.clone());
     cache.paused_until.take_if(|due| *due <= Instant::now());
@@ -121,8 +130,18 @@ fn auth_connection<'a>(
     let id = responses.member_list.as_ref()?.header.cluster_id;
     // The ID is recorded when a member serves the operator, which a restored one may not do yet.
     let is_foreign = recorded_id.is_some_and(|recorded| recorded.number().ok() != Some(id));
-    if is_foreign || !objects.keeps_tls() {
+    if is_foreign {
         return None;
+    }
+    if !objects.keeps_tls() {
+        let auth = &objects.cluster.spec.auth;
+        let stays_plain = !objects.cluster.spec.tls.enabled && objects.needs_login();
+        // Without TLS there is no certificate for applications.
+        let is_allowed = stays_plain && (auth.allow_without_tls || !auth.is_used());
+        return Some((
+            responses.leader_url.as_deref().filter(|_| is_allowed)?,
+            String::new(),
+        ));
     }
     let client_user = scope.with_cache(|cache| {
         let users = &cache.certificates.as_ref()?.users;
@@ -165,6 +184,9 @@ async fn apply_auth(
     let mut new = changes::record_after(recorded, spec);
     let (passwords, warnings) = read_passwords(scope, cluster, &mut problems).await?;
     new.warnings = warnings;
+    if let (Some(login), Some(password)) = (scope.members().login(), passwords.get(ROOT)) {
+        login.expect_password(password);
+    }
     let now_ms = if spec.is_used() {
         current.observed.now_ms
     } else {

@@ -163,6 +163,7 @@ mod tests {
             nodes: BTreeMap::new(),
             warnings: BTreeMap::new(),
             lacks_certificates: false,
+            migration: Default::default(),
         }
     }
 

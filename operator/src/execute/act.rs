@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::{Error, advice, explained, is_conflict, is_rejection};
 use crate::cluster::objects::{ClusterObjects, template_of};
-use crate::cluster::responses::{MemberResponses, client_url};
+use crate::cluster::responses::{MemberResponses, member_id};
 use crate::kubernetes::ownership::name_conflict;
 use crate::kubernetes::requests::{answer, merging, message, posting};
 use crate::member_client::{self, Members};
@@ -187,18 +187,14 @@ impl Act<'_> {
         self.responses
             .leader_url
             .clone()
-            .ok_or_else(|| self.missing("no member with a QuorateMember object leads"))
+            .ok_or_else(|| self.missing("the leader has not responded"))
     }
 
     pub(super) fn url_of(&self, id: MemberId) -> Result<String, Error> {
-        let template = &self.clients.settings.member_host;
-        self.observed
-            .members
-            .iter()
-            .find(|member| {
-                matches!(&member.probe, planner::Probe::Answered(answer) if answer.id == id)
-            })
-            .map(|member| client_url(template, self.objects, &member.name))
+        let mut responses = self.responses.by_member.iter();
+        responses
+            .find(|(_, response)| member_id(response) == id.0)
+            .and_then(|(name, _)| self.responses.urls.get(name).cloned())
             .ok_or_else(|| self.missing("the member has not responded"))
     }
 }

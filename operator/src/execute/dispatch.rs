@@ -11,6 +11,7 @@ use super::act::{Act, Clients, Done};
 use super::client_service::leave_service;
 use super::error::Error;
 use super::member_objects::{delete_member, ensure_member_object};
+use super::migration;
 use super::pods::{ensure_pod, name_of};
 use crate::cluster::reconciliation::Reconciliation;
 use crate::cluster::responses::client_url;
@@ -38,6 +39,7 @@ pub(crate) async fn dispatch(
     match action {
         Action::RecordTarget(_)
         | Action::RecordClusterId(_)
+        | Action::RecordMigration(_)
         | Action::RecordOperation { .. }
         | Action::FinishOperation { .. } => Err(act.missing("records are written with the status")),
         Action::UpdateBudget { min_available } => update_budget(act, *min_available).await,
@@ -132,6 +134,14 @@ pub(crate) async fn dispatch(
                 AlarmKind::Corrupt => pb::AlarmType::Corrupt,
             };
             act.member_result(clients.members.disarm(&url, member.0, alarm).await)
+        }
+        Action::StartCheck => migration::start_check(act).await,
+        Action::DeleteCheck => migration::delete_check(act).await,
+        Action::StartBackup => migration::start_backup(act).await,
+        Action::CompareMembers { digest } => migration::compare_members(act, digest).await,
+        Action::RouteService { name, to } => migration::route_service(act, name, *to).await,
+        Action::ScaleStatefulSet { name, from, to } => {
+            migration::scale_down(act, name, *from, *to).await
         }
         Action::ReleaseCluster => set_finalizer::<QuorateCluster>(
             &act.api(),

@@ -99,7 +99,7 @@ pub(super) async fn try_pod(act: &Act<'_>, member: &QuorateMember) -> Result<Don
     }
 }
 
-async fn pod_settings(act: &Act<'_>) -> Result<Settings, Error> {
+pub(super) async fn pod_settings(act: &Act<'_>) -> Result<Settings, Error> {
     let read = settings_in(act.clients.client, &act.namespace, act.clients.settings);
     read.await.map_err(|error| Error::Api {
         act: act.action.to_string(),

@@ -7,10 +7,11 @@
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crd::{QuorateCluster, QuorateMember};
 use futures::stream::{BoxStream, SelectAll};
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -22,6 +23,8 @@ use manifests::CLUSTER_LABEL;
 use super::namespaces::Terminating;
 use super::unreadable::watch;
 use crate::flags::NAMESPACE_LEASE;
+
+const FILLED_POLL: Duration = Duration::from_millis(10);
 
 /// One store per kind.
 #[derive(Clone)]
@@ -110,15 +113,21 @@ impl Caches {
     /// Waits until every cache has been filled once, except that of the leases: without them every
     /// namespace is reconciled.
     pub(crate) async fn filled(&self) {
-        // The writer of a store is dropped only when the process exits.
-        let _ = futures::join!(
-            self.clusters.wait_until_ready(),
-            self.members.wait_until_ready(),
-            self.pods.wait_until_ready(),
-            self.claims.wait_until_ready(),
-            self.budgets.wait_until_ready(),
-            self.services.wait_until_ready(),
-        );
+        filled(&self.clusters).await;
+        filled(&self.members).await;
+        filled(&self.pods).await;
+        filled(&self.claims).await;
+        filled(&self.budgets).await;
+        filled(&self.services).await;
+    }
+}
+
+/// Waits until a cache has been filled once. It polls, because of all tasks that wait for a store,
+/// kube wakes only the last one.
+pub(crate) async fn filled<K: Resource<DynamicType = ()> + Clone>(store: &Store<K>) {
+    // The writer of a store is dropped only when its controller ends.
+    while store.wait_until_ready().now_or_never().is_none() {
+        tokio::time::sleep(FILLED_POLL).await;
     }
 }
 
@@ -213,6 +222,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn all_tasks_that_wait_for_a_cache_continue_when_it_is_filled() {
+        let (store, mut writer) = reflector::store::<Pod>();
+        let waiting =
+            [store.clone(), store].map(|store| tokio::spawn(async move { filled(&store).await }));
+        tokio::task::yield_now().await;
+        assert!(!waiting.iter().any(tokio::task::JoinHandle::is_finished));
+        writer.apply_watcher_event(&watcher::Event::InitDone);
+        let all = tokio::time::timeout(Duration::from_secs(10), futures::future::join_all(waiting));
+        all.await.expect("no task waits on");
+    }
 
     #[test]
     fn a_cached_pod_has_its_sidecars_and_the_size_of_its_memory() {

@@ -15,8 +15,9 @@ use tokio_rustls::client::TlsStream;
 #[derive(Clone)]
 pub(crate) struct Credentials {
     config: Arc<ClientConfig>,
-    /// Every member has this name in its certificate, whatever its own address.
-    server_name: ServerName<'static>,
+    /// Every member has this name in its certificate, whatever its own address. `None`: the
+    /// certificate has the host of the URL.
+    server_name: Option<ServerName<'static>>,
 }
 
 impl Credentials {
@@ -34,14 +35,23 @@ impl Credentials {
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self {
             config: Arc::new(config),
-            server_name: ServerName::try_from(server_name.to_owned())
-                .map_err(|error| text(&error))?,
+            server_name: Some(
+                ServerName::try_from(server_name.to_owned()).map_err(|error| text(&error))?,
+            ),
         })
+    }
+
+    /// The same certificates, for members that the operator does not run.
+    pub(crate) fn for_any_host(self) -> Self {
+        Self {
+            server_name: None,
+            ..self
+        }
     }
 
     /// Whether both are the same value, so that connections can be reused.
     pub(crate) fn is(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.config, &other.config)
+        Arc::ptr_eq(&self.config, &other.config) && self.server_name == other.server_name
     }
 
     pub(crate) async fn connect(self, uri: Uri) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
@@ -50,7 +60,11 @@ impl Credentials {
         let stream = TcpStream::connect((host, port)).await?;
         stream.set_nodelay(true)?;
         let connector = TlsConnector::from(self.config);
-        let stream = connector.connect(self.server_name, stream).await?;
+        let name = match self.server_name {
+            Some(name) => name,
+            None => ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?,
+        };
+        let stream = connector.connect(name, stream).await?;
         Ok(TokioIo::new(stream))
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn desired_state(
         uid: cluster.uid().unwrap_or_default(),
         replicas: u32::try_from(spec.replicas).unwrap_or_default(),
         version: records::version("spec.version", &spec.version)?,
-        revision: manifests::revision(&manifests::template(spec, transport)),
+        revision: manifests::revision(&manifests::template(cluster, transport)),
         paused: spec.paused,
         deletion_requested: cluster.metadata.deletion_timestamp.is_some(),
         deletion_protection: spec.deletion_protection,

@@ -96,7 +96,7 @@ pub(super) fn member_object(
     })
 }
 
-fn probe(
+pub(super) fn probe(
     response: Option<&MemberStatus>,
     times: Times,
     version: Option<Version>,

@@ -12,6 +12,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::{CLUSTER_LABEL, budget_name, selector_text};
 
+use super::migration::objects::read_migration;
 use super::poll::poll_members;
 use crate::cluster::objects::{ClusterObjects, Part};
 use crate::cluster::reconciliation::Reconciliation;
@@ -58,6 +59,7 @@ pub(crate) fn cached_objects(
         nodes: BTreeMap::new(),
         warnings: BTreeMap::new(),
         lacks_certificates: false,
+        migration: Default::default(),
     })
 }
 
@@ -74,6 +76,7 @@ pub(crate) async fn read_again(
     let Some(mut fresh) = within("reading the objects", read).await? else {
         return Ok(None);
     };
+    fresh.migration = read_migration(scope, &fresh).await;
     // The caches may lack a new member.
     let mut responses = cached.responses;
     if fresh.members.len() != cached.objects.members.len()
@@ -165,6 +168,7 @@ async fn fresh_objects(
         nodes: BTreeMap::new(),
         warnings: BTreeMap::new(),
         lacks_certificates: false,
+        migration: Default::default(),
     }))
 }
 

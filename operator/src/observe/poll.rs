@@ -1,20 +1,24 @@
 //! Polls the members of a cluster: requests the status of each one, and the member list.
 
+mod etcd;
+
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use kube::ResourceExt as _;
 
 use crate::cluster::objects::ClusterObjects;
-use crate::cluster::responses::{MemberResponses, client_url, member_id, revision};
+use crate::cluster::responses::{
+    MemberResponses, client_url, cluster_id, etcd_key, member_id, revision,
+};
 use crate::context::Scope;
-use crate::member_client::MemberStatus;
+use crate::member_client::{MemberStatus, Silence};
 
-/// Requests the status of all members that have an object, and the member list.
+/// Requests the status of all members that have an object or take part in a migration, and the
+/// member list.
 pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) -> MemberResponses {
-    let (members, template) = (&scope.members(), &scope.context.settings.member_host);
-    let at = Instant::now();
-    let urls: Vec<(String, String)> = objects
+    let template = &scope.context.settings.member_host;
+    let mut urls: Vec<(String, String)> = objects
         .members
         .iter()
         // The member's name would lead to a process of another cluster.
@@ -25,17 +29,35 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
             (name, url)
         })
         .collect();
+    let own_urls: Vec<String> = urls.iter().map(|(_, url)| url.clone()).collect();
+    let etcd = etcd::find(scope, objects, &own_urls).await;
+    let members = &scope.members().and_etcd(&etcd.urls);
+    let at = Instant::now();
     let ask = |chosen: Vec<(String, String)>| async move {
         let asked = chosen
             .into_iter()
             .map(|(name, url)| async move { (name, members.ask(&url).await) });
         futures::future::join_all(asked).await
     };
-    let mut by_member: BTreeMap<String, MemberStatus> = ask(urls.clone())
-        .await
-        .into_iter()
-        .filter_map(|(name, response)| Some((name, response?)))
-        .collect();
+    let of_etcd = etcd.urls.iter().map(|url| (url.clone(), url.clone()));
+    let (own, of_etcd) = futures::join!(ask(urls.clone()), ask(of_etcd.collect()));
+    let (mut by_member, mut denied) = (BTreeMap::new(), Vec::new());
+    for (name, response) in own {
+        match response {
+            Ok(response) => drop(by_member.insert(name, response)),
+            Err(Silence::Denied) => denied.push(name),
+            Err(Silence::Unreachable) => {}
+        }
+    }
+    for (url, response) in of_etcd {
+        let Ok(response) = response else { continue };
+        let (id, key) = (member_id(&response), etcd_key(member_id(&response)));
+        let is_listed = cluster_id(&response) == etcd.cluster_id && etcd.ids.contains(&id);
+        if is_listed && !by_member.contains_key(&key) {
+            urls.push((key.clone(), url));
+            by_member.insert(key, response);
+        }
+    }
     let url_of = |name: &str| {
         urls.iter()
             .find(|(known, _)| known == name)
@@ -65,7 +87,9 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
         .cloned()
         .collect();
     for (name, again) in ask(behind).await {
-        if let Some(again) = again {
+        // A load balancer may lead to another member now.
+        let known = by_member.get(&name).map(member_id);
+        if let Some(again) = again.ok().filter(|again| Some(member_id(again)) == known) {
             by_member.insert(name, again);
         }
     }
@@ -89,6 +113,10 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     MemberResponses {
         at: Some(at),
         by_member,
+        urls: urls.into_iter().collect(),
+        denied,
+        etcd_ids: etcd.ids,
+        etcd_urls: etcd.urls,
         member_list,
         leader_url,
         committed,

@@ -10,6 +10,7 @@ use planner::{Observed, Plan, Truth};
 
 use super::member::member_summary;
 use super::messages::bounded;
+use super::migration::migration_status;
 use super::waiting::{REFUSED, Refused, failing_since, waiting};
 use crate::clock::time;
 use crate::cluster::objects::ClusterObjects;
@@ -34,7 +35,7 @@ pub(crate) fn cluster_status(
     let mut new = old.clone();
     new.observed_generation = cluster.metadata.generation;
     if let Some(pods) = &objects.pods {
-        new.replicas = count(pods.len());
+        new.replicas = count(pods.len() - usize::from(objects.check_pod().is_some()));
         let restored = pods.iter().find_map(|pod| restore_result(pod));
         new.restored = restored.or(new.restored);
     }
@@ -86,6 +87,7 @@ pub(crate) fn cluster_status(
             member_summary(member, observed, old)
         })
         .collect();
+    new.migration = migration_status(current, refused);
     let failing = |member: &str| failing_since(observed, member);
     new.waiting = waiting(
         Some((plan, observed)),

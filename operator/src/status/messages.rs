@@ -19,7 +19,11 @@ pub(crate) fn same_but_numbers(old: &QuorateClusterStatus, new: &QuorateClusterS
         let waiting = status.waiting.iter_mut().map(|one| &mut one.message);
         let blocked = status.blocked.iter_mut().map(|one| &mut one.message);
         let conditions = status.conditions.iter_mut().map(|one| &mut one.message);
-        for message in waiting.chain(blocked).chain(conditions) {
+        let migration = status.migration.iter_mut().flat_map(|one| {
+            one.lag = one.lag.map(i64::signum);
+            &mut one.waiting_for
+        });
+        for message in waiting.chain(blocked).chain(conditions).chain(migration) {
             *message = without_numbers(message);
         }
         status

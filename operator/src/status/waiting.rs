@@ -125,6 +125,7 @@ mod tests {
                 members: Vec::new(),
                 operation: None,
                 cancelled: None,
+                migration: None,
                 conditions: Vec::new(),
             },
         };

@@ -53,6 +53,11 @@ spec:
       name: Leader
       priority: 1
       type: string
+    - description: Phase of the migration
+      jsonPath: .status.migration.phase
+      name: Migration
+      priority: 1
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -69,10 +74,52 @@ spec:
                   enabled: false
                 description: Users, roles and authentication.
                 properties:
+                  allowWithoutTLS:
+                    description: If true, auth needs no TLS, and the operator logs in as root. Passwords and tokens then cross the network in plain text, and every Pod that reaches the port for members can change all data. It requires rootPasswordSecretName.
+                    type: boolean
                   enabled:
                     default: false
                     description: If true, a client may do only what the roles of its user permit. Its user is the common name of its certificate, unless it logs in with a password. Members restart only if tls.allowPlaintext is set.
                     type: boolean
+                  jwt:
+                    description: If set, the members issue JSON Web Tokens, which all of them accept, also after a restart. A change restarts the members one by one.
+                    properties:
+                      secretKey:
+                        description: Key of the private key in that Secret, such as jwt-token.pem.
+                        maxLength: 253
+                        pattern: ^[a-zA-Z0-9_-][a-zA-Z0-9._-]*$
+                        type: string
+                      secretName:
+                        description: Secret of yours with the private key in PEM. The members read it at their start.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      signMethod:
+                        description: 'Signing method. Default: RS256.'
+                        enum:
+                        - RS256
+                        - RS384
+                        - RS512
+                        - PS256
+                        - PS384
+                        - PS512
+                        - ES256
+                        - ES384
+                        - ES512
+                        - EdDSA
+                        - HS256
+                        - HS384
+                        - HS512
+                        type: string
+                      ttl:
+                        description: 'Lifetime of a token, such as 10m. Default: 5m.'
+                        maxLength: 32
+                        pattern: ^([0-9]{1,9}(ms|s|m|h))+$
+                        type: string
+                    required:
+                    - secretKey
+                    - secretName
+                    type: object
                   roles:
                     description: Roles. A role that is removed from this list is deleted. The certificate in the Secret NAME-client has the role quorate-client, which may read and write all keys unless it is listed here.
                     items:
@@ -133,6 +180,11 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                  rootPasswordSecretKey:
+                    description: 'Key of the password in that Secret, such as etcd-root-password. Default: password.'
+                    maxLength: 253
+                    pattern: ^[a-zA-Z0-9_-][a-zA-Z0-9._-]*$
+                    type: string
                   rootPasswordSecretName:
                     description: 'Secret of yours with the password of the user root in the key password. Default: the operator generates one, in the Secret NAME-root.'
                     maxLength: 253
@@ -434,6 +486,249 @@ spec:
                 - message: 'membership.domain cannot be changed: it is part of the members'' addresses'
                   reason: FieldValueForbidden
                   rule: has(self.domain) == has(oldSelf.domain) && (!has(self.domain) || self.domain == oldSelf.domain)
+              migration:
+                description: Moves the data and the clients of a running etcd cluster to this one, or hands this cluster over to etcd, without downtime. Removing it after a migration from etcd is the last step, which raises the cluster version.
+                properties:
+                  backup:
+                    description: 'Where a verified backup is saved before the first member is added. Default: no backup.'
+                    properties:
+                      encryptionSecretName:
+                        description: Secret whose entry `key` has at least 32 random bytes. If set, the data is encrypted before it leaves the Pod, and cannot be restored without the key.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      prefix:
+                        description: Prefix of all keys, such as production/etcd.
+                        maxLength: 256
+                        type: string
+                        x-kubernetes-validations:
+                        - message: expected names that are separated by single slashes, such as production/etcd; a name begins with a letter, a digit or _, and may also contain . = and -
+                          reason: FieldValueInvalid
+                          rule: self.matches(r'^(/?([a-zA-Z0-9_][a-zA-Z0-9_.=-]*(/[a-zA-Z0-9_][a-zA-Z0-9_.=-]*)*/?)?)$')
+                      s3:
+                        description: A bucket of Amazon S3 or of a compatible store.
+                        properties:
+                          bucket:
+                            description: Name of the bucket, which must exist.
+                            maxLength: 255
+                            type: string
+                            x-kubernetes-validations:
+                            - message: expected only the name of the bucket, such as backups; leave out s3://, and put a path into prefix
+                              reason: FieldValueInvalid
+                              rule: self.matches(r'^([a-zA-Z0-9][a-zA-Z0-9._-]*)$')
+                          caSecretName:
+                            description: Secret whose ca.crt has the certificate authority of the store, if that is not a public one.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          credentialsSecretName:
+                            description: 'Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and optionally AWS_SESSION_TOKEN. Default: the workload identity of the Pod''s ServiceAccount.'
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          endpoint:
+                            description: 'URL of the store, without the bucket. Without a scheme, https is used. Default: Amazon S3.'
+                            maxLength: 512
+                            type: string
+                            x-kubernetes-validations:
+                            - message: expected the URL of the store without the bucket, such as https://s3.example.com or http://minio:9000
+                              reason: FieldValueInvalid
+                              rule: self.matches(r'^(https?://[\]\[a-zA-Z0-9._:/-]+|([a-zA-Z0-9][a-zA-Z0-9._-]*|\[[a-fA-F0-9:.]+\])(:[0-9]+)?(/[a-zA-Z0-9._/-]*)?)$')
+                          pathStyle:
+                            description: 'If true, the bucket is in the path of URLs, otherwise in the host name. Default: true if endpoint is set or the bucket''s name has a dot.'
+                            type: boolean
+                          region:
+                            description: 'Region of the bucket. Default: the Pod''s variable AWS_REGION, or us-east-1.'
+                            maxLength: 63
+                            type: string
+                            x-kubernetes-validations:
+                            - message: expected the name of a region, such as eu-central-1
+                              reason: FieldValueInvalid
+                              rule: self.matches(r'^([a-zA-Z0-9_-]+)$')
+                        required:
+                        - bucket
+                        type: object
+                      volume:
+                        description: A volume in this namespace.
+                        properties:
+                          claimName:
+                            description: Name of a PersistentVolumeClaim. With an archive of revisions, several Pods mount it at the same time.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: set either store.s3 or store.volume
+                      reason: FieldValueInvalid
+                      rule: has(self.s3) != has(self.volume)
+                  from:
+                    description: The etcd cluster that the members join. It can be set only when the cluster is created.
+                    properties:
+                      endpoints:
+                        description: Client URLs of the source, such as http://etcd.NAMESPACE.svc:2379. One is enough if the operator reaches the URLs that the members advertise.
+                        items:
+                          maxLength: 260
+                          pattern: ^https?://([a-zA-Z0-9_]([a-zA-Z0-9._-]*[a-zA-Z0-9.])?|\[[0-9a-fA-F:]+\]):[1-9][0-9]{0,4}$
+                          type: string
+                        maxItems: 8
+                        minItems: 1
+                        type: array
+                      statefulSetName:
+                        description: StatefulSet in this namespace whose Pods are the members, with the same names. The operator scales it down before it removes a member, which would otherwise start again.
+                        maxLength: 63
+                        pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
+                        type: string
+                    required:
+                    - endpoints
+                    type: object
+                  paused:
+                    default: false
+                    description: If true, the migration takes no further step. Pods of members are still maintained.
+                    type: boolean
+                  peers:
+                    description: 'Where the members of etcd run. The NetworkPolicy lets them connect to the port for members. Default: all Pods of this namespace.'
+                    items:
+                      description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
+                      properties:
+                        ipBlock:
+                          description: ipBlock defines policy on a particular IPBlock. If this field is set then neither of the other fields can be.
+                          properties:
+                            cidr:
+                              description: cidr is a string representing the IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64"
+                              type: string
+                            except:
+                              description: except is a slice of CIDRs that should not be included within an IPBlock Valid examples are "192.168.1.0/24" or "2001:db8::/64" Except values will be rejected if they are outside the cidr range
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: |-
+                            namespaceSelector selects namespaces using cluster-scoped labels. This field follows standard label selector semantics; if present but empty, it selects all namespaces.
+
+                            If podSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the namespaces selected by namespaceSelector. Otherwise it selects all pods in the namespaces selected by namespaceSelector.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: |-
+                            podSelector is a label selector which selects pods. This field follows standard label selector semantics; if present but empty, it selects all pods.
+
+                            If namespaceSelector is also set, then the NetworkPolicyPeer as a whole selects the pods matching podSelector in the Namespaces selected by NamespaceSelector. Otherwise it selects the pods matching podSelector in the policy's own namespace.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 16
+                    type: array
+                  rollback:
+                    default: false
+                    description: If true, the Services return to the old members, and the new members are removed. This is possible until the removal of the old members begins.
+                    type: boolean
+                  services:
+                    description: Services in this namespace through which clients reach the old members. Their selectors are changed to the new members. A migration to etcd restores the selectors that a migration from etcd has changed.
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
+                      type: string
+                    maxItems: 4
+                    type: array
+                  to:
+                    description: The etcd members that take this cluster over.
+                    properties:
+                      members:
+                        description: The operator adds them in this order, and the status has the flags with which you start each.
+                        items:
+                          description: A member of etcd that is to join.
+                          properties:
+                            name:
+                              description: Its value of --name.
+                              maxLength: 63
+                              pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]*$
+                              type: string
+                            peerURL:
+                              description: Its value of --initial-advertise-peer-urls, such as http://etcd-0.example:2380.
+                              maxLength: 260
+                              pattern: ^https?://([a-zA-Z0-9_]([a-zA-Z0-9._-]*[a-zA-Z0-9.])?|\[[0-9a-fA-F:]+\]):[1-9][0-9]{0,4}$
+                              type: string
+                          required:
+                          - name
+                          - peerURL
+                          type: object
+                        maxItems: 7
+                        minItems: 1
+                        type: array
+                    required:
+                    - members
+                    type: object
+                  until:
+                    default: Checked
+                    description: How far the migration goes. Checked is a dry run. Joined adds the new members as far as the old ones keep a quorum of their own. Replaced removes the old members, which cannot be undone.
+                    enum:
+                    - Checked
+                    - Joined
+                    - Replaced
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: set either migration.from or migration.to
+                  reason: FieldValueInvalid
+                  rule: has(self.from) != has(self.to)
               networkPolicy:
                 default:
                   enabled: true
@@ -3948,9 +4243,18 @@ spec:
             - version
             type: object
             x-kubernetes-validations:
-            - message: auth requires tls.enabled, because the operator authenticates with a certificate; for clients without TLS, also set tls.allowPlaintext
+            - message: auth requires tls.enabled, because the operator authenticates with a certificate; for clients without TLS, also set tls.allowPlaintext; for no TLS at all, set auth.allowWithoutTLS
               reason: FieldValueInvalid
-              rule: '!(self.auth.enabled || has(self.auth.users) && size(self.auth.users) > 0 || has(self.auth.roles) && size(self.auth.roles) > 0) || self.tls.enabled'
+              rule: '!(self.auth.enabled || has(self.auth.users) && size(self.auth.users) > 0 || has(self.auth.roles) && size(self.auth.roles) > 0) || self.tls.enabled || has(self.auth.allowWithoutTLS) && self.auth.allowWithoutTLS'
+            - message: auth.allowWithoutTLS requires auth.rootPasswordSecretName, because the operator logs in as root
+              reason: FieldValueInvalid
+              rule: '!has(self.auth.allowWithoutTLS) || !self.auth.allowWithoutTLS || has(self.auth.rootPasswordSecretName)'
+            - message: migration allows no replicas 0, and migration.from neither bootstrap.adopt nor bootstrap.restoreFrom
+              reason: FieldValueInvalid
+              rule: '!has(self.migration) || self.replicas > 0 && (has(self.migration.to) || !self.bootstrap.adopt && !has(self.bootstrap.restoreFrom))'
+            - message: migration.from can be set only when the cluster is created, because its members join the source; create a new cluster
+              reason: FieldValueForbidden
+              rule: '!has(self.migration) || !has(self.migration.from) || has(oldSelf.migration) && has(oldSelf.migration.from)'
             - message: auth with tls.serverSecretName requires tls.operatorSecretName, a certificate with the common name quorate-operator
               reason: FieldValueInvalid
               rule: '!(self.auth.enabled || has(self.auth.users) && size(self.auth.users) > 0 || has(self.auth.roles) && size(self.auth.roles) > 0) || !has(self.tls.serverSecretName) || has(self.tls.operatorSecretName)'
@@ -4180,6 +4484,138 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              migration:
+                description: The progress of spec.migration.
+                properties:
+                  backupName:
+                    description: Name of the QuorateBackup from before the migration.
+                    maxLength: 63
+                    type: string
+                  etcdMembers:
+                    description: The members that the operator does not run.
+                    items:
+                      description: The state of a member of etcd.
+                      properties:
+                        health:
+                          default: Unknown
+                          description: Whether the member serves the operator.
+                          enum:
+                          - Healthy
+                          - Unhealthy
+                          - Unknown
+                          type: string
+                        memberID:
+                          description: Member ID, 16 hexadecimal digits.
+                          maxLength: 16
+                          pattern: ^[0-9a-f]{16}$
+                          type: string
+                        name:
+                          default: ''
+                          description: Name of the member, or its ID if it has none.
+                          maxLength: 2048
+                          type: string
+                        role:
+                          default: Unknown
+                          description: Role of the member in the cluster.
+                          enum:
+                          - Leader
+                          - Voter
+                          - Learner
+                          - None
+                          - Unknown
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                  findings:
+                    description: What the check of the source has found, each with what to do.
+                    items:
+                      maxLength: 2048
+                      type: string
+                    maxItems: 32
+                    type: array
+                  heldVersion:
+                    description: The cluster version that the members hold until spec.migration is removed, so that the old etcd can read their data.
+                    maxLength: 8
+                    type: string
+                  lag:
+                    description: Number of log entries that the slowest new member lacks; 0 for fewer than 100. Not set while no new member answers.
+                    format: int64
+                    type: integer
+                  phase:
+                    default: ''
+                    description: Checking, Checked, BackingUp, Joining, Joined, Replacing, Replaced, RollingBack or RolledBack.
+                    maxLength: 32
+                    type: string
+                  record:
+                    description: What the operator has recorded, to continue after a restart. Not set before the migration has begun.
+                    properties:
+                      generation:
+                        default: 0
+                        description: Generation of the spec with which the migration began.
+                        format: int64
+                        type: integer
+                      members:
+                        description: The members of etcd at the beginning, or at the irreversible step.
+                        items:
+                          description: A member of etcd as the member list had it.
+                          properties:
+                            clientURLs:
+                              default: []
+                              description: Its client URLs, at which the operator reaches it without the other members.
+                              items:
+                                maxLength: 2048
+                                type: string
+                              maxItems: 8
+                              type: array
+                            memberID:
+                              description: Member ID, 16 hexadecimal digits.
+                              maxLength: 16
+                              pattern: ^[0-9a-f]{16}$
+                              type: string
+                            name:
+                              default: ''
+                              description: Name of the member.
+                              maxLength: 2048
+                              type: string
+                            peerURLs:
+                              default: []
+                              description: Its peer URLs. The first one identifies it.
+                              items:
+                                maxLength: 2048
+                                type: string
+                              maxItems: 8
+                              type: array
+                          type: object
+                        maxItems: 32
+                        type: array
+                      stage:
+                        default: Unknown
+                        description: Reversible, Irreversible, Replaced or RolledBack.
+                        enum:
+                        - Reversible
+                        - Irreversible
+                        - Replaced
+                        - RolledBack
+                        - Unknown
+                        type: string
+                      toEtcd:
+                        default: false
+                        description: True for a migration to etcd.
+                        type: boolean
+                    type: object
+                  steps:
+                    description: The remaining steps, the next one first.
+                    items:
+                      maxLength: 2048
+                      type: string
+                    maxItems: 64
+                    type: array
+                  waitingFor:
+                    description: What the migration waits for, and what to do. Not set while it makes progress.
+                    maxLength: 2048
+                    type: string
+                type: object
               nextMember:
                 default: 0
                 description: Number of the next member. It only increases, so that the names of members and of their volumes are never reused.
@@ -4388,6 +4824,17 @@ spec:
                       version: ''
                     description: Settings from which Pods of this revision are created.
                     properties:
+                      etcdPeerHosts:
+                        description: Hosts of etcd members whose certificates the port for members accepts during a migration.
+                        items:
+                          maxLength: 2048
+                          type: string
+                        maxItems: 256
+                        type: array
+                      heldVersion:
+                        description: The cluster version that the member holds during a migration.
+                        maxLength: 8
+                        type: string
                       image:
                         default:
                           pullPolicy: IfNotPresent
@@ -4432,6 +4879,45 @@ spec:
                             maxLength: 128
                             pattern: ^[a-zA-Z0-9_][a-zA-Z0-9._-]*$
                             type: string
+                        type: object
+                      jwt:
+                        description: The key with which tokens are signed.
+                        properties:
+                          secretKey:
+                            description: Key of the private key in that Secret, such as jwt-token.pem.
+                            maxLength: 253
+                            pattern: ^[a-zA-Z0-9_-][a-zA-Z0-9._-]*$
+                            type: string
+                          secretName:
+                            description: Secret of yours with the private key in PEM. The members read it at their start.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          signMethod:
+                            description: 'Signing method. Default: RS256.'
+                            enum:
+                            - RS256
+                            - RS384
+                            - RS512
+                            - PS256
+                            - PS384
+                            - PS512
+                            - ES256
+                            - ES384
+                            - ES512
+                            - EdDSA
+                            - HS256
+                            - HS384
+                            - HS512
+                            type: string
+                          ttl:
+                            description: 'Lifetime of a token, such as 10m. Default: 5m.'
+                            maxLength: 32
+                            pattern: ^([0-9]{1,9}(ms|s|m|h))+$
+                            type: string
+                        required:
+                        - secretKey
+                        - secretName
                         type: object
                       options:
                         default: {}
@@ -7626,6 +8112,9 @@ spec:
         - message: bootstrap.adopt cannot be removed before the adoption has finished, because the cluster would start empty; delete the cluster instead
           reason: FieldValueForbidden
           rule: self.spec.bootstrap.adopt || !oldSelf.spec.bootstrap.adopt || has(oldSelf.status) && has(oldSelf.status.clusterID)
+        - message: migration cannot be removed or reversed before it is complete; to end it earlier, set migration.rollback, and delete a cluster that has migration.from
+          reason: FieldValueForbidden
+          rule: '!has(oldSelf.spec.migration) || has(self.spec.migration) && has(self.spec.migration.from) == has(oldSelf.spec.migration.from) || (has(oldSelf.status) && has(oldSelf.status.migration) && has(oldSelf.status.migration.record) ? (oldSelf.status.migration.record.stage == (oldSelf.status.migration.record.toEtcd ? ''RolledBack'' : ''Replaced'')) : (has(oldSelf.spec.migration.to) || has(oldSelf.status) && has(oldSelf.status.clusterID)))'
         - message: metadata.name must be at most 40 characters, consist of lower-case letters, digits and '-', and begin with a letter, because it is part of the names of Services and Pods
           reason: FieldValueInvalid
           rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')

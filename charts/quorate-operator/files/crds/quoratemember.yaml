@@ -76,6 +76,17 @@ spec:
               template:
                 description: Part of the cluster's spec from which the Pod is created, as of the operator's last update of this member. If it changes, the operator replaces the Pod when that is safe.
                 properties:
+                  etcdPeerHosts:
+                    description: Hosts of etcd members whose certificates the port for members accepts during a migration.
+                    items:
+                      maxLength: 2048
+                      type: string
+                    maxItems: 256
+                    type: array
+                  heldVersion:
+                    description: The cluster version that the member holds during a migration.
+                    maxLength: 8
+                    type: string
                   image:
                     default:
                       pullPolicy: IfNotPresent
@@ -120,6 +131,45 @@ spec:
                         maxLength: 128
                         pattern: ^[a-zA-Z0-9_][a-zA-Z0-9._-]*$
                         type: string
+                    type: object
+                  jwt:
+                    description: The key with which tokens are signed.
+                    properties:
+                      secretKey:
+                        description: Key of the private key in that Secret, such as jwt-token.pem.
+                        maxLength: 253
+                        pattern: ^[a-zA-Z0-9_-][a-zA-Z0-9._-]*$
+                        type: string
+                      secretName:
+                        description: Secret of yours with the private key in PEM. The members read it at their start.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      signMethod:
+                        description: 'Signing method. Default: RS256.'
+                        enum:
+                        - RS256
+                        - RS384
+                        - RS512
+                        - PS256
+                        - PS384
+                        - PS512
+                        - ES256
+                        - ES384
+                        - ES512
+                        - EdDSA
+                        - HS256
+                        - HS384
+                        - HS512
+                        type: string
+                      ttl:
+                        description: 'Lifetime of a token, such as 10m. Default: 5m.'
+                        maxLength: 32
+                        pattern: ^([0-9]{1,9}(ms|s|m|h))+$
+                        type: string
+                    required:
+                    - secretKey
+                    - secretName
                     type: object
                   options:
                     default: {}

@@ -15,11 +15,14 @@ pub const OPERATOR_USER: &str = "quorate-operator";
 /// The role of the certificate in the Secret `<cluster>-client`.
 pub const CLIENT_ROLE: &str = "quorate-client";
 
+/// A key of a Secret, which becomes a part of a path and of a flag.
+const SECRET_KEY: &str = r"^[a-zA-Z0-9_-][a-zA-Z0-9._-]*$";
+
 /// In CEL, what `manifests::user_secret_name` does to the name of a user.
 const IN_SECRET_NAME: &str =
     ".lowerAscii().replace('_', '-').replace('.', '-').replace('@', '-').replace(':', '-')";
 
-/// Users, roles and authentication; it requires TLS. Users and roles that were never listed here are not changed.
+/// Users, roles and authentication; it requires TLS or allowWithoutTLS. Users and roles that were never listed here are not changed.
 #[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
@@ -31,6 +34,23 @@ pub struct Auth {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub root_password_secret_name: Option<String>,
+
+    /// Key of the password in that Secret, such as etcd-root-password. Default: password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), regex(pattern = SECRET_KEY))]
+    pub root_password_secret_key: Option<String>,
+
+    /// If true, auth needs no TLS, and the operator logs in as root. Passwords and tokens then cross the network in plain text, and every Pod that reaches the port for members can change all data. It requires rootPasswordSecretName.
+    #[serde(
+        rename = "allowWithoutTLS",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub allow_without_tls: bool,
+
+    /// If set, the members issue JSON Web Tokens, which all of them accept, also after a restart. A change restarts the members one by one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<Jwt>,
 
     /// Users. Each gets a certificate in the Secret NAME-user-USER, unless the certificates are from Secrets of yours; there USER is in lower case, and has - in place of _ . @ and :. A user that is removed from this list is deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -53,6 +73,35 @@ impl Auth {
     pub fn is_used(&self) -> bool {
         self.enabled || !self.users.is_empty() || !self.roles.is_empty()
     }
+
+    /// The key of the password in `root_password_secret_name`.
+    pub fn root_password_key(&self) -> &str {
+        let key = self.root_password_secret_key.as_deref();
+        key.filter(|_| self.root_password_secret_name.is_some())
+            .unwrap_or("password")
+    }
+}
+
+/// The key and the lifetime of JSON Web Tokens.
+#[derive(JsonSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Jwt {
+    /// Secret of yours with the private key in PEM. The members read it at their start.
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: String,
+
+    /// Key of the private key in that Secret, such as jwt-token.pem.
+    #[schemars(length(max = 253), regex(pattern = SECRET_KEY))]
+    pub secret_key: String,
+
+    /// Signing method. Default: RS256.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS256", "HS384", "HS512"]))]
+    pub sign_method: Option<String>,
+
+    /// Lifetime of a token, such as 10m. Default: 5m.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<crate::DurationText>,
 }
 
 /// A user of the store.

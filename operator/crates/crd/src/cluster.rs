@@ -22,6 +22,10 @@ use crate::{CLUSTER_NAME_MAX, REPLICAS_MAX};
 /// [`Auth::is_used`] in CEL.
 const USES_AUTH: &str = "self.auth.enabled || has(self.auth.users) && size(self.auth.users) > 0 || has(self.auth.roles) && size(self.auth.roles) > 0";
 
+/// In CEL, whether the old `spec.migration` may be removed or reversed: it is complete, or it is a
+/// hand-over that has no members of etcd. Without a record, only an existing cluster has an ID.
+const MIGRATION_IS_OVER: &str = "has(oldSelf.status) && has(oldSelf.status.migration) && has(oldSelf.status.migration.record) ? (oldSelf.status.migration.record.stage == (oldSelf.status.migration.record.toEtcd ? 'RolledBack' : 'Replaced')) : (has(oldSelf.spec.migration.to) || has(oldSelf.status) && has(oldSelf.status.clusterID))";
+
 /// The desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -51,6 +55,7 @@ const USES_AUTH: &str = "self.auth.enabled || has(self.auth.users) && size(self.
     printcolumn(name = "Operation", type_ = "string", json_path = ".status.operation.type", description = "Operation in progress"),
     printcolumn(name = "Blocked", type_ = "string", json_path = ".status.blocked.reason", description = "Reason why the next step is refused", priority = 1),
     printcolumn(name = "Leader", type_ = "string", json_path = ".status.leader", description = "Name of the leader", priority = 1),
+    printcolumn(name = "Migration", type_ = "string", json_path = ".status.migration.phase", description = "Phase of the migration", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("has(self.spec.bootstrap.restoreFrom) || !has(oldSelf.spec.bootstrap.restoreFrom) || has(oldSelf.status) && has(oldSelf.status.clusterID)")
         .message("restoreFrom cannot be removed before the restore has finished, because the cluster would start empty; delete the cluster instead")
@@ -58,15 +63,27 @@ const USES_AUTH: &str = "self.auth.enabled || has(self.auth.users) && size(self.
     validation = Rule::new("self.spec.bootstrap.adopt || !oldSelf.spec.bootstrap.adopt || has(oldSelf.status) && has(oldSelf.status.clusterID)")
         .message("bootstrap.adopt cannot be removed before the adoption has finished, because the cluster would start empty; delete the cluster instead")
         .reason(Reason::FieldValueForbidden),
+    validation = Rule::new(format!("!has(oldSelf.spec.migration) || has(self.spec.migration) && has(self.spec.migration.from) == has(oldSelf.spec.migration.from) || ({MIGRATION_IS_OVER})"))
+        .message("migration cannot be removed or reversed before it is complete; to end it earlier, set migration.rollback, and delete a cluster that has migration.from")
+        .reason(Reason::FieldValueForbidden),
     validation = Rule::new(format!("size(self.metadata.name) <= {CLUSTER_NAME_MAX} && self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')"))
         .message(format!("metadata.name must be at most {CLUSTER_NAME_MAX} characters, consist of lower-case letters, digits and '-', and begin with a letter, because it is part of the names of Services and Pods").as_str())
         .reason(Reason::FieldValueInvalid)
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new(format!("!({USES_AUTH}) || self.tls.enabled"))
-        .message("auth requires tls.enabled, because the operator authenticates with a certificate; for clients without TLS, also set tls.allowPlaintext")
+    validation = Rule::new(format!("!({USES_AUTH}) || self.tls.enabled || has(self.auth.allowWithoutTLS) && self.auth.allowWithoutTLS"))
+        .message("auth requires tls.enabled, because the operator authenticates with a certificate; for clients without TLS, also set tls.allowPlaintext; for no TLS at all, set auth.allowWithoutTLS")
         .reason(Reason::FieldValueInvalid),
+    validation = Rule::new("!has(self.auth.allowWithoutTLS) || !self.auth.allowWithoutTLS || has(self.auth.rootPasswordSecretName)")
+        .message("auth.allowWithoutTLS requires auth.rootPasswordSecretName, because the operator logs in as root")
+        .reason(Reason::FieldValueInvalid),
+    validation = Rule::new("!has(self.migration) || self.replicas > 0 && (has(self.migration.to) || !self.bootstrap.adopt && !has(self.bootstrap.restoreFrom))")
+        .message("migration allows no replicas 0, and migration.from neither bootstrap.adopt nor bootstrap.restoreFrom")
+        .reason(Reason::FieldValueInvalid),
+    validation = Rule::new("!has(self.migration) || !has(self.migration.from) || has(oldSelf.migration) && has(oldSelf.migration.from)")
+        .message("migration.from can be set only when the cluster is created, because its members join the source; create a new cluster")
+        .reason(Reason::FieldValueForbidden),
     validation = Rule::new(format!("!({USES_AUTH}) || !has(self.tls.serverSecretName) || has(self.tls.operatorSecretName)"))
         .message("auth with tls.serverSecretName requires tls.operatorSecretName, a certificate with the common name quorate-operator")
         .reason(Reason::FieldValueInvalid),
@@ -156,6 +173,10 @@ pub struct QuorateClusterSpec {
     /// How the cluster is bootstrapped. It is read once, when the cluster is created.
     #[serde(default)]
     pub bootstrap: Bootstrap,
+
+    /// Moves the data and the clients of a running etcd cluster to this one, or hands this cluster over to etcd, without downtime. Removing it after a migration from etcd is the last step, which raises the cluster version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<crate::Migration>,
 }
 
 impl QuorateCluster {

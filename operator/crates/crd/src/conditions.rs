@@ -186,6 +186,16 @@ names! {
         OperationOverdue,
         /// The members on the adopted volumes have no quorum yet.
         AdoptionIncomplete,
+        /// A step of a migration takes time.
+        Migrating,
+        /// A migration continues when a user has resolved a problem.
+        MigrationBlocked,
+        /// A migration has gone as far as the spec allows, or its owner has to start a member of etcd.
+        AwaitingApproval,
+        /// The cluster has no members of the operator, and etcd serves the clients.
+        HandedOver,
+        /// During a migration, another program has removed a member of the operator.
+        RemovedByOthers,
         /// The API server or a member has rejected an action.
         Refused,
         /// The reconcile of this object panics, does not end, or cannot write its result.

@@ -326,6 +326,7 @@ mod tests {
             "topologySpreadConstraints",
             "conditions",
             "networkPolicy.clients[]",
+            "migration.peers[]",
         ];
         schemas(&mut |path, schema| {
             if of_kubernetes

@@ -39,6 +39,7 @@ mod definitions;
 mod extra_args;
 mod forms;
 mod member;
+mod migration;
 mod restorable;
 mod schedule;
 #[cfg(test)]
@@ -50,7 +51,7 @@ mod tls;
 mod values;
 
 pub use auth::{
-    Access, Auth, AuthRole, AuthStatus, AuthUser, CLIENT_ROLE, OPERATOR_USER, Permission,
+    Access, Auth, AuthRole, AuthStatus, AuthUser, CLIENT_ROLE, Jwt, OPERATOR_USER, Permission,
 };
 pub use backup::{
     BackupAccounts, BackupPhase, BackupSource, DeletionPolicy, QuorateBackup, QuorateBackupSpec,
@@ -65,6 +66,10 @@ pub use conditions::{ConditionStatus, ConditionType, Reason, condition, is_true,
 pub use extra_args::ExtraArg;
 pub use member::{
     MemberStorage, MemberTemplate, QuorateMember, QuorateMemberSpec, QuorateMemberStatus, Transport,
+};
+pub use migration::{
+    EtcdMemberStatus, Migration, MigrationDestination, MigrationGoal, MigrationRecord,
+    MigrationSource, MigrationStage, MigrationStatus, NewEtcdMember, RecordedEtcdMember, url_host,
 };
 pub use restorable::{Reach, Restorable, RestorePoint};
 pub use schedule::{

@@ -130,6 +130,20 @@ pub struct MemberTemplate {
     /// Connections that the ports for clients and members accept.
     #[serde(default)]
     pub transport: Transport,
+
+    /// The key with which tokens are signed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<crate::Jwt>,
+
+    /// The cluster version that the member holds during a migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8))]
+    pub held_version: Option<String>,
+
+    /// Hosts of etcd members whose certificates the port for members accepts during a migration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(max = 2048)))]
+    pub etcd_peer_hosts: Vec<String>,
 }
 
 /// Settings of a member's volume that are part of its Pod.

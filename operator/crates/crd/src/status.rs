@@ -120,6 +120,10 @@ pub struct QuorateClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
 
+    /// The progress of spec.migration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<crate::MigrationStatus>,
+
     /// Conditions, as kubectl wait and kstatus expect them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]

@@ -14,8 +14,7 @@ use crd::{
 };
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, LocalObjectReference,
-    PersistentVolumeClaimVolumeSource, Pod, PodSpec, SecretKeySelector, SecretVolumeSource, Volume,
-    VolumeMount,
+    PersistentVolumeClaimVolumeSource, Pod, PodSpec, SecretKeySelector, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt as _};
@@ -23,7 +22,7 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::check::{CHECKED_MAX, check_pod, checked_keys};
 use crate::names::{MANAGED_BY, METRICS_PORT, REVISION_LABEL, TLS_PATH, operator_secret_name};
-use crate::pod::{SAFE_TO_EVICT, image_name, of_user, resources, some};
+use crate::pod::{SAFE_TO_EVICT, image_name, of_user, resources, secret_volume, some};
 use crate::security::{container_security, pod_security};
 use crate::{Settings, client_url};
 
@@ -37,6 +36,7 @@ pub(crate) const BACKUP_OF_LABEL: &str = "quorate.dev/backup-of";
 const STORE_PATH: &str = "/var/backups/quorate";
 const SCRATCH_PATH: &str = "/var/tmp/quorate";
 const STORE_CA_PATH: &str = "/etc/quorate/store";
+const PASSWORD_PATH: &str = "/etc/quorate/root";
 const ENCRYPTION_PATH: &str = "/etc/quorate/encryption";
 
 /// The flags of a member that a restore needs too.
@@ -208,7 +208,7 @@ pub fn archive_pod(
     );
     pod.labels_mut().insert(
         REVISION_LABEL.to_owned(),
-        archive_revision(schedule, source, tls),
+        archive_revision(schedule, source, cluster, tls),
     );
     pod.annotations_mut()
         .entry(SAFE_TO_EVICT.to_owned())
@@ -221,11 +221,19 @@ pub fn archive_pod(
 pub fn archive_revision(
     schedule: &QuorateBackupSchedule,
     source: &BackupSource,
+    cluster: &QuorateCluster,
     tls: bool,
 ) -> String {
     let spec = &schedule.spec;
     let inputs = serde_json::json!([spec.store, spec.archive, spec.pod_template, source, tls]);
-    format!("{:.12x}", Sha256::digest(inputs.to_string()))
+    let login = login(cluster).map(|(secret, key)| format!("{secret}/{key}"));
+    let inputs = inputs.to_string() + &login.unwrap_or_default();
+    format!("{:.12x}", Sha256::digest(inputs))
+}
+
+/// The Secret and the key with the password of root, for a Pod that has no certificate of a user.
+pub(crate) fn login(cluster: &QuorateCluster) -> Option<(&str, &str)> {
+    cluster.root_login().filter(|_| cluster.spec.auth.enabled)
 }
 
 /// Adds the init container that restores a snapshot to the Pod of a cluster's first member. If the
@@ -318,8 +326,15 @@ fn endpoints(cluster: &QuorateCluster, tls: bool, settings: &Settings) -> String
             .member_host
             .host(&namespace, &name, &member.name, domain)
     });
+    // At the beginning of a migration, the data is only in the source.
+    let source = cluster.migration_source().filter(|_| cluster.is_mixed());
     let urls = hosts
         .map(|host| host.client_url(tls))
+        .chain(
+            source
+                .into_iter()
+                .flat_map(|source| source.endpoints.clone()),
+        )
         .chain([client_url(cluster, tls)]);
     urls.collect::<Vec<_>>().join(",")
 }
@@ -366,21 +381,16 @@ impl Command {
     }
 
     fn mount_secret(&mut self, name: &str, secret: &str, path: &str) {
-        let volume = Volume {
-            name: name.to_owned(),
-            secret: Some(SecretVolumeSource {
-                secret_name: Some(secret.to_owned()),
-                // The group of the Pod reads the files.
-                default_mode: Some(0o440),
-                ..SecretVolumeSource::default()
-            }),
-            ..Volume::default()
-        };
-        self.mount(volume, path, true);
+        self.mount(secret_volume(name, secret), path, true);
     }
 
     fn use_cluster(&mut self, cluster: &QuorateCluster, source: &BackupSource, tls: bool) {
         self.flag("cluster-id", &source.cluster_id);
+        if let Some((secret, key)) = login(cluster) {
+            self.mount_secret("root-password", secret, PASSWORD_PATH);
+            self.flag("user", "root");
+            self.flag("password-file", format!("{PASSWORD_PATH}/{key}"));
+        }
         if tls {
             self.mount_secret("tls", &operator_secret_name(&cluster.name_any()), TLS_PATH);
             for (flag, file) in [
@@ -523,13 +533,17 @@ fn labels(cluster: &str, overrides: &PodTemplate) -> BTreeMap<String, String> {
 }
 
 fn variable(secret: &str, name: &str, optional: bool) -> EnvVar {
+    secret_variable(name, secret, name, optional)
+}
+
+pub(crate) fn secret_variable(name: &str, secret: &str, key: &str, optional: bool) -> EnvVar {
     EnvVar {
         name: name.to_owned(),
         value: None,
         value_from: Some(EnvVarSource {
             secret_key_ref: Some(SecretKeySelector {
                 name: secret.to_owned(),
-                key: name.to_owned(),
+                key: key.to_owned(),
                 optional: Some(optional),
             }),
             ..EnvVarSource::default()

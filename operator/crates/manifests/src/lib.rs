@@ -34,6 +34,7 @@ pub mod backup;
 mod budget;
 mod host;
 mod member;
+pub mod migration;
 mod names;
 mod network_policy;
 mod owner;

@@ -18,6 +18,9 @@ pub(crate) const VOLUME_PATH: &str = "/var/lib/quorate";
 pub(crate) const DATA_DIR: &str = "/var/lib/quorate/data";
 /// Mount path of the Secret with a member's certificate.
 pub const TLS_PATH: &str = "/etc/quorate/tls";
+
+/// Mount path of the key of `spec.auth.jwt`.
+pub const JWT_PATH: &str = "/etc/quorate/jwt";
 /// User and group of the container, as in the image.
 pub const USER: i64 = 65532;
 
@@ -135,6 +138,11 @@ pub fn user_secret_name(cluster: &str, user: &str) -> String {
 /// The Secret with the generated password of the user root.
 pub fn root_secret_name(cluster: &str) -> String {
     format!("{cluster}-root")
+}
+
+/// The Secret with the password of root with which the operator has last logged in.
+pub fn login_secret_name(cluster: &str) -> String {
+    format!("{cluster}-root-applied")
 }
 
 /// `--initial-cluster-token`. It contains the UID, so that members of different clusters never join

@@ -53,7 +53,7 @@ pub fn network_policy(cluster: &QuorateCluster, settings: &Settings) -> NetworkP
             policy_types: Some(vec!["Ingress".to_owned()]),
             ingress: Some(vec![
                 NetworkPolicyIngressRule {
-                    from: Some(vec![members]),
+                    from: Some([members].into_iter().chain(etcd_peers(cluster)).collect()),
                     ports: Some(vec![port(PEER_PORT)]),
                 },
                 NetworkPolicyIngressRule {
@@ -63,6 +63,19 @@ pub fn network_policy(cluster: &QuorateCluster, settings: &Settings) -> NetworkP
             ]),
             ..NetworkPolicySpec::default()
         }),
+    }
+}
+
+/// The members of etcd, during a migration.
+fn etcd_peers(cluster: &QuorateCluster) -> Vec<NetworkPolicyPeer> {
+    let migration = cluster.spec.migration.as_ref();
+    match migration.filter(|_| cluster.is_mixed()) {
+        None => Vec::new(),
+        Some(migration) if migration.peers.is_empty() => vec![NetworkPolicyPeer {
+            pod_selector: Some(LabelSelector::default()),
+            ..NetworkPolicyPeer::default()
+        }],
+        Some(migration) => migration.peers.clone(),
     }
 }
 

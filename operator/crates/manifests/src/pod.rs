@@ -21,9 +21,9 @@ use kube::ResourceExt;
 
 use crate::host::{Host, HostTemplate, scheme};
 use crate::names::{
-    CLIENT_PORT, CONTAINER, DATA_DIR, MEMBER_LABEL, MEMBERSHIP_ANNOTATION, METRICS_PORT, PEER_PORT,
-    REVISION_LABEL, START_ANNOTATION, TLS_PATH, TRANSPORT_ANNOTATION, VOLUME_PATH, VOTER_LABEL,
-    cluster_token, member_labels, peer_service_name, selector, server_secret_name,
+    CLIENT_PORT, CONTAINER, DATA_DIR, JWT_PATH, MEMBER_LABEL, MEMBERSHIP_ANNOTATION, METRICS_PORT,
+    PEER_PORT, REVISION_LABEL, START_ANNOTATION, TLS_PATH, TRANSPORT_ANNOTATION, VOLUME_PATH,
+    VOTER_LABEL, cluster_token, member_labels, peer_service_name, selector, server_secret_name,
     volume_claim_name,
 };
 use crate::owner::owned_by_member;
@@ -61,6 +61,8 @@ const LIVENESS_FAILURES: i32 = 6;
 /// it, a store that is never compacted is compared only at starts. `spec.options.autoCompaction`
 /// compacts it; Kubernetes compacts its own store.
 const CHECKS: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
+
+const JWT_VOLUME: &str = "quorate-jwt";
 
 /// The flag whose value in `options.extraArgs` is appended to [`CHECKS`].
 const FEATURE_GATES: &str = "--feature-gates=";
@@ -204,18 +206,39 @@ fn volumes(cluster: &str, member: &QuorateMember) -> Vec<Volume> {
             ..PersistentVolumeClaimVolumeSource::default()
         });
     }
-    let tls = member.spec.template.transport.has_tls().then(|| Volume {
-        name: "tls".to_owned(),
+    let template = &member.spec.template;
+    let has_tls = template.transport.has_tls();
+    let tls = has_tls.then(|| secret_volume("tls", &server_secret_name(cluster)));
+    let jwt = template.jwt.iter();
+    let jwt = jwt.map(|jwt| secret_volume(JWT_VOLUME, &jwt.secret_name));
+    let others = template.pod_template.volumes.clone();
+    std::iter::once(data)
+        .chain(tls)
+        .chain(jwt)
+        .chain(others)
+        .collect()
+}
+
+pub(crate) fn secret_volume(name: &str, secret: &str) -> Volume {
+    Volume {
+        name: name.to_owned(),
         secret: Some(SecretVolumeSource {
-            secret_name: Some(server_secret_name(cluster)),
+            secret_name: Some(secret.to_owned()),
             // The group of the Pod reads the files.
             default_mode: Some(0o440),
             ..SecretVolumeSource::default()
         }),
         ..Volume::default()
-    });
-    let others = member.spec.template.pod_template.volumes.clone();
-    std::iter::once(data).chain(tls).chain(others).collect()
+    }
+}
+
+pub(crate) fn read_only(name: &str, path: &str) -> VolumeMount {
+    VolumeMount {
+        name: name.to_owned(),
+        mount_path: path.to_owned(),
+        read_only: Some(true),
+        ..VolumeMount::default()
+    }
 }
 
 /// A user's container without a security context gets one that a restricted namespace admits.
@@ -434,8 +457,11 @@ fn arguments(
         feature_gates(&member.spec.template.options),
     ];
     if transport.has_tls() {
-        arguments.extend(certificates(cluster));
+        arguments.extend(certificates(cluster, &member.spec.template.etcd_peer_hosts));
     }
+    arguments.extend(member.spec.template.jwt.as_ref().map(auth_token));
+    let held = member.spec.template.held_version.iter();
+    arguments.extend(held.map(|version| format!("--hold-cluster-version={version}")));
     arguments.extend(options(&member.spec.template.options));
     arguments
 }
@@ -450,6 +476,16 @@ fn client_urls(member: &QuorateMember, host: &Host, tls: bool) -> String {
     urls.join(",").replace("{member}", &member.name_any())
 }
 
+fn auth_token(jwt: &crd::Jwt) -> String {
+    let (key, method) = (
+        &jwt.secret_key,
+        jwt.sign_method.as_deref().unwrap_or("RS256"),
+    );
+    let ttl = jwt.ttl.iter().map(|ttl| format!(",ttl={}", ttl.0));
+    let ttl: String = ttl.collect();
+    format!("--auth-token=jwt,priv-key={JWT_PATH}/{key},sign-method={method}{ttl}")
+}
+
 /// One flag, because a second one would replace the first. The last value of a gate counts.
 fn feature_gates(options: &Options) -> String {
     let mut gates = vec![CHECKS];
@@ -459,7 +495,7 @@ fn feature_gates(options: &Options) -> String {
 }
 
 /// Both ports use one certificate, and the members read its files again when they are replaced.
-fn certificates(cluster: &QuorateCluster) -> Vec<String> {
+fn certificates(cluster: &QuorateCluster, etcd_hosts: &[String]) -> Vec<String> {
     let port = |prefix: &str| {
         [
             format!("--{prefix}cert-file={TLS_PATH}/tls.crt"),
@@ -471,10 +507,8 @@ fn certificates(cluster: &QuorateCluster) -> Vec<String> {
     let mut flags = port("").to_vec();
     flags.extend(port("peer-"));
     // Clients have certificates of the same authority. Only the members' certificate has this name.
-    flags.push(format!(
-        "--peer-cert-allowed-hostname={}",
-        peer_name(cluster)
-    ));
+    let names = [&[peer_name(cluster)], etcd_hosts].concat().join(",");
+    flags.push(format!("--peer-cert-allowed-hostname={names}"));
     // The certificate has the names of all members, but not the addresses of their Pods.
     flags.push("--peer-skip-client-san-verification=true".to_owned());
     flags
@@ -551,14 +585,17 @@ fn port(name: &str, port: i32) -> ContainerPort {
 }
 
 fn mounts(template: &MemberTemplate) -> Vec<VolumeMount> {
-    let tls = template.transport.has_tls().then(|| VolumeMount {
-        name: "tls".to_owned(),
-        mount_path: TLS_PATH.to_owned(),
-        read_only: Some(true),
-        ..VolumeMount::default()
-    });
+    let tls = template
+        .transport
+        .has_tls()
+        .then(|| read_only("tls", TLS_PATH));
+    let jwt = template.jwt.iter().map(|_| read_only(JWT_VOLUME, JWT_PATH));
     let others = template.pod_template.volume_mounts.clone();
-    std::iter::once(data()).chain(tls).chain(others).collect()
+    std::iter::once(data())
+        .chain(tls)
+        .chain(jwt)
+        .chain(others)
+        .collect()
 }
 
 fn data() -> VolumeMount {

@@ -74,7 +74,7 @@ pub const GRANTS: &[Grant] = &[
         group: "quorate.dev",
         resources: &["quoratebackups"],
         verbs: &["get", "list", "watch", "create", "patch", "delete"],
-        why: "create and delete the backups of schedules; add and remove the finalizer",
+        why: "create and delete the backups of schedules, and create that of a migration; add and remove the finalizer",
     },
     Grant {
         scope: Scope::Watched,
@@ -95,7 +95,14 @@ pub const GRANTS: &[Grant] = &[
         group: "",
         resources: &["services"],
         verbs: &["get", "list", "watch", "create", "patch"],
-        why: "names of members, and the address for clients",
+        why: "names of members, and the address for clients; route those of spec.migration.services",
+    },
+    Grant {
+        scope: Scope::Watched,
+        group: "apps",
+        resources: &["statefulsets/scale"],
+        verbs: &["get", "patch"],
+        why: "stop the Pods of etcd that a migration has replaced",
     },
     Grant {
         scope: Scope::Watched,

@@ -5,8 +5,10 @@
 //! So a field that a later version adds, with a default in every stored object, changes no
 //! revision.
 
+use std::collections::BTreeSet;
+
 use crd::{
-    AutoCompaction, CompactionMode, MemberStorage, MemberTemplate, Options, QuorateClusterSpec,
+    AutoCompaction, CompactionMode, MemberStorage, MemberTemplate, Options, QuorateCluster,
     RetentionText, StorageType, Transport,
 };
 use serde_json::Value;
@@ -16,7 +18,11 @@ use sha2::{Digest, Sha256};
 const DIGITS: usize = 12;
 
 /// The part of a cluster's spec from which Pods are built, and the connections that their ports accept.
-pub fn template(spec: &QuorateClusterSpec, transport: Transport) -> MemberTemplate {
+pub fn template(cluster: &QuorateCluster, transport: Transport) -> MemberTemplate {
+    let spec = &cluster.spec;
+    let etcd_peers = cluster.etcd_peer_urls().into_iter();
+    let etcd_peers = etcd_peers.filter(|url| transport.has_tls() && url.starts_with("https:"));
+    let etcd_peers: BTreeSet<&str> = etcd_peers.map(crd::url_host).collect();
     MemberTemplate {
         version: spec.version.clone(),
         image: spec.image.clone(),
@@ -30,6 +36,11 @@ pub fn template(spec: &QuorateClusterSpec, transport: Transport) -> MemberTempla
             set_owner: spec.storage.set_owner,
         },
         transport,
+        jwt: spec.auth.jwt.clone(),
+        held_version: cluster
+            .migration_status()
+            .and_then(|it| it.held_version.clone()),
+        etcd_peer_hosts: etcd_peers.into_iter().map(str::to_owned).collect(),
     }
 }
 

@@ -52,7 +52,7 @@ fn member(cluster: &QuorateCluster, number: u64) -> QuorateMember {
         cluster,
         number,
         number == 0,
-        template(&cluster.spec, Transport::Plain),
+        template(cluster, Transport::Plain),
     );
     member.metadata.uid = Some("22222222-2222-2222-2222-222222222222".to_owned());
     member
@@ -304,7 +304,7 @@ fn a_pod_has_the_label_of_its_revision() {
     assert_eq!(label(&Begin::New), label(&joins));
     assert_eq!(
         label(&Begin::New),
-        manifests::revision(&template(&cluster.spec, Transport::Plain))
+        manifests::revision(&template(&cluster, Transport::Plain))
     );
 }
 

@@ -4,7 +4,7 @@ use std::fmt::{Display, Formatter};
 
 use quorum::MemberId;
 
-use crate::{AlarmKind, ClusterId, Remedy, Start, Target};
+use crate::{AlarmKind, ClusterId, Remedy, Side, Stage, Start, Target};
 
 /// One change of the API server's objects or of the members. Each action is conditional on what was
 /// observed: on the resource version (records in the cluster's status), on a UID (deletions), or on
@@ -146,6 +146,30 @@ pub enum Action {
     },
     /// Remove the finalizer of a deleted cluster whose members are deleted.
     ReleaseCluster,
+    /// Record the stage of the migration in the cluster's status, with the members of etcd. The first
+    /// record of a migration from etcd has the cluster's ID and the version to hold.
+    RecordMigration(Stage),
+    /// Create the Pod that examines the source of a migration.
+    StartCheck,
+    DeleteCheck,
+    /// Create the `QuorateBackup` that precedes a migration.
+    StartBackup,
+    /// Request the hash of the keys and the member list from each voter. It fails if they differ.
+    CompareMembers {
+        /// Digest of the membership that each list must have.
+        digest: String,
+    },
+    /// Let a Service of the migration select the members of one side.
+    RouteService {
+        name: String,
+        to: Side,
+    },
+    /// Lower the replicas of the source's StatefulSet, if it has the observed number.
+    ScaleStatefulSet {
+        name: String,
+        from: u32,
+        to: u32,
+    },
 }
 
 impl Action {
@@ -175,6 +199,13 @@ impl Action {
             Action::Defragment { .. } => "Defragment",
             Action::Disarm { .. } => "Disarm",
             Action::ReleaseCluster => "ReleaseCluster",
+            Action::RecordMigration(_) => "RecordMigration",
+            Action::StartCheck => "StartCheck",
+            Action::DeleteCheck => "DeleteCheck",
+            Action::StartBackup => "StartBackup",
+            Action::CompareMembers { .. } => "CompareMembers",
+            Action::RouteService { .. } => "RouteService",
+            Action::ScaleStatefulSet { .. } => "ScaleStatefulSet",
         }
     }
 
@@ -186,6 +217,21 @@ impl Action {
                 | Action::DeleteVolume { .. }
                 | Action::DeleteMemberObject { .. }
                 | Action::MemberRemove { .. }
+                | Action::ScaleStatefulSet { .. }
+        )
+    }
+
+    /// Whether it reads or writes the whole database, which may take minutes. Such actions are
+    /// idempotent, and may run twice at the same time.
+    pub fn takes_long(&self) -> bool {
+        self.remedy().is_some() || matches!(self, Action::CompareMembers { .. })
+    }
+
+    /// Whether it changes an object of the source of a migration.
+    pub fn changes_source(&self) -> bool {
+        matches!(
+            self,
+            Action::RouteService { .. } | Action::ScaleStatefulSet { .. }
         )
     }
 
@@ -201,6 +247,7 @@ impl Action {
                 | Action::Compact { .. }
                 | Action::Defragment { .. }
                 | Action::Disarm { .. }
+                | Action::CompareMembers { .. }
         )
     }
 
@@ -605,6 +652,25 @@ impl Display for Action {
                 write!(f, "disarm {kind} of {member}")
             }
             Action::ReleaseCluster => f.write_str("remove the finalizer of the cluster"),
+            Action::RecordMigration(stage) => f.write_str(match stage {
+                Stage::Reversible => "record the beginning of the migration",
+                Stage::Irreversible => "record that the migration cannot be rolled back",
+                Stage::Replaced => "record that the old members are replaced",
+                Stage::RolledBack => "record that the migration is rolled back",
+            }),
+            Action::StartCheck => f.write_str("create the pod that checks the source"),
+            Action::DeleteCheck => f.write_str("delete the pod that checks the source"),
+            Action::StartBackup => f.write_str("create the backup before the migration"),
+            Action::CompareMembers { .. } => {
+                f.write_str("compare the hashes and member lists of the voters")
+            }
+            Action::RouteService { name, to } => match to {
+                Side::Own => write!(f, "route the Service {name} to the members of the operator"),
+                Side::Etcd => write!(f, "route the Service {name} to the members of etcd"),
+            },
+            Action::ScaleStatefulSet { name, from, to } => {
+                write!(f, "scale the StatefulSet {name} from {from} to {to}")
+            }
         }
     }
 }

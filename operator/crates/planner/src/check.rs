@@ -1,5 +1,7 @@
 //! Invariants of every plan, checked independently of how the plan was made.
 
+mod migration;
+
 use std::fmt::{Display, Formatter};
 
 use crate::{
@@ -43,6 +45,7 @@ pub fn check(observed: &Observed, policy: &Policy, plan: &Plan) -> Result<(), Vi
     let checked = safety
         .allowed_now(action)
         .and_then(|()| safety.recorded_operation(action))
+        .and_then(|()| safety.migration(action))
         .and_then(|()| safety.membership(action))
         .and_then(|()| safety.pods(action))
         .and_then(|()| safety.data(action))
@@ -87,7 +90,15 @@ impl SafetyCheck<'_> {
             member.peer_urls.contains(&o.peer_url)
                 && matches!(&o.pod, Pod::Present(pod) if pod.phase == PodPhase::Terminating)
         });
-        !stopped && self.serves(member)
+        !stopped && !self.is_scaled_away(member) && self.serves(member)
+    }
+
+    fn probe(&self, member: &ClusterMember) -> Option<&Probe> {
+        let mut objects = self.observed.members.iter();
+        match objects.find(|o| member.peer_urls.contains(&o.peer_url)) {
+            Some(object) => Some(&object.probe),
+            None => self.observed.migration.as_ref()?.probe(member.id),
+        }
     }
 
     fn serves(&self, member: &ClusterMember) -> bool {
@@ -98,12 +109,7 @@ impl SafetyCheck<'_> {
             .alarms
             .iter()
             .any(|a| a.member == member.id && a.kind == AlarmKind::Corrupt);
-        let object = self
-            .observed
-            .members
-            .iter()
-            .find(|o| member.peer_urls.contains(&o.peer_url));
-        let answer = object.and_then(|o| match &o.probe {
+        let answer = self.probe(member).and_then(|probe| match probe {
             Probe::Answered(answer) => Some(answer),
             _ => None,
         });
@@ -133,13 +139,14 @@ impl SafetyCheck<'_> {
     }
 
     /// For longer than a short interruption.
-    fn long_unhealthy(&self, object: &MemberObject, member: &ClusterMember) -> bool {
-        let since = match &object.probe {
-            Probe::Silent {
+    fn long_unhealthy(&self, member: &ClusterMember) -> bool {
+        let since = match self.probe(member) {
+            Some(Probe::Silent { .. }) if self.is_scaled_away(member) => return true,
+            Some(Probe::Silent {
                 failed_since_ms, ..
-            } => Some(*failed_since_ms),
-            Probe::Answered(answer) => answer.bad_since_ms,
-            Probe::Unknown => None,
+            }) => Some(*failed_since_ms),
+            Some(Probe::Answered(answer)) => answer.bad_since_ms,
+            Some(Probe::Unknown) | None => None,
         };
         let long = since.is_some_and(|t| self.observed.now_ms >= t + self.policy.min_healthy_ms);
         let corrupt = self.membership.is_some_and(|membership| {
@@ -195,6 +202,9 @@ impl SafetyCheck<'_> {
                 | Action::LabelPod { .. }
                 | Action::RecordTarget(_)
                 | Action::RecordClusterId(_)
+                | Action::StartCheck
+                | Action::DeleteCheck
+                | Action::RouteService { .. }
                 | Action::DeletePod {
                     why: Why::CannotStart
                         | Why::OutdatedWithoutQuorum
@@ -206,6 +216,7 @@ impl SafetyCheck<'_> {
         let unknown_member = self.membership.is_some_and(|membership| {
             membership.members.iter().any(|member| {
                 member.number.is_none()
+                    && !self.is_etcd(member)
                     && !self
                         .observed
                         .members
@@ -214,7 +225,11 @@ impl SafetyCheck<'_> {
             })
         });
         require(
-            !unknown_member || harmless || self.target_replicas() == 0 || self.recovers(),
+            !unknown_member
+                || harmless
+                || self.target_replicas() == 0
+                || self.recovers()
+                || self.may_ignore_unknown_members(action),
             "members are not changed while there is an unknown member",
         )?;
         if self.membership.is_none() {
@@ -254,6 +269,7 @@ impl SafetyCheck<'_> {
         };
         let leaving = |name: &str| self.kind().and_then(OperationKind::leaving) == Some(name);
         match action {
+            _ if self.changed_etcd(action).is_some() => Ok(()),
             Action::MemberAddLearner { name, .. } | Action::MemberPromote { name, .. } => require(
                 joining(name),
                 "a joining member is part of the recorded operation",
@@ -285,10 +301,18 @@ impl SafetyCheck<'_> {
             *expected == membership.digest,
             "a membership change has the digest of the observed membership",
         )?;
-        let Some(object) = self.object(name) else {
-            return Err("a member that joins or leaves has a member object");
+        let etcd = self.changed_etcd(action);
+        let url = match (etcd, self.object(name)) {
+            (Some(etcd), _) => &etcd.peer_url,
+            (None, Some(object)) => &object.peer_url,
+            (None, None) => return Err("a member that joins or leaves has a member object"),
         };
-        let member = self.member_of(object);
+        let member = membership
+            .members
+            .iter()
+            .find(|m| m.peer_urls.contains(url));
+        // The budget selects only Pods of the operator.
+        let budget_covers = |voters| etcd.map_or_else(|| self.budget_covers(voters), |_| Ok(()));
         require(member.map(|m| m.id) == id, "the ID is that of the member")?;
         let voters = self.voters().len();
         let healthy = self.healthy_voters();
@@ -320,7 +344,7 @@ impl SafetyCheck<'_> {
                     healthy == voters || healthy * 2 > voters + 1,
                     "while a voter is unhealthy, a promotion makes no further crash fatal",
                 )?;
-                self.budget_covers(voters + 1)
+                budget_covers(voters + 1)
             }
             (Action::MemberRemove { .. }, Some(leaver)) if leaver.role == Role::Learner => require(
                 healthy * 2 > voters,
@@ -328,7 +352,7 @@ impl SafetyCheck<'_> {
             ),
             (Action::MemberRemove { .. }, Some(leaver)) => {
                 require(voters > 1, "the last voter is not removed")?;
-                self.budget_covers(voters)?;
+                budget_covers(voters)?;
                 if self.serves(leaver) {
                     let others = healthy - usize::from(self.healthy(leaver));
                     require(
@@ -341,7 +365,7 @@ impl SafetyCheck<'_> {
                     )
                 } else {
                     require(
-                        self.long_unhealthy(object, leaver),
+                        self.long_unhealthy(leaver),
                         "a voter is not removed after a short interruption",
                     )?;
                     require(

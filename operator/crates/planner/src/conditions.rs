@@ -4,7 +4,8 @@ use crate::facts::{self, Facts};
 use crate::plan::why_no_quorum;
 use crate::summary::phase_unless_paused;
 use crate::{
-    Action, AlarmKind, Budget, MemberObject, Observed, Phase, Pod, PodPhase, Summary, WaitingOn,
+    Action, AlarmKind, Budget, MemberObject, Observed, Phase, Pod, PodPhase, Side, Summary,
+    WaitingOn,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,7 +213,9 @@ fn available(facts: &Facts<'_>, summary: &Summary, state: Phase) -> (Truth, &'st
     // The member list was read linearizably, so there is a quorum, even if too few voters are known to
     // be healthy. After a restart of the operator none is for some seconds. If that changed the status,
     // the time after which a failed member is replaced would start again.
-    if summary.quorum.is_some() {
+    let migration = facts.observed.migration.as_ref();
+    let is_source = migration.is_some_and(|it| it.to == Side::Own && !it.has_begun());
+    if summary.quorum.is_some() && !is_source {
         return (Truth::True, "QuorumAvailable");
     }
     if is_hibernated(facts, state) {
@@ -249,14 +252,17 @@ fn degraded(
         return (Truth::True, "AlarmRaised");
     }
     if facts.membership.is_some() {
+        let mut etcd = facts.side_voters(Side::Etcd).into_iter();
+        let are_healthy = etcd.all(|voter| facts.is_healthy(voter));
         return match facts.other_unhealthy_voter(None) {
-            Some(_) => (Truth::True, "VoterUnhealthy"),
-            None => (Truth::False, "AllHealthy"),
+            None if are_healthy => (Truth::False, "AllHealthy"),
+            _ => (Truth::True, "VoterUnhealthy"),
         };
     }
     // Before the bootstrap, in hibernation and during a deletion no voter is expected to run.
     let expected = is_hibernated(facts, state)
         || state == Phase::Deleting
+        || waiting.contains(&WaitingOn::HandedOver)
         || facts.observed.recorded.cluster_id.is_none();
     match available {
         (Truth::False, reason) if !expected => (Truth::True, reason),

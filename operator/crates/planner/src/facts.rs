@@ -5,6 +5,7 @@ mod data;
 mod health;
 mod replacement;
 mod revisions;
+mod sides;
 mod volumes;
 
 use std::time::Duration;
@@ -13,8 +14,8 @@ use quorum::{Member, MemberId, Role, Step, Verdict, View, check_step, need};
 
 use crate::{
     Answer, Broken, ClusterMember, KeptVolume, MemberObject, Membership, Observed, Operation,
-    OperationKind, Pending, Pod, PodFacts, PodPhase, Policy, Probe, Target, Volume, VolumeFacts,
-    VolumePhase,
+    OperationKind, Pending, Pod, PodFacts, PodPhase, Policy, Probe, Side, Target, Volume,
+    VolumeFacts, VolumePhase,
 };
 
 pub(crate) use replacement::Replacement;
@@ -66,7 +67,10 @@ impl<'a> Facts<'a> {
     /// A member as `quorum` counts it.
     fn counted(&self, member: &ClusterMember) -> Member {
         let object = self.object_of(member);
-        let answer = object.and_then(answer);
+        let answer = match self.probe_of(member) {
+            Some(Probe::Answered(answer)) => Some(answer),
+            _ => None,
+        };
         Member {
             id: member.id,
             role: member.role,
@@ -161,22 +165,31 @@ impl<'a> Facts<'a> {
     /// How many nodes may fail, whichever they are, so that the remaining healthy voters are a
     /// quorum.
     pub(crate) fn nodes_tolerated(&self) -> usize {
-        let nodes = self.voters_by_node();
-        let mut left: usize = nodes.iter().map(|(_, voters)| voters.len()).sum();
+        let sizes = self.node_sizes();
+        let mut left: usize = sizes.iter().sum();
         let needed = need(self.voters());
         let survives = |voters: usize| {
             left = left.saturating_sub(voters);
             left >= needed
         };
-        let sizes = nodes.iter().map(|(_, voters)| voters.len());
+        let sizes = sizes.into_iter();
         sizes.map(survives).take_while(|survives| *survives).count()
+    }
+
+    /// The numbers of healthy voters on the nodes, the highest first. A voter of etcd counts as
+    /// alone on its node.
+    fn node_sizes(&self) -> Vec<usize> {
+        let own = self.voters_by_node().into_iter();
+        let etcd = self.side_voters(Side::Etcd).into_iter();
+        let etcd = etcd.filter(|voter| self.is_healthy(voter)).map(|_| 1);
+        own.map(|(_, voters)| voters.len()).chain(etcd).collect()
     }
 
     /// Nodes with more than one healthy voter, if the cluster therefore tolerates fewer node
     /// failures than member failures.
     pub(crate) fn shared_nodes(&self) -> Vec<(&'a str, Vec<&'a MemberObject>)> {
         let nodes = self.voters_by_node();
-        let healthy: usize = nodes.iter().map(|(_, voters)| voters.len()).sum();
+        let healthy: usize = self.node_sizes().iter().sum();
         if healthy.saturating_sub(need(self.voters())) == self.nodes_tolerated() {
             return Vec::new();
         }

@@ -15,10 +15,13 @@
 //!
 //! ```text
 //! paused · deleted                                              no action, or deletion of the cluster
+//! examine source                                                a migration from etcd has not begun
 //! bootstrap · same cluster · recover · grow volumes · hibernate there is no quorum yet, or it is lost
 //! start again · repair · without quorum                         safe with and without a quorum
 //! unknown members · missing objects · cleanup · labels · alarms there is a quorum; no operation is needed
-//! record · budget · continue operation                           the operation in progress
+//! record · budget                                               the spec, and the disruption budget
+//! migrate                                                       all steps next to members of etcd
+//! continue operation                                            the operation in progress
 //! replace · scale · volumes · roll                              the next operation
 //! ```
 //!
@@ -56,15 +59,20 @@ mod check;
 mod conditions;
 mod facts;
 mod message;
+mod migration;
 mod observed;
 mod plan;
 mod policy;
+mod progress;
 mod summary;
 mod waiting;
 
 pub use action::{Action, Operation, OperationKind, Outcome, Replace, Why};
 pub use check::{Violation, check};
 pub use conditions::{Condition, ConditionKind, Truth};
+pub use migration::{
+    Backup, Check, EtcdMember, Migration, Service, Side, Stage, StatefulSet, Until,
+};
 pub use observed::{
     Alarm, AlarmKind, Answer, Budget, ClusterId, ClusterMember, DesiredState, Expansion,
     FailedAction, Growth, KeptVolume, MemberObject, Membership, Observed, Pending, Pod, PodFacts,
@@ -73,6 +81,7 @@ pub use observed::{
 };
 pub use plan::{Plan, plan};
 pub use policy::Policy;
+pub use progress::{EtcdSummary, MigrationPhase, Progress};
 pub use quorum::{MemberId, Role};
 pub use summary::{MemberSummary, Phase, Quorum, Summary};
 pub use waiting::{

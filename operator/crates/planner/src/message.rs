@@ -278,8 +278,17 @@ impl Action {
             Action::MoveLeader { .. } => "the leadership cannot be moved".to_owned(),
             Action::Disarm { .. } => "the alarm cannot be disarmed".to_owned(),
             Action::ReleaseCluster => "the finalizer of the cluster cannot be removed".to_owned(),
+            Action::StartCheck => "the pod that checks the source cannot be created".to_owned(),
+            Action::DeleteCheck => "the pod that checks the source cannot be deleted".to_owned(),
+            Action::StartBackup => "the backup before the migration cannot be created".to_owned(),
+            Action::CompareMembers { .. } => "the voters are not known to be equal".to_owned(),
+            Action::RouteService { name, .. } => format!("the Service {name} cannot be changed"),
+            Action::ScaleStatefulSet { name, .. } => {
+                format!("the StatefulSet {name} cannot be scaled down")
+            }
             Action::RecordTarget(_)
             | Action::RecordClusterId(_)
+            | Action::RecordMigration(_)
             | Action::RecordOperation { .. }
             | Action::FinishOperation { .. }
             | Action::Compact { .. }

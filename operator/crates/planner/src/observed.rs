@@ -8,7 +8,7 @@ use std::fmt::{Display, Formatter};
 
 use quorum::{MemberId, Role};
 
-use crate::{Action, Operation};
+use crate::{Action, Migration, Operation};
 
 /// The input of [`plan`](crate::plan()).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,7 @@ pub struct Observed {
     /// Actions that were rejected or failed and have not succeeded since. If the observer loses
     /// this list, each action is only tried once more.
     pub failed: Vec<FailedAction>,
+    pub migration: Option<Migration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

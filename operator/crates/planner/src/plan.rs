@@ -5,6 +5,7 @@ mod bootstrap;
 mod cleanup;
 mod continue_operation;
 mod hibernate;
+mod migrate;
 mod next_operation;
 mod recover;
 mod repair;
@@ -15,7 +16,7 @@ pub(crate) use repair::why_no_quorum;
 use crate::facts::{Facts, Trial, broken, claim_deleted, pod, volume};
 use crate::{
     Action, AlarmKind, Broken, MemberObject, Observed, Operation, OperationKind, Outcome, Part,
-    PodPhase, Policy, Retention, Role, Start, Summary, Volume, VolumePhase, WaitingOn, Why,
+    PodPhase, Policy, Retention, Role, Side, Start, Summary, Volume, VolumePhase, WaitingOn, Why,
 };
 
 /// The first delay after a failed action. It doubles with each further failure.
@@ -76,6 +77,7 @@ impl<'a> Planner<'a> {
             Planner::paused,
             Planner::deleted,
             // There is no quorum yet, or it is lost.
+            Planner::examine_source,
             Planner::bootstrap,
             Planner::same_cluster,
             Planner::recover,
@@ -85,6 +87,7 @@ impl<'a> Planner<'a> {
             Planner::repair,
             Planner::without_quorum,
             // There is a quorum.
+            Planner::services,
             Planner::unknown_members,
             Planner::missing_objects,
             Planner::cleanup,
@@ -92,12 +95,14 @@ impl<'a> Planner<'a> {
             Planner::alarms,
             Planner::record,
             Planner::budget,
+            Planner::migrate,
             Planner::continue_operation,
             Planner::replace,
             Planner::scale,
             Planner::peer_urls,
             Planner::volumes,
             Planner::roll,
+            Planner::begin_hand_over,
         ];
         for stage in stages {
             match stage(self) {
@@ -198,6 +203,10 @@ impl<'a> Planner<'a> {
             )
         };
         if !self.waiting.iter().any(refuses) {
+            return;
+        }
+        let mut etcd = self.facts.side_voters(Side::Etcd).into_iter();
+        if !etcd.all(|voter| self.facts.is_healthy(voter)) {
             return;
         }
         let voters = self.facts.voter_objects();

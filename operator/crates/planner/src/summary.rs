@@ -4,7 +4,7 @@ use quorum::{MemberId, Role};
 
 use crate::conditions::conditions;
 use crate::facts::{self, Facts};
-use crate::{Action, Condition, MemberObject, Operation, Outcome, Pod, WaitingOn};
+use crate::{Action, Condition, MemberObject, Operation, Outcome, Pod, Progress, WaitingOn};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -17,6 +17,7 @@ pub struct Summary {
     pub operation: Option<Operation>,
     /// Why the operation ends with this plan's action, unless it ends as planned.
     pub cancelled: Option<String>,
+    pub migration: Option<Progress>,
     /// In the order in which they are shown.
     pub conditions: Vec<Condition>,
 }
@@ -104,6 +105,8 @@ impl Summary {
             cancelled: action
                 .filter(|action| is_cancellation(action))
                 .map(|action| action.message(facts.observed)),
+            migration: (facts.observed.migration.as_ref())
+                .map(|migration| Progress::of(facts, migration)),
             conditions: Vec::new(),
         };
         summary.conditions = conditions(facts, &summary, action, waiting);

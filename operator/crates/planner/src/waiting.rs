@@ -234,6 +234,16 @@ pub enum WaitingOn {
         /// Volumes that were adopted.
         volumes: usize,
     },
+    /// A step of a migration takes time.
+    Migrating { why: String },
+    /// A migration continues when a user has resolved a problem.
+    MigrationBlocked { why: String },
+    /// A migration has gone as far as the spec allows, or its owner has to start a member.
+    AwaitingApproval { why: String },
+    /// The cluster has no members of the operator, and etcd serves the clients.
+    HandedOver,
+    /// During a migration, another program has removed a member of the operator.
+    RemovedByOthers { member: String },
 }
 
 /// An object that could not be read.
@@ -312,6 +322,8 @@ pub enum RecoveryRefused {
     NoVolume {
         named: String,
     },
+    /// The members of etcd may have a quorum that the operator does not reach.
+    Migrates,
     /// A recovery needs a new Pod, and the data would be lost with the old one.
     Ephemeral,
     /// It is not known that the data of the named member are intact, and the recovery would delete
@@ -409,6 +421,11 @@ impl WaitingOn {
             WaitingOn::DataLossRefused { .. } => "DataLossRefused",
             WaitingOn::OperationOverdue { .. } => "OperationOverdue",
             WaitingOn::AdoptionIncomplete { .. } => "AdoptionIncomplete",
+            WaitingOn::Migrating { .. } => "Migrating",
+            WaitingOn::MigrationBlocked { .. } => "MigrationBlocked",
+            WaitingOn::AwaitingApproval { .. } => "AwaitingApproval",
+            WaitingOn::HandedOver => "HandedOver",
+            WaitingOn::RemovedByOthers { .. } => "RemovedByOthers",
         }
     }
 
@@ -434,6 +451,7 @@ impl WaitingOn {
             | WaitingOn::OutageNotAccepted { member, .. }
             | WaitingOn::LeaderMustMove { member }
             | WaitingOn::PodRejected { member, .. }
+            | WaitingOn::RemovedByOthers { member }
             | WaitingOn::QuotaExhausted { member, .. } => Some(member),
             WaitingOn::ActionFailed { action, .. } => action.member(),
             WaitingOn::ClusterIdMismatch { member, .. }
@@ -474,6 +492,8 @@ impl WaitingOn {
                 | WaitingOn::VolumeTooSmall { .. }
                 | WaitingOn::DataLossRefused { .. }
                 | WaitingOn::OperationOverdue { .. }
+                | WaitingOn::MigrationBlocked { .. }
+                | WaitingOn::HandedOver
         ) || matches!(
             self,
             WaitingOn::RecoveryRefused(why)
@@ -499,7 +519,8 @@ impl WaitingOn {
     pub fn warns(&self) -> bool {
         // While clients write, the other voter is behind at most moments.
         let passes = matches!(self, WaitingOn::SurvivorNotReady { .. });
-        self.is_stalled() || self.is_blocked() && !passes
+        let is_removed = matches!(self, WaitingOn::RemovedByOthers { .. });
+        self.is_stalled() || self.is_blocked() && !passes || is_removed
     }
 
     /// A step was refused to protect the quorum. Listed in `status.blocked`.

@@ -313,6 +313,8 @@ pub(crate) struct ClusterSpec {
     pub replicas: i32,
     pub version: String,
     pub paused: bool,
+    /// As plain JSON, so that a later version of it can be read.
+    pub migration: Option<serde_json::Value>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

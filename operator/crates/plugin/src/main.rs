@@ -7,6 +7,7 @@
 //!                 recover ──▶ kubectl annotate      quorate.dev/recover-from; the operator executes it
 //!                 backup  ──▶ kubectl create        QuorateBackup
 //!                 restore ──▶ kubectl create        QuorateCluster with bootstrap.restoreFrom
+//!                 migrate ──▶ kubectl get, patch    spec.migration, and its status
 //!                 claims  ──▶ kubectl get           PersistentVolumeClaim
 //! ```
 //!
@@ -24,6 +25,7 @@ mod claims;
 mod complete;
 mod flags;
 mod kubectl;
+mod migrate;
 mod outdated;
 mod promote;
 mod query;
@@ -81,6 +83,7 @@ fn run(arguments: &[String]) -> Result<()> {
         Some(Command::Recover(flags)) => recover::command(&flags),
         Some(Command::Backup(flags)) => backup::command(&flags),
         Some(Command::Restore(flags)) => restore::command(&flags),
+        Some(Command::Migrate(flags)) => migrate::command(&flags),
         Some(Command::Claims(flags)) => claims::command(&flags),
         Some(Command::Completion { shell }) => complete::script(shell),
         None => print(&Plugin::command().render_help().to_string()),

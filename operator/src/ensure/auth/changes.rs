@@ -58,6 +58,14 @@ pub(super) fn desired(spec: &Auth, client: &str) -> Accounts {
     accounts
 }
 
+/// Without TLS no certificate needs them, and their creation would end the tokens of all clients.
+pub(super) fn remove_certificate_accounts(desired: &mut Accounts, spec: &Auth) {
+    desired.users.remove(OPERATOR_USER);
+    if spec.roles.iter().all(|role| role.name != CLIENT_ROLE) {
+        desired.roles.remove(CLIENT_ROLE);
+    }
+}
+
 /// One permission for each range, because a second one would replace the first.
 fn permissions(listed: &[Permission]) -> Permissions {
     let mut merged = BTreeMap::new();

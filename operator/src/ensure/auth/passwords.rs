@@ -12,7 +12,7 @@ use crate::ensure::certificates::secrets::{read_given_secret, read_secret, text}
 use crate::error::{Error, api_error};
 use crate::kubernetes::requests::apply;
 
-const PASSWORD: &str = "password";
+pub(super) const PASSWORD: &str = "password";
 
 /// The limit of bcrypt, with which members hash passwords.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -28,26 +28,26 @@ pub(super) async fn read_passwords(
     let mut secrets = Vec::new();
     match &spec.root_password_secret_name {
         _ if !spec.is_used() => {}
-        Some(name) => secrets.push((ROOT, name.clone())),
-        None => secrets.push((ROOT, ensure_root_secret(scope, cluster).await?)),
+        Some(name) => secrets.push((ROOT, name.clone(), spec.root_password_key())),
+        None => secrets.push((ROOT, ensure_root_secret(scope, cluster).await?, PASSWORD)),
     }
     for user in &spec.users {
         if let Some(name) = &user.password_secret_name {
-            secrets.push((&user.name, name.clone()));
+            secrets.push((&user.name, name.clone(), PASSWORD));
         }
     }
     let (mut passwords, mut warnings) = (BTreeMap::new(), Vec::new());
-    for (user, name) in secrets {
+    for (user, name, key) in secrets {
         let secret = read_given_secret(scope, &name).await?;
-        match text(secret.as_ref(), PASSWORD) {
+        match text(secret.as_ref(), key) {
             Some(password) if (1..=PASSWORD_BYTES_MAX).contains(&password.len()) => {
                 warnings.extend(invisible_part(&password).map(|what| format!(
-                    "the password of the user {user} in Secret {name} {what}, without which a login fails; if that is not intended, create the Secret with --from-literal={PASSWORD}=..."
+                    "the password of the user {user} in Secret {name} {what}, without which a login fails; if that is not intended, create the Secret with --from-literal={key}=..."
                 )));
                 passwords.insert(user.to_owned(), password);
             }
             _ => problems.push(format!(
-                "the user {user} needs a Secret {name} with 1 to {PASSWORD_BYTES_MAX} bytes of UTF-8 in the key {PASSWORD}, a final line break included; create or correct it"
+                "the user {user} needs a Secret {name} with 1 to {PASSWORD_BYTES_MAX} bytes of UTF-8 in the key {key}, a final line break included; create or correct it"
             )),
         }
     }

@@ -13,7 +13,7 @@ const RESTART_MS: u64 = 60_000;
 impl<'a> Facts<'a> {
     pub(super) fn health(&self, member: &ClusterMember, object: Option<&MemberObject>) -> Health {
         let unhealthy = |reason| Health::Unhealthy(reason);
-        let Some(object) = object else {
+        let Some(probe) = self.probe_of(member) else {
             return unhealthy(UnhealthyReason::Unknown);
         };
         if member.name.is_empty() {
@@ -22,7 +22,7 @@ impl<'a> Facts<'a> {
         if self.has_alarm(member.id, AlarmKind::Corrupt) {
             return unhealthy(UnhealthyReason::Unknown);
         }
-        match &object.probe {
+        match probe {
             Probe::Unknown => unhealthy(UnhealthyReason::Unknown),
             Probe::Silent { since_ms, .. } => unhealthy(UnhealthyReason::NoMessageFor(
                 Duration::from_millis(self.since(*since_ms)),
@@ -34,7 +34,7 @@ impl<'a> Facts<'a> {
                         unhealthy(UnhealthyReason::ConnectedFor(Duration::from_millis(
                             good_for,
                         )))
-                    } else if is_terminating(object) {
+                    } else if object.is_some_and(is_terminating) || self.is_scaled_away(member) {
                         // Its Pod is being deleted, by a drain or by a user. It answers until it
                         // ends, so no other member may be stopped in the meantime.
                         unhealthy(UnhealthyReason::Leaving)
@@ -77,7 +77,11 @@ impl<'a> Facts<'a> {
 
     /// `None` if it is healthy, is about to count as healthy, or could not be probed.
     pub(crate) fn unhealthy_ms(&self, object: &MemberObject) -> Option<u64> {
-        match &object.probe {
+        self.probe_failing_ms(&object.probe)
+    }
+
+    pub(super) fn probe_failing_ms(&self, probe: &Probe) -> Option<u64> {
+        match probe {
             Probe::Unknown => None,
             Probe::Silent {
                 failed_since_ms, ..

@@ -28,6 +28,9 @@ impl<'a> Planner<'a> {
             self.note(WaitingOn::DeletionProtected);
             return Next::Idle;
         }
+        if self.facts.leaves_before_deletion() {
+            return Next::Idle;
+        }
         if let Some(refused) = self.refuses_data_loss(Why::ClusterDeleted) {
             return self.wait(refused);
         }
@@ -89,13 +92,13 @@ impl<'a> Planner<'a> {
     }
 
     /// While there is a member that the operator did not add, it changes neither the membership nor
-    /// running Pods.
+    /// running Pods, except that it rolls back a migration.
     pub(super) fn unknown_members(&mut self) -> Next {
         let Some(membership) = self.facts.membership else {
             return Next::Idle;
         };
         for member in &membership.members {
-            if self.facts.object_of(member).is_none() && member.number.is_none() {
+            if self.facts.side_of(member).is_none() {
                 self.note(WaitingOn::UnknownMember {
                     id: member.id,
                     name: member.name.clone(),
@@ -104,7 +107,9 @@ impl<'a> Planner<'a> {
             }
         }
         let stops = |reason: &WaitingOn| matches!(reason, WaitingOn::UnknownMember { .. });
-        if self.waiting.iter().any(stops) {
+        let moving = self.facts.moving();
+        let rolls_back = moving.is_some_and(|migration| self.facts.rolls_back(migration));
+        if self.waiting.iter().any(stops) && !rolls_back {
             Next::Wait
         } else {
             Next::Idle
@@ -139,6 +144,13 @@ impl<'a> Planner<'a> {
             if object.pod == Pod::Unknown {
                 self.unreadable(&object.name, Part::Pod);
                 continue;
+            }
+            let operation = self.facts.operation();
+            let is_own_removal =
+                operation.is_some_and(|it| it.kind.leaving() == Some(&object.name));
+            if self.facts.moving().is_some() && object.last_role.is_some() && !is_own_removal {
+                let member = object.name.clone();
+                self.note(WaitingOn::RemovedByOthers { member });
             }
             if let Next::Act(action) = self.delete_leftovers(object) {
                 return Next::Act(action);
@@ -244,11 +256,14 @@ impl<'a> Planner<'a> {
                 AlarmKind::Corrupt => corrupt = true,
             }
         }
+        // During a migration the history belongs to the owner of etcd.
         match no_space {
-            Some(member) if !corrupt => match self.free_space(member) {
-                Next::Act(action) => Next::Act(action),
-                Next::Wait | Next::Idle => Next::Idle,
-            },
+            Some(member) if !corrupt && self.facts.moving().is_none() => {
+                match self.free_space(member) {
+                    Next::Act(action) => Next::Act(action),
+                    Next::Wait | Next::Idle => Next::Idle,
+                }
+            }
             _ => Next::Idle,
         }
     }
@@ -362,6 +377,10 @@ impl<'a> Planner<'a> {
         let Some(target) = self.facts.target() else {
             return Next::Idle;
         };
+        // There is no Pod to protect.
+        if self.facts.moving().is_some() && self.facts.objects.is_empty() {
+            return Next::Idle;
+        }
         let policy = self.facts.policy;
         if !policy.budget {
             return self.set_budget(None);

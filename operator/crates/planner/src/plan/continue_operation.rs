@@ -160,7 +160,11 @@ impl<'a> Planner<'a> {
 
     /// Returns the outcome if the addition of a member is cancelled, because the member cannot join
     /// or is no longer required. `None` for a voter.
-    fn cancels_join(&self, object: &MemberObject, change: BlockedChange) -> Option<Outcome> {
+    pub(super) fn cancels_join(
+        &self,
+        object: &MemberObject,
+        change: BlockedChange,
+    ) -> Option<Outcome> {
         if self.is_voter(object) {
             return None;
         }
@@ -191,7 +195,7 @@ impl<'a> Planner<'a> {
         change == BlockedChange::Grow && self.facts.voters() >= replicas
     }
 
-    fn add_learner(
+    pub(super) fn add_learner(
         &mut self,
         object: &MemberObject,
         names: &[String],
@@ -376,6 +380,9 @@ impl<'a> Planner<'a> {
         let Some(from) = self.facts.membership.map(|membership| membership.leader) else {
             return Next::Wait;
         };
+        if let (Some(_), Some(member)) = (self.facts.moving(), self.facts.member_of(object)) {
+            return self.move_leader(member, None).err().unwrap_or(Next::Idle);
+        }
         let mut candidates: Vec<_> = self
             .facts
             .voter_objects()

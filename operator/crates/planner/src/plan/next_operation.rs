@@ -84,6 +84,13 @@ impl Planner<'_> {
             self.note(WaitingOn::EvenReplicasRefused { replicas });
             return false;
         }
+        if replicas == 0 && self.facts.moving().is_some() {
+            let why = "a cluster cannot hibernate during a migration; raise spec.replicas";
+            self.note(WaitingOn::MigrationBlocked {
+                why: why.to_owned(),
+            });
+            return false;
+        }
         // Members whose volume claims are being deleted are replaced first, because they lose their
         // data with their Pods.
         if replicas == 0
@@ -339,7 +346,8 @@ impl Planner<'_> {
         if self.replaces_first() || self.facts.is_ephemeral() {
             return self.until_healthy();
         }
-        let settled = self.facts.voters() == target.replicas as usize;
+        let settled =
+            self.facts.voters() == target.replicas as usize || self.facts.moving().is_some();
         let mut outdated: Vec<_> = self
             .facts
             .voter_objects()

@@ -120,6 +120,9 @@ impl<'a> Planner<'a> {
         let Some(survivor) = self.facts.object(&named) else {
             return Some(RecoveryRefused::NoSuchMember { named });
         };
+        if self.facts.moving().is_some() && !order.others_are_gone {
+            return Some(RecoveryRefused::Migrates);
+        }
         if self.facts.is_ephemeral() {
             return Some(RecoveryRefused::Ephemeral);
         }

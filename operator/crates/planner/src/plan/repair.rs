@@ -186,6 +186,17 @@ impl<'a> Planner<'a> {
 
 /// Why the voters that were known last have no quorum.
 pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
+    if facts.moving().is_some() {
+        let why = "the operator reaches no quorum of the members of both sides; start those that \
+                   are down, and check the network between them, the certificates and the password \
+                   of root";
+        return WaitingOn::MigrationBlocked {
+            why: why.to_owned(),
+        };
+    }
+    if facts.objects.is_empty() && facts.observed.migration.is_some() {
+        return WaitingOn::HandedOver;
+    }
     let (voters, answering, needed) = facts.last_count();
     let is_ready = |voter: &&MemberObject| {
         pod(voter)

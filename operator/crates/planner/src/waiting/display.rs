@@ -19,6 +19,19 @@ impl Display for WaitingOn {
                 "the cluster is protected from deletion; to delete it, set spec.deletionProtection \
                  to false",
             ),
+            WaitingOn::Migrating { why }
+            | WaitingOn::MigrationBlocked { why }
+            | WaitingOn::AwaitingApproval { why } => f.write_str(why),
+            WaitingOn::HandedOver => f.write_str(
+                "the cluster has no members of the operator, and etcd serves the clients; this \
+                 QuorateCluster can be deleted",
+            ),
+            WaitingOn::RemovedByOthers { member } => write!(
+                f,
+                "another program has removed {member} from the cluster, as the upgrade hook of \
+                 Bitnami's chart does; stop upgrades and syncs of the old release; the operator adds \
+                 a new member"
+            ),
             WaitingOn::PodsLeaving { pods: 1 } => f.write_str("1 pod is being deleted"),
             WaitingOn::PodsLeaving { pods } => write!(f, "{pods} pods are being deleted"),
             WaitingOn::Unreadable { member, what } => {
@@ -473,6 +486,10 @@ impl Display for RecoveryRefused {
                 f,
                 "{named} has no volume, or its volume claim is being deleted; if its pod still \
                  runs, save its data with `etcdctl snapshot save`"
+            ),
+            RecoveryRefused::Migrates => f.write_str(
+                "the members of etcd may still serve, and the recovery would create a second \
+                 cluster; stop them for good, and add /others-are-gone to the request",
             ),
             RecoveryRefused::Ephemeral => f.write_str(
                 "a member without a volume claim would lose its data in a recovery; save it with \

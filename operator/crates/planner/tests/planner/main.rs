@@ -3,6 +3,7 @@
 
 mod healthy;
 mod messages;
+mod migration;
 mod model;
 mod script;
 mod world;

@@ -4,7 +4,8 @@
 //! Pods are deleted, a Pod finds no node for a while, the operator reaches no member for a while.
 //! Edits of the user: another size, another revision, a revision that cannot start or that the API
 //! server rejects, a pause, a request to recover, the deletion of a member or of the cluster. A
-//! restart of the operator is no event, because a plan depends on the observation only.
+//! restart of the operator is no event, because a plan depends on the observation only. `migration.rs`
+//! adds the faults and edits of a migration.
 //!
 //! - P1: no action loses an existing quorum. A voter whose Pod is being deleted does not
 //!   count, even while it answers.
@@ -33,6 +34,7 @@ use planner::{
     Retention, Role, Volume, VolumePhase, WaitingOn, check, plan,
 };
 
+use crate::migration;
 use crate::world::{DiskPhase, Event, Phase, ProbeResult, RetainedClaim, World, name, number};
 
 type Planning = fn(&Observed, &Policy) -> Plan;
@@ -126,8 +128,10 @@ impl Search {
             }
             let idle = next.is_empty();
             events(&node.world, idle || self.slow_operator, &mut next);
+            migration::events(&node.world, idle || self.slow_operator, &mut next);
             if node.faults < self.faults_max {
                 faults(&node.world, &mut next);
+                migration::faults(&node.world, &mut next);
             }
             if node.edits < self.edits_max {
                 self.edits(&node.world, &mut next);
@@ -176,6 +180,9 @@ impl Search {
     }
 
     fn edits(&self, world: &World, next: &mut Vec<(String, World, u8, u8)>) {
+        if world.moving.is_some() && !world.gone && !world.desired.deletion_requested {
+            return migration::edits(world, next);
+        }
         let mut edit = |event: String, change: &dyn Fn(&mut World)| {
             let mut then = world.clone();
             change(&mut then);
@@ -354,6 +361,10 @@ fn p2(before: &World, after: &World, action: &Action) -> Result<(), String> {
     }
     // The action does not change the observed health.
     let is_healthy = |number: &u64| {
+        if let Some(process) = before.process(*number) {
+            let long = before.now - process.since >= before.policy.min_healthy_ms;
+            return process.probed == ProbeResult::Good && long && !before.is_scaled_away(*number);
+        }
         before.members.get(number).is_some_and(|member| {
             let leaves = member.pod.as_ref().map(|pod| pod.phase) == Some(Phase::Leaving);
             let long = before.now - member.since >= before.policy.min_healthy_ms;
@@ -432,6 +443,7 @@ fn converges(world: &World, converged: &mut HashSet<u128>) -> Result<(), String>
         world.set_revision("r3", version);
     }
     end_interruptions(&mut world);
+    world.end_migration_interruptions();
     // Each failure can be observed eventually. Until then an action may fail.
     for number in world.members.keys().copied().collect::<Vec<_>>() {
         if world.next_event(number) == Some(Event::FailureObserved) {
@@ -474,7 +486,7 @@ fn converges(world: &World, converged: &mut HashSet<u128>) -> Result<(), String>
             lines.push(format!("{:42} {}", "time passes", world.line()));
             continue;
         }
-        if user_responds(&mut world, &plan.waiting) {
+        if user_responds(&mut world, &plan.waiting) || world.owner_responds(&plan.waiting) {
             lines.push(format!("{:42} {}", "user action", world.line()));
             continue;
         }
@@ -520,6 +532,9 @@ fn user_responds(world: &mut World, waiting: &[WaitingOn]) -> bool {
 }
 
 fn has_converged(world: &World, waiting: &[WaitingOn]) -> Result<(), &'static str> {
+    if let Some(result) = world.migration_result() {
+        return result;
+    }
     if world.desired.deletion_requested {
         return if world.gone {
             Ok(())
@@ -693,7 +708,47 @@ fn the_plan_never_loses_the_quorum_without_automatic_replacement() {
     search_all(&Search::of(1, 1, 3), vec![world]);
 }
 
+#[test]
+fn no_migration_from_three_members_of_etcd_loses_the_quorum() {
+    search_separately(3, &World::from_etcd(3, 3, true));
+}
+
+#[test]
+fn no_migration_from_one_member_of_etcd_loses_the_quorum() {
+    for has_stateful_set in [false, true] {
+        search_separately(1, &World::from_etcd(1, 1, has_stateful_set));
+    }
+    search_separately(1, &World::from_etcd(3, 1, false));
+}
+
+#[test]
+fn no_hand_over_to_etcd_loses_the_quorum() {
+    search_separately(3, &World::to_etcd(3, 3));
+    search_separately(1, &World::to_etcd(1, 1));
+}
+
 // ---- planners with deliberate errors
+
+/// Stops the next Pod of a StatefulSet without regard to the Pods that it has stopped before.
+fn ignores_stopping_pods_of_etcd(observed: &Observed, policy: &Policy) -> Plan {
+    let mut plan = plan(observed, policy);
+    let set = observed
+        .migration
+        .iter()
+        .find_map(|it| it.stateful_set.clone());
+    if let Some(planner::StatefulSet {
+        name,
+        replicas: Ok(from @ 1..3),
+    }) = set
+    {
+        plan.action = Some(Action::ScaleStatefulSet {
+            name,
+            from,
+            to: from - 1,
+        });
+    }
+    plan
+}
 
 /// Counts every member with a name as healthy, as etcd's check does.
 fn counts_named_members_as_healthy(observed: &Observed, policy: &Policy) -> Plan {
@@ -820,6 +875,7 @@ fn the_model_detects_incorrect_planners() {
         ("terminating", counts_terminating_pods_as_healthy),
         ("claims", ignores_deleted_claims),
         ("cluster names", ignores_cluster_uids),
+        ("StatefulSet", ignores_stopping_pods_of_etcd),
     ] {
         let search = Search {
             planning,
@@ -829,6 +885,17 @@ fn the_model_detects_incorrect_planners() {
         let start = match name {
             "cluster names" => after_two_clusters(),
             _ => World::healthy(3),
+        };
+        let (search, start) = match name {
+            "StatefulSet" => (
+                Search {
+                    faults_max: 0,
+                    edits_max: 0,
+                    ..search
+                },
+                World::from_etcd(3, 3, true),
+            ),
+            _ => (search, start),
         };
         let violation = search.run(start).violation;
         let violation = violation.unwrap_or_else(|| panic!("{name}: not detected"));

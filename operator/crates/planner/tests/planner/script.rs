@@ -213,6 +213,8 @@ fn requires_attention() -> Vec<WaitingOn> {
     let step = quorum::Step::Restart(MemberId(1));
     let verdict = quorum::check_step(&view, step, quorum::Policy::operator(false));
     vec![
+        WaitingOn::MigrationBlocked { why: String::new() },
+        WaitingOn::HandedOver,
         WaitingOn::ClusterIdMismatch {
             member: None,
             found: ClusterId(1),

@@ -12,11 +12,13 @@ use planner::{
     Storage, Version, Volume, VolumeFacts, VolumePhase, VolumeSize,
 };
 
+use crate::migration::{ETCD, Moving};
+
 pub(crate) const MINUTE: u64 = 60_000;
 pub(crate) const HOUR: u64 = 60 * MINUTE;
 /// The model starts on its second day, so that times can lie in the past.
-const START_MS: u64 = 24 * HOUR;
-const COMMITTED: u64 = 10_000;
+pub(crate) const START_MS: u64 = 24 * HOUR;
+pub(crate) const COMMITTED: u64 = 10_000;
 const QUOTA: u64 = 1000;
 const VOLUME_BYTES: u64 = 4_000_000_000;
 
@@ -76,6 +78,7 @@ pub(crate) struct World {
     /// The storage class of the spec. No volume of [`MISSING_CLASS`] is ever provided.
     pub class: u8,
     pub resizer: Resizer,
+    pub moving: Option<Moving>,
 }
 
 pub(crate) const MISSING_CLASS: u8 = u8::MAX;
@@ -231,16 +234,20 @@ fn cluster_uid(cluster: u8) -> String {
 }
 
 pub(crate) fn name(number: u64) -> String {
-    format!("x-{number}")
+    match number.checked_sub(ETCD) {
+        Some(ordinal) => format!("etcd-{ordinal}"),
+        None => format!("x-{number}"),
+    }
 }
 
 pub(crate) fn number(name: &str) -> u64 {
     name.rsplit_once('-')
         .and_then(|(_, number)| number.parse().ok())
+        .map(|number: u64| number + if name.starts_with("etcd-") { ETCD } else { 0 })
         .unwrap_or_else(|| panic!("{name} is not the name of a member"))
 }
 
-fn url(number: u64, tls: bool) -> String {
+pub(crate) fn url(number: u64, tls: bool) -> String {
     let scheme = if tls { "https" } else { "http" };
     format!("{scheme}://x-{number}:2380")
 }
@@ -323,6 +330,7 @@ impl World {
             wants_tls_urls: false,
             class: 0,
             resizer: Resizer::Online,
+            moving: None,
         }
     }
 
@@ -380,9 +388,9 @@ impl World {
 
     // ---- the actual state
 
-    fn up(&self, number: u64) -> bool {
+    pub(crate) fn up(&self, number: u64) -> bool {
         let Some(member) = self.members.get(&number) else {
-            return false;
+            return self.process(number).is_some_and(|process| process.is_up);
         };
         !member.silent
             && !member.unobserved
@@ -399,17 +407,21 @@ impl World {
     }
 
     /// It runs, and can connect to its peers.
-    fn connected(&self, number: u64) -> bool {
-        self.up(number) && !self.has_revision_in(number, &self.isolated)
+    pub(crate) fn connected(&self, number: u64) -> bool {
+        self.up(number) && !self.has_revision_in(number, &self.isolated) && !self.is_cut_off(number)
     }
 
     /// It runs, and its Pod is not being deleted.
     fn stays_up(&self, number: u64) -> bool {
         let pod = self.members.get(&number).and_then(|m| m.pod.as_ref());
-        self.connected(number) && pod.is_some_and(|pod| pod.phase == Phase::Running)
+        let stays = match pod {
+            Some(pod) => pod.phase == Phase::Running,
+            None => !self.is_scaled_away(number),
+        };
+        self.connected(number) && stays
     }
 
-    fn voters(&self) -> impl Iterator<Item = u64> + '_ {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> + '_ {
         let voters = self
             .config
             .iter()
@@ -470,13 +482,15 @@ impl World {
     /// A quorum runs, or would run if Pods were created on the existing volumes.
     pub(crate) fn can_have_quorum(&self) -> bool {
         let could = self.voters().filter(|number| {
-            self.members.get(number).is_some_and(|member| {
-                let disk = member.volume.as_ref();
-                !member.silent
-                    && disk.is_some_and(|disk| {
-                        disk.written && !disk.damaged && disk.phase == DiskPhase::Bound
-                    })
-            })
+            let process = self.process(*number);
+            process.is_some_and(|it| !it.is_retired && !self.is_scaled_away(*number))
+                || self.members.get(number).is_some_and(|member| {
+                    let disk = member.volume.as_ref();
+                    !member.silent
+                        && disk.is_some_and(|disk| {
+                            disk.written && !disk.damaged && disk.phase == DiskPhase::Bound
+                        })
+                })
         });
         2 * could.count() > self.voter_count()
     }
@@ -552,6 +566,7 @@ impl World {
             let healthy = probed == ProbeResult::Good && self.cut_off.is_none();
             member.data_intact = !crashes && !corrupt && (member.data_intact || healthy);
         }
+        self.update_etcd();
     }
 
     fn version_of(&self, number: u64) -> Option<Version> {
@@ -600,6 +615,7 @@ impl World {
                 .filter(|failed| self.now.saturating_sub(failed.at_ms) < FAILED_KEPT_MS)
                 .cloned()
                 .collect(),
+            migration: self.observe_migration(),
         }
     }
 
@@ -713,7 +729,10 @@ impl World {
 
     fn membership(&self) -> Option<Membership> {
         let answers = |number| self.up(number) && !self.has_revision_in(number, &self.locks_out);
-        let is_reached = self.cut_off.is_none() && self.voters().any(answers);
+        let mut polled = self
+            .voters()
+            .filter(|number| *number < ETCD || self.polls_etcd());
+        let is_reached = self.cut_off.is_none() && polled.any(answers);
         let leader = self.leader.filter(|_| is_reached)?;
         let mut members: Vec<_> = self
             .config
@@ -727,7 +746,7 @@ impl World {
                 },
                 peer_urls: vec![url(*number, self.tls_urls.contains(number))],
                 role: peer.role,
-                number: Some(*number),
+                number: (*number < ETCD).then_some(*number),
             })
             .collect();
         for (number, role) in (0..).zip(&self.unknown_members) {
@@ -779,7 +798,8 @@ impl World {
         self.update();
         result?;
         let stops_on_purpose = self.desired.replicas == 0
-            || self.desired.deletion_requested
+            // The deletion of a cluster that migrates leaves etcd with its quorum.
+            || self.desired.deletion_requested && self.moving.is_none()
             || matches!(
                 &self.recorded.operation,
                 // The first member restarts before the cluster has clients.
@@ -810,7 +830,17 @@ impl World {
 
     fn apply(&mut self, action: &Action) -> Result<(), String> {
         let harm = |text: &str| Err(format!("{action}: {text}"));
+        if let Some(result) = self.apply_to_migration(action) {
+            return result;
+        }
         match action {
+            Action::RecordMigration(_)
+            | Action::StartCheck
+            | Action::DeleteCheck
+            | Action::StartBackup
+            | Action::CompareMembers { .. }
+            | Action::RouteService { .. }
+            | Action::ScaleStatefulSet { .. } => return harm("there is no migration"),
             Action::RecordTarget(target) => self.recorded.target = Some(target.clone()),
             Action::RecordClusterId(id) => self.recorded.cluster_id = Some(*id),
             Action::RecordOperation {
@@ -1253,6 +1283,7 @@ impl World {
             }
         }
         self.resize();
+        self.advance_migration();
         self.now += ms;
         self.update();
     }
@@ -1429,7 +1460,7 @@ impl World {
     pub(crate) fn canonical(&self) -> World {
         let mut world = self.clone();
         let mut numbers: BTreeSet<u64> = self.members.keys().copied().collect();
-        numbers.extend(self.config.keys());
+        numbers.extend(self.config.keys().filter(|number| **number < ETCD));
         let begun = self.recorded.cluster_id.is_some();
         if !begun {
             numbers.extend(self.kept.keys());
@@ -1492,6 +1523,7 @@ impl World {
                 };
             }
         }
+        world.moving = self.canonical_migration();
         world.failed = self.canonical_failures(&to);
         world.desired.generation = 1;
         if let Some(order) = &mut world.desired.recover {
@@ -1571,7 +1603,7 @@ impl World {
             let order = desired.recover.as_ref().map(|order| &order.survivor);
             (desired.paused, desired.deletion_requested, order).hash(&mut hasher);
             (desired.retention == Retention::Delete).hash(&mut hasher);
-            (self.cut_off, self.gone).hash(&mut hasher);
+            (self.cut_off, self.gone, &self.moving).hash(&mut hasher);
             for failed in &self.failed {
                 (failed.action.to_string(), failed.at_ms).hash(&mut hasher);
             }
@@ -1623,6 +1655,19 @@ impl World {
             };
             words.push(format!("{number}:{role}{pod}{probed}{age}{silent}{disk}"));
         }
+        for (number, peer) in self.config.range(ETCD..) {
+            let process = self.process(*number).map(|process| process.probed);
+            let leads = if self.leader == Some(*number) {
+                "*"
+            } else {
+                ""
+            };
+            words.push(format!(
+                "{}:{leads}{:?}/{process:?}",
+                name(*number),
+                peer.role
+            ));
+        }
         let operation = self.recorded.operation.as_ref();
         let operation = operation.map_or(String::new(), |o| format!(" [{}]", o.kind));
         format!(
@@ -1669,7 +1714,7 @@ pub(crate) enum Event {
 
 impl PodState {
     /// Its process ends by itself.
-    fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.phase = match self.phase {
             Phase::Running => Phase::Crashing,
             Phase::Leaving => Phase::Terminating,

@@ -1,0 +1,302 @@
+//! A migration from or to etcd: `spec.migration` and `status.migration`.
+
+use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
+use kube::KubeSchema;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Health, MemberIdText, QuorateCluster, REPLICAS_MAX, Role, Store};
+
+/// Without a path, a user or a comma, because it becomes a part of flags.
+const URL: &str =
+    r"^https?://([a-zA-Z0-9_]([a-zA-Z0-9._-]*[a-zA-Z0-9.])?|\[[0-9a-fA-F:]+\]):[1-9][0-9]{0,4}$";
+
+/// The name of a Service or a StatefulSet, which becomes a part of URLs.
+const LABEL: &str = r"^[a-z0-9]([a-z0-9-]*[a-z0-9])?$";
+
+/// A migration from or to etcd.
+#[derive(KubeSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("has(self.from) != has(self.to)")
+        .message("set either migration.from or migration.to")
+        .reason(Reason::FieldValueInvalid)
+)]
+pub struct Migration {
+    /// The etcd cluster that the members join. It can be set only when the cluster is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<MigrationSource>,
+
+    /// The etcd members that take this cluster over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<MigrationDestination>,
+
+    /// How far the migration goes. Checked is a dry run. Joined adds the new members as far as the old ones keep a quorum of their own. Replaced removes the old members, which cannot be undone.
+    #[serde(default)]
+    pub until: MigrationGoal,
+
+    /// If true, the migration takes no further step. Pods of members are still maintained.
+    #[serde(default)]
+    pub paused: bool,
+
+    /// If true, the Services return to the old members, and the new members are removed. This is possible until the removal of the old members begins.
+    #[serde(default)]
+    pub rollback: bool,
+
+    /// Services in this namespace through which clients reach the old members. Their selectors are changed to the new members. A migration to etcd restores the selectors that a migration from etcd has changed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4), inner(length(max = 63), regex(pattern = LABEL)))]
+    pub services: Vec<String>,
+
+    /// Where the members of etcd run. The NetworkPolicy lets them connect to the port for members. Default: all Pods of this namespace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    pub peers: Vec<NetworkPolicyPeer>,
+
+    /// Where a verified backup is saved before the first member is added. Default: no backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Store>,
+}
+
+/// A running etcd cluster. The operator reaches it with the certificate of spec.tls and the password of spec.auth.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MigrationSource {
+    /// Client URLs of the source, such as http://etcd.NAMESPACE.svc:2379. One is enough if the operator reaches the URLs that the members advertise.
+    #[schemars(length(min = 1, max = 8), inner(length(max = 260), regex(pattern = URL)))]
+    pub endpoints: Vec<String>,
+
+    /// StatefulSet in this namespace whose Pods are the members, with the same names. The operator scales it down before it removes a member, which would otherwise start again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63), regex(pattern = LABEL))]
+    pub stateful_set_name: Option<String>,
+}
+
+/// The etcd members that take a cluster over.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct MigrationDestination {
+    /// The operator adds them in this order, and the status has the flags with which you start each.
+    #[schemars(length(min = 1, max = REPLICAS_MAX))]
+    pub members: Vec<NewEtcdMember>,
+}
+
+/// A member of etcd that is to join.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NewEtcdMember {
+    /// Its value of --name.
+    #[schemars(length(max = 63), regex(pattern = r"^[a-zA-Z0-9][a-zA-Z0-9._-]*$"))]
+    pub name: String,
+
+    /// Its value of --initial-advertise-peer-urls, such as http://etcd-0.example:2380.
+    #[serde(rename = "peerURL")]
+    #[schemars(length(max = 260), regex(pattern = URL))]
+    pub peer_url: String,
+}
+
+/// How far a migration goes.
+#[derive(JsonSchema, Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigrationGoal {
+    /// A dry run.
+    #[default]
+    Checked,
+    /// The old members keep a quorum of their own.
+    Joined,
+    /// The old members are removed.
+    Replaced,
+}
+
+/// The progress of a migration.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MigrationStatus {
+    /// Checking, Checked, BackingUp, Joining, Joined, Replacing, Replaced, RollingBack or RolledBack.
+    #[schemars(length(max = 32))]
+    pub phase: String,
+
+    /// What the migration waits for, and what to do. Not set while it makes progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 2048))]
+    pub waiting_for: Option<String>,
+
+    /// The remaining steps, the next one first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(max = 2048)))]
+    pub steps: Vec<String>,
+
+    /// Number of log entries that the slowest new member lacks; 0 for fewer than 100. Not set while no new member answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<i64>,
+
+    /// The members that the operator does not run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub etcd_members: Vec<EtcdMemberStatus>,
+
+    /// What the check of the source has found, each with what to do.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 2048)))]
+    pub findings: Vec<String>,
+
+    /// Name of the QuorateBackup from before the migration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub backup_name: Option<String>,
+
+    /// The cluster version that the members hold until spec.migration is removed, so that the old etcd can read their data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8))]
+    pub held_version: Option<String>,
+
+    /// What the operator has recorded, to continue after a restart. Not set before the migration has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub record: Option<MigrationRecord>,
+}
+
+/// The state of a member of etcd.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EtcdMemberStatus {
+    /// Name of the member, or its ID if it has none.
+    #[schemars(length(max = 2048))]
+    pub name: String,
+
+    /// Member ID, 16 hexadecimal digits.
+    #[serde(rename = "memberID", skip_serializing_if = "Option::is_none")]
+    pub member_id: Option<MemberIdText>,
+
+    /// Role of the member in the cluster.
+    pub role: Role,
+
+    /// Whether the member serves the operator.
+    pub health: Health,
+}
+
+/// The record of a migration that has begun.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MigrationRecord {
+    /// True for a migration to etcd.
+    pub to_etcd: bool,
+
+    /// Reversible, Irreversible, Replaced or RolledBack.
+    pub stage: MigrationStage,
+
+    /// Generation of the spec with which the migration began.
+    pub generation: i64,
+
+    /// The members of etcd at the beginning, or at the irreversible step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub members: Vec<RecordedEtcdMember>,
+}
+
+/// The recorded stage of a migration.
+#[derive(JsonSchema, Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigrationStage {
+    /// It can be rolled back.
+    Reversible,
+    /// The removal of the old members has begun.
+    Irreversible,
+    /// The old members are removed.
+    Replaced,
+    /// The new members are removed.
+    RolledBack,
+    /// A stage of a later version.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A member of etcd as the member list had it.
+#[derive(JsonSchema, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RecordedEtcdMember {
+    /// Name of the member.
+    #[schemars(length(max = 2048))]
+    pub name: String,
+
+    /// Member ID, 16 hexadecimal digits.
+    #[serde(rename = "memberID", skip_serializing_if = "Option::is_none")]
+    pub member_id: Option<MemberIdText>,
+
+    /// Its peer URLs. The first one identifies it.
+    #[serde(rename = "peerURLs")]
+    #[schemars(length(max = 8), inner(length(max = 2048)))]
+    pub peer_urls: Vec<String>,
+
+    /// Its client URLs, at which the operator reaches it without the other members.
+    #[serde(rename = "clientURLs")]
+    #[schemars(length(max = 8), inner(length(max = 2048)))]
+    pub client_urls: Vec<String>,
+}
+
+impl QuorateCluster {
+    /// `spec.migration.from`.
+    pub fn migration_source(&self) -> Option<&MigrationSource> {
+        self.spec.migration.as_ref()?.from.as_ref()
+    }
+
+    /// `status.migration`, unless the spec has no migration any more.
+    pub fn migration_status(&self) -> Option<&MigrationStatus> {
+        self.spec.migration.as_ref()?;
+        self.status.as_ref()?.migration.as_ref()
+    }
+
+    /// The record of `spec.migration`, and not that of an earlier one in the other direction.
+    pub fn migration_record(&self) -> Option<&MigrationRecord> {
+        let record = self.migration_status()?.record.as_ref();
+        record.filter(|record| record.to_etcd == self.migration_source().is_none())
+    }
+
+    /// The stage in [`Self::migration_record`].
+    pub fn migration_stage(&self) -> Option<MigrationStage> {
+        Some(self.migration_record()?.stage)
+    }
+
+    /// Whether members of etcd take part in the cluster, or are about to.
+    pub fn is_mixed(&self) -> bool {
+        matches!(
+            self.migration_stage(),
+            Some(MigrationStage::Reversible | MigrationStage::Irreversible)
+        )
+    }
+
+    /// The peer URLs of the etcd members that may connect to the members.
+    pub fn etcd_peer_urls(&self) -> Vec<&str> {
+        let Some(migration) = &self.spec.migration else {
+            return Vec::new();
+        };
+        let Some(to) = &migration.to else {
+            let members = self
+                .migration_record()
+                .into_iter()
+                .flat_map(|it| &it.members);
+            let urls = members.flat_map(|member| &member.peer_urls);
+            return urls.map(String::as_str).collect();
+        };
+        let is_due = migration.until != MigrationGoal::Checked || self.is_mixed();
+        let members = to.members.iter().filter(|_| is_due);
+        members.map(|member| member.peer_url.as_str()).collect()
+    }
+
+    /// The Secret and the key with the password of root, if the operator and the Pods of backups have
+    /// no certificate of a user: without TLS, and until the users of a source were extended.
+    pub fn root_login(&self) -> Option<(&str, &str)> {
+        let auth = &self.spec.auth;
+        let has_users = self
+            .auth_status()
+            .is_some_and(|it| it.observed_generation.is_some());
+        let logs_in = auth.allow_without_tls || self.migration_source().is_some() && !has_users;
+        let name = auth.root_password_secret_name.as_deref();
+        Some((name.filter(|_| logs_in)?, auth.root_password_key()))
+    }
+}
+
+/// The host of a URL, without the brackets of an IPv6 address.
+pub fn url_host(url: &str) -> &str {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}

@@ -1,0 +1,310 @@
+//! A migration: moves the voters from one side to the other, one member at a time.
+//!
+//! ```text
+//!                 check  backup  join               │ approval  promote   remove the old side
+//! old side, voters  3      3      3     3     3     │             3        2     1     0
+//! new side, voters  0      0      1     2     2 + 1 │             3        3     3     3
+//!                                           learner │                    ▲ irreversible
+//! ```
+//!
+//! Until the approval the old side is a quorum of its own, so it serves even if the whole new side
+//! fails or is cut off. A rollback removes the new side in the way in which the old one would leave.
+//!
+//! The next [`Move`] follows from the membership. One that concerns a member of the operator is
+//! recorded as an operation first, like every change of these members.
+
+mod begin;
+mod join;
+mod leave;
+mod services;
+
+use quorum::Step;
+
+use super::bootstrap::number_in;
+use super::{Next, Planner};
+use crate::{
+    Action, BlockedChange, ClusterMember, EtcdMember, Migration, OperationKind, Outcome, Role,
+    Side, Stage, Until, WaitingOn,
+};
+
+/// A change of the membership.
+#[derive(Clone, Copy)]
+enum Move<'a> {
+    AddOwn,
+    AddEtcd(&'a EtcdMember),
+    Promote(&'a ClusterMember),
+    Remove(&'a ClusterMember),
+}
+
+/// The error is what has to happen first: another action, or a reason to wait.
+type Ready<T = ()> = Result<T, Next>;
+
+impl<'a> Planner<'a> {
+    /// Replaces the stages that follow it while there are two sides.
+    pub(super) fn migrate(&mut self) -> Next {
+        let Some(migration) = self.facts.moving() else {
+            return Next::Idle;
+        };
+        let operation = self.facts.operation().map(|operation| &operation.kind);
+        if matches!(operation, Some(OperationKind::RollMember { .. })) && self.may_roll(migration) {
+            return self.continue_operation();
+        }
+        let next = self.next_move(migration);
+        let needed = next.as_ref().ok().and_then(|next| self.operation_for(next));
+        let next = match (operation, needed) {
+            (Some(current), needed) => {
+                let is_needed = needed.as_ref() == Some(current);
+                match self.outcome(migration, current, is_needed, next.is_ok()) {
+                    Some(outcome) => Err(self.finish(outcome)),
+                    None => next,
+                }
+            }
+            (None, Some(needed)) => {
+                let numbers = u64::from(matches!(next, Ok(Move::AddOwn)));
+                let replaces = matches!(next, Ok(Move::Remove(member))
+                    if self.is_replaced_unasked(migration, member));
+                Err(self.begin_operation(needed, numbers, replaces))
+            }
+            (None, None) => next,
+        };
+        match next.map_or_else(|next| next, |next| self.make(next)) {
+            Next::Idle => Next::Wait,
+            next => next,
+        }
+    }
+
+    fn next_move(&mut self, migration: &'a Migration) -> Ready<Move<'a>> {
+        if !self.facts.is_deleted() {
+            self.may_continue(migration)?;
+        }
+        if self.facts.rolls_back(migration) {
+            return self.roll_back(migration);
+        }
+        if let Some(next) = self.remove_failed(migration) {
+            return next;
+        }
+        if self.facts.operation().is_none() && self.may_roll(migration) {
+            let notes = self.waiting.clone();
+            if let act @ Next::Act(_) = self.roll() {
+                return Err(act);
+            }
+            // The restart follows after the migration.
+            self.waiting = notes;
+        }
+        self.all_voters_healthy()?;
+        self.no_alarm()?;
+        if let Some(next) = self.join_new_side(migration)? {
+            return Ok(next);
+        }
+        self.take_services(migration)?;
+        if !self.facts.is_approved(migration) {
+            return Err(self.approval(
+                "the new members have joined; to remove the old ones, which cannot be undone, set \
+                 spec.migration.until to Replaced",
+            ));
+        }
+        self.remove_old_side(migration)
+    }
+
+    fn may_continue(&mut self, migration: &Migration) -> Ready {
+        if migration.paused {
+            let why = "the migration is paused until spec.migration.paused is false";
+            return Err(self.approval(why));
+        }
+        if self.facts.rolls_back(migration) {
+            return Ok(());
+        }
+        if migration.rollback {
+            return Err(self.too_late_to_roll_back());
+        }
+        if migration.until == Until::Checked {
+            let why = "the migration has begun; to continue, set spec.migration.until to Joined";
+            return Err(self.approval(why));
+        }
+        Ok(())
+    }
+
+    /// A member restarts with a new revision only next to healthy voters of etcd, and not if it is
+    /// about to leave.
+    fn may_roll(&self, migration: &Migration) -> bool {
+        let leaves = migration.to == Side::Etcd && migration.stage != Some(Stage::Reversible);
+        let mut etcd = self.facts.side_voters(Side::Etcd).into_iter();
+        !leaves && !self.facts.rolls_back(migration) && etcd.all(|one| self.facts.is_healthy(one))
+    }
+
+    // ---- operations
+
+    /// `None` for a change of a member of etcd.
+    fn operation_for(&self, next: &Move<'_>) -> Option<OperationKind> {
+        let name = |member| Some(self.facts.object_of(member)?.name.clone());
+        Some(match *next {
+            Move::AddEtcd(_) => return None,
+            Move::AddOwn => OperationKind::AddMembers {
+                members: vec![self.facts.next_own_member()],
+            },
+            Move::Promote(member) => OperationKind::AddMembers {
+                members: vec![name(member)?],
+            },
+            Move::Remove(member) => OperationKind::RemoveMember {
+                member: name(member)?,
+            },
+        })
+    }
+
+    /// How the current operation ends; `None` if it continues. `has_move`: a move is possible now.
+    fn outcome(
+        &self,
+        migration: &Migration,
+        current: &OperationKind,
+        is_needed: bool,
+        has_move: bool,
+    ) -> Option<Outcome> {
+        let object = |name: &str| self.facts.object(name);
+        if let Some(name) = self.facts.being_added() {
+            let cancelled =
+                object(name).and_then(|it| self.cancels_join(it, BlockedChange::Shrink));
+            // The object and the volume stay while the addition only waits.
+            let is_given_up = self.facts.rolls_back(migration) || has_move && !is_needed;
+            return cancelled.or(is_given_up.then_some(Outcome::NotWanted));
+        }
+        let is_member = |name| {
+            object(name)
+                .and_then(|it| self.facts.member_of(it))
+                .is_some()
+        };
+        match current {
+            _ if is_needed => None,
+            OperationKind::AddMembers { .. } => Some(Outcome::Done),
+            OperationKind::RemoveMember { member } if !is_member(member) => Some(Outcome::Done),
+            _ => Some(Outcome::Preempted),
+        }
+    }
+
+    /// The action for a move whose operation is recorded.
+    fn make(&mut self, next: Move<'_>) -> Next {
+        let Some(membership) = self.facts.membership else {
+            return Next::Wait;
+        };
+        let expected = membership.digest.clone();
+        let (step, action) = match next {
+            Move::AddOwn => {
+                let name = self.facts.next_own_member();
+                return match self.facts.object(&name) {
+                    Some(object) => self.add_learner(object, &[], BlockedChange::Shrink),
+                    None => self.ensure_object(&name, number_in(&name).unwrap_or_default(), false),
+                };
+            }
+            Move::AddEtcd(EtcdMember { name, peer_url, .. }) => {
+                let (name, peer_url) = (name.clone(), peer_url.clone());
+                let add = Action::MemberAddLearner {
+                    name,
+                    peer_url,
+                    expected,
+                };
+                (Step::AddLearner, add)
+            }
+            Move::Promote(member) => {
+                let (name, id) = (self.facts.member_name(member), member.id);
+                let promote = Action::MemberPromote { name, id, expected };
+                (Step::Promote(id), promote)
+            }
+            Move::Remove(member) => {
+                let (name, id) = (self.facts.member_name(member), member.id);
+                let remove = Action::MemberRemove { name, id, expected };
+                (Step::Remove(id), remove)
+            }
+        };
+        match self.allowed(step) {
+            Ok(()) => Next::Act(action),
+            Err(next) => next,
+        }
+    }
+
+    // ---- conditions of a step
+
+    fn allowed(&mut self, step: Step) -> Ready {
+        let verdict = self.facts.check_step(step);
+        match verdict.allowed() {
+            true => Ok(()),
+            false => Err(self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict)))),
+        }
+    }
+
+    fn all_voters_healthy(&mut self) -> Ready {
+        let members = self.facts.membership.into_iter().flat_map(|it| &it.members);
+        let mut ready = Ok(());
+        for voter in members.filter(|member| member.role == Role::Voter) {
+            ready = ready.and(self.healthy(voter));
+        }
+        ready
+    }
+
+    fn healthy(&mut self, member: &ClusterMember) -> Ready {
+        if self.facts.is_healthy(member) {
+            return Ok(());
+        }
+        if let Some(object) = self.facts.object_of(member) {
+            self.note_replacement(object);
+            return Err(self.wait_for(object));
+        }
+        let (name, id) = (self.facts.member_name(member), member.id);
+        Err(if self.facts.is_scaled_away(member) {
+            self.blocked(format!(
+                "the StatefulSet has no Pod for the member {name} any more; scale it up again, or run \
+                 `etcdctl member remove {id}`"
+            ))
+        } else if self.facts.is_dead(member) && member.role == Role::Voter {
+            self.blocked(format!(
+                "the etcd member {name} does not serve the operator; check that it runs, and its \
+                 certificates; if it is lost, run `etcdctl member remove {id}`"
+            ))
+        } else {
+            self.migrating(format!(
+                "the etcd member {name} does not count as healthy yet"
+            ))
+        })
+    }
+
+    fn no_alarm(&mut self) -> Ready {
+        if self.facts.membership.is_none_or(|it| it.alarms.is_empty()) {
+            return Ok(());
+        }
+        Err(self.blocked(
+            "an alarm is raised, and the operator resolves none during a migration; resolve it and \
+             run `etcdctl alarm disarm`, or set spec.migration.rollback",
+        ))
+    }
+
+    /// The voters have the same data and the same list of members.
+    fn compared(&self, migration: &Migration) -> Ready {
+        let digest = self.facts.membership.map(|it| it.digest.clone());
+        match digest {
+            Some(digest) if migration.compared.as_ref() != Some(&digest) => {
+                Err(Next::Act(Action::CompareMembers { digest }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    // ---- reasons to wait
+
+    fn migrating(&mut self, why: impl Into<String>) -> Next {
+        self.wait(WaitingOn::Migrating { why: why.into() })
+    }
+
+    fn too_late_to_roll_back(&mut self) -> Next {
+        self.blocked(
+            "the migration cannot be rolled back, because the removal of the old members has \
+             begun; set spec.migration.rollback to false to complete it, and then migrate in \
+             the other direction",
+        )
+    }
+
+    fn blocked(&mut self, why: impl Into<String>) -> Next {
+        self.wait(WaitingOn::MigrationBlocked { why: why.into() })
+    }
+
+    fn approval(&mut self, why: impl Into<String>) -> Next {
+        self.wait(WaitingOn::AwaitingApproval { why: why.into() })
+    }
+}

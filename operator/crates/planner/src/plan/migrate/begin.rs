@@ -1,0 +1,80 @@
+//! The stages before a migration has begun, and after the operator's last member has left.
+
+use super::super::{Next, Planner};
+use crate::{Action, Check, Migration, Side, Stage, Until, WaitingOn};
+
+impl Planner<'_> {
+    /// Takes the place of the bootstrap: a cluster that is to join a source never starts empty.
+    pub(in crate::plan) fn examine_source(&mut self) -> Next {
+        let Some(migration) = &self.facts.observed.migration else {
+            return Next::Idle;
+        };
+        if migration.rollback && migration.stage == Some(Stage::Replaced) {
+            self.too_late_to_roll_back();
+        }
+        match (migration.to, migration.stage) {
+            (Side::Etcd, Some(Stage::Replaced)) => return self.wait(WaitingOn::HandedOver),
+            (Side::Etcd, _) => return Next::Idle,
+            _ => {}
+        }
+        let is_over = migration.has_begun() || migration.rollback;
+        let is_obsolete = match migration.check {
+            Check::Absent => false,
+            Check::Outdated => true,
+            _ => is_over,
+        };
+        if is_obsolete && let act @ Next::Act(_) = self.attempt(Action::DeleteCheck) {
+            return act;
+        }
+        if migration.has_begun() {
+            return Next::Idle;
+        }
+        if migration.rollback {
+            return self.wait(WaitingOn::HandedOver);
+        }
+        match &migration.check {
+            Check::Absent => Next::Act(Action::StartCheck),
+            Check::Outdated => Next::Wait,
+            Check::Running(state) => self.migrating(format!("checking the source: {state}")),
+            Check::Failed(why) => self.blocked(why),
+            Check::Passed => self.begin_migration(migration),
+        }
+    }
+
+    /// The last stage: a hand-over begins when the cluster matches its spec, so that its members
+    /// accept those of etcd.
+    pub(in crate::plan) fn begin_hand_over(&mut self) -> Next {
+        let Some(migration) = &self.facts.observed.migration else {
+            return Next::Idle;
+        };
+        let is_due = migration.to == Side::Etcd && !migration.has_begun() && !migration.rollback;
+        let is_settled = self.waiting.iter().all(WaitingOn::is_note) && !self.differs();
+        let is_dry_run = migration.until == Until::Checked && migration.obstacles.is_empty();
+        if !is_due || !is_settled || is_dry_run {
+            return Next::Idle;
+        }
+        self.begin_migration(migration)
+    }
+
+    fn begin_migration(&mut self, migration: &Migration) -> Next {
+        if let Some(obstacle) = migration.obstacles.first() {
+            return self.blocked(obstacle);
+        }
+        if self.facts.membership.is_none() {
+            return self.blocked(
+                "the check has passed, but the operator cannot read the members of the source; check \
+                 that it still runs, and that NetworkPolicies let the operator reach its client port",
+            );
+        }
+        if migration.until == Until::Checked {
+            return self.approval(
+                "the check has passed, and nothing was changed; to let the members join, set \
+                 spec.migration.until to Joined",
+            );
+        }
+        match self.may_continue(migration) {
+            Ok(()) => Next::Act(Action::RecordMigration(Stage::Reversible)),
+            Err(next) => next,
+        }
+    }
+}

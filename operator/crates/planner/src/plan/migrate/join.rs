@@ -1,0 +1,101 @@
+//! The new side of a migration joins: a backup, then one learner after the other.
+
+use super::super::{Next, Planner};
+use super::{Move, Ready};
+use crate::{Action, Backup, ClusterMember, Migration, Role, Side, Stage};
+
+impl<'a> Planner<'a> {
+    /// `None` when the new side has joined as far as it may.
+    pub(super) fn join_new_side(&mut self, migration: &'a Migration) -> Ready<Option<Move<'a>>> {
+        let (new, old) = (migration.to, migration.to.other());
+        let learner = |side| {
+            let mut members = self.facts.side(side).into_iter();
+            members.find(|member| member.role == Role::Learner)
+        };
+        let (new_learner, old_learner) = (learner(new), learner(old));
+        if let Some(learner) = old_learner {
+            if old == Side::Own || migration.stage != Some(Stage::Reversible) {
+                return Ok(Some(Move::Remove(learner)));
+            }
+            let (name, id) = (self.facts.member_name(learner), learner.id);
+            return Err(self.blocked(format!(
+                "the etcd member {name} is a learner, and there is room for only one; run `etcdctl \
+                 member promote {id}` or `etcdctl member remove {id}`"
+            )));
+        }
+        let voters = self.facts.side_voters(new).len();
+        let is_complete = voters >= self.facts.voters_wanted(migration);
+        let Some(learner) = new_learner else {
+            return match is_complete {
+                true => Ok(None),
+                false => self.add(migration),
+            };
+        };
+        if is_complete {
+            return Ok(Some(Move::Remove(learner)));
+        }
+        self.caught_up(learner)?;
+        let keeps_own_quorum = voters + 1 < self.facts.side_voters(old).len();
+        if !keeps_own_quorum && !self.facts.is_approved(migration) {
+            return Ok(None);
+        }
+        self.compared(migration)?;
+        Ok(Some(Move::Promote(learner)))
+    }
+
+    fn add(&mut self, migration: &'a Migration) -> Ready<Option<Move<'a>>> {
+        let joined = self.facts.side(migration.to);
+        if let Some(obstacle) = migration.obstacles.first().filter(|_| joined.is_empty()) {
+            return Err(self.blocked(obstacle));
+        }
+        if joined.is_empty() && migration.stage == Some(Stage::Reversible) {
+            match &migration.backup {
+                Backup::Done => {}
+                Backup::Absent => return Err(Next::Act(Action::StartBackup)),
+                Backup::Running(state) => return Err(self.migrating(state)),
+                Backup::Failed(why) => return Err(self.blocked(why)),
+            }
+        }
+        self.compared(migration)?;
+        if migration.to == Side::Own {
+            // The spec is not acceptable, and an older target may lack the hold of the version.
+            if self.differs() && self.facts.operation().is_none() {
+                return Err(Next::Wait);
+            }
+            return Ok(Some(Move::AddOwn));
+        }
+        let mut listed = migration.etcd.iter();
+        let next = listed.find(|etcd| {
+            joined
+                .iter()
+                .all(|it| !it.peer_urls.contains(&etcd.peer_url))
+        });
+        Ok(next.map(Move::AddEtcd))
+    }
+
+    fn caught_up(&mut self, learner: &ClusterMember) -> Ready {
+        if self.facts.side_of(learner) == Some(Side::Etcd) && learner.name.is_empty() {
+            let members = self.facts.membership.into_iter().flat_map(|it| &it.members);
+            let pairs = members.flat_map(|member| {
+                let name = self.facts.member_name(member);
+                let urls = member.peer_urls.iter();
+                urls.map(move |url| format!("{name}={url}"))
+            });
+            let pairs = pairs.collect::<Vec<_>>().join(",");
+            let name = self.facts.member_name(learner);
+            return Err(self.approval(format!(
+                "start etcd on an empty data directory with --name={name} \
+                 --initial-cluster-state=existing --initial-cluster={pairs}"
+            )));
+        }
+        let ready = self.healthy(learner);
+        if self.facts.failing_ms(learner) > Some(self.facts.policy.operation_timeout_ms) {
+            let name = self.facts.member_name(learner);
+            self.blocked(format!(
+                "the learner {name} does not catch up; read its log and that of the leader, and check \
+                 that both sides resolve and reach each other's peer URLs, and spec.migration.peers"
+            ));
+        }
+        ready
+    }
+}

@@ -1,0 +1,56 @@
+//! The Services through which the clients follow a migration.
+
+use super::super::{Next, Planner};
+use super::Ready;
+use crate::{Action, Migration, Side, Stage};
+
+impl Planner<'_> {
+    /// Routes clients back to the old side in a rollback, and when the new side has failed, also
+    /// during a pause. From the irreversible step on, this restores a selector that Helm has reset.
+    pub(in crate::plan) fn services(&mut self) -> Next {
+        let migration = self.facts.observed.migration.as_ref();
+        let Some(migration) = migration.filter(|migration| migration.has_begun()) else {
+            return Next::Idle;
+        };
+        let mut new_voters = self.facts.side_voters(migration.to).into_iter();
+        let has_failed = new_voters.all(|voter| self.facts.is_dead(voter));
+        let side = if has_failed || self.facts.rolls_back(migration) {
+            migration.to.other()
+        } else if migration.stage != Some(Stage::Reversible) {
+            migration.to
+        } else {
+            return Next::Idle;
+        };
+        match self.route(migration, side) {
+            act @ Next::Act(_) => act,
+            Next::Wait | Next::Idle => Next::Idle,
+        }
+    }
+
+    /// Routes clients to the new side when it has joined. Learners serve no clients.
+    pub(super) fn take_services(&mut self, migration: &Migration) -> Ready {
+        for service in &migration.services {
+            if let Err(why) = &service.side {
+                return Err(self.blocked(why));
+            }
+        }
+        match self.route(migration, migration.to) {
+            Next::Idle => Ok(()),
+            next => Err(next),
+        }
+    }
+
+    /// `Idle` if no Service selects the other side, or this one has no healthy voter.
+    fn route(&mut self, migration: &Migration, to: Side) -> Next {
+        let mut voters = self.facts.side_voters(to).into_iter();
+        let serves = voters.any(|voter| self.facts.is_healthy(voter));
+        let mut services = migration.services.iter();
+        match services.find(|service| service.side == Ok(to.other())) {
+            Some(service) if serves => self.attempt(Action::RouteService {
+                name: service.name.clone(),
+                to,
+            }),
+            _ => Next::Idle,
+        }
+    }
+}

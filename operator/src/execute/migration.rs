@@ -1,0 +1,98 @@
+//! The actions of a migration that are no membership changes.
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt as _;
+use kube::api::Patch;
+use manifests::migration::{backup, check_pod, restore_service, take_service};
+use planner::{Role, Side};
+use serde_json::json;
+
+use super::act::{Act, Done};
+use super::error::Error;
+use super::pods::{name_of, pod_settings};
+use crate::cluster::responses::member_id;
+use crate::kubernetes::requests::merging;
+use crate::member_client::compare::Voter;
+use crate::observe::migration::objects::backup_name;
+
+pub(super) async fn start_check(act: &Act<'_>) -> Result<Done, Error> {
+    let pod = check_pod(&act.objects.cluster, &pod_settings(act).await?);
+    act.create(&pod).await
+}
+
+pub(super) async fn delete_check(act: &Act<'_>) -> Result<Done, Error> {
+    let pod = act.objects.check_pod();
+    match pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
+        Some(pod) => act.delete(Some(pod), &pod.uid().unwrap_or_default()).await,
+        None => Ok(Done::Yes),
+    }
+}
+
+pub(super) async fn start_backup(act: &Act<'_>) -> Result<Done, Error> {
+    let cluster = &act.objects.cluster;
+    let store = cluster
+        .spec
+        .migration
+        .as_ref()
+        .and_then(|it| it.backup.as_ref());
+    let (Some(name), Some(store)) = (backup_name(cluster), store) else {
+        return Err(act.missing("the migration has no store"));
+    };
+    act.create(&backup(cluster, &name, store)).await
+}
+
+/// Compares the voters at the lowest revision that they have reported.
+pub(super) async fn compare_members(act: &Act<'_>, digest: &str) -> Result<Done, Error> {
+    let members = act.observed.membership.iter().flat_map(|it| &it.members);
+    let (mut voters, mut revision) = (Vec::new(), i64::MAX);
+    for member in members.filter(|member| member.role == Role::Voter) {
+        let mut responses = act.responses.by_member.values();
+        let response = responses.find(|response| member_id(response) == member.id.0);
+        let header = response.and_then(|response| response.status.header.as_ref());
+        revision = revision.min(header.map_or(0, |header| header.revision));
+        voters.push(Voter {
+            name: name_of(act, member),
+            id: member.id.0,
+            url: act.url_of(member.id)?,
+        });
+    }
+    let compared = act.clients.members.compare(&voters, revision, digest).await;
+    compared.map(|()| Done::Yes).map_err(|why| Error::Member {
+        act: act.action.to_string(),
+        why,
+    })
+}
+
+pub(super) async fn route_service(act: &Act<'_>, name: &str, to: Side) -> Result<Done, Error> {
+    let mut services = act.objects.migration.services.iter();
+    let service = services.find_map(|(of, service)| service.as_ref().ok().filter(|_| of == name));
+    let patch = service.and_then(|service| match to {
+        Side::Own => Some(take_service(service, &act.objects.cluster)),
+        Side::Etcd => restore_service(service),
+    });
+    let patch = patch.ok_or_else(|| act.missing("the Service was not read"))?;
+    act.patch::<Service>(name, &patch).await
+}
+
+pub(super) async fn scale_down(
+    act: &Act<'_>,
+    name: &str,
+    from: u32,
+    to: u32,
+) -> Result<Done, Error> {
+    let api = act.api::<StatefulSet>();
+    let scaled = async {
+        let scale = api.get_scale(name).await?;
+        let replicas = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0);
+        if i64::from(replicas) != i64::from(from) {
+            return Ok(Done::Stale(format!("it has {replicas} replicas now")));
+        }
+        let metadata = json!({"resourceVersion": scale.metadata.resource_version});
+        let patch = Patch::Merge(json!({"metadata": metadata, "spec": {"replicas": to}}));
+        api.patch_scale(name, &merging(), &patch)
+            .await
+            .map(|_| Done::Yes)
+    };
+    scaled.await.or_else(|error| act.api_result(error))
+}

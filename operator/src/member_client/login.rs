@@ -1,0 +1,84 @@
+//! The login as root, for a cluster in which the operator has no certificate of a user.
+//!
+//! A login costs a member 50 ms of CPU time and an entry in the log, so it takes place only when a
+//! member has denied a request.
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tonic::metadata::AsciiMetadataValue;
+
+/// After a login that has failed, so that a wrong password causes little load.
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// It has no `Debug`, so that no password is logged.
+#[derive(Default)]
+pub(crate) struct Login {
+    state: Mutex<State>,
+    /// Held during a login, so that concurrent requests cause only one.
+    pub(super) renewal: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// In the order in which they are tried.
+    passwords: Vec<String>,
+    /// Client URLs of members that may be voters. A learner accepts no login.
+    urls: Vec<String>,
+    /// The last token, and its password.
+    accepted: Option<(AsciiMetadataValue, String)>,
+    /// When and why the last login has failed.
+    failure: Option<(Instant, String)>,
+}
+
+impl Login {
+    pub(crate) fn set_passwords(&self, passwords: Vec<String>) {
+        self.state.lock().passwords = passwords;
+    }
+
+    /// Adds a password that the store is about to get.
+    pub(crate) fn expect_password(&self, password: &str) {
+        let passwords = &mut self.state.lock().passwords;
+        if !passwords.iter().any(|known| known == password) {
+            passwords.insert(0, password.to_owned());
+        }
+    }
+
+    pub(crate) fn set_urls(&self, urls: Vec<String>) {
+        self.state.lock().urls = urls;
+    }
+
+    pub(crate) fn token(&self) -> Option<AsciiMetadataValue> {
+        Some(self.state.lock().accepted.as_ref()?.0.clone())
+    }
+
+    /// The password of the last login that has succeeded.
+    pub(crate) fn accepted_password(&self) -> Option<String> {
+        Some(self.state.lock().accepted.as_ref()?.1.clone())
+    }
+
+    /// Why the last login has failed.
+    pub(crate) fn failure(&self) -> Option<String> {
+        Some(self.state.lock().failure.as_ref()?.1.clone())
+    }
+
+    /// The URLs, `first` before the others, and the passwords; `None` during the pause.
+    pub(super) fn attempts(&self, first: &str) -> Option<(Vec<String>, Vec<String>)> {
+        let state = self.state.lock();
+        if state.failure.iter().any(|(at, _)| at.elapsed() < PAUSE) {
+            return None;
+        }
+        // The password goes only to known members.
+        let mut urls = state.urls.clone();
+        urls.sort_by_key(|url| url != first);
+        Some((urls, state.passwords.clone()))
+    }
+
+    pub(super) fn record(&self, result: Result<(AsciiMetadataValue, String), String>) {
+        let mut state = self.state.lock();
+        match result {
+            Ok(accepted) => (state.accepted, state.failure) = (Some(accepted), None),
+            Err(why) => state.failure = Some((Instant::now(), why)),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Computes `status.migration`, and writes its record.
+
+use crd::{
+    EtcdMemberStatus, Health, MemberIdText, MigrationRecord, MigrationStage, MigrationStatus,
+    QuorateClusterStatus, RecordedEtcdMember,
+};
+use planner::{EtcdSummary, MigrationPhase, Role, Stage, WaitingOn};
+
+use super::messages::bounded;
+use super::waiting::Refused;
+use crate::cluster::reconciliation::Reconciliation;
+use crate::cluster::records::stored;
+use crate::observe::migration::objects::backup_name;
+
+/// A lower lag is shown as 0, because it changes with every write of a client.
+const LAG_MIN: u64 = 100;
+
+/// The limits of the schema.
+const URLS_MAX: usize = 8;
+const FINDINGS_MAX: usize = 32;
+
+pub(super) fn migration_status(
+    current: &Reconciliation,
+    refused: Option<&Refused>,
+) -> Option<MigrationStatus> {
+    let (objects, plan) = (&current.objects, &current.plan);
+    objects.cluster.spec.migration.as_ref()?;
+    let mut new = objects
+        .cluster
+        .migration_status()
+        .cloned()
+        .unwrap_or_default();
+    // The members show the hold if the status was lost.
+    let mut templates = objects.members.iter().map(|member| &member.spec.template);
+    new.held_version =
+        (new.held_version).or_else(|| templates.find_map(|it| it.held_version.clone()));
+    let Some(progress) = &plan.summary.migration else {
+        return Some(new);
+    };
+    phase(progress.phase).clone_into(&mut new.phase);
+    new.etcd_members = progress.etcd.iter().map(etcd_member).collect();
+    new.lag = progress
+        .lag
+        .map(|lag| if lag < LAG_MIN { 0 } else { stored(lag) });
+    new.steps = progress.steps.iter().cloned().map(bounded).collect();
+    new.backup_name = backup_name(&objects.cluster);
+    let obstacles = current
+        .observed
+        .migration
+        .iter()
+        .flat_map(|it| &it.obstacles);
+    let obstacles = obstacles.map(|obstacle| format!("blocker: {obstacle}"));
+    let findings = objects.check_report().map(|report| report.findings);
+    if objects.awaits_source() || objects.cluster.migration_source().is_none() {
+        let findings = findings.into_iter().flatten();
+        let findings = findings.map(|finding| format!("{}: {}", finding.severity, finding.text()));
+        new.findings = obstacles
+            .chain(findings)
+            .take(FINDINGS_MAX)
+            .map(bounded)
+            .collect();
+    }
+    let blocks = || plan.waiting.iter().filter(|reason| !reason.is_note());
+    let reason = blocks()
+        .find(|reason| reason.is_stalled())
+        .or(blocks().next());
+    let reason = reason.map(|reason: &WaitingOn| reason.message(&current.observed));
+    let refused = refused.map(|refused| refused.message.clone());
+    new.waiting_for = refused.or_else(|| denied(current)).or(reason).map(bounded);
+    Some(new)
+}
+
+/// A learner issues no tokens, so this shows whether it accepts those of the source.
+fn denied(current: &Reconciliation) -> Option<String> {
+    let name = current.responses.denied.first()?;
+    Some(format!(
+        "{name} rejects the operator's token; if spec.auth.jwt does not have the key of the source, \
+         correct it, or correct its Secret and delete the Pod"
+    ))
+}
+
+fn phase(phase: MigrationPhase) -> &'static str {
+    match phase {
+        MigrationPhase::Checking => "Checking",
+        MigrationPhase::Checked => "Checked",
+        MigrationPhase::BackingUp => "BackingUp",
+        MigrationPhase::Joining => "Joining",
+        MigrationPhase::Joined => "Joined",
+        MigrationPhase::Replacing => "Replacing",
+        MigrationPhase::Replaced => "Replaced",
+        MigrationPhase::RollingBack => "RollingBack",
+        MigrationPhase::RolledBack => "RolledBack",
+    }
+}
+
+fn etcd_member(member: &EtcdSummary) -> EtcdMemberStatus {
+    EtcdMemberStatus {
+        name: bounded(member.name.clone()),
+        member_id: Some(MemberIdText::from(member.id.0)),
+        role: match member.role {
+            Role::Voter if member.leads => crd::Role::Leader,
+            Role::Voter => crd::Role::Voter,
+            Role::Learner => crd::Role::Learner,
+        },
+        health: if member.healthy {
+            Health::Healthy
+        } else {
+            Health::Unhealthy
+        },
+    }
+}
+
+/// Writes [`planner::Action::RecordMigration`] into a status; `false`: the observation lacks a part.
+pub(crate) fn record(
+    status: &mut QuorateClusterStatus,
+    stage: Stage,
+    current: &Reconciliation,
+) -> bool {
+    let (cluster, list) = (
+        &current.objects.cluster,
+        current.responses.member_list.as_ref(),
+    );
+    let (Some(list), Some(migration)) = (list, &mut status.migration) else {
+        return false;
+    };
+    let to_etcd = cluster.migration_source().is_none();
+    let etcd = list
+        .members
+        .iter()
+        .filter(|it| current.responses.etcd_ids.contains(&it.id));
+    let some = |urls: &[String]| urls.iter().take(URLS_MAX).cloned().map(bounded).collect();
+    let etcd = etcd.map(|member| RecordedEtcdMember {
+        name: bounded(member.name.clone()),
+        member_id: Some(MemberIdText::from(member.id)),
+        peer_urls: some(&member.peer_urls),
+        client_urls: some(&member.client_urls),
+    });
+    let old = cluster.migration_record().cloned().unwrap_or_default();
+    let (stage, generation, members) = match stage {
+        Stage::Reversible => {
+            let generation = cluster.metadata.generation.unwrap_or_default();
+            (MigrationStage::Reversible, generation, etcd.collect())
+        }
+        Stage::Irreversible => (MigrationStage::Irreversible, old.generation, etcd.collect()),
+        Stage::Replaced => (MigrationStage::Replaced, old.generation, old.members),
+        Stage::RolledBack => (MigrationStage::RolledBack, old.generation, old.members),
+    };
+    if stage == MigrationStage::Reversible && !to_etcd {
+        let Some(report) = current.objects.check_report() else {
+            return false;
+        };
+        migration.held_version = report.cluster_version;
+        status.cluster_id = Some(MemberIdText::from(list.header.cluster_id));
+    }
+    migration.record = Some(MigrationRecord {
+        to_etcd,
+        stage,
+        generation,
+        members,
+    });
+    true
+}
