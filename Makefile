@@ -98,7 +98,7 @@ test-kube: need-rust need-go
 else
 test-kube: kube-tools kube-images
 	@cargo xtask images $(IMAGES) etcd
-	@cargo xtask more operator upgrade
+	@cargo xtask more operator operator-migration upgrade
 	@$(if $(IMAGES),QUORATE_BIN=$(abspath $(TARGET))/quick/quorate) \
 	$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
 	@$(KUBE_CLUSTER) test --store etcd --plain $(ARGS)
@@ -118,12 +118,12 @@ run-kube: need-rust need-go
 KUBE_CLUSTER = $(TARGET)/debug/kube-cluster
 
 kube-tools: need-rust need-go
-	@cargo xtask tools etcd kube kubeload helm kube-node containerd coredns
+	@cargo xtask tools etcd etcd-3.5.35 kube kubeload helm kube-node containerd coredns
 
 # The version to upgrade to is a second build of the same source. 0.1.0 is built last and remains in the target folder.
 kube-images: need-rust
 	@QUORATE_VERSION=0.2.0 cargo xtask images $(IMAGES) quorate quorate-operator
-	@cargo xtask images $(IMAGES) quorate quorate-operator kube-cluster pause
+	@cargo xtask images $(IMAGES) quorate quorate-operator kube-cluster pause old-etcd
 
 need-rust:
 	$(call need,cargo,curl --proto '=https' -sSf https://sh.rustup.rs | sh)

@@ -15,7 +15,7 @@
 //! compared.
 //!
 //! The image `etcd` has etcd's conventions instead; see [`etcd`].
-//! The image `pause`, for the sandboxes of the test cluster, is built in the same way.
+//! Two images are for the test cluster: `pause` for its sandboxes, and `old-etcd` as the source of a migration.
 
 mod etcd;
 mod layout;
@@ -99,8 +99,8 @@ const PROGRAM_IMAGES: &[ProgramImage] = &[
 /// The images that `cargo xtask images` builds without a name.
 const DEFAULT_IMAGES: &[&str] = &["quorate", "quorate-operator"];
 
-/// Images for the test cluster, with programs of `cargo xtask tools` that need no libraries.
-const NODE_IMAGES: &[&str] = &["pause"];
+/// Images for the test cluster, with programs of `cargo xtask tools`.
+const NODE_IMAGES: &[&str] = &["pause", "old-etcd"];
 
 /// `cargo xtask images [--quick] [--twice] [NAME..]`: builds the named images, or those in
 /// [`DEFAULT_IMAGES`]. With `--quick`, the programs are built like that of `make run`.
@@ -267,22 +267,34 @@ fn runtime_config(image: &ProgramImage, version: &str, commit: Option<&str>) -> 
 }
 
 fn node_image(name: &str) -> Result<Image> {
-    let program = paths::tools_dir().join(name);
-    if !program.exists() {
-        return Err(format!(
-            "{} does not exist; run `cargo xtask tools kube-node`",
-            program.display()
-        ));
-    }
+    let tool = |name: &str| {
+        let program = paths::tools_dir().join(name);
+        read(&program).map_err(|error| format!("{error}; run `make kube-tools`"))
+    };
     let mut layer = Tree::default();
-    layer.file(name, 0o755, read(&program)?);
+    let (run, layers) = if name == "pause" {
+        layer.file(name, 0o755, tool(name)?);
+        let run = json!({ "Entrypoint": ["/pause"], "WorkingDir": "/" });
+        (run, vec![layer])
+    } else {
+        layer.file("usr/local/bin/etcd", 0o755, tool("etcd-3.5.35")?);
+        layer.file("usr/local/bin/etcdctl", 0o755, tool("etcdctl")?);
+        let mut needed = BTreeSet::new();
+        for name in ["bash", "rm"] {
+            let program = Path::new("/bin").join(name);
+            needed.extend(libraries(&program)?);
+            layer.file(&format!("usr/local/bin/{name}"), 0o755, read(&program)?);
+        }
+        let run = json!({ "Env": ["PATH=/usr/local/bin"], "WorkingDir": "/" });
+        (run, vec![base_layer(needed)?, layer])
+    };
     Ok(Image {
         config: Config {
             reference: format!("localhost/quorate-test-{name}:1"),
             architecture: architecture()?,
-            run: json!({ "Entrypoint": [format!("/{name}")], "WorkingDir": "/" }),
+            run,
         },
-        layers: vec![layer],
+        layers,
     })
 }
 

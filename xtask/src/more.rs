@@ -322,6 +322,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
+    // The same with the operator, and its faults and bad input.
+    LongSuite {
+        name: "operator-migration",
+        packages: &["kubetest"],
+        only: &["long_migration::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 2,
+        rounds: 1,
+        test_max_s: 2_700,
+        only_without_budget: true,
+        failpoints: false,
+    },
     // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
         name: APPLICATIONS,
@@ -800,8 +814,10 @@ mod tests {
             has_tests.then(|| format!("{name}::"))
         });
         let mut modules: Vec<String> = modules.collect();
-        // `make bench-operator` runs the first, and the second needs no more tools than `kube`.
-        modules.retain(|name| name != "bench::" && name != "fake_kubelet::");
+        // `make bench-operator` runs the first, the second needs no more tools than `kube`, and the
+        // third has a suite of its own.
+        modules
+            .retain(|name| !["bench::", "fake_kubelet::", "long_migration::"].contains(&&**name));
         modules.sort();
         assert_eq!(modules, suites::OPERATOR_MODULES);
     }

@@ -42,7 +42,11 @@ enum Packages {
 
 /// Modules that only `make more` runs, because `make test` does not install their tools or has no
 /// time for them.
-const ONLY_LONG: &[(&str, &str)] = &[("e2e", "applications::"), ("e2e", "migration::long::")];
+const ONLY_LONG: &[(&str, &str)] = &[
+    ("e2e", "applications::"),
+    ("e2e", "migration::long::"),
+    ("kubetest", "long_migration::"),
+];
 
 /// Each other test of the workspace is in exactly one suite. Naming a package that does not exist is
 /// an error.
@@ -144,6 +148,7 @@ pub(crate) const OPERATOR_MODULES: &[&str] = &[
     "gitops::",
     "life::",
     "messages::",
+    "migration::",
     "monitoring::",
     "namespaces::",
     "nodes::",
@@ -496,8 +501,9 @@ pub(crate) fn environment(built: &Built) -> Vec<(String, String)> {
 fn panics(output: &str) -> String {
     let messages = output.split("\nthread ").skip(1).take(5);
     let lines = messages.flat_map(|message| {
-        let lines = message.lines().take(8);
-        lines.take_while(|line| !line.is_empty() && *line != "stack backtrace:")
+        let lines = message.lines().filter(|line| !line.is_empty()).take(16);
+        let ends = ["stack backtrace:", "note: run with", "---- ", "failures:"];
+        lines.take_while(move |line| !ends.iter().any(|end| line.starts_with(end)))
     });
     lines.map(|line| format!("\n   {line:.400}")).collect()
 }
@@ -615,7 +621,7 @@ mod tests {
 
     #[test]
     fn the_summary_repeats_the_messages_of_panics() {
-        let output = "test a ... FAILED\n\nthread 'a' panicked at a.rs:1:\nleft: 1\nstack backtrace:\n  0: a\n";
+        let output = "test a ... FAILED\n\nthread 'a' panicked at a.rs:1:\n\nleft: 1\nstack backtrace:\n  0: a\n";
         assert_eq!(panics(output), "\n   'a' panicked at a.rs:1:\n   left: 1");
     }
 

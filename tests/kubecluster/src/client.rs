@@ -14,12 +14,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api::etcdserverpb::{
-    AuthUserListRequest, AuthUserListResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    AuthUserListRequest, AuthUserListResponse, AuthenticateRequest, AuthenticateResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use client::{Connection, Security};
 
 /// Where the Pod has the Secret for clients, if the URL begins with `https`.
 pub(crate) const TLS_PATH: &str = "/tls";
+
+/// If this variable is set, the client logs in as root with its value.
+pub(crate) const PASSWORD_VARIABLE: &str = "ROOT_PASSWORD";
 
 /// Timeout of a call.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,7 +70,15 @@ async fn connect(url: &str) -> Result<Connection> {
             .then(|| Path::new(TLS_PATH).join(name))
     };
     let security = Security::new(file("ca.crt"), file("tls.crt"), file("tls.key"), false)?;
-    Ok(Connection::open_with(&security.endpoint(url), &security).await?)
+    let mut connection = Connection::open_with(&security.endpoint(url), &security).await?;
+    if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
+        let name = "root".to_owned();
+        let request = AuthenticateRequest { name, password };
+        let path = "/etcdserverpb.Auth/Authenticate";
+        let login: AuthenticateResponse = connection.unary(path, &request).await?;
+        connection.authorize(&login.token)?;
+    }
+    Ok(connection)
 }
 
 /// Returns the connection, which is only used again after a success.

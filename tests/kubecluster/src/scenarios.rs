@@ -2,7 +2,7 @@
 //! other.
 //!
 //! ```text
-//! images → install → create → scale → faults → drain → upgrade → recover → platforms → delete → uninstall
+//! images → install → create → scale → faults → drain → upgrade → recover → platforms → delete → migrate → uninstall
 //! ```
 //!
 //! From `three_members` on, a client in a Pod writes all the time. After every scenario the cluster
@@ -15,6 +15,7 @@
 
 mod backup;
 mod etcd_image;
+mod migration;
 mod platforms;
 
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use crate::client::TLS_PATH;
+use crate::client::{PASSWORD_VARIABLE, TLS_PATH};
 use crate::kube::Kube;
 use crate::process::until;
 
@@ -143,6 +144,11 @@ pub(crate) const ALL: &[Scenario] = &[
     },
     any("delete_and_restore", backup::delete_and_restore),
     any("delete", delete),
+    Scenario {
+        name: "migrate_from_etcd",
+        needs: Needs::Ipv4Nodes,
+        run: migration::migrate_from_etcd,
+    },
     any("uninstall", uninstall),
 ];
 
@@ -848,6 +854,12 @@ impl TestCluster {
 
     /// Starts the client with a new run number, on any node except `avoid`.
     fn start_writing(&self, run: u32, avoid: &str) -> Result<()> {
+        self.start_writer(&self.url(), run, avoid)
+    }
+
+    /// The client logs in as root if the namespace has the Secret of Bitnami's chart.
+    fn start_writer(&self, url: &str, run: u32, avoid: &str) -> Result<()> {
+        let password = json!({ "name": "etcd", "key": "etcd-root-password", "optional": true });
         let elsewhere = json!({
             "key": "kubernetes.io/hostname", "operator": "NotIn", "values": [avoid],
         });
@@ -873,12 +885,13 @@ impl TestCluster {
                 },
                 "volumes": [{
                     "name": "tls",
-                    "secret": { "secretName": format!("{CLUSTER}-client"), "optional": !self.secure },
+                    "secret": { "secretName": format!("{CLUSTER}-client"), "optional": url.starts_with("http:") },
                 }],
                 "containers": [{
                     "name": "writer",
                     "image": format!("{}/kube-cluster:{VERSION}", self.kube.registry),
-                    "args": ["client", "write", self.url(), run.to_string()],
+                    "args": ["client", "write", url, run.to_string()],
+                    "env": [{ "name": PASSWORD_VARIABLE, "valueFrom": { "secretKeyRef": password } }],
                     "volumeMounts": [{ "name": "tls", "mountPath": TLS_PATH }],
                     "securityContext": {
                         "allowPrivilegeEscalation": false,

@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Volume};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
@@ -512,7 +512,7 @@ impl Kubelet {
         Ok(())
     }
 
-    /// Writes the files of a Pod's Secret. Returns whether they exist.
+    /// Writes the files of a Pod's certificate and token key. Returns whether they exist.
     async fn mount_secret(
         &self,
         client: &Client,
@@ -523,10 +523,26 @@ impl Kubelet {
             .spec
             .iter()
             .flat_map(|spec| spec.volumes.iter().flatten());
-        let mut secrets = volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone());
-        let Some(name) = secrets.next() else {
-            return Ok(true);
-        };
+        let secret = |volume: &Volume| volume.secret.as_ref()?.secret_name.clone();
+        let (jwt, others): (Vec<_>, Vec<_>) = volumes.partition(|it| it.name == "quorate-jwt");
+        for (volumes, key) in [(jwt, format!("{uid}-jwt")), (others, uid.to_owned())] {
+            if let Some(name) = volumes.into_iter().find_map(secret)
+                && !self.mount_one_secret(client, pod, &name, &key).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// `uid` names the directory.
+    async fn mount_one_secret(
+        &self,
+        client: &Client,
+        pod: &Pod,
+        name: &str,
+        uid: &str,
+    ) -> Result<bool, kube::Error> {
         let dir = self.with(|state| secret_dir(&state.dir, uid));
         let is_recent = self.with(|state| {
             let read = state.secrets_read.get(uid);
@@ -535,7 +551,7 @@ impl Kubelet {
         if !is_recent {
             let api: Api<Secret> =
                 Api::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
-            if let Some(secret) = api.get_opt(&name).await? {
+            if let Some(secret) = api.get_opt(name).await? {
                 write_secret(&dir, &secret);
             }
             self.with(|state| state.secrets_read.insert(uid.to_owned(), Instant::now()));
@@ -689,9 +705,13 @@ impl Kubelet {
             let volume = state.dir.join("volumes").join(volume);
             let log = log_path(&state.dir, &namespace, &name);
             let certificates = secret_dir(&state.dir, uid).display().to_string();
+            let jwt = secret_dir(&state.dir, &format!("{uid}-jwt"))
+                .display()
+                .to_string();
             let args = arguments(pod, &volume).into_iter();
             let mut args: Vec<String> = args
                 .map(|word| word.replace(manifests::TLS_PATH, &certificates))
+                .map(|word| word.replace(manifests::JWT_PATH, &jwt))
                 .collect();
             let address = address(&args);
             if let Some(proxy) = state.member_proxies.get(&namespace) {

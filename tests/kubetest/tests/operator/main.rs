@@ -39,8 +39,12 @@ mod failures;
 mod fake_kubelet;
 mod fields;
 mod gitops;
+#[path = "../kube/writer.rs"]
+mod kubeload;
 mod life;
+mod long_migration;
 mod messages;
+mod migration;
 mod monitoring;
 mod namespaces;
 mod nodes;

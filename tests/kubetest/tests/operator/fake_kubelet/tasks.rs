@@ -1,4 +1,5 @@
-//! Containers that run `quorate-backup`, as the only container of a Pod or as an init container.
+//! Containers that run `quorate-backup`, as the only container of a Pod or as an init container, and
+//! the one that checks the source of a migration.
 //!
 //! They get their variables and volumes, and have a termination message. Mount paths in arguments
 //! are replaced by directories of this machine.
@@ -11,6 +12,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, Secret};
 use kube::{Api, Client, ResourceExt as _};
 use manifests::backup::PROGRAM;
+use manifests::migration::CHECK_CONTAINER;
 
 use super::status::{Report, Runs, in_state, waiting};
 use super::{Kubelet, log_path, write_secret};
@@ -49,8 +51,10 @@ impl Kubelet {
             .containers
             .iter()
             .chain(spec.init_containers.iter().flatten());
-        let Some(container) = containers.find(|one| one.command == Some(vec![PROGRAM.to_owned()]))
-        else {
+        let is_task = |one: &&Container| {
+            one.command == Some(vec![PROGRAM.to_owned()]) || one.name == CHECK_CONTAINER
+        };
+        let Some(container) = containers.find(is_task) else {
             return Ok(true);
         };
         let is_init = !spec.containers.contains(container);
@@ -129,7 +133,10 @@ impl Kubelet {
             fs::create_dir_all(&path).expect("the test directory is writable");
             paths.push((&mount.mount_path, path));
         }
-        let mut command = Command::new(testkit::quorate().with_file_name(PROGRAM));
+        let mut command = Command::new(match container.command {
+            Some(_) => testkit::quorate().with_file_name(PROGRAM),
+            None => testkit::quorate(),
+        });
         command.env_clear();
         for word in container.args.iter().flatten() {
             command.arg(paths.iter().fold(word.clone(), |word, (from, to)| {

@@ -1,0 +1,390 @@
+//! Real etcd as the Pods of a StatefulSet, with a Service, and with the habits of Bitnami's chart.
+//!
+//! A thread takes the place of the controllers: it runs as many processes as the StatefulSet has
+//! replicas, and gives the clients the members that the Service selects.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Service;
+use kube::Api;
+use serde_json::{Value, json};
+use testkit::pki::{Authority, Request};
+use testkit::{Etcdctl, Kind, Member, eventually, ports, tool};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::PATIENCE;
+use super::clients::{Clients, Dialer, Load};
+use crate::cluster::Cluster;
+use crate::world::{World, workspace};
+
+pub(crate) const PASSWORD: &str = "s3cret";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Open,
+    /// A root password and JSON Web Tokens, without TLS.
+    Bitnami,
+    /// Certificates for clients and peers, and a root password with simple tokens.
+    Tls,
+}
+
+pub(crate) struct Source {
+    pub access: Access,
+    /// With a token of root that is kept until the end.
+    pub dialer: Dialer,
+    pub authority: Authority,
+    pods: Arc<Mutex<Pods>>,
+    is_dropped: Arc<AtomicBool>,
+    controller: Option<JoinHandle<()>>,
+}
+
+pub(crate) struct Pods {
+    pub members: Vec<Member>,
+    /// The controller leaves the processes to the test.
+    pub is_manual: bool,
+    pub clients: Option<Arc<Clients>>,
+    /// How often a removed member has added itself again.
+    pub returns: usize,
+    /// The client URLs of the members that the Service selects.
+    selected: Vec<String>,
+    program: PathBuf,
+    dir: PathBuf,
+    scheme: &'static str,
+    flags: Vec<String>,
+    etcdctl_flags: Vec<(&'static str, String)>,
+}
+
+impl Source {
+    /// Starts the members, and creates the objects of a release with the name `etcd`.
+    pub(crate) fn start(
+        cluster: &Cluster,
+        program: &str,
+        replicas: usize,
+        access: Access,
+    ) -> Source {
+        let dir = cluster
+            .world()
+            .dir()
+            .join(format!("etcd-{}", cluster.ns.name));
+        std::fs::create_dir_all(&dir).unwrap();
+        let authority = Authority::new(&dir, "ca");
+        let mut pods = Pods {
+            members: Vec::new(),
+            is_manual: false,
+            clients: None,
+            returns: 0,
+            selected: Vec::new(),
+            program: tool(program)
+                .unwrap_or_else(|| panic!("{program} is missing; run `make tools`")),
+            dir,
+            scheme: if access == Access::Tls {
+                "https"
+            } else {
+                "http"
+            },
+            // Each member that joins needs a snapshot.
+            flags: ["--bcrypt-cost=4", "--snapshot-count=500"]
+                .map(str::to_owned)
+                .into(),
+            etcdctl_flags: vec![
+                ("--dial-timeout", "20s".into()),
+                ("--command-timeout", "20s".into()),
+            ],
+        };
+        let mut dialer = Dialer::default();
+        let key = workspace().join("node/crates/jwt/testdata/rsa.pem");
+        match access {
+            Access::Open => {}
+            Access::Bitnami => {
+                let token = format!("jwt,priv-key={},sign-method=RS256,ttl=1h", key.display());
+                pods.flags.push(format!("--auth-token={token}"));
+            }
+            Access::Tls => {
+                let files = authority.issue(&Request::default());
+                let (ca, cert, key) = (authority.cert(), files.cert(), files.key());
+                for port in ["", "peer-"] {
+                    pods.flags.extend([
+                        format!("--{port}trusted-ca-file={ca}"),
+                        format!("--{port}cert-file={cert}"),
+                        format!("--{port}key-file={key}"),
+                        format!("--{port}client-cert-auth"),
+                    ]);
+                }
+                let root = authority.issue(&Request {
+                    file: "root",
+                    common_name: "root",
+                    ..Request::default()
+                });
+                let files = [
+                    ("--cacert", ca),
+                    ("--cert", root.cert()),
+                    ("--key", root.key()),
+                ];
+                pods.etcdctl_flags
+                    .extend(files.map(|(flag, file)| (flag, file.to_owned())));
+                let [ca, cert, key] = files.map(|(_, file)| Some(PathBuf::from(file)));
+                dialer.security = client::Security::new(ca, cert, key, false).unwrap();
+            }
+        }
+        (0..replicas).for_each(|_| pods.add_machine());
+        let initial = pods
+            .members
+            .iter()
+            .map(|it| format!("{}={}", it.name, it.peer_url));
+        let initial = format!(
+            "--initial-cluster={}",
+            initial.collect::<Vec<_>>().join(",")
+        );
+        (0..replicas).for_each(|index| pods.spawn(index, std::slice::from_ref(&initial)));
+        pods.members.iter_mut().for_each(Member::wait_ready);
+        if access != Access::Open {
+            let etcdctl = pods.etcdctl();
+            etcdctl.ok(&["user", "add", &format!("root:{PASSWORD}")]);
+            etcdctl.ok(&["user", "grant-role", "root", "root"]);
+            etcdctl.ok(&["auth", "enable"]);
+        }
+        if access == Access::Bitnami {
+            pods.etcdctl_flags
+                .push(("--user", format!("root:{PASSWORD}")));
+            let (name, password) = ("root".into(), PASSWORD.into());
+            let request = pb::AuthenticateRequest { name, password };
+            let login: pb::AuthenticateResponse = eventually("a login", PATIENCE, || {
+                dialer.call(
+                    &pods.members[0].client_url,
+                    "/etcdserverpb.Auth/Authenticate",
+                    &request,
+                )
+            });
+            dialer.token = Some(login.token);
+        }
+        create_objects(cluster, replicas, &std::fs::read_to_string(key).unwrap());
+
+        let (pods, is_dropped) = (Arc::new(Mutex::new(pods)), Arc::new(AtomicBool::new(false)));
+        let (world, namespace) = (cluster.world(), cluster.ns.name.clone());
+        let (shared, ends) = (Arc::clone(&pods), Arc::clone(&is_dropped));
+        let controller = std::thread::spawn(move || {
+            while !ends.load(Ordering::Relaxed) {
+                control(world, &namespace, &shared);
+                std::thread::sleep(Duration::from_millis(300));
+            }
+        });
+        Source {
+            access,
+            dialer,
+            authority,
+            pods,
+            is_dropped,
+            controller: Some(controller),
+        }
+    }
+
+    pub(crate) fn pods(&self) -> MutexGuard<'_, Pods> {
+        self.pods
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    pub(crate) fn endpoint(&self) -> String {
+        self.pods().members[0].client_url.clone()
+    }
+
+    /// Clients of the Service.
+    pub(crate) fn start_clients(&self, load: Load) -> Arc<Clients> {
+        let urls = self.pods().urls();
+        let clients = Arc::new(Clients::start(&self.dialer, urls, load));
+        self.pods().clients = Some(Arc::clone(&clients));
+        clients
+    }
+
+    /// Returns an address that, like that of the Service, leads each connection to a selected member.
+    pub(crate) fn service_url(&self) -> String {
+        let listener = super::runtime().block_on(TcpListener::bind("127.0.0.1:0"));
+        let (listener, pods) = (listener.unwrap(), Arc::downgrade(&self.pods));
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        super::runtime().spawn(async move {
+            for turn in 0.. {
+                let (mut client, _) = listener.accept().await.unwrap();
+                let Some(pods) = pods.upgrade() else { return };
+                tokio::spawn(async move {
+                    let selected = move || pods.lock().unwrap().selected.clone();
+                    let urls = tokio::task::spawn_blocking(selected).await.ok()?;
+                    let url = urls.get(turn % urls.len().max(1))?;
+                    let mut member = TcpStream::connect(url.split_once("://")?.1).await.ok()?;
+                    let _ = (client.set_nodelay(true), member.set_nodelay(true));
+                    let copied = tokio::io::copy_bidirectional(&mut client, &mut member);
+                    copied.await.ok()
+                });
+            }
+        });
+        url
+    }
+
+    /// The sorted names in the member list of the source's own processes.
+    pub(crate) fn member_names(&self) -> Vec<String> {
+        let etcdctl = self.pods().etcdctl();
+        let list = etcdctl.json(&["member", "list"]);
+        let names = list["members"].as_array().unwrap().iter();
+        let mut names: Vec<String> = names
+            .map(|it| it["name"].as_str().unwrap_or("").to_owned())
+            .collect();
+        names.sort();
+        names
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        self.is_dropped.store(true, Ordering::Relaxed);
+        let _ = self.controller.take().map(JoinHandle::join);
+    }
+}
+
+impl Pods {
+    pub(crate) fn add_machine(&mut self) {
+        let url = || format!("{}://127.0.0.1:{}", self.scheme, ports::free());
+        let name = format!("etcd-{}", self.members.len());
+        let mut member = Member::new(Kind::Etcd, &name, url(), url(), &self.dir);
+        member.program = Some(self.program.clone());
+        self.members.push(member);
+    }
+
+    /// Starts a process with these flags next to its own.
+    pub(crate) fn spawn(&mut self, index: usize, flags: &[String]) {
+        let member = &mut self.members[index];
+        let own = [
+            format!("--name={}", member.name),
+            format!("--data-dir={}", member.data_dir.display()),
+            format!("--listen-client-urls={}", member.client_url),
+            format!("--advertise-client-urls={}", member.client_url),
+            format!("--listen-peer-urls={}", member.peer_url),
+            format!("--initial-advertise-peer-urls={}", member.peer_url),
+        ];
+        member.flags = [&own, &self.flags[..], flags].concat();
+        member.spawn();
+    }
+
+    fn urls(&self) -> Vec<String> {
+        let running = self.members.iter().filter(|member| member.is_running());
+        running.map(|member| member.client_url.clone()).collect()
+    }
+
+    pub(crate) fn etcdctl(&self) -> Etcdctl {
+        self.etcdctl_for(&self.urls())
+    }
+
+    pub(crate) fn etcdctl_for(&self, urls: &[String]) -> Etcdctl {
+        let flags = self.etcdctl_flags.iter();
+        flags.fold(Etcdctl::new(urls).unwrap(), |etcdctl, (flag, value)| {
+            etcdctl.flag(flag, value)
+        })
+    }
+
+    /// The start of a container: a member that was removed deletes its data and adds itself as a voter.
+    fn restart(&mut self, index: usize, urls: &[String]) {
+        let (member, etcdctl) = (&self.members[index], self.etcdctl_for(urls));
+        let list = (!urls.is_empty()).then(|| etcdctl.run(&["member", "list"]));
+        let list = list.filter(|output| output.status.success());
+        if list.is_none_or(|list| String::from_utf8_lossy(&list.stdout).contains(&member.peer_url))
+        {
+            return self.members[index].spawn();
+        }
+        let added = etcdctl.run(&[
+            "member",
+            "add",
+            &member.name,
+            "--peer-urls",
+            &member.peer_url,
+        ]);
+        let output = String::from_utf8_lossy(&added.stdout);
+        let Some(initial) = output
+            .lines()
+            .find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER="))
+        else {
+            return;
+        };
+        std::fs::remove_dir_all(&member.data_dir).unwrap();
+        self.returns += 1;
+        let initial = format!("--initial-cluster={}", initial.trim_matches('"'));
+        self.spawn(
+            index,
+            &[initial, "--initial-cluster-state=existing".to_owned()],
+        );
+    }
+}
+
+/// One pass of the controllers.
+fn control(world: &World, namespace: &str, pods: &Mutex<Pods>) {
+    let sets = Api::<StatefulSet>::namespaced(world.client.clone(), namespace);
+    let services = Api::<Service>::namespaced(world.client.clone(), namespace);
+    let (Ok(set), Ok(service)) = (
+        world.wait(sets.get("etcd")),
+        world.wait(services.get("etcd")),
+    ) else {
+        return;
+    };
+    let mut pods = pods
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    for member in &mut pods.members {
+        if member.is_running() && member.exited().is_some() {
+            member.kill();
+        }
+    }
+    let addresses = world.kubelet.ready_addresses(namespace).into_iter();
+    let own: Vec<String> = addresses
+        .map(|host| format!("{}://{host}:2379", pods.scheme))
+        .collect();
+    let urls = if is_taken(&json!(service)) {
+        own
+    } else {
+        pods.urls()
+    };
+    if let Some(clients) = pods.clients.as_ref().filter(|_| !urls.is_empty()) {
+        clients.set_urls(urls.clone());
+    }
+    pods.selected.clone_from(&urls);
+    let replicas = set.spec.replicas.unwrap_or(0) as usize;
+    for index in (0..pods.members.len())
+        .filter(|_| !pods.is_manual)
+        .collect::<Vec<_>>()
+    {
+        match (index < replicas, pods.members[index].is_running()) {
+            (false, true) => drop(pods.members[index].terminate()),
+            (true, false) => pods.restart(index, &urls),
+            _ => {}
+        }
+    }
+}
+
+/// Whether a Service selects members of the operator.
+pub(crate) fn is_taken(service: &Value) -> bool {
+    service["spec"]["selector"][manifests::VOTER_LABEL] == "true"
+}
+
+fn create_objects(cluster: &Cluster, replicas: usize, key: &str) {
+    let labels = json!({"app.kubernetes.io/name": "etcd", "app.kubernetes.io/instance": "etcd"});
+    let port = |name, port| json!({"name": name, "port": port, "targetPort": name});
+    let pod = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "etcd", "image": "etcd"}]}});
+    let claim =
+        json!({"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "8Gi"}}});
+    #[rustfmt::skip]
+    let objects = [
+        ("apps/v1", "StatefulSet", "etcd", "spec", json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": pod})),
+        ("v1", "Service", "etcd", "spec", json!({"selector": labels, "ports": [port("client", 2379), port("peer", 2380)]})),
+        ("v1", "Secret", "etcd", "stringData", json!({"etcd-root-password": PASSWORD})),
+        ("v1", "Secret", "etcd-jwt-token", "stringData", json!({"jwt-token.pem": key})),
+        ("v1", "PersistentVolumeClaim", "backups", "spec", claim),
+    ];
+    for (version, kind, name, field, value) in objects {
+        let metadata = json!({"name": name, "namespace": cluster.ns.name});
+        let object =
+            json!({"apiVersion": version, "kind": kind, "metadata": metadata, field: value});
+        cluster.world().apply(&object).unwrap();
+    }
+}
