@@ -227,6 +227,13 @@ async fn plan(
             proxy.display()
         );
     }
+    let unfinished = config.storage.data_dir.join("member.restoring");
+    if !has_log && disk.exists(&unfinished).unwrap_or(false) {
+        bail!(
+            "{} belongs to a mirror or a restore that has not ended, and a member would serve an empty store in its place; complete it, or remove this directory to create a member",
+            unfinished.display()
+        );
+    }
     if let Some(discovery) = discovery {
         // The first start creates the database after the entries of the log. Without a database it
         // may have to be repeated, with the same members.

@@ -211,8 +211,8 @@ impl Connection {
         keep: bool,
     ) -> Result<Reply, Error> {
         let (mut send, answer) = self.begin(method).await?;
-        send.send_data(request, true)
-            .map_err(|error| Error::broken("cannot send", error))?;
+        // A server may respond and reset the stream before it has the request.
+        let _ = send.send_data(request, true);
         let (head, mut body) = answer
             .await
             .map_err(|error| Error::broken("no response", error))?

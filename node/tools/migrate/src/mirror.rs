@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use api::etcdserverpb::alarm_request::AlarmAction;
 use clap::Args;
 use replica::directory::NewDirectory;
 use replica::member::{self, Endpoints, Member};
@@ -81,8 +82,8 @@ struct Mirror<'a> {
     /// Whether the switch is requested.
     is_requested: Arc<AtomicBool>,
     copy: Option<Copy>,
-    /// When this command has raised the alarm.
-    stopped_at: Option<Instant>,
+    /// The member ID in the alarm that this command has raised, and when it did.
+    alarm: Option<(u64, Instant)>,
 }
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]
@@ -118,19 +119,25 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         directory,
         is_requested,
         copy: None,
-        stopped_at: None,
+        alarm: None,
     };
-    let result = mirror.run();
-    let hint = "the source rejects writes until you run `etcdctl alarm disarm`";
-    let mut copy = match mirror.stopped_at {
-        Some(_) => result.context(hint)?,
-        None => result?,
-    };
-    mirror.directory.finish(&mut copy.database)?;
+    let result = mirror.run().and_then(|mut copy| {
+        let finished = mirror.directory.finish(&mut copy.database);
+        finished.with_context(|| format!("cannot complete {shown}"))?;
+        Ok(copy)
+    });
+    let copy = result.inspect_err(|_| {
+        let member = mirror
+            .alarm
+            .map(|_| Endpoints::new(&flags.source).connect());
+        if let Some(Err(error)) = member.map(|member| mirror.disarm(&member?)) {
+            note(format_args!("{error:#}; run `etcdctl alarm disarm`"));
+        }
+    })?;
     let revision = copy.database.mvcc.revision();
     let stop = mirror
-        .stopped_at
-        .map(|at| format!(", {} ms after the stop of writes", at.elapsed().as_millis()));
+        .alarm
+        .map(|(_, at)| format!(", {} ms after the stop of writes", at.elapsed().as_millis()));
     println!(
         "switched at revision {revision}{}; start the member on {shown}",
         stop.unwrap_or_default()
@@ -179,6 +186,8 @@ impl Mirror<'_> {
     }
 
     fn follow(&mut self, member: &Member) -> Result<Copy, Interruption> {
+        // The clients need not wait for a new snapshot or a comparison.
+        self.disarm(member)?;
         let is_requested = || self.is_requested.load(Ordering::Relaxed);
         let copy = match &mut self.copy {
             Some(copy) => copy,
@@ -191,6 +200,7 @@ impl Mirror<'_> {
             "the hashes are equal at revision {revision}; to switch, run `kill -USR1 {process}`"
         ));
         let (mut polled, mut reported) = (Instant::now(), Instant::now());
+        let has_followed = !is_requested();
         while !is_requested() {
             copy.apply_next(&mut watch, TURN)?;
             if polled.elapsed() < POLL {
@@ -210,14 +220,44 @@ impl Mirror<'_> {
             }
         }
         copy.check_auth(member, true)?;
+        if has_followed {
+            copy.verify(member, &mut watch)?;
+        }
+        copy.renew_leases(member)?;
         if self.flags.stop_writes {
             copy.catch_up(member, &mut watch, member.revision()?)?;
-            self.stopped_at.get_or_insert_with(Instant::now);
-            source::stop_writes(member)?;
+            if let Some(id) = source::free_alarm(member)? {
+                self.alarm = Some((id, Instant::now()));
+                note(format_args!(
+                    "the source rejects puts from now on, until `etcdctl alarm disarm`"
+                ));
+                source::set_alarm(member, id, AlarmAction::Activate)?;
+            }
+            switch_at_once(copy, member, &mut watch)?;
+        } else {
+            switch(copy, member, &mut watch)?;
         }
-        switch(copy, member, &mut watch)?;
         Ok(self.copy.take().expect("it was used above"))
     }
+
+    fn disarm(&mut self, member: &Member) -> Result<()> {
+        if let Some((id, _)) = self.alarm {
+            source::set_alarm(member, id, AlarmAction::Deactivate)?;
+            note(format_args!("the source accepts puts again"));
+        }
+        self.alarm = None;
+        Ok(())
+    }
+}
+
+/// For a source that accepts no puts and no new leases. Its deletions may never end.
+fn switch_at_once(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Interruption> {
+    copy.catch_up(member, watch, member.revision()?)?;
+    copy.follow_leases(member)?;
+    // The keys of a lease that has just ended would otherwise stay for ever.
+    copy.catch_up(member, watch, member.revision()?)?;
+    copy.check_auth(member, true)?;
+    copy.follow_compaction(member)
 }
 
 /// Follows the source until it has had no write for a whole round.
@@ -230,16 +270,16 @@ fn switch(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Int
         copy.catch_up(member, watch, revision)?;
         copy.follow_leases(member)?;
         std::thread::sleep(QUIET.saturating_sub(since.elapsed()));
-        copy.check_auth(member, true)?;
+        copy.check_auth(member, false)?;
         copy.follow_leases(member)?;
         copy.follow_compaction(member)?;
         let before = std::mem::replace(&mut revision, member.revision()?);
         if revision == before {
-            return Ok(());
+            return copy.check_auth(member, true);
         }
         since = Instant::now();
         if reported.elapsed() >= POLL {
-            reported = since;
+            (reported, copy.is_last) = (since, false);
             note(format_args!(
                 "the source still has writes, at revision {revision}; stop its clients"
             ));

@@ -96,10 +96,13 @@ impl<'a> Endpoints<'a> {
                 Err(error) => errors.push(format!("{endpoint}: {error:#}")),
             }
         }
-        bail!(
-            "no member with a quorum can be reached: {}",
-            errors.join("; ")
-        )
+        let errors = errors.join("; ");
+        if errors.contains("permission denied") || errors.contains("user name is empty") {
+            bail!(
+                "access is denied: {errors}; use --user or a certificate of a user with the role root"
+            );
+        }
+        bail!("no member with a quorum can be reached: {errors}")
     }
 }
 

@@ -60,8 +60,10 @@ pub(super) struct Copy {
     pub(super) database: Database,
     /// From before the snapshot.
     auth: Auth,
-    /// The snapshot was taken after the request to switch.
-    is_last: bool,
+    /// The snapshot was taken after the request to switch, and the switch has not waited for clients.
+    pub(super) is_last: bool,
+    /// The hashes have been equal, so a difference comes from the watch and not from the snapshot.
+    was_equal: bool,
     /// Those in the database.
     leases: BTreeSet<i64>,
     /// Leases in recent events. A client may have used the ID of an ended one again.
@@ -103,6 +105,7 @@ impl Copy {
             database,
             auth,
             is_last,
+            was_equal: false,
             leases,
             used_leases: BTreeSet::new(),
             uncommitted_bytes: 0,
@@ -171,7 +174,9 @@ impl Copy {
             if self.apply_next(watch, Duration::from_secs(1))? {
                 progress = Instant::now();
             } else if progress.elapsed() > STREAM_TIMEOUT {
-                return Err(anyhow!("the watch has not reached revision {revision}").into());
+                // A compaction of etcd 3.4 can remove a deletion without cancelling the watch.
+                let why = format!("the watch has not reached revision {revision}");
+                return Err(Interruption::Outdated(why));
             }
         }
         let (own, current) = (self.database.mvcc.revision(), member.revision()?);
@@ -203,7 +208,10 @@ impl Copy {
                 .mvcc
                 .hash_by_revision(if is_current { 0 } else { revision });
             match found.map(|(found, _)| found.hash) {
-                Ok(hash) if hash == expected.hash => return Ok(revision),
+                Ok(hash) if hash == expected.hash => {
+                    self.was_equal = true;
+                    return Ok(revision);
+                }
                 Ok(hash) => difference = format!("the hash {hash} at revision {revision}"),
                 Err(error) => difference = format!("no hash at revision {revision} ({error})"),
             }
@@ -211,6 +219,11 @@ impl Copy {
             while self.is_compacting {
                 self.apply_next(watch, Duration::ZERO)?;
             }
+        }
+        if self.was_equal {
+            return Err(Interruption::Outdated(format!(
+                "the mirror has {difference}"
+            )));
         }
         Err(Interruption::Fatal(anyhow!(
             "the mirror has {difference}; compare the members of the source with `etcdctl endpoint hashkv --cluster`"
@@ -232,6 +245,14 @@ impl Copy {
             self.is_compacting = true;
         }
         Ok(())
+    }
+
+    /// Also queries the known leases: one from the snapshot may have a checkpoint from before its last
+    /// renewal, and an ID may have been granted again.
+    pub(super) fn renew_leases(&mut self, member: &Member) -> Result<(), Interruption> {
+        self.used_leases.extend(&self.leases);
+        member.revision()?;
+        self.follow_leases(member)
     }
 
     /// The member must have applied a linearizable read just before.
@@ -267,7 +288,7 @@ impl Copy {
     pub(super) fn check_auth(&self, member: &Member, switches: bool) -> Result<(), Interruption> {
         let why = match source::auth(member)? {
             auth if auth != self.auth => "a user or a role of the source has changed",
-            Auth::Unknown if switches && !self.is_last => {
+            Auth::Listed(..) if switches && !self.is_last => {
                 "etcd 3.4 does not show whether a password has changed"
             }
             _ => return Ok(()),

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use api::authpb::Permission;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction;
 use client::Error;
 use replica::member::{Member, STREAM_TIMEOUT};
 
@@ -15,13 +17,14 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(600);
 const QUERIES_MAX: usize = 64;
 
 /// What shows a change of users, roles or passwords.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) enum Auth {
     /// Whether it is enabled, and the number that each change raises.
     Revision(bool, u64),
     /// The source has no such number, but it has no users and no roles either.
     Unused,
-    Unknown,
+    /// Each user with its roles, and each role with its permissions. Passwords cannot be seen.
+    Listed(Vec<(String, Vec<String>)>, Vec<(String, Vec<Permission>)>),
 }
 
 fn call<T: prost::Message + Default>(
@@ -54,12 +57,21 @@ pub(super) fn auth(member: &Member) -> Result<Auth> {
     let users: pb::AuthUserListResponse = unary(member, "/etcdserverpb.Auth/UserList", &request)?;
     let request = pb::AuthRoleListRequest {};
     let roles: pb::AuthRoleListResponse = unary(member, "/etcdserverpb.Auth/RoleList", &request)?;
-    let is_unused = users.users.is_empty() && roles.roles.is_empty();
-    Ok(if is_unused {
-        Auth::Unused
-    } else {
-        Auth::Unknown
-    })
+    if users.users.is_empty() && roles.roles.is_empty() {
+        return Ok(Auth::Unused);
+    }
+    let users = users.users.into_iter().map(|name| {
+        let request = pb::AuthUserGetRequest { name };
+        let user: pb::AuthUserGetResponse = unary(member, "/etcdserverpb.Auth/UserGet", &request)?;
+        Ok((request.name, user.roles))
+    });
+    let roles = roles.roles.into_iter().map(|role| {
+        let request = pb::AuthRoleGetRequest { role };
+        let role: pb::AuthRoleGetResponse = unary(member, "/etcdserverpb.Auth/RoleGet", &request)?;
+        Ok((request.role, role.perm))
+    });
+    let (users, roles): (Result<_>, Result<_>) = (users.collect(), roles.collect());
+    Ok(Auth::Listed(users?, roles?))
 }
 
 /// The hash of the member's current revision, which is in the header.
@@ -138,13 +150,20 @@ pub(super) fn granted(member: &Member, ids: &[i64]) -> Result<Vec<(i64, i64)>> {
     Ok(granted)
 }
 
-/// The alarm makes every member reject puts and new leases, but no deletions.
-pub(super) fn stop_writes(member: &Member) -> Result<()> {
+/// The member ID for an alarm NOSPACE; `None` if the source has that alarm already.
+pub(super) fn free_alarm(member: &Member) -> Result<Option<u64>> {
     let request = pb::StatusRequest {};
     let status: pb::StatusResponse = unary(member, "/etcdserverpb.Maintenance/Status", &request)?;
+    let is_raised = status.errors.iter().any(|error| error.contains("NOSPACE"));
+    Ok((!is_raised).then_some(status.leader))
+}
+
+/// The alarm makes every member reject puts and new leases, but no deletions. etcd 3.4 still accepts
+/// a put in a nested transaction.
+pub(super) fn set_alarm(member: &Member, member_id: u64, action: AlarmAction) -> Result<()> {
     let request = pb::AlarmRequest {
-        action: pb::alarm_request::AlarmAction::Activate.into(),
-        member_id: status.leader,
+        action: action.into(),
+        member_id,
         alarm: pb::AlarmType::Nospace.into(),
     };
     unary::<pb::AlarmResponse>(member, "/etcdserverpb.Maintenance/Alarm", &request).map(drop)
