@@ -94,6 +94,11 @@ imagePolicy:
   # of containers that a webhook injects.
   allowedRepositories: []
 
+migration:
+  # Hosts of etcd outside a cluster's own namespace to which the operator may connect for spec.migration, such as
+  # etcd-*.example.org or 10.1.*. Everyone who may create a cluster can then make it change the members of an etcd there.
+  allowedHosts: []
+
 deletionPolicy:
   # A cluster-scoped ValidatingAdmissionPolicy that rejects the deletion of a QuorateCluster with
   # spec.deletionProtection in the watched namespaces. Without it only the operator's finalizer blocks the deletion,

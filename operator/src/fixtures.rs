@@ -151,6 +151,7 @@ pub(crate) fn settings() -> Settings {
         image_repository: "quorate".to_owned(),
         member_host: HostTemplate::default(),
         operator_namespace: "quorate-system".to_owned(),
+        migration_hosts: Vec::new(),
         pod_user: manifests::PodUser::default(),
     }
 }

@@ -27,6 +27,10 @@ pub struct Flags {
         default_value = "{member}.{service}.{namespace}.svc"
     )]
     pub member_host_template: String,
+    /// Hosts of etcd outside a cluster's namespace that its spec.migration may use, separated by
+    /// commas; each may have one *
+    #[arg(long = "migration-host", value_name = "PATTERN", value_delimiter = ',')]
+    pub migration_hosts: Vec<String>,
     /// Image of clusters that name none, without a tag
     #[arg(long, value_name = "NAME", default_value = "ghcr.io/quorate/quorate")]
     pub image_repository: String,

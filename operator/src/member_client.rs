@@ -6,6 +6,7 @@
 pub(crate) mod compare;
 pub(crate) mod credentials;
 pub(crate) mod login;
+mod peers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -190,13 +191,18 @@ impl Members {
         self.login.as_deref()
     }
 
-    pub(crate) fn channel(&self, url: &str) -> Result<Channel, Error> {
+    fn credentials_for(&self, url: &str) -> Option<Credentials> {
         let credentials = self.credentials.clone();
-        let credentials = match self.etcd_urls.iter().any(|etcd| etcd == url) {
+        let credentials = credentials.filter(|_| url.starts_with("https:"));
+        match self.etcd_urls.iter().any(|etcd| etcd == url) {
             true => credentials.map(Credentials::for_any_host),
             false => credentials,
-        };
-        let credentials = credentials.as_ref().filter(|_| url.starts_with("https:"));
+        }
+    }
+
+    pub(crate) fn channel(&self, url: &str) -> Result<Channel, Error> {
+        let credentials = self.credentials_for(url);
+        let credentials = credentials.as_ref();
         let mut channels = self.channels.lock();
         if let Some(known) = channels.get(url) {
             let same = match (&known.credentials, credentials) {

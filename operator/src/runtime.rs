@@ -49,6 +49,7 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
     let settings = Settings {
         image_repository: flags.image_repository.clone(),
         member_host,
+        migration_hosts: flags.migration_hosts.clone(),
         pod_user: PodUser::default(),
         operator_namespace: config.default_namespace.clone(),
     };

@@ -49,6 +49,9 @@ spec:
             - --leader-elect-namespace={{ .Release.Namespace }}
             - --leader-elect-name={{ include "quorate-operator.fullname" . }}
             {{- end }}
+            {{- range (.Values.migration).allowedHosts }}
+            - {{ printf "--migration-host=%s" . | quote }}
+            {{- end }}
             - --log-format={{ .Values.log.format }}
             {{- range .Values.extraArgs }}
             - {{ . | quote }}

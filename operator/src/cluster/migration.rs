@@ -1,5 +1,8 @@
 //! The objects that only a migration needs, and the report of the Pod that checks its source.
 
+pub(crate) mod hosts;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crd::{MemberIdText, MigrationStage, QuorateBackup};
@@ -18,12 +21,21 @@ pub(crate) type Found<T> = Result<T, String>;
 pub(crate) struct MigrationObjects {
     /// those of `spec.migration.services`
     pub services: Vec<(String, Found<Service>)>,
-    /// the replicas of the source's StatefulSet; `Ok(None)`: it does not exist
-    pub replicas: Option<Found<Option<u32>>>,
+    /// the source's StatefulSet; `Ok(None)`: it does not exist
+    pub stateful_set: Option<Found<Option<Scale>>>,
     /// the backup before the migration, while it is awaited; `Ok(None)`: it does not exist
     pub backup: Option<Found<Option<QuorateBackup>>>,
     /// another `QuorateCluster` has the source's ID
     pub has_rival: bool,
+    /// the operator's `--migration-host`
+    pub allowed_hosts: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Scale {
+    pub replicas: u32,
+    /// the labels that its selector requires
+    pub labels: BTreeMap<String, String>,
 }
 
 /// The file of `quorate migrate check --summary-file`.
@@ -86,6 +98,12 @@ impl Finding {
 }
 
 impl ClusterObjects {
+    /// The URL by which the operator reaches a URL of etcd, if it may.
+    pub(crate) fn etcd_url(&self, url: &str) -> Option<String> {
+        let namespace = self.cluster.namespace().unwrap_or_default();
+        hosts::for_operator(url, &namespace, &self.migration.allowed_hosts)
+    }
+
     /// The Pod that checks the source.
     pub(crate) fn check_pod(&self) -> Option<&Arc<Pod>> {
         self.pod(&check_pod_name(&self.cluster.name_any()))

@@ -196,6 +196,7 @@ async fn apply_auth(
     new.former_client_users = kept;
     let unlisted = apply_accounts(
         scope,
+        spec,
         client,
         desired.clone(),
         &deletable,
@@ -252,6 +253,7 @@ async fn apply_auth(
 /// Returns the users of the store that the operator does not maintain.
 async fn apply_accounts(
     scope: &Scope<'_>,
+    spec: &crd::Auth,
     client: &Client,
     mut desired: Accounts,
     recorded: &AuthStatus,
@@ -268,6 +270,7 @@ async fn apply_accounts(
         }
         actual => actual?,
     };
+    changes::keep_foreign_client(&mut desired, &actual, spec);
     problems.extend(changes::remove_unknown_roles(
         &mut desired,
         &actual,

@@ -1,4 +1,4 @@
-//! Compares the data and the member lists of the voters.
+//! Compares the data and the member lists of the voters, and checks that they reach all members.
 
 use api::etcdserverpb as pb;
 
@@ -15,6 +15,8 @@ struct Reported {
     id: u64,
     digest: String,
     hash: pb::HashKvResponse,
+    /// The name and the peer URLs of a member that it cannot reach.
+    unreached: Option<String>,
 }
 
 impl Members {
@@ -49,7 +51,10 @@ impl Members {
         let list = answer("member list", CALL, self.cluster(url)?.member_list(request)).await?;
         let request = bounded(pb::HashKvRequest { revision }, LONG_CALL);
         let hash = answer("hash", LONG_CALL, self.maintenance(url)?.hash_kv(request)).await?;
+        let inactive = self.unreached_peers(url).await;
+        let unreached = list.members.iter().find(|it| inactive.contains(&it.id));
         Ok(Reported {
+            unreached: unreached.map(|it| format!("{} at {}", it.name, it.peer_urls.join(", "))),
             id: hash.header.as_ref().map_or(0, |header| header.member_id),
             digest: digest(&list.members),
             hash,
@@ -65,6 +70,11 @@ fn difference(reports: &[(&Voter, Reported)], revision: i64, digest: &str) -> Op
             Some(format!(
                 "{} is not always {name}; add a URL of each member to spec.migration.from.endpoints",
                 voter.url
+            ))
+        } else if let Some(peer) = &report.unreached {
+            Some(format!(
+                "{name} does not reach {peer}; if that lasts, check its DNS, its route there, and \
+                 the NetworkPolicies of both sides"
             ))
         } else if report.digest != digest {
             Some(format!(
@@ -98,6 +108,7 @@ mod tests {
         };
         let report = |id, digest: &str, compact_revision, hash| Reported {
             id,
+            unreached: None,
             digest: digest.to_owned(),
             hash: pb::HashKvResponse {
                 hash,
@@ -112,6 +123,13 @@ mod tests {
             (report(2, "d", 5, 8), "m1 has the hash 7 and m2 has 8"),
             (report(2, "e", 5, 7), "m2 has another member list"),
             (report(2, "d", 6, 8), "a compaction"),
+            (
+                Reported {
+                    unreached: Some("m3".into()),
+                    ..report(2, "d", 5, 7)
+                },
+                "m2 does not reach m3",
+            ),
             (report(1, "d", 5, 7), "is not always m2"),
         ] {
             assert!(with(second).unwrap().contains(text), "{text}");

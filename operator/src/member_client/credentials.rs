@@ -49,6 +49,12 @@ impl Credentials {
         }
     }
 
+    /// The same, for a connection without HTTP/2.
+    pub(crate) fn for_http1(mut self) -> Self {
+        Arc::make_mut(&mut self.config).alpn_protocols.clear();
+        self
+    }
+
     /// Whether both are the same value, so that connections can be reused.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.config, &other.config) && self.server_name == other.server_name

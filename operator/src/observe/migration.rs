@@ -44,9 +44,7 @@ pub(super) fn migration(
             .iter()
             .filter_map(|service| service.side.clone().err()),
     );
-    let set = cluster
-        .migration_source()
-        .and_then(|it| it.stateful_set_name.clone());
+    let etcd = etcd_members(objects, spec);
     Ok(Some(Migration {
         to: if spec.from.is_some() {
             Side::Own
@@ -61,18 +59,13 @@ pub(super) fn migration(
         rollback: spec.rollback,
         paused: spec.paused,
         stage: cluster.migration_stage().map(stage).transpose()?,
-        etcd: etcd_members(objects, spec),
+        stateful_set: stateful_set(objects, &etcd),
+        etcd,
         probes: probes.collect(),
         check: check(objects, responses),
         obstacles,
         backup: backup(objects),
         services,
-        stateful_set: set
-            .zip(objects.migration.replicas.clone())
-            .map(|(name, replicas)| {
-                let replicas = replicas.map(Option::unwrap_or_default);
-                StatefulSet { name, replicas }
-            }),
         compared: memory.compared(now_ms),
     }))
 }
@@ -108,6 +101,20 @@ fn etcd_members(objects: &ClusterObjects, spec: &crd::Migration) -> Vec<EtcdMemb
     recorded.collect()
 }
 
+/// The name may have been set after the check, so it is compared with the recorded members.
+fn stateful_set(objects: &ClusterObjects, etcd: &[EtcdMember]) -> Option<StatefulSet> {
+    let source = objects.cluster.migration_source()?;
+    let name = source.stateful_set_name.clone()?;
+    let mut members = etcd.iter();
+    let replicas = match objects.migration.stateful_set.clone()? {
+        _ if !members.all(|it| obstacles::is_pod(objects, &name, &it.name, &it.peer_url)) => {
+            Err(obstacles::other_stateful_set(&name))
+        }
+        found => found.map(|scale| scale.map_or(0, |scale| scale.replicas)),
+    };
+    Some(StatefulSet { name, replicas })
+}
+
 fn obstacles(
     objects: &ClusterObjects,
     responses: &MemberResponses,
@@ -117,9 +124,17 @@ fn obstacles(
         return vec![obstacles::RIVAL.to_owned()];
     }
     match (objects.check_report(), &responses.member_list) {
-        _ if spec.to.is_some() => obstacles::of_destination(&objects.cluster, spec),
+        _ if spec.to.is_some() => obstacles::of_destination(objects, spec),
         (Some(report), Some(list)) if objects.awaits_source() => {
-            obstacles::of_source(objects, &report, &list.members)
+            let mut found = obstacles::of_source(objects, &report, &list.members);
+            let is_silent = |id| !responses.by_member.contains_key(&etcd_key(id));
+            let silent = list.members.iter().filter(|member| is_silent(member.id));
+            found.extend(silent.map(obstacles::of_silent_member));
+            found
+        }
+        (Some(report), None) if objects.awaits_source() && report.has_passed() => {
+            let endpoints = spec.from.iter().flat_map(|from| &from.endpoints);
+            obstacles::of_hosts(objects, endpoints)
         }
         _ => Vec::new(),
     }
@@ -129,7 +144,15 @@ fn services(objects: &ClusterObjects) -> Vec<Service> {
     let services = objects.migration.services.iter().map(|(name, service)| {
         let selects = |service| manifests::migration::selects_members(service, &objects.cluster);
         let is_taken = service.as_ref().map_err(Clone::clone).and_then(selects);
+        let is_taken = match service {
+            Ok(service) if is_taken == Ok(false) => {
+                obstacles::of_service(objects, service).map(|()| false)
+            }
+            _ => is_taken,
+        };
+        let is_torn = |service| manifests::migration::is_torn(service, &objects.cluster);
         Service {
+            is_torn: is_taken.is_ok() && service.as_ref().is_ok_and(is_torn),
             name: name.clone(),
             side: is_taken.map(|is_taken| if is_taken { Side::Own } else { Side::Etcd }),
         }

@@ -151,7 +151,7 @@ pub fn backup(cluster: &QuorateCluster, name: &str, store: &Store) -> QuorateBac
 pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bool, String> {
     let name = service.name_any();
     let selector = selector(service);
-    let is_taken = selector == voters(&cluster.name_any());
+    let is_taken = has_voters(service, cluster);
     // Such as NAME, NAME.NAMESPACE.svc and POD.NAME.NAMESPACE.svc.
     let names_it = |url: &&str| crd::url_host(url).split('.').take(2).any(|it| it == name);
     let is_headless = service
@@ -168,10 +168,7 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
         "its selector from before the migration is unknown; change it yourself"
     } else if cluster.etcd_peer_urls().iter().any(is_used_by_peers) {
         "the members of etcd reach each other through it; give its clients another Service"
-    } else if !ports(service)
-        .iter()
-        .any(|port| is_for_clients(port, service))
-    {
+    } else if !ports(service).iter().any(|port| is_for_clients(port)) {
         "none of its ports is 2379 or has client in its name; rename the port for clients"
     } else {
         return Ok(is_taken);
@@ -181,11 +178,30 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
     ))
 }
 
+fn has_voters(service: &Service, cluster: &QuorateCluster) -> bool {
+    let (selector, voters) = (selector(service), voters(&cluster.name_any()));
+    voters.iter().all(|(key, it)| selector.get(key) == Some(it))
+}
+
+/// Whether the former selector was merged into that of the voters, as Helm and `kubectl apply` do.
+pub fn is_torn(service: &Service, cluster: &QuorateCluster) -> bool {
+    has_voters(service, cluster) && selector(service) != voters(&cluster.name_any())
+}
+
+/// The selector of a Service from before the migration.
+pub fn former_selector(service: &Service) -> BTreeMap<String, String> {
+    let former = former_spec(service).map(|mut spec| spec["selector"].take());
+    let former = former.and_then(|it| serde_json::from_value(it).ok());
+    former.unwrap_or_else(|| selector(service))
+}
+
 /// The merge patch after which the Service selects the voters of the cluster.
 pub fn take_service(service: &Service, cluster: &QuorateCluster) -> Value {
-    let former = json!({"selector": selector(service), "ports": ports(service)});
+    let former = former_spec(service).filter(|_| has_voters(service, cluster));
+    let former =
+        former.unwrap_or_else(|| json!({"selector": selector(service), "ports": ports(service)}));
     let mut new = ports(service).to_vec();
-    for port in new.iter_mut().filter(|port| is_for_clients(port, service)) {
+    for port in new.iter_mut().filter(|port| is_for_clients(port)) {
         port.target_port = Some(IntOrString::String("client".to_owned()));
     }
     let spec = json!({"selector": voters(&cluster.name_any()), "ports": new});
@@ -230,12 +246,11 @@ fn ports(service: &Service) -> &[ServicePort] {
         .unwrap_or_default()
 }
 
-fn is_for_clients(port: &ServicePort, service: &Service) -> bool {
+fn is_for_clients(port: &ServicePort) -> bool {
     port.port == CLIENT_PORT
         || port.target_port == Some(IntOrString::Int(CLIENT_PORT))
         || port.target_port == Some(IntOrString::String("client".to_owned()))
         || port.name.iter().any(|name| name.contains("client"))
-        || ports(service).len() == 1
 }
 
 #[cfg(test)]
@@ -299,5 +314,12 @@ mod tests {
             .collect();
         assert_eq!((selector.len(), kept.len()), (voters("q").len() + 1, 1));
         assert_eq!(back["spec"]["ports"], ports);
+
+        assert!(!is_torn(&taken, &cluster("http://a:1")));
+        let merged = taken.spec.as_mut().and_then(|spec| spec.selector.as_mut());
+        merged.unwrap().insert("app".into(), "etcd".into());
+        assert!(is_torn(&taken, &cluster("http://a:1")));
+        let again = take_service(&taken, &cluster("http://a:1"));
+        assert_eq!(again, patch);
     }
 }

@@ -83,6 +83,8 @@ pub struct Settings {
     pub member_host: HostTemplate,
     /// The namespace of the operator's Pods.
     pub operator_namespace: String,
+    /// Patterns for the hosts of etcd outside the namespace of a cluster that a migration may have.
+    pub migration_hosts: Vec<String>,
     pub pod_user: PodUser,
 }
 

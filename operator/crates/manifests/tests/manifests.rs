@@ -63,6 +63,7 @@ fn settings(host: &str) -> Settings {
         image_repository: "ghcr.io/quorate/quorate".to_owned(),
         member_host: HostTemplate::parse(host).expect("a template"),
         operator_namespace: "quorate-system".to_owned(),
+        migration_hosts: Vec::new(),
         pod_user: manifests::PodUser::default(),
     }
 }

@@ -111,6 +111,8 @@ pub struct Service {
     pub name: String,
     /// The side that it selects, or why it cannot be changed.
     pub side: Result<Side, String>,
+    /// Helm or `kubectl apply` has merged the selectors of both sides, so it selects no Pod.
+    pub is_torn: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

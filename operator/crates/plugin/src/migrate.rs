@@ -120,13 +120,17 @@ fn change(step: Step, cluster: &Cluster) -> Result<Value> {
             "the removal of the old members has begun; complete it, and then migrate in the other direction"
         ),
         Step::Join => json!({"until": "Joined", "rollback": false}),
-        Step::Replace if spec["rollback"] == true => {
+        Step::Replace if spec["rollback"] == true && !is_irreversible => {
             bail!("the migration is rolled back; begin it again with `join`")
         }
-        Step::Replace => json!({"until": "Replaced"}),
+        Step::Replace => json!({"until": "Replaced", "rollback": false}),
         Step::Finish => Value::Null,
         Step::Pause => json!({"paused": true}),
-        Step::Resume => json!({"paused": false, "rollback": false}),
+        Step::Resume => json!({"paused": false}),
+        // Whoever ends the rollback must approve the replacement again.
+        Step::Rollback if spec["until"] == "Replaced" => {
+            json!({"paused": false, "rollback": true, "until": "Joined"})
+        }
         Step::Rollback => json!({"paused": false, "rollback": true}),
     })
 }

@@ -94,6 +94,19 @@ fn prefix(text: &str) -> Range {
     Range { key, end }
 }
 
+/// A user that has the name of the certificate for applications, but other roles, came with the data.
+/// The role for clients would open all keys to it.
+pub(super) fn keep_foreign_client(desired: &mut Accounts, actual: &Accounts, spec: &Auth) {
+    for (user, roles) in &mut desired.users {
+        let is_listed = spec.users.iter().any(|listed| listed.name == *user);
+        let present = actual.users.get(user);
+        let foreign = present.filter(|it| !it.is_empty() && !it.contains(CLIENT_ROLE));
+        if let Some(foreign) = foreign.filter(|_| !is_listed && roles.contains(CLIENT_ROLE)) {
+            roles.clone_from(foreign);
+        }
+    }
+}
+
 /// Removes grants of roles that will not exist, so that a misspelt name delays no other change. Returns
 /// a message for each.
 pub(super) fn remove_unknown_roles(
@@ -271,6 +284,21 @@ mod tests {
 
     fn role(permissions: Value) -> Value {
         json!({"roles": [{"name": "r", "permissions": permissions}]})
+    }
+
+    #[test]
+    fn a_user_from_the_data_keeps_its_roles_if_the_client_certificate_has_its_name() {
+        let spec = Auth {
+            enabled: true,
+            ..Auth::default()
+        };
+        for (present, expected) in [(&["orders"][..], "orders"), (&[], CLIENT_ROLE)] {
+            let (mut wanted, mut actual) = (desired(&spec, "app"), Accounts::default());
+            let roles = present.iter().map(|role| (*role).to_owned()).collect();
+            actual.users.insert("app".to_owned(), roles);
+            keep_foreign_client(&mut wanted, &actual, &spec);
+            assert_eq!(wanted.users["app"], [expected.to_owned()].into());
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 
-use crate::cluster::migration::{Found, MigrationObjects};
+use crate::cluster::migration::{Found, MigrationObjects, Scale};
 use crate::cluster::objects::ClusterObjects;
 use crate::context::Scope;
 use crate::flags::ACT;
@@ -25,7 +25,7 @@ pub(crate) async fn read_migration(
         let missing = format!("there is no Service {name}; correct spec.migration.services");
         (name.clone(), service.and_then(|found| found.ok_or(missing)))
     });
-    let replicas = async {
+    let stateful_set = async {
         let name = cluster.migration_source()?.stateful_set_name.as_ref()?;
         let scale = read(
             "StatefulSet",
@@ -33,8 +33,16 @@ pub(crate) async fn read_migration(
             scope.api::<StatefulSet>().get_scale(name),
         )
         .await;
-        let replicas = |spec: Option<i32>| u32::try_from(spec.unwrap_or(0)).unwrap_or(0);
-        Some(scale.map(|scale| Some(replicas(scale?.spec.and_then(|spec| spec.replicas)))))
+        Some(scale.map(|scale| {
+            let scale = scale?;
+            let replicas = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0);
+            let selector = scale.status.and_then(|it| it.selector).unwrap_or_default();
+            let labels = selector.split(',').filter_map(|term| term.split_once('='));
+            Some(Scale {
+                replicas: u32::try_from(replicas).unwrap_or(0),
+                labels: labels.map(|(a, b)| (a.to_owned(), b.to_owned())).collect(),
+            })
+        }))
     };
     let backup = async {
         let is_awaited = cluster.migration_stage() == Some(MigrationStage::Reversible);
@@ -48,13 +56,14 @@ pub(crate) async fn read_migration(
             .await,
         )
     };
-    let (services, replicas, backup) =
-        futures::join!(futures::future::join_all(services), replicas, backup);
+    let (services, stateful_set, backup) =
+        futures::join!(futures::future::join_all(services), stateful_set, backup);
     MigrationObjects {
         services,
-        replicas,
+        stateful_set,
         backup,
         has_rival: has_rival(scope, objects),
+        allowed_hosts: scope.context.settings.migration_hosts.clone(),
     }
 }
 

@@ -2,9 +2,10 @@
 
 use api::etcdserverpb as pb;
 use crd::{Migration, QuorateCluster, url_host};
+use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 
-use crate::cluster::migration::CheckReport;
+use crate::cluster::migration::{CheckReport, hosts};
 use crate::cluster::objects::ClusterObjects;
 
 /// The default of `--quota-backend-bytes`.
@@ -37,6 +38,11 @@ pub(super) fn of_source(
     add(
         report.has_auth && !spec.auth.enabled,
         "auth is enabled in the source; set spec.auth.enabled",
+    );
+    add(
+        !report.has_auth && spec.auth.enabled,
+        "auth is not enabled in the source, so spec.auth.enabled would lock its clients out; set it \
+         after the migration",
     );
     add(
         report.has_jwt == Some(true) && !has_jwt,
@@ -75,20 +81,30 @@ pub(super) fn of_source(
     let set = cluster
         .migration_source()
         .and_then(|it| it.stateful_set_name.as_ref());
-    if let Some(set) = set {
-        let is_its_pod =
-            |member: &pb::Member| manifests::member_number(set, &member.name).is_some();
-        add(
-            objects.migration.replicas == Some(Ok(None)) || !members.iter().all(is_its_pod),
-            &format!(
-                "the members of the source are not the Pods of a StatefulSet {set} in this namespace; \
-                 correct spec.migration.from.statefulSetName"
-            ),
-        );
+    match (set, &objects.migration.stateful_set) {
+        (_, Some(Err(why))) => add(true, why),
+        (Some(set), Some(Ok(scale))) => {
+            let is_its_pod = |it: &pb::Member| {
+                it.peer_urls
+                    .iter()
+                    .all(|url| is_pod(objects, set, &it.name, url))
+            };
+            let has_all = scale.iter().any(|it| it.replicas as usize == members.len());
+            add(
+                !has_all || !members.iter().all(is_its_pod),
+                &other_stateful_set(set),
+            );
+        }
+        _ => {}
     }
-    if let Some(Err(why)) = &objects.migration.replicas {
-        add(true, why);
-    }
+    let namespace = cluster.namespace().unwrap_or_default();
+    let mut peer_urls = members.iter().flat_map(|member| &member.peer_urls);
+    add(
+        !objects.migration.services.is_empty()
+            && peer_urls.any(|url| hosts::is_in_other_namespace(url, &namespace)),
+        "the source runs in another namespace, so no Service of this one selects it; correct \
+         spec.migration.from.endpoints, or remove spec.migration.services",
+    );
     let services = spec
         .migration
         .iter()
@@ -99,8 +115,7 @@ pub(super) fn of_source(
             !names.any(|name| name.split('.').next() == Some(service)),
             &format!(
                 "clients verify the name of the Service {service}; add the names that they use, such \
-                 as {service}.{}.svc, to spec.tls.extraNames, and to a certificate of your own",
-                cluster.namespace().unwrap_or_default()
+                 as {service}.{namespace}.svc, to spec.tls.extraNames, and to a certificate of your own"
             ),
         );
     }
@@ -110,11 +125,66 @@ pub(super) fn of_source(
     found
 }
 
+/// Whether a member can be a Pod of this StatefulSet in the cluster's namespace.
+pub(super) fn is_pod(objects: &ClusterObjects, set: &str, name: &str, peer_url: &str) -> bool {
+    let namespace = objects.cluster.namespace().unwrap_or_default();
+    manifests::member_number(set, name).is_some()
+        && !hosts::is_in_other_namespace(peer_url, &namespace)
+}
+
+pub(super) fn other_stateful_set(name: &str) -> String {
+    format!(
+        "the members of the source are not the Pods of a StatefulSet {name} in this namespace; \
+         correct spec.migration.from.statefulSetName"
+    )
+}
+
+/// A Service that the operator takes over must be one of the source's StatefulSet.
+pub(super) fn of_service(objects: &ClusterObjects, service: &Service) -> Result<(), String> {
+    let Some(Ok(Some(set))) = &objects.migration.stateful_set else {
+        return Ok(());
+    };
+    let selector = manifests::migration::former_selector(service);
+    let shared = selector
+        .iter()
+        .filter(|(key, _)| set.labels.contains_key(*key));
+    let agreement: Vec<bool> = shared.map(|(key, it)| set.labels[key] == *it).collect();
+    if !agreement.contains(&false) {
+        return Ok(());
+    }
+    Err(format!(
+        "the Service {} does not select the Pods of the source's StatefulSet; correct \
+         spec.migration.services or from.statefulSetName",
+        service.name_any()
+    ))
+}
+
+pub(super) fn of_silent_member(member: &pb::Member) -> String {
+    format!(
+        "the operator does not reach the member {} at {}; check that it runs and that \
+         NetworkPolicies admit the operator; {}",
+        member.name,
+        member.client_urls.join(", "),
+        hosts::HINT
+    )
+}
+
+pub(super) fn of_hosts<'a>(
+    objects: &ClusterObjects,
+    urls: impl Iterator<Item = &'a String>,
+) -> Vec<String> {
+    let refused = urls.filter(|url| objects.etcd_url(url).is_none());
+    let text = |url| format!("the operator may not connect to {url}: {}", hosts::HINT);
+    refused.map(text).collect()
+}
+
 /// For the members that are to take a cluster over.
-pub(super) fn of_destination(cluster: &QuorateCluster, migration: &Migration) -> Vec<String> {
+pub(super) fn of_destination(objects: &ClusterObjects, migration: &Migration) -> Vec<String> {
+    let cluster = &objects.cluster;
     let members: Vec<_> = migration.to.iter().flat_map(|to| &to.members).collect();
     let urls = members.iter().map(|member| &member.peer_url);
-    let mut found = of_members(cluster, members.iter().map(|member| &member.name), urls);
+    let mut found = of_hosts(objects, urls.clone());
+    found.extend(of_members(cluster, members.iter().map(|it| &it.name), urls));
     let repeats = members.iter().enumerate().any(|(at, one)| {
         let mut earlier = members[..at].iter();
         earlier.any(|other| other.name == one.name || other.peer_url == one.peer_url)
@@ -161,8 +231,7 @@ fn of_members<'a>(
     problems.map(|(_, text)| text.to_owned()).collect()
 }
 
-/// Whether the member has the name and the host of a `QuorateMember`. The NetworkPolicy of each
-/// cluster admits the operator, which must not let one namespace join the cluster of another.
+/// Whether the member has the name and the host of a `QuorateMember`, perhaps of another operator.
 fn is_of_an_operator(member: &pb::Member) -> bool {
     let Some((cluster, _)) = member.name.rsplit_once('-') else {
         return false;
@@ -200,6 +269,27 @@ mod tests {
     }
 
     #[test]
+    fn a_stateful_set_and_a_service_must_be_those_of_the_source() {
+        let mut objects = Fixture::settled().objects;
+        let url = |namespace| format!("http://etcd-0.etcd.{namespace}.svc:2380");
+        let own = url(objects.cluster.namespace().unwrap());
+        assert!(is_pod(&objects, "etcd", "etcd-0", &own));
+        assert!(!is_pod(&objects, "postgres", "etcd-0", &own));
+        assert!(!is_pod(&objects, "etcd", "etcd-0", &url("other".into())));
+
+        let labels = [("app".to_owned(), "etcd".to_owned())].into();
+        let scale = crate::cluster::migration::Scale {
+            replicas: 1,
+            labels,
+        };
+        objects.migration.stateful_set = Some(Ok(Some(scale)));
+        let service =
+            |app| serde_json::from_value(json!({"spec": {"selector": {"app": app}}})).unwrap();
+        assert_eq!(of_service(&objects, &service("etcd")), Ok(()));
+        assert!(of_service(&objects, &service("postgres")).is_err());
+    }
+
+    #[test]
     fn a_spec_that_does_not_fit_the_source_has_one_obstacle_that_names_the_field() {
         let fits = CheckReport::default;
         let (plain, secure) = ("http://etcd-0:2380", "https://etcd-0:2380");
@@ -215,6 +305,7 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (&none, CheckReport { has_auth: true, ..fits() }, "etcd-0", plain, "auth.enabled"),
+            (&json!({"auth": {"enabled": true}}), fits(), "etcd-0", plain, "lock its clients out"),
             (&none, tokens(true), "etcd-0", plain, "JSON Web Tokens"),
             (&jwt, tokens(false), "etcd-0", plain, "simple tokens"),
             (&none, CheckReport { quota_bytes: Some(8 << 30), ..fits() }, "etcd-0", plain, "at least 8589934592"),

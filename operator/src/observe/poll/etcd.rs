@@ -35,8 +35,12 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
     let record = cluster.migration_record().filter(|_| cluster.is_mixed());
     let recorded = record.iter().flat_map(|record| &record.members);
     let recorded: Vec<&[String]> = recorded.map(|member| &member.client_urls[..]).collect();
+    let allowed = |of_members: &[&[String]]| -> Vec<String> {
+        let urls = urls(of_members, endpoints).into_iter();
+        urls.filter_map(|url| objects.etcd_url(&url)).collect()
+    };
     let known = match cluster_id {
-        Some(_) => urls(&recorded, endpoints),
+        Some(_) => allowed(&recorded),
         None => Vec::new(),
     };
     let all = [own, &known].concat();
@@ -73,7 +77,7 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
     Etcd {
         cluster_id,
         ids: listed.iter().map(|member| member.id).collect(),
-        urls: urls(&client_urls, endpoints),
+        urls: allowed(&client_urls),
     }
 }
 

@@ -409,6 +409,8 @@ fn the_hook_and_the_pods_of_bitnami_do_not_stop_a_migration() {
             is_gone.then_some(()).ok_or(format!("{output:?}"))
         });
     }
+    let selector = json!({"spec": {"selector": {"app.kubernetes.io/name": "etcd"}}});
+    cluster.kubectl(&["patch", "service", "etcd", "-p", &selector.to_string()]);
     cluster.until_event("RemovedByOthers");
     cluster.until("three other members", PATIENCE, |object| {
         is_in(object, "Joined") && cluster.members().iter().all(|name| name.as_str() > "q-2")
@@ -424,6 +426,8 @@ fn the_hook_and_the_pods_of_bitnami_do_not_stop_a_migration() {
     until_phase(&cluster, "Replaced");
     cluster.until_ready(3, PATIENCE);
     assert!(source.pods().returns > 0);
+    let taken = service(&cluster);
+    assert!(is_taken(&taken) && taken["spec"]["selector"]["app.kubernetes.io/name"].is_null());
     clients.check();
 }
 
@@ -611,7 +615,7 @@ fn certificates_that_expire_halfway_stop_the_migration_until_they_are_renewed() 
     drop(operator);
     let _operator = start();
     set(&cluster, &json!({"until": "Replaced"}));
-    until_waiting_for(&cluster, "expired");
+    until_stalled(&cluster, "is valid only from");
     assert_eq!(
         cluster.status()["migration"]["record"]["stage"],
         "Reversible"

@@ -81,7 +81,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     let (clients, old_service) = (source.start_clients(LIGHT_LOAD), service(&cluster));
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let mut page = open(&cluster, "migrate-with-the-operator.md");
-    page.replace("http://etcd.default.svc:2379", &source.endpoint());
+    page.replace("http://etcd:2379", &source.endpoint());
     let small = "replicas: 1\n  membership: {minHealthySeconds: 0}\n  options: {extraArgs: [--bcrypt-cost=4]}";
     page.replace("replicas: 3", small);
 

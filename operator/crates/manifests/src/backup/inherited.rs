@@ -84,6 +84,7 @@ mod tests {
             image_repository: String::new(),
             member_host: HostTemplate::parse("{loopback}").unwrap(),
             operator_namespace: String::new(),
+            migration_hosts: Vec::new(),
             pod_user: PodUser::default(),
         };
         let spec = parse(json!({"version": "0.1.0", "storage": {"size": "1Gi"}}));

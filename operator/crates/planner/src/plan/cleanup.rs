@@ -145,13 +145,6 @@ impl<'a> Planner<'a> {
                 self.unreadable(&object.name, Part::Pod);
                 continue;
             }
-            let operation = self.facts.operation();
-            let is_own_removal =
-                operation.is_some_and(|it| it.kind.leaving() == Some(&object.name));
-            if self.facts.moving().is_some() && object.last_role.is_some() && !is_own_removal {
-                let member = object.name.clone();
-                self.note(WaitingOn::RemovedByOthers { member });
-            }
             if let Next::Act(action) = self.delete_leftovers(object) {
                 return Next::Act(action);
             }

@@ -194,8 +194,14 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
             why: why.to_owned(),
         };
     }
-    if facts.objects.is_empty() && facts.observed.migration.is_some() {
-        return WaitingOn::HandedOver;
+    if let Some(migration) = facts.observed.migration.as_ref()
+        && facts.objects.is_empty()
+    {
+        let why = "no member has joined the source yet".to_owned();
+        return match migration.to == crate::Side::Etcd || migration.rollback {
+            true => WaitingOn::HandedOver,
+            false => WaitingOn::Migrating { why },
+        };
     }
     let (voters, answering, needed) = facts.last_count();
     let is_ready = |voter: &&MemberObject| {

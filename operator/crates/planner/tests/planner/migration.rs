@@ -26,6 +26,8 @@ pub(crate) struct Moving {
     pub check: Check,
     pub backup: Backup,
     pub service: Side,
+    /// The Service has the selectors of both sides.
+    pub is_torn: bool,
     /// Of the source's StatefulSet, if the spec names one.
     pub replicas: Option<u32>,
     /// The voters of the current membership were compared.
@@ -78,6 +80,7 @@ fn moving(to: Side, etcd: u64) -> Moving {
         check: Check::Absent,
         backup: Backup::Absent,
         service: to.other(),
+        is_torn: false,
         replicas: None,
         is_compared: false,
         is_cut: false,
@@ -198,6 +201,7 @@ impl World {
             services: vec![Service {
                 name: "etcd".to_owned(),
                 side: Ok(moving.service),
+                is_torn: moving.is_torn,
             }],
             stateful_set: moving.replicas.map(|replicas| StatefulSet {
                 name: "etcd".to_owned(),
@@ -247,7 +251,7 @@ impl World {
             Action::DeleteCheck => moving.check = Check::Absent,
             Action::StartBackup => moving.backup = Backup::Running(String::new()),
             Action::CompareMembers { .. } => moving.is_compared = true,
-            Action::RouteService { to, .. } => moving.service = *to,
+            Action::RouteService { to, .. } => (moving.service, moving.is_torn) = (*to, false),
             Action::ScaleStatefulSet { .. } if !is_approved => return harm("it is not approved"),
             Action::ScaleStatefulSet { to, .. } => moving.replicas = Some(*to),
             Action::MemberAddLearner { name, expected, .. }
@@ -375,7 +379,7 @@ impl World {
         if self.config.keys().any(|number| side_of(*number) != side) {
             return Some(Err("both sides have members"));
         }
-        if moving.service != side {
+        if moving.service != side || moving.is_torn {
             return Some(Err("the Service selects the side without members"));
         }
         if !moving.rollback && moving.replicas > Some(0) {
@@ -443,6 +447,11 @@ pub(crate) fn faults(world: &World, next: &mut Events) {
     push(next, world, "the link is cut", (1, 0), |world| {
         world.migration().is_cut = true
     });
+    if moving.to == Side::Own && moving.service == Side::Own {
+        push(next, world, "Helm merges the selector", (1, 0), |world| {
+            world.migration().is_torn = true;
+        });
+    }
     for (&number, process) in &moving.etcd {
         if process.is_up {
             push(

@@ -12,6 +12,7 @@ impl Planner<'_> {
         if migration.rollback && migration.stage == Some(Stage::Replaced) {
             self.too_late_to_roll_back();
         }
+        self.note_removed_by_others();
         match (migration.to, migration.stage) {
             (Side::Etcd, Some(Stage::Replaced)) => return self.wait(WaitingOn::HandedOver),
             (Side::Etcd, _) => return Next::Idle,
@@ -38,6 +39,21 @@ impl Planner<'_> {
             Check::Running(state) => self.migrating(format!("checking the source: {state}")),
             Check::Failed(why) => self.blocked(why),
             Check::Passed => self.begin_migration(migration),
+        }
+    }
+
+    /// Only the first plan after the removal knows the member's role, so no action may precede this.
+    fn note_removed_by_others(&mut self) {
+        if self.facts.moving().is_none() || self.facts.membership.is_none() {
+            return;
+        }
+        let leaving = self.facts.operation().and_then(|it| it.kind.leaving());
+        for object in self.facts.objects.clone() {
+            let is_gone = object.last_role.is_some() && self.facts.member_of(object).is_none();
+            if is_gone && leaving != Some(&object.name) {
+                let member = object.name.clone();
+                self.note(WaitingOn::RemovedByOthers { member });
+            }
         }
     }
 

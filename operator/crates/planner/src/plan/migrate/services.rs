@@ -6,7 +6,7 @@ use crate::{Action, Migration, Side, Stage};
 
 impl Planner<'_> {
     /// Routes clients back to the old side in a rollback, and when the new side has failed, also
-    /// during a pause. From the irreversible step on, this restores a selector that Helm has reset.
+    /// during a pause. It also repairs a selector that Helm has changed.
     pub(in crate::plan) fn services(&mut self) -> Next {
         let migration = self.facts.observed.migration.as_ref();
         let Some(migration) = migration.filter(|migration| migration.has_begun()) else {
@@ -18,6 +18,8 @@ impl Planner<'_> {
             migration.to.other()
         } else if migration.stage != Some(Stage::Reversible) {
             migration.to
+        } else if migration.services.iter().any(|service| service.is_torn) {
+            migration.to.other()
         } else {
             return Next::Idle;
         };
@@ -45,7 +47,7 @@ impl Planner<'_> {
         let mut voters = self.facts.side_voters(to).into_iter();
         let serves = voters.any(|voter| self.facts.is_healthy(voter));
         let mut services = migration.services.iter();
-        match services.find(|service| service.side == Ok(to.other())) {
+        match services.find(|service| service.side == Ok(to.other()) || service.is_torn) {
             Some(service) if serves => self.attempt(Action::RouteService {
                 name: service.name.clone(),
                 to,

@@ -1,0 +1,84 @@
+//! The hosts of etcd to which the operator connects.
+//!
+//! A user chooses them, and every cluster's NetworkPolicy admits the operator. So they are in the
+//! user's namespace, or the operator's administrator has listed them.
+
+use std::net::IpAddr;
+
+use crd::url_host;
+
+/// The next step for a URL that is not allowed.
+pub(crate) const HINT: &str = "a host outside the cluster's namespace must be in migration.allowedHosts \
+    of the operator's chart";
+
+/// The URL that leads the operator to where `url` leads a Pod of `namespace`; `None` if the operator
+/// may not connect there. A pattern in `allowed` may have one `*`.
+pub(crate) fn for_operator(url: &str, namespace: &str, allowed: &[String]) -> Option<String> {
+    let (host, (scheme, address)) = (url_host(url), url.split_once("://")?);
+    let is_valid = |letter: char| letter.is_ascii_alphanumeric() || "-_.:[]".contains(letter);
+    if !address.trim_end_matches('/').chars().all(is_valid) {
+        return None;
+    }
+    let is_address = host.parse::<IpAddr>().is_ok() || host == "localhost";
+    let is_allowed = allowed.iter().any(|pattern| match pattern.split_once('*') {
+        Some((start, end)) => host.strip_prefix(start).is_some_and(|it| it.ends_with(end)),
+        None => pattern == host,
+    });
+    let labels: Vec<&str> = host.trim_end_matches('.').split('.').collect();
+    let suffix = match labels[..] {
+        _ if is_address => return is_allowed.then(|| url.to_owned()),
+        [_] => format!(".{namespace}.svc"),
+        [.., _, it, "svc"] | [.., _, it, "svc", "cluster", "local"] if it == namespace => {
+            String::new()
+        }
+        [.., it] if it == namespace => ".svc".to_owned(),
+        _ if is_allowed => String::new(),
+        [_, _] => format!(".{namespace}.svc"),
+        _ => return None,
+    };
+    let address = address.replacen(host, &format!("{host}{suffix}"), 1);
+    Some(format!("{scheme}://{address}"))
+}
+
+/// Whether the URL is that of a Service, or of one of its Pods, in another namespace.
+pub(crate) fn is_in_other_namespace(url: &str, namespace: &str) -> bool {
+    let labels: Vec<&str> = url_host(url).split('.').collect();
+    let at = labels.iter().skip(2).position(|label| *label == "svc");
+    at.is_some_and(|at| labels[at + 1] != namespace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_in_the_namespace_or_is_listed() {
+        let allowed = ["10.1.*", "*.example", "etcd.shared.svc"].map(str::to_owned);
+        for (host, expected) in [
+            ("etcd", Some("etcd.n.svc")),
+            ("http", Some("http.n.svc")),
+            ("etcd.n", Some("etcd.n.svc")),
+            ("etcd-0.etcd", Some("etcd-0.etcd.n.svc")),
+            ("a.b.n.svc", Some("a.b.n.svc")),
+            ("a.n.svc.cluster.local", Some("a.n.svc.cluster.local")),
+            ("10.1.2.3", Some("10.1.2.3")),
+            ("a.example", Some("a.example")),
+            ("etcd.shared.svc", Some("etcd.shared.svc")),
+            ("q.other.svc", None),
+            ("q-0.q-peers.other", None),
+            ("a.n.svc.example.org", None),
+            ("q.other.svc/.n.svc", None),
+            ("10.2.2.3", None),
+            ("[::1]", None),
+            ("localhost", None),
+        ] {
+            let url = |host| format!("http://{host}:2379");
+            let found = for_operator(&url(host), "n", &allowed);
+            assert_eq!(found, expected.map(url), "{host}");
+        }
+        assert_eq!(for_operator("http://a.n.svc:1@b", "n", &[]), None);
+        let is_other = |host| is_in_other_namespace(&format!("http://{host}:2380"), "n");
+        assert!(is_other("a.b.other.svc.cluster.local") && is_other("a.other.svc"));
+        assert!(!is_other("a.b.n.svc") && !is_other("a.svc") && !is_other("10.1.2.3"));
+    }
+}
