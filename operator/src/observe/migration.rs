@@ -162,10 +162,13 @@ fn services(objects: &ClusterObjects) -> Vec<Service> {
 
 fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
     let Some(pod) = objects.current_check_pod() else {
+        let is_rolled_back = objects.cluster.spec.migration.iter().any(|it| it.rollback);
         return match (&objects.pods, objects.check_pod()) {
             (None, _) => Check::Running("its Pod could not be read".to_owned()),
             (_, None) => Check::Absent,
             (_, Some(pod)) if pod.metadata.deletion_timestamp.is_none() => Check::Outdated,
+            // No further check has to wait for its name.
+            (_, Some(_)) if !objects.awaits_source() || is_rolled_back => Check::Absent,
             (_, Some(_)) => Check::Running("the last Pod is being deleted".to_owned()),
         };
     };

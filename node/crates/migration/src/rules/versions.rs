@@ -99,7 +99,7 @@ fn of_member(status: &Status, findings: &mut Findings) {
             Code::VersionTooOld,
             format!("etcd {version} cannot run in one cluster with Quorate"),
             format!(
-                "{upgrade}, one minor version at a time; or stop the clients, save a snapshot and restore it for Quorate"
+                "{upgrade}, one minor version at a time; or, from 3.4, use `quorate migrate mirror`; or stop the clients, save a snapshot and restore it for Quorate"
             ),
         ),
         Some(version) if version < TESTED_MIN => (

@@ -89,6 +89,16 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     world.spawn(new, step);
     let mirror = Process::of(&mut world, new);
 
+    let member = &world.members[new];
+    let mut early = std::process::Command::new(testkit::quorate());
+    let early = early.arg(format!("--data-dir={}", member.data_dir.display()));
+    early.arg(format!("--listen-client-urls={}", member.client_url));
+    early.arg(format!("--advertise-client-urls={}", member.client_url));
+    early.arg(format!("--listen-peer-urls={}", member.peer_url));
+    let early = early.output().expect("the program can be started").stderr;
+    let early = String::from_utf8_lossy(&early);
+    assert!(early.contains("a mirror or a restore"), "{early}");
+
     // Neither a new user nor a compaction ahead of the mirror is in its watch.
     if access == Access::Password {
         etcdctl(&mut world, &old_url, "user add late:word");
