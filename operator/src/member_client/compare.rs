@@ -30,14 +30,16 @@ impl Members {
         revision: i64,
         digest: &str,
     ) -> Result<(), String> {
-        let reports = voters.iter().map(|voter| async move {
+        // etcd applies no write while it hashes, so the voters take turns.
+        let mut reports = Vec::new();
+        for voter in voters {
             let report = self.logged_in(&voter.url, || self.report(&voter.url, revision));
-            let report = report
-                .await
-                .map_err(|error| format!("{}: {error}", voter.name))?;
-            Ok::<_, String>((voter, report))
-        });
-        let reports = futures::future::try_join_all(reports).await?;
+            let report = report.await;
+            reports.push((
+                voter,
+                report.map_err(|error| format!("{}: {error}", voter.name))?,
+            ));
+        }
         difference(&reports, revision, digest).map_or(Ok(()), Err)
     }
 

@@ -260,14 +260,19 @@ fn an_api_server_on_the_source_keeps_serving() {
     assert_eq!(relists.collect::<Vec<_>>(), [""; 0]);
 }
 
-/// The members of both sides take turns. The clients' leases outlast the elections.
 #[test]
-fn a_member_is_killed_in_every_step() {
-    let Some((cluster, source)) = prepare(
-        "a_member_is_killed_in_every_step",
-        "etcd-last-release",
-        Access::Bitnami,
-    ) else {
+fn a_new_member_is_killed_in_every_step() {
+    kill_in_every_step("a_new_member_is_killed_in_every_step", true);
+}
+
+#[test]
+fn an_old_member_is_killed_in_every_step() {
+    kill_in_every_step("an_old_member_is_killed_in_every_step", false);
+}
+
+/// A step in which that side has no member hits the other. The clients' leases outlast the elections.
+fn kill_in_every_step(test: &str, hits_new: bool) {
+    let Some((cluster, source)) = prepare(test, "etcd-last-release", Access::Bitnami) else {
         return;
     };
     let clients = source.start_clients(Load { ttl_s: 120, ..LOAD });
@@ -287,9 +292,9 @@ fn a_member_is_killed_in_every_step() {
             .iter_mut()
             .filter(|it| it.is_running())
             .collect();
-        let turn = seen.len() / 2;
+        let turn = seen.len();
         match (own.len(), old.len()) {
-            (count @ 1.., old) if old == 0 || seen.len().is_multiple_of(2) => {
+            (count @ 1.., old) if old == 0 || hits_new => {
                 cluster
                     .world()
                     .kubelet
@@ -303,7 +308,28 @@ fn a_member_is_killed_in_every_step() {
     clients.check();
 }
 
-/// Each operator loses the response to its first, second, … sixth change, and is killed.
+/// What the operator has achieved, without the parts of the status that each start rewrites.
+fn achieved(cluster: &Cluster) -> Value {
+    let objects = [
+        "pods",
+        "persistentvolumeclaims",
+        "quoratemembers",
+        "services",
+    ];
+    let objects = objects.into_iter().flat_map(|kind| cluster.list(kind));
+    let objects =
+        objects.map(|it| json!([it["metadata"]["labels"], it["metadata"]["name"], it["spec"]]));
+    let status = cluster.status();
+    let migration = &status["migration"];
+    json!([
+        objects.collect::<Value>(),
+        status["operation"],
+        migration["record"]
+    ])
+}
+
+/// Each operator loses the response to its first change, and is killed. While that achieves nothing, the
+/// next one gets one change more.
 #[test]
 fn the_operator_is_killed_again_and_again() {
     let Some((cluster, source)) = prepare(
@@ -317,12 +343,14 @@ fn the_operator_is_killed_again_and_again() {
     let mut spec = joining(&cluster, &source, "Joined");
     spec["membership"]["minHealthySeconds"] = json!(0);
     cluster.apply(&spec);
-    let mut changes = (1..=6).cycle();
+    let (mut change, mut before) = (0, Value::Null);
     let mut run_until = |phase: &str| {
         let began = Instant::now();
         while !is_in(&cluster.object(), phase) {
             assert!(began.elapsed() < 4 * PATIENCE, "{}", cluster.status());
-            let change = changes.next().unwrap();
+            let now = achieved(&cluster);
+            change = if now == before { change + 1 } else { 1 };
+            before = now;
             let cut = Some(Cut::After(change));
             let operator = Operator::start(
                 cluster.world(),

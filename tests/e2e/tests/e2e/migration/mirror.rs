@@ -51,6 +51,20 @@ impl Drop for Process {
     }
 }
 
+fn assert_no_member_starts_on(data_dir: &std::path::Path) {
+    let url = || format!("http://127.0.0.1:{}", testkit::ports::free());
+    let clients = url();
+    let output = std::process::Command::new(testkit::quorate())
+        .arg(format!("--data-dir={}", data_dir.display()))
+        .arg(format!("--listen-client-urls={clients}"))
+        .arg(format!("--advertise-client-urls={clients}"))
+        .arg(format!("--listen-peer-urls={}", url()))
+        .output();
+    let error = output.expect("the program can be started").stderr;
+    let error = String::from_utf8_lossy(&error);
+    assert!(error.contains("a mirror or a restore"), "{error}");
+}
+
 pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usize) {
     let Some(mut world) = World::new(source, access) else {
         return;
@@ -89,15 +103,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     world.spawn(new, step);
     let mirror = Process::of(&mut world, new);
 
-    let member = &world.members[new];
-    let mut early = std::process::Command::new(testkit::quorate());
-    let early = early.arg(format!("--data-dir={}", member.data_dir.display()));
-    early.arg(format!("--listen-client-urls={}", member.client_url));
-    early.arg(format!("--advertise-client-urls={}", member.client_url));
-    early.arg(format!("--listen-peer-urls={}", member.peer_url));
-    let early = early.output().expect("the program can be started").stderr;
-    let early = String::from_utf8_lossy(&early);
-    assert!(early.contains("a mirror or a restore"), "{early}");
+    assert_no_member_starts_on(&world.members[new].data_dir);
 
     // Neither a new user nor a compaction ahead of the mirror is in its watch.
     if access == Access::Password {
