@@ -51,8 +51,8 @@ pub(crate) struct Pods {
     pub clients: Option<Arc<Clients>>,
     /// How often a removed member has added itself again.
     pub returns: usize,
-    /// The client URLs of the members that the Service selects.
-    selected: Vec<String>,
+    /// The client URLs of the members that the Service selects. They can be read while a Pod stops.
+    selected: Arc<Mutex<Vec<String>>>,
     program: PathBuf,
     dir: PathBuf,
     scheme: &'static str,
@@ -79,7 +79,7 @@ impl Source {
             is_manual: false,
             clients: None,
             returns: 0,
-            selected: Vec::new(),
+            selected: Arc::default(),
             program: tool(program)
                 .unwrap_or_else(|| panic!("{program} is missing; run `make tools`")),
             dir,
@@ -205,15 +205,13 @@ impl Source {
     /// Returns an address that, like that of the Service, leads each connection to a selected member.
     pub(crate) fn service_url(&self) -> String {
         let listener = super::runtime().block_on(TcpListener::bind("127.0.0.1:0"));
-        let (listener, pods) = (listener.unwrap(), Arc::downgrade(&self.pods));
+        let (listener, selected) = (listener.unwrap(), Arc::clone(&self.pods().selected));
         let url = format!("http://{}", listener.local_addr().unwrap());
         super::runtime().spawn(async move {
             for turn in 0.. {
                 let (mut client, _) = listener.accept().await.unwrap();
-                let Some(pods) = pods.upgrade() else { return };
+                let urls = selected.lock().unwrap().clone();
                 tokio::spawn(async move {
-                    let selected = move || pods.lock().unwrap().selected.clone();
-                    let urls = tokio::task::spawn_blocking(selected).await.ok()?;
                     let url = urls.get(turn % urls.len().max(1))?;
                     let mut member = TcpStream::connect(url.split_once("://")?.1).await.ok()?;
                     let _ = (client.set_nodelay(true), member.set_nodelay(true));
@@ -348,7 +346,7 @@ fn control(world: &World, namespace: &str, pods: &Mutex<Pods>) {
     if let Some(clients) = pods.clients.as_ref().filter(|_| !urls.is_empty()) {
         clients.set_urls(urls.clone());
     }
-    pods.selected.clone_from(&urls);
+    pods.selected.lock().unwrap().clone_from(&urls);
     let replicas = set.spec.replicas.unwrap_or(0) as usize;
     for index in (0..pods.members.len())
         .filter(|_| !pods.is_manual)
