@@ -168,7 +168,7 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
         "its selector from before the migration is unknown; change it yourself"
     } else if cluster.etcd_peer_urls().iter().any(is_used_by_peers) {
         "the members of etcd reach each other through it; give its clients another Service"
-    } else if !ports(service).iter().any(|port| is_for_clients(port)) {
+    } else if !ports(service).iter().any(is_for_clients) {
         "none of its ports is 2379 or has client in its name; rename the port for clients"
     } else {
         return Ok(is_taken);
