@@ -509,6 +509,7 @@ impl WaitingOn {
                 | WaitingOn::DeletionProtected
                 | WaitingOn::VolumesLeftAlone { .. }
                 | WaitingOn::VotersShareNode { .. }
+                | WaitingOn::RemovedByOthers { .. }
                 | WaitingOn::RecoveryRefused(
                     RecoveryRefused::NotLost | RecoveryRefused::UnderWay { .. }
                 )
