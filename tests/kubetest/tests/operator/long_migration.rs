@@ -323,13 +323,14 @@ fn achieved(cluster: &Cluster) -> Value {
     let migration = &status["migration"];
     json!([
         objects.collect::<Value>(),
-        status["operation"],
+        status["operation"]["kind"],
+        migration["steps"],
         migration["record"]
     ])
 }
 
-/// Each operator loses the response to its first change, and is killed. While that achieves nothing, the
-/// next one gets one change more.
+/// Each operator loses the response to its first change, and is killed. While that achieves nothing new,
+/// the next one gets one change more.
 #[test]
 fn the_operator_is_killed_again_and_again() {
     let Some((cluster, source)) = prepare(
@@ -343,14 +344,14 @@ fn the_operator_is_killed_again_and_again() {
     let mut spec = joining(&cluster, &source, "Joined");
     spec["membership"]["minHealthySeconds"] = json!(0);
     cluster.apply(&spec);
-    let (mut change, mut before) = (0, Value::Null);
+    let (mut change, mut seen) = (0, Vec::new());
     let mut run_until = |phase: &str| {
         let began = Instant::now();
         while !is_in(&cluster.object(), phase) {
             assert!(began.elapsed() < 4 * PATIENCE, "{}", cluster.status());
             let now = achieved(&cluster);
-            change = if now == before { change + 1 } else { 1 };
-            before = now;
+            change = if seen.contains(&now) { change + 1 } else { 1 };
+            seen.push(now);
             let cut = Some(Cut::After(change));
             let operator = Operator::start(
                 cluster.world(),

@@ -70,8 +70,9 @@ fn odd_calls_of_locks_and_elections_have_the_results_of_etcd() {
     compare("locks_odd", |session| {
         session.invalid_calls();
         session.observers();
-        session.permissions();
         session.without_space();
+        // Last, because etcd's locks share one watch stream, which has the rights of its first user.
+        session.permissions();
     });
 }
 
@@ -372,12 +373,15 @@ impl Session<'_> {
         let client = self.client.clone();
         let won = client.campaign("full", 5, "v").ok().leader;
         let waiter = client.queued("full", || client.lock("full", 6));
-        let alarm = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Activate.into(),
-            member_id: 1,
-            alarm: pb::AlarmType::Nospace.into(),
+        let set_alarm = |action: pb::alarm_request::AlarmAction| {
+            let alarm = pb::AlarmRequest {
+                action: action.into(),
+                member_id: 1,
+                alarm: pb::AlarmType::Nospace.into(),
+            };
+            call!(client, MaintenanceClient::alarm, alarm).ok();
         };
-        call!(client, MaintenanceClient::alarm, alarm).ok();
+        set_alarm(pb::alarm_request::AlarmAction::Activate);
         self.note("lock", client.lock("full", 7).wait());
         self.note("campaign", client.campaign("full", 5, "v").wait());
         self.proclaim(&client, won.clone(), "w");
@@ -385,6 +389,7 @@ impl Session<'_> {
         self.resign(&client, won);
         self.note("waiter", waiter.wait());
         self.note("unlock", client.unlock("full/6").wait());
+        set_alarm(pb::alarm_request::AlarmAction::Deactivate);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The commands of `docs/migrate-from-etcd.md` and `migrate-mirror.md`, and the output that they show.
 //!
-//! Each block of code follows a comment `<!-- step: NAME -->`. A block of `sh` is a script. In a
+//! Each block of code, except one of `text`, follows a comment `<!-- step: NAME -->`. A block of `sh` is a script. In a
 //! block of `console`, the lines that begin with `$` are the script, and the others its output.
 
 use testkit::Member;
@@ -101,13 +101,14 @@ fn the_commands_of_the_readme_are_those_of_the_page() {
 fn each_block_of_the_page_is_a_step_of_a_test() {
     let tests = [
         include_str!("hold.rs"),
+        include_str!("mirror.rs"),
         include_str!("scenario.rs"),
         include_str!("world.rs"),
     ]
     .concat();
     let lines: Vec<&str> = PAGE.lines().map(str::trim).collect();
     let blocks = lines.windows(2).filter(|pair| pair[1].starts_with("```"));
-    for pair in blocks.step_by(2) {
+    for pair in blocks.step_by(2).filter(|pair| pair[1] != "```text") {
         let name = pair[0].strip_prefix("<!-- step: ");
         let name = name.and_then(|rest| rest.strip_suffix(" -->"));
         let name = name.unwrap_or_else(|| panic!("the block after {:?} has no name", pair[0]));
