@@ -1,4 +1,5 @@
 //! A migration from or to etcd: `spec.migration` and `status.migration`.
+#![allow(rustdoc::bare_urls, reason = "kubectl explain shows these comments")]
 
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use kube::KubeSchema;

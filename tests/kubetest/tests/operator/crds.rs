@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::world::{Ns, World, workspace, world};
 
 mod fields;
+mod migration;
 
 const KINDS: [&str; 2] = ["quorateclusters", "quoratemembers"];
 
@@ -547,7 +548,12 @@ fn each_rule_accepts_one_object_and_rejects_another() {
     // By kind and message: the numbers of accepted and rejected objects.
     let mut seen: BTreeMap<(&str, &str), (usize, usize)> = BTreeMap::new();
     let member_messages = messages(world, "quoratemembers");
-    for rule in creation_rules().into_iter().chain(fields::creation_rules()) {
+    let rules = [
+        creation_rules(),
+        fields::creation_rules(),
+        migration::creation_rules(),
+    ];
+    for rule in rules.into_iter().flatten() {
         for accepted in &rule.accepted {
             create(world, n, &with(cluster("a"), accepted))
                 .unwrap_or_else(|error| panic!("{accepted} should be accepted: {error}"));
@@ -581,7 +587,7 @@ fn each_rule_accepts_one_object_and_rejects_another() {
         }
         seen.insert(("quoratemembers", rule.text), pair);
     }
-    for rule in update_rules() {
+    for rule in update_rules().into_iter().chain(migration::update_rules()) {
         let kind = rule.stored["kind"].as_str().expect("the object has a kind");
         let name = rule.stored["metadata"]["name"]
             .as_str()
@@ -748,6 +754,7 @@ fn crds_are_accepted_without_a_warning() {
             "OPERATION",
             "BLOCKED",
             "LEADER",
+            "MIGRATION",
             "AGE"
         ]
     );

@@ -69,6 +69,8 @@ fn allowed_values(path: &str) -> Option<Vec<Value>> {
             [],
             [{"ipBlock": {"cidr": "192.0.2.0/24"}}, {"podSelector": {"matchLabels": {"a": "b"}}}],
         ]),
+        // There is no etcd; `migration.rs` has one.
+        "migration" => json!([]),
         "tls.duration" => json!(["1h", "2160h"]),
         "tls.extraNames" => json!([[], ["store.example", "*.store.example", "192.0.2.1"]]),
         // There is neither cert-manager nor a Secret with certificates.

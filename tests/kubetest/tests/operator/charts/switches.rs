@@ -163,6 +163,13 @@ const OPERATOR: &[Switch] = &[
         r#"[{"name":"QUORATE_LOG","value":"debug"}]"#,
     ),
     (
+        "migration.allowedHosts={10.1.*}",
+        &[],
+        "Deployment",
+        "CONTAINER/args/5",
+        r#"["--migration-host=10.1.*"]"#,
+    ),
+    (
         "extraArgs={--concurrency=2}",
         &[],
         "Deployment",
@@ -594,6 +601,13 @@ const CLUSTER: &[Switch] = &[
         "QuorateCluster",
         "/spec/paused",
         "[true]",
+    ),
+    (
+        "migration.from.endpoints={http://etcd:2379}",
+        &[],
+        "QuorateCluster",
+        "/spec/migration/from/endpoints/0",
+        r#"["http://etcd:2379"]"#,
     ),
     (
         "bootstrap.adopt=true",
