@@ -254,7 +254,7 @@ impl Mirror<'_> {
 fn switch_at_once(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Interruption> {
     copy.catch_up(member, watch, member.revision()?)?;
     copy.follow_leases(member)?;
-    // The keys of a lease that has just ended would otherwise stay for ever.
+    // The keys of a lease that has just ended would otherwise never be deleted.
     copy.catch_up(member, watch, member.revision()?)?;
     copy.check_auth(member, true)?;
     copy.follow_compaction(member)

@@ -127,7 +127,7 @@ fn change(step: Step, cluster: &Cluster) -> Result<Value> {
         Step::Finish => Value::Null,
         Step::Pause => json!({"paused": true}),
         Step::Resume => json!({"paused": false}),
-        // Whoever ends the rollback must approve the replacement again.
+        // After a rollback, the replacement needs a new approval.
         Step::Rollback if spec["until"] == "Replaced" => {
             json!({"paused": false, "rollback": true, "until": "Joined"})
         }
