@@ -218,7 +218,7 @@ const LONG_SUITES: &[LongSuite] = &[
     LongSuite {
         name: "planner",
         packages: &["planner"],
-        only: &["model::the_plan_never"],
+        only: &["model::the_plan_never", "model::no_"],
         seeds: Seeds::None,
         cases: 0,
         environment: &[
@@ -237,7 +237,7 @@ const LONG_SUITES: &[LongSuite] = &[
     LongSuite {
         name: "planner-whole",
         packages: &["planner"],
-        only: &["model::the_plan_never"],
+        only: &["model::the_plan_never", "model::no_"],
         seeds: Seeds::None,
         cases: 0,
         environment: &[("QUORATE_MODEL_FAULTS", "1")],

@@ -77,11 +77,15 @@ impl<'a> Planner<'a> {
         if !self.facts.is_deleted() {
             self.may_continue(migration)?;
         }
-        if self.facts.rolls_back(migration) {
-            return self.roll_back(migration);
-        }
-        if let Some(next) = self.remove_failed(migration) {
+        let rolls_back = self.facts.rolls_back(migration);
+        // A rollback that removes the operator's members begins with the failed ones anyway.
+        if (!rolls_back || migration.to == Side::Etcd)
+            && let Some(next) = self.remove_failed(migration)
+        {
             return next;
+        }
+        if rolls_back {
+            return self.roll_back(migration);
         }
         if self.facts.operation().is_none() && self.may_roll(migration) {
             let notes = self.waiting.clone();

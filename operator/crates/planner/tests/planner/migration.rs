@@ -515,12 +515,11 @@ pub(crate) fn edits(world: &World, next: &mut Events) {
         world.set_revision("r2", world.desired.version);
     });
     // Otherwise the deletion destroys the cluster on purpose.
-    let is_early = |moving: &Moving| matches!(moving.stage, None | Some(Stage::Reversible));
-    if world
-        .moving
-        .iter()
-        .any(|moving| is_early(moving) == (moving.to == Side::Own))
-    {
+    let leaves_to_etcd = |moving: &Moving| match moving.to {
+        Side::Own => matches!(moving.stage, None | Some(Stage::Reversible)),
+        Side::Etcd => matches!(moving.stage, Some(Stage::Irreversible | Stage::Replaced)),
+    };
+    if world.moving.iter().any(leaves_to_etcd) {
         push(
             next,
             world,

@@ -536,7 +536,9 @@ fn has_converged(world: &World, waiting: &[WaitingOn]) -> Result<(), &'static st
         return result;
     }
     if world.desired.deletion_requested {
-        return if world.gone {
+        // Members of etcd need the operator's to get their quorum back, so these stay.
+        let waits = world.moving.is_some() && !world.can_have_quorum();
+        return if world.gone || waits {
             Ok(())
         } else {
             Err("the cluster is not deleted")
