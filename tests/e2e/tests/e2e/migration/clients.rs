@@ -222,17 +222,23 @@ impl Clients {
     /// Checks that each member has all acknowledged writes and the keys of all leases, that each
     /// watcher has received each write once and in order, and that the leases can be renewed.
     pub(crate) fn check(&self) {
-        let (urls, acknowledged, renewals) = {
+        let (acknowledged, renewals) = {
             let record = self.shared.record();
-            (
-                record.urls.clone(),
-                record.acknowledged.clone(),
-                record.renewals,
-            )
+            (record.acknowledged.clone(), record.renewals)
         };
+        // Each attempt takes the endpoints again: they follow a removal with a delay.
+        let members = eventually("a read on each member", PATIENCE, || {
+            let urls = self.shared.record().urls.clone();
+            let read = |url: String| {
+                let (stored, leases) = (self.read(&url, "load/")?, self.read(&url, "lease/")?);
+                Ok((url, stored.kvs, leases.count))
+            };
+            urls.into_iter()
+                .map(read)
+                .collect::<Result<Vec<_>, String>>()
+        });
         let mut history = Vec::new();
-        for url in &urls {
-            let stored = self.read(url, "load/").kvs;
+        for (url, stored, leases) in members {
             let found: BTreeMap<_, _> = stored.iter().map(|kv| (&kv.key, kv)).collect();
             for (key, revision) in &acknowledged {
                 let found = found
@@ -240,11 +246,7 @@ impl Clients {
                     .map(|kv| (kv.mod_revision, kv.version, &kv.value));
                 assert_eq!(found, Some((*revision, 1, key)), "{key:?} on {url}");
             }
-            assert_eq!(
-                self.read(url, "lease/").count,
-                self.leases,
-                "leases on {url}"
-            );
+            assert_eq!(leases, self.leases, "leases on {url}");
             history = stored
                 .into_iter()
                 .map(|kv| (kv.mod_revision, kv.key))
@@ -269,15 +271,13 @@ impl Clients {
         }
     }
 
-    fn read(&self, url: &str, prefix: &str) -> pb::RangeResponse {
+    fn read(&self, url: &str, prefix: &str) -> Result<pb::RangeResponse, String> {
         let request = pb::RangeRequest {
             key: prefix.to_owned().into(),
             range_end: prefix.replace('/', "0").into(),
             ..Default::default()
         };
-        eventually("a read", PATIENCE, || {
-            self.shared.dialer.call(url, RANGE, &request)
-        })
+        self.shared.dialer.call(url, RANGE, &request)
     }
 
     fn wait(&self, what: &str, is_done: impl Fn(&Record) -> bool) {
