@@ -14,7 +14,9 @@ pub(crate) enum Error {
     /// written by a newer operator, or by hand
     #[error("status.operation of type {kind:?} is unknown to this operator: {why}")]
     Operation { kind: Kind, why: &'static str },
-    #[error("status.migration.record.stage is unknown to this operator: a newer operator wrote it")]
+    #[error(
+        "status.migration.record.stage is unknown to this operator: a newer operator wrote it; install that one again"
+    )]
     MigrationStage,
     #[error("status.clusterID: {0}")]
     ClusterId(crd::Error),

@@ -123,7 +123,9 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     };
     let result = mirror.run().and_then(|mut copy| {
         let finished = mirror.directory.finish(&mut copy.database);
-        finished.with_context(|| format!("cannot complete {shown}"))?;
+        finished.with_context(|| {
+            format!("the copy is incomplete; check the disk, remove {shown} and start again")
+        })?;
         Ok(copy)
     });
     let copy = result.inspect_err(|_| {

@@ -205,7 +205,7 @@ fn downgrade_target(cluster: &membership::Membership, lowest: Option<&Version>) 
     {
         tracing::error!(
             %target, cluster_version = %decided, minimal_server_version = %lowest,
-            "cannot downgrade to the target"
+            "cannot downgrade to the target: a member cannot run it; run `etcdctl downgrade cancel`"
         );
         return None;
     }
