@@ -1,5 +1,6 @@
 //! Access to the API server: requests, watches and their caches, ownership, and the lease.
 
+pub(crate) mod by_cluster;
 pub(crate) mod caches;
 pub(crate) mod lease;
 pub(crate) mod managed_fields;

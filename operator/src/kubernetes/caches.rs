@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crd::{QuorateCluster, QuorateMember};
 use futures::stream::{BoxStream, SelectAll};
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -20,6 +20,7 @@ use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, Resource, ResourceExt as _};
 use manifests::CLUSTER_LABEL;
 
+use super::by_cluster::{ByCluster, ClusterOf};
 use super::namespaces::Terminating;
 use super::unreadable::watch;
 use crate::flags::NAMESPACE_LEASE;
@@ -30,14 +31,14 @@ const FILLED_POLL: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub(crate) struct Caches {
     pub clusters: Store<QuorateCluster>,
-    pub members: Store<QuorateMember>,
+    pub members: ByCluster<QuorateMember>,
     pub terminating: Terminating,
     /// with the cluster label; of their specs only the node
-    pub pods: Store<Pod>,
+    pub pods: ByCluster<Pod>,
     /// with the cluster label
-    pub claims: Store<PersistentVolumeClaim>,
+    pub claims: ByCluster<PersistentVolumeClaim>,
     /// with the cluster label
-    pub budgets: Store<PodDisruptionBudget>,
+    pub budgets: ByCluster<PodDisruptionBudget>,
     /// with the cluster label, without their specs
     pub services: Store<Service>,
     /// leases of operators for a single namespace; `None` where this is such an operator itself
@@ -57,7 +58,8 @@ impl Caches {
             |_| (),
             |cluster| Some(ObjectRef::from_obj(cluster)),
             &mut triggers,
-        );
+        )
+        .store;
         let members = follow(
             watch::<QuorateMember>(client, namespace, watcher::Config::default()),
             |_| (),
@@ -95,7 +97,8 @@ impl Caches {
                 |service: &mut Service| (service.spec, service.status) = (None, None),
                 of_label::<Service>,
                 &mut triggers,
-            ),
+            )
+            .store,
             operators: namespace.is_none().then(|| {
                 let name = format!("metadata.name={NAMESPACE_LEASE}");
                 follow(
@@ -105,6 +108,7 @@ impl Caches {
                     |_| None,
                     &mut triggers,
                 )
+                .store
             }),
         };
         (caches, triggers)
@@ -114,10 +118,10 @@ impl Caches {
     /// namespace is reconciled.
     pub(crate) async fn filled(&self) {
         filled(&self.clusters).await;
-        filled(&self.members).await;
-        filled(&self.pods).await;
-        filled(&self.claims).await;
-        filled(&self.budgets).await;
+        filled(&self.members.store).await;
+        filled(&self.pods.store).await;
+        filled(&self.claims.store).await;
+        filled(&self.budgets.store).await;
         filled(&self.services).await;
     }
 }
@@ -159,29 +163,31 @@ fn slim_pod(pod: &mut Pod) {
 }
 
 /// The cluster that an object's label names.
-fn of_label<K: Resource>(object: &K) -> Option<ObjectRef<QuorateCluster>> {
+pub(crate) fn of_label<K: Resource>(object: &K) -> Option<ObjectRef<QuorateCluster>> {
     let cluster = object.meta().labels.as_ref()?.get(CLUSTER_LABEL)?;
     let namespace = object.meta().namespace.clone().unwrap_or_default();
     Some(ObjectRef::new(cluster).within(&namespace))
 }
 
-fn follow<K, F>(
+fn follow<K>(
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
     slim: fn(&mut K),
-    cluster_of: F,
+    cluster_of: ClusterOf<K>,
     triggers: &mut Triggers,
-) -> Store<K>
+) -> ByCluster<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
     K::DynamicType: Hash + Eq,
-    F: Fn(&K) -> Option<ObjectRef<QuorateCluster>> + Send + Sync + 'static,
 {
     let (reader, writer) = reflector::store::<K>();
+    let cache = ByCluster::new(reader, cluster_of);
+    let index = cache.clone();
     let kind = K::kind(&()).into_owned();
     let events = events
         .modify(slim)
         .default_backoff()
         .reflect(writer)
+        .inspect_ok(move |event| index.update(event))
         .touched_objects()
         .filter_map(move |event| {
             let cluster = match event {
@@ -194,7 +200,7 @@ where
             futures::future::ready(cluster)
         });
     triggers.push(events.boxed());
-    reader
+    cache
 }
 
 /// All objects of a store for which `passes` returns true.

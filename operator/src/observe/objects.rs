@@ -10,7 +10,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Client, ResourceExt as _};
-use manifests::{CLUSTER_LABEL, budget_name, selector_text};
+use manifests::{budget_name, selector_text};
 
 use super::migration::objects::read_migration;
 use super::poll::poll_members;
@@ -19,7 +19,7 @@ use crate::cluster::reconciliation::Reconciliation;
 use crate::cluster::responses::MemberResponses;
 use crate::context::Scope;
 use crate::error::{Error, api_error, within};
-use crate::kubernetes::caches::{Caches, matching};
+use crate::kubernetes::caches::Caches;
 use crate::kubernetes::ownership::{Ownership, ownership};
 use crate::kubernetes::requests::answer;
 
@@ -32,29 +32,13 @@ pub(crate) fn cached_objects(
     key: &ObjectRef<QuorateCluster>,
 ) -> Option<ClusterObjects> {
     let cluster = caches.clusters.get(key)?;
-    let namespace = key.namespace.as_deref();
-    let labelled = |meta: &kube::api::ObjectMeta| {
-        meta.namespace.as_deref() == namespace
-            && meta
-                .labels
-                .as_ref()
-                .and_then(|labels| labels.get(CLUSTER_LABEL))
-                .is_some_and(|name| *name == key.name)
-    };
-    let budget = matching(&caches.budgets, |budget| {
-        labelled(&budget.metadata)
-            && budget.metadata.name.as_deref() == Some(&budget_name(&key.name))
-            && is_of(budget, &cluster)
-    })
-    .pop();
+    let (name, mut budgets) = (budget_name(&key.name), caches.budgets.of(key).into_iter());
+    let budget = budgets.find(|budget| budget.name_any() == name && is_of(budget, &cluster));
     Some(ClusterObjects {
         cluster,
-        members: matching(&caches.members, |member| {
-            member.metadata.namespace.as_deref() == namespace
-                && member.spec.cluster_name == key.name
-        }),
-        pods: Some(matching(&caches.pods, |pod| labelled(&pod.metadata))),
-        claims: Some(matching(&caches.claims, |claim| labelled(&claim.metadata))),
+        members: caches.members.of(key),
+        pods: Some(caches.pods.of(key)),
+        claims: Some(caches.claims.of(key)),
         budget: Some(budget),
         nodes: BTreeMap::new(),
         warnings: BTreeMap::new(),

@@ -15,13 +15,13 @@ use kube::api::{GetParams, Patch, PostParams};
 use kube::core::Request;
 use kube::runtime::controller::Action;
 use kube::runtime::events::{Event, EventType};
+use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::flags::ACT;
 use crate::isolation::{Failure, Fault};
-use crate::kubernetes::caches::matching;
 use crate::kubernetes::requests::{MANAGER, answer, merging};
 use crate::kubernetes::unreadable::{self, Lenient};
 
@@ -180,12 +180,9 @@ async fn release<K: Kind>(
 
 /// Only its Pod keeps such a claim. Without a plan, it is unknown whether the others have the data.
 fn has_deleted_claim(context: &Context, namespace: &str, cluster: &str) -> bool {
-    context.caches.claims.state().iter().any(|claim| {
-        let label = claim.labels().get(manifests::CLUSTER_LABEL);
-        claim.metadata.namespace.as_deref() == Some(namespace)
-            && label.is_some_and(|name| name == cluster)
-            && claim.metadata.deletion_timestamp.is_some()
-    })
+    let key = ObjectRef::new(cluster).within(namespace);
+    let mut claims = context.caches.claims.of(&key).into_iter();
+    claims.any(|claim| claim.metadata.deletion_timestamp.is_some())
 }
 
 fn held_members(
@@ -193,11 +190,10 @@ fn held_members(
     namespace: &str,
     cluster: &str,
 ) -> Vec<std::sync::Arc<QuorateMember>> {
-    matching(&context.caches.members, |member| {
-        member.metadata.namespace.as_deref() == Some(namespace)
-            && member.spec.cluster_name == cluster
-            && member.finalizers().iter().any(|one| is_ours(one))
-    })
+    let key = ObjectRef::new(cluster).within(namespace);
+    let mut members = context.caches.members.of(&key);
+    members.retain(|member| member.finalizers().iter().any(|one| is_ours(one)));
+    members
 }
 
 fn is_ours(finalizer: &str) -> bool {
@@ -305,6 +301,8 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{Fixture, Request, api_server, context};
+    use crate::kubernetes::by_cluster::ByCluster;
+    use crate::kubernetes::caches::of_label;
 
     /// The changes that the report of a panic makes, if the API server has the cluster with this patch.
     async fn changes(change: impl FnOnce(&mut Value)) -> Vec<Request> {
@@ -326,8 +324,10 @@ mod tests {
             retry_after: Duration::ZERO,
         };
         let (claims, mut writer) = reflector::store::<PersistentVolumeClaim>();
-        if let Some(claim) = claim {
-            writer.apply_watcher_event(&watcher::Event::Apply(claim));
+        let claims = ByCluster::new(claims, of_label);
+        if let Some(event) = claim.map(watcher::Event::Apply) {
+            writer.apply_watcher_event(&event);
+            claims.update(&event);
         }
         let mut context = context(client);
         context.caches.claims = claims;
