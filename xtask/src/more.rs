@@ -336,6 +336,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
+    // An API server on three clusters of the operator.
+    LongSuite {
+        name: "shards",
+        packages: &["kubetest"],
+        only: &["shards::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 600,
+        only_without_budget: true,
+        failpoints: false,
+    },
     // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
         name: APPLICATIONS,

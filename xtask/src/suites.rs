@@ -46,6 +46,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "applications::"),
     ("e2e", "migration::long::"),
     ("kubetest", "long_migration::"),
+    ("kubetest", "shards::"),
 ];
 
 /// Each other test of the workspace is in exactly one suite. Naming a package that does not exist is

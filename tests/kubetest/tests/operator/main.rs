@@ -55,6 +55,7 @@ mod plugin;
 mod prometheus;
 mod released;
 mod rng;
+mod shards;
 mod specs;
 mod stale_reads;
 mod state;

@@ -4,7 +4,7 @@
 mod authorities;
 mod deletion;
 mod go_client;
-mod page;
+pub(crate) mod page;
 
 use std::cell::RefCell;
 use std::path::PathBuf;

@@ -13,10 +13,10 @@ use crate::pages::Page;
 use crate::world::{World, whole, workspace, world};
 
 /// cert-manager for one namespace.
-struct CertManager(Child);
+pub(crate) struct CertManager(Child);
 
 impl CertManager {
-    fn start(world: &World, namespace: &str) -> Self {
+    pub(crate) fn start(world: &World, namespace: &str) -> Self {
         let module = run(Command::new("go")
             .current_dir(workspace().join("tests/tools/cert-manager"))
             .args([
