@@ -7,6 +7,8 @@
 #   make chaos-membership SEED=1 WALKS=200 STEPS=30
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
 #   make bench    comparison with etcd; ARGS="--quick" is passed to `quorate bench compare`
+#   make bench-size
+#                 starts, memory, a new learner and a defragmentation with 2.8 GB, next to etcd; ARGS="--keys 500000"
 #   make bench-operator
 #                 the operator: time to Ready, write outages, API requests, memory; ARGS="--quick", ARGS="--only many --json"
 #   make bench-backup
@@ -29,7 +31,7 @@
 # Tests are built for the whole workspace in one call. A single package, or programs without tests, would need other
 # features of the same libraries, and cargo would compile these once more.
 
-.PHONY: help run test tools more chaos-membership bench bench-operator bench-backup image-etcd release test-release need-rust need-go
+.PHONY: help run test tools more chaos-membership bench bench-size bench-operator bench-backup image-etcd release test-release need-rust need-go
 .DEFAULT_GOAL := help
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
@@ -66,6 +68,10 @@ bench: need-rust tools
 	cargo build --release --package quorate
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare $(ARGS)
 
+bench-size: need-rust tools
+	cargo build --release --package quorate
+	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench size $(ARGS)
+
 bench-operator: need-rust need-go
 	@cargo xtask bench-operator $(ARGS)
 
@@ -98,7 +104,7 @@ test-kube: need-rust need-go
 else
 test-kube: kube-tools kube-images
 	@cargo xtask images $(IMAGES) etcd
-	@cargo xtask more operator operator-migration upgrade
+	@cargo xtask more operator operator-migration shards upgrade
 	@$(if $(IMAGES),QUORATE_BIN=$(abspath $(TARGET))/quick/quorate) \
 	$(KUBE_CLUSTER) test --store quorate --ip-families ipv6 $(ARGS)
 	@$(KUBE_CLUSTER) test --store etcd --plain $(ARGS)

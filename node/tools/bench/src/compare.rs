@@ -41,6 +41,7 @@ use control_plane::ControlPlane;
 use measure::{Memory, Sample, Usage};
 use mode::{Mode, Setup};
 use rows::{QUICK_DIVISOR, ROWS, Row, Unit};
+pub(crate) use show::{machine, short};
 
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const MOVE_LEADER: &str = "/etcdserverpb.Maintenance/MoveLeader";
@@ -269,7 +270,7 @@ impl Settings {
 
 /// Cargo's target directory: the one that contains this executable, otherwise `target` in the
 /// working directory.
-fn target() -> PathBuf {
+pub(crate) fn target() -> PathBuf {
     let program = std::env::current_exe().unwrap_or_default();
     let above = program
         .ancestors()
@@ -277,7 +278,7 @@ fn target() -> PathBuf {
     above.map_or_else(|| PathBuf::from("target"), Path::to_owned)
 }
 
-fn tools() -> PathBuf {
+pub(crate) fn tools() -> PathBuf {
     std::env::var_os("QUORATE_TOOLS").map_or_else(|| target().join("tools"), PathBuf::from)
 }
 
@@ -457,7 +458,7 @@ impl Run<'_> {
 }
 
 /// A directory that is removed when this is dropped.
-struct TemporaryDir(PathBuf);
+pub(crate) struct TemporaryDir(pub(crate) PathBuf);
 
 impl Drop for TemporaryDir {
     fn drop(&mut self) {

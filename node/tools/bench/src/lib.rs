@@ -12,6 +12,7 @@
 //!     ├── watch     watch-latency: time from a put to its events
 //!     ├── kubernetes the traffic of API servers, at a fixed rate with random arrivals
 //!     ├── report    Outcome as text or JSON
+//!     ├── size      one large database of etcd and one of Quorate: start, memory, new members
 //!     └── compare   runs the same cases against three members of etcd and three of Quorate
 //!           ├── rows      the cases with their flags
 //!           ├── mode      TLS and auth of the members, and of the clients
@@ -43,6 +44,7 @@ mod lock;
 mod proc;
 mod progress;
 mod report;
+mod size;
 mod watch;
 
 use std::io::{self, Write as _};
@@ -74,6 +76,7 @@ enum Command {
     #[command(flatten)]
     Case(Case),
     Compare(compare::Flags),
+    Size(size::Flags),
 }
 
 /// Runs the command with the arguments after `bench`. Call it on the main thread.
@@ -84,6 +87,7 @@ enum Command {
 pub fn main(arguments: &[String]) -> Result<()> {
     let case = match cli::parse::<Bench>(arguments)?.command {
         Command::Compare(flags) => return compare::main(flags),
+        Command::Size(flags) => return size::main(&flags),
         Command::Case(case) => case,
     };
     let outcome = case.run(true, &mut || Ok(()))?;
@@ -100,7 +104,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
 fn case(arguments: &[String]) -> Result<Case> {
     match cli::parse::<Bench>(arguments)?.command {
         Command::Case(case) => Ok(case),
-        Command::Compare(_) => bail!("compare is not a case"),
+        Command::Compare(_) | Command::Size(_) => bail!("compare and size are not cases"),
     }
 }
 
