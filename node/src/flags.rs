@@ -173,6 +173,8 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "force-new-cluster" Bool, "false", "Make this member the only one of its cluster: all other members are removed, and entries that are not known to be committed are dropped. Unsafe; `quorate util recover` first shows what would be lost.";
     "quorate-membership-rule" Text, "strict", "Which membership changes --strict-reconfig-check rejects: 'strict' (those that etcd rejects, and those that would make a further crash fatal while a voter is unhealthy) or 'etcd' (only those that etcd rejects).";
     "hold-cluster-version" Text, "", "Keep the cluster version and the storage version from rising above this one (3.5, 3.6 or 3.7), so that etcd of that version can still start on the data and join. It holds while any member has the flag, and never lowers a version.";
+    "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
+    "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
     "config-file" Text, "", "Path to the server configuration file; other flags and the environment are then ignored.";
     "version" Bool, "false", "Print the version and exit.";
     "experimental-bootstrap-defrag-threshold-megabytes" Renamed, "", "";

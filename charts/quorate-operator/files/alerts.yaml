@@ -141,6 +141,13 @@ groups:
         annotations:
           summary: A database grows fast.
           description: 'At its current rate, the database of {{ $labels.namespace }}/{{ $labels.pod }} reaches its quota within four hours. Check spec.options.autoCompaction and the clients.'
+      - alert: QuorateHistoryFillsDatabase
+        expr: quorate_history_full_seconds{MEMBERS} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Nothing compacts a database that old revisions fill.
+          description: 'Old revisions will fill the database of {{ $labels.namespace }}/{{ $labels.pod }} in {{ $value | humanizeDuration }}. Set spec.options.autoCompaction.'
       - alert: etcdDatabaseHighFragmentationRatio
         expr: |-
           etcd_mvcc_db_total_size_in_use_in_bytes{MEMBERS} / etcd_mvcc_db_total_size_in_bytes{MEMBERS} < 0.5

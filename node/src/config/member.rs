@@ -219,6 +219,8 @@ pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
             bytes if bytes < 0 => None,
             bytes => Some(bytes as u64),
         },
+        auto_defrag: given.bool("auto-defrag"),
+        index_cache_bytes_min: u64::try_from(given.int("index-cache-min-bytes")).ok(),
         backend_batch_interval: or_default(
             given.duration("backend-batch-interval"),
             Duration::from_millis(100),

@@ -927,6 +927,7 @@ impl Running {
                 .snapshot_last
                 .saturating_sub(self.config.storage.snapshot_catchup_entries);
             self.wal_queue.push(WalJob::Snapshot {
+                keep_after: snapshot.index(),
                 snapshot,
                 compact_to,
             });

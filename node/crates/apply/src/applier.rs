@@ -7,7 +7,7 @@ use auth::Auth;
 use backend::{Applied, Backend, Writer};
 use lease::{LeaseId, Lessor};
 use membership::{Cluster, MemberId, Membership, Version};
-use mvcc::{Mvcc, MvccWriter};
+use mvcc::{Indexed, Mvcc, MvccWriter};
 use raftpb::{Entry, EntryType};
 
 use crate::quota::Quota;
@@ -50,16 +50,31 @@ impl Applier {
     /// Invalid data in the database.
     pub fn open(
         backend: Backend,
+        writer: Writer,
+        cluster: Arc<Cluster>,
+        config: Config,
+    ) -> Result<Applier, Fatal> {
+        let indexed = Indexed::read(backend).map_err(at_start)?;
+        Applier::open_indexed(indexed, writer, cluster, config)
+    }
+
+    /// [`Applier::open`] for a database whose index the caller has built.
+    ///
+    /// # Errors
+    /// Invalid data in the database.
+    pub fn open_indexed(
+        indexed: Indexed,
         mut writer: Writer,
         cluster: Arc<Cluster>,
         config: Config,
     ) -> Result<Applier, Fatal> {
+        let backend = indexed.backend().clone();
         let view = writer.view();
         let lessor = Lessor::load(&view, config.lease.clone())?;
         let alarms = Alarms::load(&view)?;
         let auth = Auth::load(&view, config.auth.clone())?;
         drop(view);
-        let (_, mvcc, restored) = Mvcc::open(backend.clone(), &mut writer).map_err(at_start)?;
+        let (_, mvcc, restored) = Mvcc::open_indexed(indexed, &mut writer).map_err(at_start)?;
         attach_all(&lessor, &restored);
         writer.end_local();
         Ok(Applier {
@@ -80,7 +95,8 @@ impl Applier {
     /// # Errors
     /// Invalid data in the new database. Part of the old state may be replaced by then, so the
     /// member must stop.
-    pub fn replace(&mut self, backend: Backend, mut writer: Writer) -> Result<(), Fatal> {
+    pub fn replace(&mut self, indexed: Indexed, mut writer: Writer) -> Result<(), Fatal> {
+        let backend = indexed.backend().clone();
         let view = writer.view();
         let old = self.cluster.get();
         let membership =
@@ -89,10 +105,7 @@ impl Applier {
         self.alarms.reload(&view)?;
         self.auth.reload(&view)?;
         drop(view);
-        let restored = self
-            .mvcc
-            .replace(backend.clone(), &mut writer)
-            .map_err(at_start)?;
+        let restored = self.mvcc.replace(indexed, &mut writer).map_err(at_start)?;
         attach_all(&self.lessor, &restored);
         writer.end_local();
         self.cluster.replace(membership);

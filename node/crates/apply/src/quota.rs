@@ -7,6 +7,7 @@
 use api::etcdserverpb::{
     LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
 };
+use backend::Backend;
 
 /// The default quota: 2 GiB.
 pub(crate) const BYTES_DEFAULT: u64 = 2 << 30;
@@ -24,6 +25,7 @@ const LEASE_OVERHEAD: u64 = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
     bytes: Option<u64>,
+    ignores_free_pages: bool,
 }
 
 impl Quota {
@@ -35,7 +37,20 @@ impl Quota {
             0 => Some(BYTES_DEFAULT),
             _ => u64::try_from(bytes).ok(),
         };
-        Quota { bytes }
+        Quota {
+            bytes,
+            ignores_free_pages: false,
+        }
+    }
+
+    /// The quota of a member that defragments by itself. It limits the part in use; the file may
+    /// exceed it by a quarter until it is replaced.
+    #[must_use]
+    pub fn without_free_pages(self) -> Quota {
+        Quota {
+            ignores_free_pages: true,
+            ..self
+        }
     }
 
     /// The quota in bytes; `None` if it is disabled.
@@ -44,14 +59,26 @@ impl Quota {
         self.bytes
     }
 
-    /// Whether a request that needs `cost` bytes fits into a database of `size` bytes (the size up
-    /// to the highest page, including free pages).
+    /// Whether a request that needs `cost` bytes fits into the database.
     #[must_use]
-    pub fn allows(&self, size: u64, cost: u64) -> bool {
-        cost == 0
-            || self
-                .bytes
-                .is_none_or(|quota| size.saturating_add(cost) < quota)
+    pub fn allows(&self, backend: &Backend, cost: u64) -> bool {
+        self.fits(backend.size_bytes(), backend.size_in_use_bytes(), cost)
+    }
+
+    /// The size of the file at which requests are rejected, however much of it is free.
+    #[must_use]
+    pub fn file_bytes_max(&self) -> u64 {
+        let quota = self.bytes.unwrap_or(u64::MAX);
+        match self.ignores_free_pages {
+            true => quota.saturating_add(quota / 4),
+            false => quota,
+        }
+    }
+
+    fn fits(&self, size: u64, in_use: u64, cost: u64) -> bool {
+        self.bytes.filter(|_| cost > 0).is_none_or(|quota| {
+            in_use.saturating_add(cost) < quota && size.saturating_add(cost) < self.file_bytes_max()
+        })
     }
 }
 
@@ -117,11 +144,15 @@ mod tests {
         assert_eq!(lease_grant_cost(&LeaseGrantRequest::default()), 64);
 
         let quota = Quota::from_flag(1000);
-        assert!(quota.allows(699, 300));
-        assert!(!quota.allows(700, 300));
-        assert!(quota.allows(u64::MAX, 0));
-        assert!(!quota.allows(u64::MAX, 1));
+        assert!(quota.fits(699, 0, 300));
+        assert!(!quota.fits(700, 0, 300));
+        assert!(quota.fits(u64::MAX, 0, 0));
+        assert!(!quota.fits(u64::MAX, 0, 1));
+        let quota = quota.without_free_pages();
+        assert!(quota.fits(1248, 998, 1));
+        assert!(!quota.fits(999, 999, 1));
+        assert!(!quota.fits(1249, 0, 1));
         assert_eq!(Quota::from_flag(0).bytes(), Some(BYTES_DEFAULT));
-        assert!(Quota::from_flag(-1).allows(u64::MAX, u64::MAX));
+        assert!(Quota::from_flag(-1).fits(u64::MAX, u64::MAX, u64::MAX));
     }
 }

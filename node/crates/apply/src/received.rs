@@ -6,9 +6,11 @@ use membership::{MemberId, Membership};
 
 use crate::{Alarms, Fatal};
 
-/// Checks everything that [`Applier::replace`](crate::Applier::replace) reads, and returns the
-/// membership. A member gives up its own database only for one that it can use: the file of a
-/// healthy leader may be damaged too, and bbolt's format has no checksums.
+/// Checks everything that [`Applier::replace`](crate::Applier::replace) reads except the index, and
+/// returns the membership.
+///
+/// A member gives up its own database only for one that it can use: the file of a healthy
+/// leader may be damaged too, and bbolt's format has no checksums.
 ///
 /// # Errors
 /// The error with which the member would have to stop if it had installed the database.
@@ -17,6 +19,5 @@ pub fn check_database(view: &View, lease_config: lease::Config) -> Result<Member
     auth::check_database(view)?;
     Lessor::load(view, lease_config)?;
     Alarms::load(view)?;
-    mvcc::check(view).map_err(|error| Fatal::Mvcc { index: 0, error })?;
     Ok(Membership::load(view, 0, MemberId(0), 0)?)
 }

@@ -457,7 +457,7 @@ impl Applier {
     /// Checks the quota. If it is exceeded, the request is still applied, as on members whose
     /// database is smaller, but the response is this error.
     fn fits(&self, cost: u64) -> Result<(), Failure> {
-        if self.config.quota.allows(self.backend.size_bytes(), cost) {
+        if self.config.quota.allows(&self.backend, cost) {
             Ok(())
         } else {
             Err(api::Error::NoSpace.into())

@@ -989,7 +989,8 @@ fn the_database_of_a_snapshot_replaces_the_old_one() {
         .expect("a bucket");
     }
     writer.end_entry(sender.index, 2);
-    receiver.applier.replace(backend, writer).expect("sound");
+    let indexed = mvcc::Indexed::read(backend).expect("sound");
+    receiver.applier.replace(indexed, writer).expect("sound");
     assert_eq!(
         (receiver.value("old"), receiver.value("a").as_deref()),
         (None, Some("1"))
@@ -1147,6 +1148,8 @@ fn an_accepted_proposal_never_stops_a_member() {
         }
         node.committer.commit().expect("a disk in memory");
         crate::check_database(&node.applier.backend().view(), config().lease)
+            .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        mvcc::Indexed::read(node.applier.backend().clone())
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
     assert!(accepted > 1000, "only {accepted} were accepted");

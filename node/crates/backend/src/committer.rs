@@ -10,6 +10,7 @@ use crate::defragment::Copy;
 use crate::error::Error;
 use crate::shared::Shared;
 use crate::store::Store;
+use crate::walk::{FreePages, PageCheck};
 
 /// The only committer of a database. In production, a thread loops over [`Committer::wait`] and
 /// [`Committer::commit`]; the simulation calls both inline.
@@ -17,11 +18,33 @@ use crate::store::Store;
 pub struct Committer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) store: Store,
+    /// The copy of a running defragmentation, or the error that has ended it during a commit.
+    pub(crate) copy: Option<Result<Copy, Error>>,
 }
 
 impl Committer {
     pub(crate) fn new(shared: Arc<Shared>, store: Store) -> Committer {
-        Committer { shared, store }
+        Committer {
+            shared,
+            store,
+            copy: None,
+        }
+    }
+
+    /// The check of the pages, if the open has deferred it and its result is still missing.
+    pub fn page_check(&self) -> Option<PageCheck> {
+        self.store.unchecked.clone().map(PageCheck)
+    }
+
+    /// Takes the result of [`Committer::page_check`]. After a defragmentation it is not needed.
+    pub fn add_free(&mut self, free: FreePages) {
+        let FreePages { tree, pages } = free;
+        if (self.store.unchecked.as_ref()).is_some_and(|own| Arc::ptr_eq(own, &tree)) {
+            drop(tree);
+            self.store.add_free(&pages);
+            self.store.release();
+            self.shared.report_sizes(&self.store);
+        }
     }
 
     /// Locks a further part of the file in memory, if one is left. To be called between commits,
@@ -52,13 +75,9 @@ impl Committer {
         self.shared.wait(timeout)
     }
 
-    /// Commits the frozen batch, or the pending one if none is frozen and no entry is open. Returns
-    /// the committed index.
-    ///
-    /// After an error, all committed data is intact, and the batch stays pending and visible. If
-    /// [`Error::can_be_retried`], the caller may call this function again.
-    pub fn commit(&mut self) -> Result<u64, Error> {
-        self.commit_into(None)
+    /// Whether a batch is full, or a commit was requested.
+    pub fn is_due(&self) -> bool {
+        self.shared.is_due()
     }
 
     /// Commits everything that is written now, including the batch behind one that was handed over
@@ -76,8 +95,12 @@ impl Committer {
         Ok(all)
     }
 
-    /// Commits a batch, and applies it to the copy of a running defragmentation too.
-    pub(crate) fn commit_into(&mut self, copy: Option<&mut Copy>) -> Result<u64, Error> {
+    /// Commits the frozen batch, or the pending one if none is frozen and no entry is open. Returns
+    /// the committed index.
+    ///
+    /// After an error, all committed data is intact, and the batch stays pending and visible. If
+    /// [`Error::can_be_retried`], the caller may call this function again.
+    pub fn commit(&mut self) -> Result<u64, Error> {
         let batch = {
             let mut handover = self.shared.handover.lock();
             let layers = self.shared.layers();
@@ -115,8 +138,10 @@ impl Committer {
         drop(base);
         self.store.release();
         self.shared.report_sizes(&self.store);
-        if let Some(copy) = copy {
-            copy.follow(&batch)?;
+        if let Some(Ok(copy)) = &mut self.copy
+            && let Err(error) = copy.follow(&batch)
+        {
+            self.copy = Some(Err(error));
         }
         Ok(index)
     }

@@ -6,11 +6,13 @@
 //! content, and one rename replaces the old one. Readers of the old file keep it until they are
 //! dropped.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
 
 use bytes::Bytes;
 use failpoint::failpoint;
+use platform::Disk;
 
 use crate::bucket::Bucket;
 use crate::committer::Committer;
@@ -28,8 +30,11 @@ const FILL_PERCENT: usize = 90;
 /// Bytes copied in one step. Between steps the committer checks for batches that are due; a step
 /// takes a few milliseconds.
 const STEP_BYTES: usize = 1 << 20;
-/// The copy is synced each time after this many bytes, so that the final sync is short.
-const SYNC_BYTES: u64 = 64 << 20;
+/// The copy is synced each time after this many bytes. A sync of the log on the same disk may have
+/// to wait for them.
+const SYNC_BYTES: u64 = 4 << 20;
+/// The same for the freeing of the replaced file.
+const SHRINK_BYTES: u64 = 16 << 20;
 
 /// The result of a defragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,70 +47,95 @@ pub struct Defragmented {
     pub(crate) size_in_use_bytes_after: u64,
 }
 
+/// The file that a defragmentation has replaced. The thread that drops its last user waits until
+/// the file system has freed it, which can take seconds.
+#[derive(Debug)]
+pub struct ReplacedFile(Pages);
+
+impl ReplacedFile {
+    /// Frees the end of the file, if it has no other user or name. Returns whether it has.
+    pub fn shrink(&self) -> bool {
+        let ReplacedFile(Pages { file, .. }) = self;
+        // bbolt would take an empty file for a new database.
+        let kept = file
+            .len()
+            .ok()
+            .and_then(|len| len.checked_sub(SHRINK_BYTES));
+        let is_unused = Arc::strong_count(file) == 1 && file.is_unlinked();
+        // As in `Store::release`: the reads of the last reader come first.
+        fence(Ordering::Acquire);
+        kept.is_some_and(|kept| is_unused && kept >= SHRINK_BYTES && file.set_len(kept).is_ok())
+    }
+}
+
 impl Committer {
     /// Copies the committed tree compactly to `<file>.tmp.<n>` and renames that to the file's name.
     /// Meanwhile, batches that are due are committed, and readers and the writer continue. After an
     /// error the old file stays in use.
     pub fn defragment(&mut self) -> Result<Defragmented, Error> {
-        failpoint!("defragOpenFileError", text => {
-            let error = std::io::Error::other(text);
-            return Err(Error::io(&self.store.path, "defragment", error));
-        });
-        let (size_bytes_before, size_in_use_bytes_before) = self.store.sizes();
-        let copy = Copy::begin(&self.store, &self.shared.layers().tree)?;
-        let temporary = copy.temporary.clone();
-        match self.defragment_into(copy) {
-            Ok(()) => {
-                let (size_bytes_after, size_in_use_bytes_after) = self.store.sizes();
-                Ok(Defragmented {
-                    size_bytes_before,
-                    size_bytes_after,
-                    size_in_use_bytes_before,
-                    size_in_use_bytes_after,
-                })
+        loop {
+            if self.shared.is_due() {
+                self.commit().inspect_err(|_| self.copy = None)?;
             }
-            Err(error) => {
-                // Best effort: otherwise the next open removes it. After the rename it does not
-                // exist any more.
-                let _ = self.store.disk.remove_file(&temporary);
-                Err(error)
+            if let Some((sizes, _)) = self.defragment_step()? {
+                return Ok(sizes);
             }
         }
     }
 
-    fn defragment_into(&mut self, mut copy: Copy) -> Result<(), Error> {
+    /// [`Committer::defragment`] in steps of a few milliseconds, between which the caller commits.
+    /// Returns `None` while there is more to copy. After a result or an error, the next call begins
+    /// another defragmentation.
+    pub fn defragment_step(&mut self) -> Result<Option<(Defragmented, ReplacedFile)>, Error> {
+        let mut copy = self.copy.take().unwrap_or_else(|| self.begin_copy())?;
+        let tree = Arc::clone(&self.shared.layers().tree);
+        if copy.step(&tree)? {
+            self.copy = Some(Ok(copy));
+            return Ok(None);
+        }
+        let (size_bytes_before, size_in_use_bytes_before) = self.store.sizes();
+        self.swap(copy, &tree)?;
+        let (size_bytes_after, size_in_use_bytes_after) = self.store.sizes();
+        let sizes = Defragmented {
+            size_bytes_before,
+            size_bytes_after,
+            size_in_use_bytes_before,
+            size_in_use_bytes_after,
+        };
+        Ok(Some((sizes, ReplacedFile(tree.pages.clone()))))
+    }
+
+    /// Ends a defragmentation, and removes its copy.
+    pub fn cancel_defragment(&mut self) {
+        self.copy = None;
+    }
+
+    fn begin_copy(&self) -> Result<Copy, Error> {
+        failpoint!("defragOpenFileError", text => {
+            let error = std::io::Error::other(text);
+            return Err(Error::io(&self.store.path, "defragment", error));
+        });
+        let copy = Copy::begin(&self.store, &self.shared.layers().tree)?;
         failpoint!("defragBeforeCopy");
         failpoint!("defragdbFail", text => {
             let error = std::io::Error::other(text);
             return Err(Error::io(&self.store.path, "defragment", error));
         });
-        loop {
-            if self.shared.is_due() {
-                self.commit_into(Some(&mut copy))?;
-            }
-            let tree = Arc::clone(&self.shared.layers().tree);
-            if !copy.step(&tree)? {
-                break;
-            }
-        }
-        self.swap(copy)
+        Ok(copy)
     }
 
-    fn swap(&mut self, mut copy: Copy) -> Result<(), Error> {
-        let old = Arc::clone(&self.shared.layers().tree);
-        copy.finish(&old)?;
+    fn swap(&mut self, mut copy: Copy, old: &Tree) -> Result<(), Error> {
+        copy.finish(old)?;
         failpoint!("defragBeforeRename");
-        let path = Arc::clone(&self.store.path);
-        self.store
-            .disk
-            .rename(&copy.temporary, &path)
-            .map_err(|source| Error::io(&copy.temporary, "rename", source))?;
+        let (path, record) = (Arc::clone(&self.store.path), Arc::clone(&self.store.record));
+        record.announce(old, &copy.tree, copy.store.free_count());
+        copy.temporary.rename(&path)?;
         // From here on the copy is the database, even if the directory cannot be synced: the next
         // commit first syncs it.
         let Copy {
             mut store, tree, ..
         } = copy;
-        store.path = path;
+        (store.path, store.record) = (path, record);
         store.options = self.store.options;
         store.directory_unsynced = true;
         store.meta_unsynced = false;
@@ -115,19 +145,48 @@ impl Committer {
             self.shared.replace_tree(&mut handover, tree);
         }
         self.shared.report_sizes(&self.store);
-        drop(old);
-        self.store.sync_directory()
+        self.store.sync_directory()?;
+        old.pages.invalidate_replaced();
+        Ok(())
     }
 }
 
 /// The copy while it is being written.
 #[derive(Debug)]
 pub(crate) struct Copy {
-    temporary: PathBuf,
+    temporary: Temporary,
     store: Store,
     tree: Arc<Tree>,
     progress: Progress,
     unsynced_bytes: u64,
+    /// Written to the part that is not copied yet, since the last step. The next step copies as many
+    /// more, so that the copy ends under any load.
+    added_bytes: usize,
+}
+
+/// The name of the copy. Dropping it removes the file, unless that was renamed.
+#[derive(Debug)]
+struct Temporary {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    is_renamed: bool,
+}
+
+impl Temporary {
+    fn rename(&mut self, to: &Path) -> Result<(), Error> {
+        let renamed = self.disk.rename(&self.path, to);
+        self.is_renamed = renamed.is_ok();
+        renamed.map_err(|source| Error::io(&self.path, "rename", source))
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if !self.is_renamed {
+            // Best effort: otherwise the next open removes it.
+            let _ = self.disk.remove_file(&self.path);
+        }
+    }
 }
 
 /// How much has been copied.
@@ -157,11 +216,16 @@ impl Copy {
             None => Progress::End,
         };
         Ok(Copy {
-            temporary,
+            temporary: Temporary {
+                disk: Arc::clone(&old.disk),
+                path: temporary,
+                is_renamed: false,
+            },
             store,
             tree: copy,
             progress,
             unsynced_bytes: 0,
+            added_bytes: 0,
         })
     }
 
@@ -182,8 +246,8 @@ impl Copy {
             .cursor(Some(&root), last.as_ref().map_or(&[], |last| last.as_ref()))
             .map_err(explain)?;
         let mut copied: Vec<(Key, Bytes)> = Vec::new();
-        let mut bytes = 0;
-        while bytes < STEP_BYTES
+        let (mut bytes, bytes_max) = (0, STEP_BYTES + std::mem::take(&mut self.added_bytes));
+        while bytes < bytes_max
             && let Some(element) = cursor.peek().map_err(explain)?
         {
             if last.as_ref().is_none_or(|last| element.key > last.as_ref()) {
@@ -217,7 +281,7 @@ impl Copy {
         let staged = self.store.stage(&self.tree, &[changes])?;
         self.tree = self.store.accept(&self.tree, staged);
         match copied.pop() {
-            Some((key, _)) if bytes >= STEP_BYTES => *last = Some(key),
+            Some((key, _)) if bytes >= bytes_max => *last = Some(key),
             _ => {
                 self.progress = match tree.entries.get(at + 1) {
                     Some(entry) => Progress::In {
@@ -257,6 +321,10 @@ impl Copy {
                 .iter()
                 .map(|change| change.value.map_or(0, <[u8]>::len))
                 .sum::<usize>();
+            let later = map.iter().filter(|(key, _)| !is_copied(bucket.name(), key));
+            self.added_bytes += later
+                .filter_map(|(key, value)| Some(key.len() + value.as_ref()?.len()))
+                .sum::<usize>();
             if !part.is_empty() {
                 let fill_percent = bucket.fill_percent();
                 changes.push(BucketChanges {
@@ -287,7 +355,7 @@ impl Copy {
         self.store
             .file
             .sync_data()
-            .map_err(|source| Error::io(&self.temporary, "sync", source))
+            .map_err(|source| Error::io(&self.temporary.path, "sync", source))
     }
 
     /// Completes the copy: syncs its pages and writes both meta pages.

@@ -59,6 +59,16 @@ impl PageSet {
         true
     }
 
+    pub(crate) fn extend(&mut self, other: &PageSet) {
+        if self.words.len() < other.words.len() {
+            self.words.resize(other.words.len(), 0);
+        }
+        for (word, added) in self.words.iter_mut().zip(&other.words) {
+            self.count += u64::from((added & !*word).count_ones());
+            *word |= added;
+        }
+    }
+
     pub(crate) fn remove(&mut self, run: Run) {
         for page in run.start..run.end() {
             self.words[(page / 64) as usize] &= !(1 << (page % 64));

@@ -24,7 +24,7 @@
 //! - A batch always ends with an entry of the log ([`Writer::end_entry`]); the entry's index and
 //!   term are committed in the same transaction as its changes.
 //! - bbolt's pages have no checksum. Every page is checked when it is read (number, type, counts,
-//!   offsets, order of keys), and all pages once at open. A flipped bit in a value is only found by
+//!   offsets, order of keys), and all pages once at or after open. A flipped bit in a value is only found by
 //!   the corruption check between members.
 //! - Like etcd, Quorate does not store the freelist in the file (`NoFreelistSync`): open scans the
 //!   trees to find the free pages.
@@ -43,6 +43,7 @@ mod error;
 mod freelist;
 mod key;
 mod layer;
+mod lineage;
 mod meta;
 mod node;
 mod open;
@@ -63,11 +64,13 @@ use platform::Disk;
 
 pub use bucket::Bucket;
 pub use committer::Committer;
-pub use defragment::Defragmented;
+pub use defragment::{Defragmented, ReplacedFile};
 pub use error::Error;
+pub use lineage::Lineage;
 pub use shared::Backend;
 pub use snapshot::Snapshot;
 pub use view::{View, Visit};
+pub use walk::{FreePages, PageCheck};
 pub use writer::Writer;
 
 /// Key of the consistent index in bucket `meta`: 8 bytes, big-endian.
@@ -103,6 +106,8 @@ pub struct Options {
     pub map_bytes: u64,
     /// Whether commits are synced to disk. False is etcd's `--unsafe-no-fsync`.
     pub sync: bool,
+    /// The pages of a file of at least this size are not read at open, see [`PageCheck`].
+    pub defer_check_bytes: u64,
 }
 
 impl Default for Options {
@@ -115,6 +120,7 @@ impl Default for Options {
             growth_bytes: 16 << 20,
             map_bytes: 256 << 20,
             sync: true,
+            defer_check_bytes: u64::MAX,
         }
     }
 }
@@ -123,7 +129,7 @@ impl Backend {
     /// Opens the database at `path`, or creates it.
     ///
     /// Locks the file until the last [`Backend`], [`Committer`], [`View`] and [`Snapshot`] is
-    /// dropped. Reads all pages. If it fails, the file is unchanged.
+    /// dropped. Reads all pages, unless the options defer that. If it fails, the file is unchanged.
     pub fn open(
         disk: Arc<dyn Disk>,
         path: &Path,

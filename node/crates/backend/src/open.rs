@@ -2,18 +2,20 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use platform::{Disk, DiskFile, OpenMode};
 
 use crate::Options;
 use crate::bucket::Bucket;
 use crate::error::Error;
+use crate::freelist::PageSet;
 use crate::meta::{BadMeta, MAGIC, META_BYTES, Meta, NO_FREELIST, PAGE_BYTES_MAX, PAGE_BYTES_MIN};
 use crate::page::{ELEMENT_BUCKET, ELEMENT_BYTES, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader};
 use crate::pages::Pages;
 use crate::store::{Store, StoreOptions, directory_of, map};
 use crate::tree::Tree;
-use crate::walk::walk;
+use crate::walk::{free_pages, freelist_run};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
@@ -45,15 +47,17 @@ impl Store {
                 .map_err(|source| Error::io(directory, "sync the directory of", source))?;
         }
         remove_temporary_files(&*disk, path).map_err(io("remove temporary files of"))?;
-        Store::open_locked(disk, path, file, StoreOptions::from(options))
+        let defer_check_bytes = options.defer_check_bytes;
+        Store::open_locked(disk, path, file, options.into(), defer_check_bytes)
     }
 
     /// Opens a file that is initialized and locked.
-    pub(crate) fn open_locked(
+    fn open_locked(
         disk: Arc<dyn Disk>,
         path: &Path,
         file: Arc<dyn DiskFile>,
         options: StoreOptions,
+        defer_check_bytes: u64,
     ) -> Result<(Store, Arc<Tree>), Error> {
         let meta = read_meta(path, &*file)?;
         // Not a check of one meta page: falling back to the other one would drop a commit.
@@ -86,11 +90,18 @@ impl Store {
             page_size,
             high_water: meta.high_water,
         };
-        let (used, freelist) = walk(&pages, &meta).map_err(|damage| pages.explain(damage))?;
-        let free = used.complement(2, meta.high_water);
-        let tree = Tree::load(pages.clone(), meta)?;
-        let store = Store::new(disk, &pages, options, free, freelist)?;
-        Ok((store, Arc::new(tree)))
+        let explain = |damage| pages.explain(damage);
+        let freelist = freelist_run(&pages, &meta).map_err(explain)?;
+        let is_deferred = needed >= defer_check_bytes;
+        let free = match is_deferred {
+            true => PageSet::default(),
+            false => free_pages(&pages, &meta, &AtomicU64::new(0)).map_err(explain)?,
+        };
+        let tree = Arc::new(Tree::load(pages.clone(), meta)?);
+        let mut store = Store::new(disk, &pages, options, free, freelist)?;
+        store.record.announce(&tree, &tree, store.free_count());
+        store.unchecked = is_deferred.then(|| Arc::clone(&tree));
+        Ok((store, tree))
     }
 
     /// Creates a new, empty database next to `path` for a copy, and locks it.
@@ -120,7 +131,7 @@ impl Store {
             return Err(Error::Locked { path: temporary });
         }
         initialize(&*file, &temporary, page_size)?;
-        let (store, tree) = Store::open_locked(disk, &temporary, file, options)?;
+        let (store, tree) = Store::open_locked(disk, &temporary, file, options, u64::MAX)?;
         Ok((temporary, store, tree))
     }
 }

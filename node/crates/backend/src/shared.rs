@@ -10,6 +10,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 
 use crate::bucket::Bucket;
 use crate::layer::Layer;
+use crate::lineage::CommitRecord;
 use crate::snapshot::Snapshot;
 use crate::store::Store;
 use crate::tree::Tree;
@@ -19,7 +20,7 @@ use crate::{Applied, CONSISTENT_INDEX_KEY, Options, TERM_KEY};
 /// A handle for reading the database. Cheap to clone, for any thread.
 #[derive(Debug, Clone)]
 pub struct Backend {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Backend {
@@ -58,6 +59,13 @@ impl Backend {
     /// Index and term of the last commit.
     pub fn committed(&self) -> Applied {
         self.shared.layers().tree.applied
+    }
+
+    /// Makes the file unusable, after another one has durably taken its name. A tool that has opened
+    /// it and waits for its lock would get that, and `etcdutl defrag` would then put these outdated
+    /// data in place of the database.
+    pub fn invalidate_replaced(&self) {
+        self.shared.layers().tree.pages.invalidate_replaced();
     }
 
     /// Number of commits since open.
@@ -109,6 +117,7 @@ pub(crate) struct Layers {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) options: Options,
+    pub(crate) record: Arc<CommitRecord>,
     /// Written only while `handover` is locked.
     layers: RwLock<Arc<Layers>>,
     /// Previous trees that readers may still use.
@@ -154,6 +163,7 @@ impl Shared {
         };
         let shared = Shared {
             options,
+            record: Arc::clone(&store.record),
             layers: RwLock::new(Arc::new(layers)),
             previous_trees: Mutex::default(),
             handover: Mutex::new(Handover {

@@ -13,6 +13,7 @@ use crate::cow::{BucketChanges, Change, Rewrite};
 use crate::error::{Damage, Error};
 use crate::freelist::{Allocator, PageSet, Run};
 use crate::layer::Layer;
+use crate::lineage::CommitRecord;
 use crate::meta::{Meta, NO_FREELIST};
 use crate::pages::Pages;
 use crate::tree::Tree;
@@ -63,6 +64,11 @@ pub(crate) struct Store {
     freelist: Option<Run>,
     /// The file was renamed, but the directory is not synced yet.
     pub(crate) directory_unsynced: bool,
+    /// The tree at open, until its pages are checked. The pages that it leaves free are not used.
+    pub(crate) unchecked: Option<Arc<Tree>>,
+    /// The number of these pages, if a previous process has recorded it.
+    pub(crate) unchecked_free: u64,
+    pub(crate) record: Arc<CommitRecord>,
 }
 
 /// The options that concern the file.
@@ -133,15 +139,29 @@ impl Store {
             meta_unsynced: true,
             freelist,
             directory_unsynced: false,
+            unchecked: None,
+            unchecked_free: 0,
+            record: Arc::default(),
         })
+    }
+
+    /// Adds the pages that were free at open.
+    pub(crate) fn add_free(&mut self, free: &PageSet) {
+        (self.unchecked, self.unchecked_free) = (None, 0);
+        self.free.extend(free);
+    }
+
+    pub(crate) fn free_count(&self) -> u64 {
+        self.free.count() + self.unchecked_free
     }
 
     /// Size up to the highest page, with and without free pages.
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let page = self.page_size as u64;
+        let free = self.free_count();
         (
             self.high_water * page,
-            self.high_water.saturating_sub(self.free.count()) * page,
+            self.high_water.saturating_sub(free) * page,
         )
     }
 
@@ -202,6 +222,7 @@ impl Store {
             self.free_unused(staged.taken, base.meta.high_water);
             return Err(error);
         }
+        self.record.announce(base, &staged.tree, self.free_count());
         if let Err(error) = self.write_meta(&staged.tree.meta) {
             self.unconfirmed_high_water =
                 self.unconfirmed_high_water.max(staged.tree.meta.high_water);
@@ -249,6 +270,7 @@ impl Store {
             let freed = self.check_freed(base, freed, &taken, meta.txid)?;
             self.map(high_water)?;
             let pages = Pages {
+                path: Arc::clone(&self.path),
                 mapping: Arc::clone(&self.mapping),
                 high_water,
                 ..base.pages.clone()

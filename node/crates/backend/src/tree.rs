@@ -197,6 +197,29 @@ impl Tree {
         ))
     }
 
+    /// The keys of the highest level of branches that has `count` of them, or of the lowest one.
+    pub(crate) fn upper_keys(&self, bucket: Bucket, count: usize) -> Result<Vec<Vec<u8>>, Damage> {
+        let Some(Root::Page(root)) = self.root(bucket) else {
+            return Ok(Vec::new());
+        };
+        let mut level = vec![(Vec::new(), *root)];
+        for _ in 0..DEPTH_MAX {
+            let mut below = Vec::new();
+            for (_, id) in level.iter().take_while(|_| level.len() < count) {
+                let page = self.pages.page(*id)?;
+                for index in (0..page.count()).filter(|_| !page.is_leaf()) {
+                    let (key, child) = page.branch_element(index)?;
+                    below.push((key.to_vec(), child));
+                }
+            }
+            if below.is_empty() {
+                break;
+            }
+            level = below;
+        }
+        Ok(level.into_iter().map(|(key, _)| key).collect())
+    }
+
     /// Returns a cursor at the first key of a bucket that is not below `from`.
     pub(crate) fn cursor<'a>(
         &'a self,

@@ -1,5 +1,6 @@
 //! Views: read the pending batch, then the frozen batch, then the tree.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -12,6 +13,9 @@ use crate::layer::{Change, LayerWalk};
 use crate::page::LeafElement;
 use crate::shared::Layers;
 use crate::tree::Root;
+
+/// Subtrees differ in size, which evens out among this many.
+const SUBTREES_PER_PART: usize = 32;
 
 /// The callback of a scan, called with each key and value until it breaks.
 pub type Visit<'f> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'f;
@@ -67,6 +71,15 @@ impl View {
             .as_ref()
             .map(|frozen| frozen.walk(bucket, from, to));
         self.merge(pending, frozen, layers.tree.root(bucket), from, to, f)
+    }
+
+    /// Up to `parts - 1` ascending keys that divide a bucket into parts of a similar size.
+    pub fn split_keys(&self, bucket: Bucket, parts: usize) -> Result<Vec<Vec<u8>>, Error> {
+        let tree = &*self.layers.tree;
+        let keys = tree.upper_keys(bucket, parts * SUBTREES_PER_PART);
+        let keys = keys.map_err(|damage| tree.pages.explain(damage))?;
+        let chosen = (1..parts).filter_map(|part| keys.get(part * keys.len() / parts));
+        Ok(BTreeSet::from_iter(chosen).into_iter().cloned().collect())
     }
 
     /// The names of all buckets in the committed file, sorted, including unknown ones.

@@ -1,31 +1,55 @@
-//! The check at open: finds the pages in use and checks all of them.
+//! The check of a file that is opened: finds the pages in use and checks all of them.
 //!
 //! The pages of each level of the tree are read in file order and in large chunks. On a cold disk,
 //! this also fills the page cache for later reads.
 
 use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::error::Damage;
+use crate::error::{Damage, Error};
 use crate::freelist::{PageSet, Run};
 use crate::meta::{Meta, NO_FREELIST};
 use crate::page::{FLAG_FREELIST, Page, PageHeader, read_u64};
 use crate::pages::Pages;
+use crate::tree::Tree;
 
 /// Maximum bytes in one read.
 const READ_BYTES: u64 = 1 << 20;
 /// Maximum gap between two pages that are read together: a seek takes longer than reading this.
 const READ_GAP_BYTES: u64 = 64 << 10;
 
-/// Returns all pages in use, including the meta pages and the freelist, and the pages of the
-/// freelist.
-pub(crate) fn walk(pages: &Pages, meta: &Meta) -> Result<(PageSet, Option<Run>), Damage> {
+/// The check that an open has deferred. It can run on any thread while commits continue; until its
+/// result reaches [`Committer::add_free`](crate::Committer::add_free), they extend the file.
+#[derive(Debug)]
+pub struct PageCheck(pub(crate) Arc<Tree>);
+
+/// The pages that were free when the file was opened.
+#[derive(Debug)]
+pub struct FreePages {
+    pub(crate) tree: Arc<Tree>,
+    pub(crate) pages: PageSet,
+}
+
+impl PageCheck {
+    /// Reads all pages in use, and keeps their bytes so far in `read_bytes`.
+    pub fn run(self, read_bytes: &AtomicU64) -> Result<FreePages, Error> {
+        let PageCheck(tree) = self;
+        let free = free_pages(&tree.pages, &tree.meta, read_bytes);
+        let pages = free.map_err(|damage| tree.pages.explain(damage))?;
+        Ok(FreePages { tree, pages })
+    }
+}
+
+/// Returns the pages that are neither in the tree, nor meta pages, nor the freelist.
+pub(crate) fn free_pages(
+    pages: &Pages,
+    meta: &Meta,
+    read_bytes: &AtomicU64,
+) -> Result<PageSet, Damage> {
     let mut used = PageSet::with_capacity(meta.high_water);
     let _ = used.insert(Run { start: 0, len: 2 });
-    let freelist = match meta.freelist {
-        NO_FREELIST => None,
-        page => Some(freelist_run(pages, page)?),
-    };
-    if let Some(run) = freelist {
+    if let Some(run) = freelist_run(pages, meta)? {
         let _ = used.insert(run);
     }
     let mut reader = Reader {
@@ -40,10 +64,11 @@ pub(crate) fn walk(pages: &Pages, meta: &Meta) -> Result<(PageSet, Option<Run>),
         let mut below = Vec::new();
         for at in 0..level.len() {
             visit(&mut reader, &level[at..], &mut used, &mut below)?;
+            read_bytes.store(used.count() * pages.page_size as u64, Ordering::Relaxed);
         }
         level = below;
     }
-    Ok((used, freelist))
+    Ok(used.complement(2, meta.high_water))
 }
 
 fn visit(
@@ -114,7 +139,11 @@ fn check_inline(value: &[u8], at: u64) -> Result<(), Damage> {
 
 /// Returns the pages of the freelist. The list itself is not needed, because this check finds the
 /// free pages. Its pages are in use until the first commit, which writes no freelist.
-fn freelist_run(pages: &Pages, page: u64) -> Result<Run, Damage> {
+pub(crate) fn freelist_run(pages: &Pages, meta: &Meta) -> Result<Option<Run>, Damage> {
+    let page = match meta.freelist {
+        NO_FREELIST => return Ok(None),
+        page => page,
+    };
     let bytes = pages
         .mapping
         .peek(page * pages.page_size as u64, pages.page_size)
@@ -138,7 +167,7 @@ fn freelist_run(pages: &Pages, page: u64) -> Result<Run, Damage> {
             ),
         ));
     }
-    Ok(Run { start: page, len })
+    Ok(Some(Run { start: page, len }))
 }
 
 /// Reads pages in ascending order through a buffer.

@@ -40,11 +40,13 @@
 //! malformed record is an [`Error`] that stops the member.
 #![forbid(unsafe_code)]
 
+mod cache;
 mod compaction;
 mod cursor;
 mod error;
 mod hash;
 mod index;
+mod indexed;
 mod operations;
 mod read;
 mod record;
@@ -59,13 +61,15 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use cache::CacheError;
 pub use compaction::{COMPACT_STEP_RECORDS, CompactStep, CompactWork, HASH_STEP_RECORDS};
 pub use cursor::RangeCursor;
 pub use error::Error;
 pub use hash::KeyValueHash;
+pub use indexed::{IndexPart, Indexed};
 pub use operations::Operations;
 pub use read::{Meter, MeteredView, PinnedView, RangeOptions, RangeResult, ReadView};
 pub use request::{has_revision_filters, is_default_order, range_request};
 pub use revision::{RecordKey, RecordKeyBytes, Revision};
-pub use store::{Mvcc, Restored, check};
+pub use store::{Mvcc, Restored};
 pub use write::{Changes, Deleted, MvccWriter, Put, WriteTxn};

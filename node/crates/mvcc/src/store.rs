@@ -1,30 +1,24 @@
 //! The store as shared by all threads.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use backend::{Backend, Bucket, View, Writer};
+use backend::{Backend, View, Writer};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::compaction::Compactions;
 use crate::hash::KeyValueHash;
-use crate::index::{Index, Origin};
+use crate::index::Index;
 use crate::operations::Counters;
-use crate::record::RecordHead;
 use crate::watch::WatchHub;
-use crate::{Error, MvccWriter, Operations, RecordKey, Revision};
+use crate::{Error, Indexed, MvccWriter, Operations};
 
 /// Key in the bucket `meta`: the revision of the last compaction that was started.
 pub(crate) const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
 /// Key in the bucket `meta`: the revision of the last compaction that finished.
 pub(crate) const FINISHED_COMPACT: &[u8] = b"finishedCompactRev";
-
-/// The highest revision in a database. No cluster reaches it, and the next transaction must be able
-/// to increment the revision. A database with a higher one is damaged or forged.
-const REVISION_MAX: i64 = i64::MAX >> 1;
 
 /// The store. Any thread may read it; only the one [`MvccWriter`] changes it.
 #[derive(Debug)]
@@ -69,7 +63,19 @@ impl Mvcc {
         backend: Backend,
         writer: &mut Writer,
     ) -> Result<(Arc<Self>, MvccWriter, Restored), Error> {
-        let (state, scheduled, restored) = State::restore(backend)?;
+        Self::open_indexed(Indexed::read(backend)?, writer)
+    }
+
+    /// [`Mvcc::open`] for a database whose index the caller has built.
+    pub fn open_indexed(
+        indexed: Indexed,
+        writer: &mut Writer,
+    ) -> Result<(Arc<Self>, MvccWriter, Restored), Error> {
+        let Indexed {
+            state,
+            scheduled,
+            restored,
+        } = indexed;
         let mvcc = Arc::new(Self {
             current: AtomicI64::new(state.current),
             compacted: AtomicI64::new(state.compacted),
@@ -137,58 +143,16 @@ impl Mvcc {
 
     /// Replaces the database, after this member has received a snapshot. Watchers are kept and
     /// continue at their revisions.
-    pub(crate) fn replace(&self, backend: Backend) -> Result<(i64, Restored), Error> {
-        let (restored_state, scheduled, restored) = State::restore(backend)?;
+    pub(crate) fn replace(&self, new: State) {
         self.compactions.lock().clear();
         self.hashes.lock().clear();
         let mut state = self.state.write();
-        *state = restored_state;
+        let old = std::mem::replace(&mut *state, new);
         self.publish(&state);
         self.hub.rebase(state.current);
-        Ok((scheduled, restored))
-    }
-}
-
-impl State {
-    /// Rebuilds the state from the records. Also returns the revision of a compaction that was
-    /// started but not finished, or 0.
-    fn restore(backend: Backend) -> Result<(Self, i64, Restored), Error> {
-        let view = backend.view();
-        let compacted = read_meta(&view, "finishedCompactRev", FINISHED_COMPACT)?;
-        let scheduled = read_meta(&view, "scheduledCompactRev", SCHEDULED_COMPACT)?.unwrap_or(0);
-        let mut rebuilt = Rebuilt::default();
-        let mut failed = None;
-        view.scan(
-            Bucket::Key,
-            &[],
-            None,
-            &mut |key, value| match rebuilt.take(key, value) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(error) => {
-                    failed = Some(error);
-                    ControlFlow::Break(())
-                }
-            },
-        )?;
-        if let Some(error) = failed {
-            return Err(error);
-        }
-        // Compaction may have removed the newest records. The revision must not decrease then, even
-        // if the crash came before the compaction was marked as finished.
-        let compacted = compacted.unwrap_or(-1);
-        let current = rebuilt.current.max(1).max(compacted).max(scheduled);
-        let scheduled = if scheduled > compacted { scheduled } else { 0 };
-        let leases = rebuilt.leases.into_iter().collect();
-        Ok((
-            Self {
-                backend,
-                index: rebuilt.index,
-                current,
-                compacted,
-            },
-            scheduled,
-            Restored { leases },
-        ))
+        // Readers need not wait while a large index is freed.
+        drop(state);
+        drop(old);
     }
 }
 
@@ -203,85 +167,4 @@ pub(crate) fn check_revision(requested: i64, current: i64, compacted: i64) -> Re
         return Err(Error::Compacted);
     }
     Ok(revision)
-}
-
-#[derive(Default)]
-struct Rebuilt {
-    index: Index,
-    current: i64,
-    leases: std::collections::BTreeMap<Bytes, i64>,
-}
-
-impl Rebuilt {
-    fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let (
-            RecordKey {
-                revision,
-                tombstone,
-            },
-            head,
-        ) = read_record(key, value)?;
-        if tombstone {
-            self.index.restore_tombstone(head.key, revision);
-        } else {
-            let origin = Origin {
-                created: head.created,
-                version: head.version,
-            };
-            self.index
-                .restore_put(head.key, revision, origin, head.lease != 0);
-        }
-        if !tombstone && head.lease != 0 {
-            self.leases
-                .insert(Bytes::copy_from_slice(head.key), head.lease);
-        } else if !self.leases.is_empty() {
-            self.leases.remove(head.key);
-        }
-        self.current = revision.main;
-        Ok(())
-    }
-}
-
-/// Checks everything that [`Mvcc::open`] reads from a database, without building the index. A member
-/// uses it for the database that a leader sends, before it gives up its own.
-///
-/// # Errors
-/// The error with which the store could not be opened.
-pub fn check(view: &View) -> Result<(), Error> {
-    read_meta(view, "finishedCompactRev", FINISHED_COMPACT)?;
-    read_meta(view, "scheduledCompactRev", SCHEDULED_COMPACT)?;
-    let mut result = Ok(());
-    view.scan(Bucket::Key, &[], None, &mut |key, value| {
-        result = read_record(key, value).map(|_| ());
-        match result {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
-        }
-    })?;
-    result
-}
-
-fn read_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(RecordKey, RecordHead<'a>), Error> {
-    let record = RecordKey::from_bytes(key)?;
-    let revision = record.revision;
-    if u32::try_from(revision.sub).is_err() || !(1..=REVISION_MAX).contains(&revision.main) {
-        return Err(Error::MalformedRecordKey { key: key.to_vec() });
-    }
-    Ok((record, RecordHead::decode(revision, value)?))
-}
-
-fn read_meta(view: &View, name: &'static str, key: &[u8]) -> Result<Option<i64>, Error> {
-    let Some(value) = view.get(Bucket::Meta, key)? else {
-        return Ok(None);
-    };
-    match RecordKey::from_bytes(&value) {
-        Ok(RecordKey {
-            revision: Revision { main, .. },
-            ..
-        }) if main <= REVISION_MAX => Ok(Some(main)),
-        _ => Err(Error::MalformedMeta {
-            name,
-            value: value.to_vec(),
-        }),
-    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::mvccpb::KeyValue;
-use backend::{Backend, Bucket, Writer};
+use backend::{Bucket, Writer};
 use bytes::Bytes;
 use failpoint::failpoint;
 use parking_lot::RwLockWriteGuard;
@@ -19,7 +19,9 @@ use crate::read::{put_key, range_inside};
 use crate::record::{self, RecordHead};
 use crate::store::{Restored, State};
 use crate::watch::Change;
-use crate::{Error, Mvcc, Operations, RangeOptions, RangeResult, ReadView, RecordKey, Revision};
+use crate::{
+    Error, Indexed, Mvcc, Operations, RangeOptions, RangeResult, ReadView, RecordKey, Revision,
+};
 
 /// The only handle that can change the store.
 #[derive(Debug)]
@@ -96,10 +98,10 @@ impl MvccWriter {
 
     /// Replaces the database, after this member has received a snapshot. Readers and watchers are
     /// kept.
-    pub fn replace(&mut self, backend: Backend, writer: &mut Writer) -> Result<Restored, Error> {
-        let (scheduled, restored) = self.mvcc.replace(backend)?;
-        self.resume_compaction(writer, scheduled)?;
-        Ok(restored)
+    pub fn replace(&mut self, indexed: Indexed, writer: &mut Writer) -> Result<Restored, Error> {
+        self.mvcc.replace(indexed.state);
+        self.resume_compaction(writer, indexed.scheduled)?;
+        Ok(indexed.restored)
     }
 }
 

@@ -110,6 +110,10 @@ pub trait DiskFile: Send + Sync + Debug {
     /// lock is released when this handle is dropped. It also excludes etcd and bbolt (see
     /// `RealDisk`).
     fn try_lock_exclusive(&self) -> io::Result<bool>;
+    /// Whether the file is known to have no name any more.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
     /// Returns a read-only, shared mapping of the first `len` bytes. It may be longer than the
     /// file, which may grow into it, but callers must not read beyond the end of the file.
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>>;

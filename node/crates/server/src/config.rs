@@ -119,6 +119,10 @@ pub struct Storage {
     pub max_wals: usize,
     /// `--quota-backend-bytes`; `None`: no quota (a negative flag)
     pub quota_bytes: Option<u64>,
+    /// `--auto-defrag`
+    pub auto_defrag: bool,
+    /// `--index-cache-min-bytes`; `None`: no cache (a negative flag)
+    pub index_cache_bytes_min: Option<u64>,
     /// `--backend-batch-interval`
     pub backend_batch_interval: Duration,
     /// `--backend-batch-limit`
@@ -334,6 +338,8 @@ impl Default for Storage {
             max_snapshots: 5,
             max_wals: 5,
             quota_bytes: Some(QUOTA_BYTES_DEFAULT),
+            auto_defrag: true,
+            index_cache_bytes_min: Some(64 << 20),
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
         }

@@ -29,6 +29,7 @@
 pub mod background;
 pub mod bootstrap;
 pub mod config;
+mod index_cache;
 mod log_window;
 pub mod loops;
 pub mod member;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! start: WAL writer ▶ committer ▶ applier ▶ raft loop ▶ peer port ▶ background tasks
-//! stop:  transfer of the leadership ▶ raft loop ▶ WAL writer ▶ applier ▶ last commit
+//! stop:  transfer of the leadership ▶ raft loop ▶ WAL writer ▶ applier ▶ last commit ▶ index cache
 //! ```
 //!
 //! A stop does not wait forever for a disk that is full or hangs. Everything that was acknowledged
@@ -30,6 +30,7 @@ use workers::{Kind, Timer, Workers};
 use crate::background;
 use crate::bootstrap::{self, Bootstrapped, Source};
 use crate::config::{self, Config};
+use crate::index_cache::IndexCache;
 use crate::log_window::LogWindow;
 use crate::loops::applier::ApplierLoop;
 use crate::loops::applier::compaction::{Compaction, CompactionPace};
@@ -39,6 +40,7 @@ use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::{self, CommitterThread};
 use crate::loops::lifecycle::Lifecycle;
+use crate::loops::log_hold::LogHold;
 use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::RaftLoop;
@@ -119,6 +121,7 @@ pub fn start(
         applier,
         committer,
         source,
+        cached_revision,
     } = bootstrapped;
     log_cluster(&applier.cluster().get(), source);
     warn_of_quota(&config.storage);
@@ -147,6 +150,7 @@ pub fn start(
         wal: shared.wal_inbox.clone(),
         committer,
         received: received.clone(),
+        hold: shared.log_hold.clone(),
         last: last_snapshot,
         wanted: None,
         forced,
@@ -170,7 +174,9 @@ pub fn start(
     checker.set_transport(peers.handle());
     let raft_loop = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
 
-    let member = create_member(config, &shared, checker, peers);
+    let disk = surroundings.disk.clone();
+    let index_cache = IndexCache::new(disk, config.storage.clone(), cached_revision);
+    let member = create_member(config, &shared, checker, peers, index_cache);
     let _inside = shared.runtime.enter();
     for listener in peer_listeners {
         member.peers.serve(listener)?;
@@ -213,6 +219,7 @@ struct Shared {
     peer_diagnostics: Arc<PeerDiagnostics>,
     stats: Arc<Stats>,
     wal_metrics: Arc<WalMetrics>,
+    log_hold: Arc<LogHold>,
 }
 
 impl Shared {
@@ -230,14 +237,18 @@ impl Shared {
         let raft_clients = Arc::new(raft_clients(raft, id, serving, &raft_inbox, &member));
         let term = recovered.hard_state.term;
         let runtime = surroundings.peers_runtime.clone();
+        let progress = Arc::new(RaftProgress::new(id, raft.tick, term, recovered.applied));
+        let wal_metrics: Arc<WalMetrics> = Arc::default();
+        let wal_dir = config.storage.wal_dir();
         Ok(Shared {
+            log_hold: Arc::new(LogHold::new(progress.clone(), wal_metrics.clone(), wal_dir)),
             id,
             cluster_id,
             clock: surroundings.clock.clone(),
             workers: Workers::start(BLOCKING_LOOPS, apply::STACK_BYTES, runtime.clone())?,
             runtime,
             state: Arc::new(CurrentState::new(State::of(applier))),
-            progress: Arc::new(RaftProgress::new(id, raft.tick, term, recovered.applied)),
+            progress,
             lifecycle: Arc::new(Lifecycle::new(raft_clients.clone())),
             own_client: raft_clients.all()[usize::from(serving)].clone(),
             raft_clients,
@@ -249,7 +260,7 @@ impl Shared {
             committer: Arc::new(committer::Control::new(config.storage.memory_mlock)),
             peer_diagnostics: Arc::default(),
             stats: Arc::default(),
-            wal_metrics: Arc::default(),
+            wal_metrics,
         })
     }
 }
@@ -474,6 +485,7 @@ fn start_raft_loop(
             inbox: shared.raft_inbox.clone(),
             state: shared.state.clone(),
             pinned: pinned.clone(),
+            hold: shared.log_hold.clone(),
             wal: wal_reader,
             received,
         }),
@@ -496,11 +508,13 @@ fn create_member(
     shared: &Shared,
     reconfig_checker: Arc<ReconfigChecker>,
     peers: Peers,
+    index_cache: IndexCache,
 ) -> Arc<Member> {
     let member = Arc::new(Member {
         id: shared.id,
         cluster_id: shared.cluster_id,
-        quota: bootstrap::quota(&config.storage),
+        quota: bootstrap::quota(&config),
+        index_cache,
         config,
         state: shared.state.clone(),
         progress: shared.progress.clone(),
@@ -608,7 +622,23 @@ impl Running {
         // The applier owns the committer, which makes its last commit when it is dropped.
         self.applier.join(deadline);
         self.member.raft_clients.fail_all(&api::Error::Stopped);
+        leave_index_cache(self.member, deadline);
     }
+}
+
+/// Updates the cache for the next start. After a failure it is removed instead, so that damage is
+/// found before the member serves again.
+fn leave_index_cache(member: Arc<Member>, deadline: Instant) {
+    let (ends, ended) = mpsc::channel::<()>();
+    let _ = std::thread::Builder::new().spawn(move || {
+        let _ends = ends;
+        if member.lifecycle.has_failed() {
+            member.index_cache.remove();
+        } else if let Err(error) = member.index_cache.update(&member.state.get()) {
+            tracing::info!(%error, "the cache of the key index is not updated");
+        }
+    });
+    let _ = ended.recv_timeout(deadline.saturating_duration_since(Instant::now()));
 }
 
 /// A task that the member cannot run without.

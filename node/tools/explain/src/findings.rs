@@ -293,6 +293,19 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
             "compact, then defragment one member after the other, or raise --quota-backend-bytes; at the quota, all members reject writes",
         ));
     }
+    if answer.history_full_seconds > 0 {
+        let left = match (answer.history_full_seconds - 1) / 60 + 1 {
+            minutes @ ..120 => format!("{minutes} min"),
+            minutes => format!("{} hours", minutes / 60),
+        };
+        findings.push(finding(
+            Severity::Warning,
+            "history_grows",
+            id,
+            format!("old revisions will fill the quota of {name} in about {left}, and nothing compacts them"),
+            "set --auto-compaction-retention, for example to 1h (with the operator: spec.options.autoCompaction), or run `etcdctl compact` regularly",
+        ));
+    }
 }
 
 /// Checks whether the members agree on membership, leader and version.

@@ -39,6 +39,8 @@ pub struct Answer {
     pub database_used_bytes: i64,
     /// Zero or less if unknown or unlimited.
     pub quota_bytes: i64,
+    /// The member's estimate of when old revisions fill the quota; zero without a warning.
+    pub history_full_seconds: i64,
     pub alarms: Vec<Alarm>,
     /// etcd 3.5 does not report it.
     pub is_downgrading: bool,

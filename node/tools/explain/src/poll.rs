@@ -111,6 +111,7 @@ pub async fn poll(
         answer.program = program(&metrics);
         answer.connected = Some(connected(&metrics));
         answer.holds_version = gauge(&metrics, "quorate_cluster_version_held") > 0;
+        answer.history_full_seconds = gauge(&metrics, "quorate_history_full_seconds");
         // The status of etcd 3.5 has no quota.
         if answer.quota_bytes == 0 {
             answer.quota_bytes = gauge(&metrics, "etcd_server_quota_backend_bytes");
@@ -158,6 +159,7 @@ async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Resu
             .collect(),
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
         holds_version: false,
+        history_full_seconds: 0,
         storage_version: status.storage_version,
         members: list
             .members

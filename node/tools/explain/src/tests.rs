@@ -52,6 +52,7 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         alarms: Vec::new(),
         is_downgrading: false,
         holds_version: false,
+        history_full_seconds: 0,
         storage_version: String::new(),
         members: members.iter().map(|id| listed(*id)).collect(),
         connected: Some(

@@ -379,6 +379,10 @@ pub struct Options {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_compaction: Option<AutoCompaction>,
 
+    /// Whether members defragment their databases by themselves, while they serve. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_defrag: Option<bool>,
+
     /// Number of committed transactions that triggers a snapshot to disk. Default: 10000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10_000_000))]

@@ -39,6 +39,7 @@ const RESERVED: &[&str] = &[
 const TYPED: &[&str] = &[
     "advertise-client-urls",
     "auto-compaction-(mode|retention)",
+    "auto-defrag",
     "election-timeout",
     "heartbeat-interval",
     "log-(level|format)",
@@ -60,6 +61,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "bootstrap-defrag-threshold-megabytes",
             "compaction-batch-limit",
             "distributed-tracing-sampling-rate",
+            "index-cache-min-bytes",
             "max-concurrent-streams",
             "max-snapshots",
             "max-wals",

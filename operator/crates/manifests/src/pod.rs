@@ -49,7 +49,7 @@ const LIVENESS_FAILURES: i32 = 6;
 /// The corruption checks of etcd that members use.
 ///
 /// `InitialCorruptCheck` compares the hash of the data with the other members at each start, which
-/// costs one read of a database that the start reads anyway. A member that differs from a majority
+/// costs one read of the whole database. A member that differs from a majority
 /// logs it and exits, and is replaced because it exits after each start. `CompactHashCheck`
 /// compares the hashes of compactions, once a minute: a member that differs from a majority gets
 /// the alarm CORRUPT and is replaced at once.
@@ -556,6 +556,11 @@ fn options(options: &Options) -> Vec<String> {
         (
             "auto-compaction-retention",
             compaction.map(|one| one.retention.0.clone()),
+        ),
+        // Only the value that is not the default, because older images lack the flag.
+        (
+            "auto-defrag",
+            (options.auto_defrag == Some(false)).then(|| "false".to_owned()),
         ),
         ("snapshot-count", number(options.snapshot_count)),
         ("heartbeat-interval", ms(&options.heartbeat_interval)),

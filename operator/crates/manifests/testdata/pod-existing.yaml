@@ -14,7 +14,7 @@ metadata:
     app.kubernetes.io/version: 0.1.0
     quorate.dev/cluster: orders
     quorate.dev/member: orders-7
-    quorate.dev/revision: 23ab35b79ba7
+    quorate.dev/revision: 96cb56395442
     quorate.dev/voter: 'false'
     team: orders
   name: orders-7
@@ -54,6 +54,7 @@ spec:
     - --quota-backend-bytes=8589934592
     - --auto-compaction-mode=revision
     - --auto-compaction-retention=1000
+    - --auto-defrag=false
     - --snapshot-count=5000
     - --heartbeat-interval=50
     - --election-timeout=1500

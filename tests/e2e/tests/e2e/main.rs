@@ -34,6 +34,7 @@ mod profiles;
 mod proxies;
 mod recover;
 mod released;
+mod size;
 mod slow_disk;
 mod spans;
 mod start;

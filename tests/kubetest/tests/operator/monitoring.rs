@@ -145,7 +145,7 @@ fn a_full_database_fires_alerts() {
         return;
     };
     let mut wanted = spec(1);
-    wanted["options"] = json!({"quotaBackendBytes": "16Mi"});
+    wanted["options"] = json!({"quotaBackendBytes": "16Mi", "autoDefrag": false});
     let (cluster, operator) = start(world, "alerts-full", &wanted);
     // Otherwise the operator would compact and defragment it at once.
     cluster.patch(&json!({"paused": true}));
@@ -156,8 +156,9 @@ fn a_full_database_fires_alerts() {
         "QuorateAlarmRaised",
         "etcdHighNumberOfFailedGRPCRequests",
     ];
-    // This alert must come while there is still space.
-    prometheus.assert_fires(&["etcdExcessiveDatabaseGrowth"], || {
+    // These alerts must come while there is still space.
+    let early = ["etcdExcessiveDatabaseGrowth", "QuorateHistoryFillsDatabase"];
+    prometheus.assert_fires(&early, || {
         let endpoints = format!("--endpoints={}", cluster.endpoints()[0]);
         let load = [
             "bench",

@@ -14,6 +14,8 @@
 
 use std::collections::VecDeque;
 
+use prost::encoding::{decode_varint, encode_varint};
+
 use crate::{RecordKey, Revision};
 
 /// The position of the record that holds a key's value at some revision.
@@ -203,12 +205,70 @@ impl Entry {
         true
     }
 
+    /// Adds the revisions of the same key from later records. A tombstone that follows another is
+    /// skipped.
+    pub(super) fn append(&mut self, later: Entry) {
+        let skipped = usize::from(!self.is_live() && later.record(0).tombstone);
+        let Some(added) = later.older().get(skipped..) else {
+            return;
+        };
+        self.push_older();
+        let older: Box<[Older]> = [self.older(), added].concat().into();
+        *self = Entry {
+            older_len: older.len() as u32,
+            older,
+            ..later
+        };
+    }
+
+    /// Appends the form for the cache: all numbers as varints.
+    pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
+        // The flags are moved to the lowest bits, so that the numbers stay short.
+        let state = self.state.rotate_left(2);
+        let (main, created) = (self.main as u64, self.created as u64);
+        for number in [main, self.sub.into(), created, state, self.older_len.into()] {
+            encode_varint(number, bytes);
+        }
+        for older in self.older() {
+            let state = older.state.rotate_left(1);
+            for number in [older.main as u64, older.sub.into(), state.into()] {
+                encode_varint(number, bytes);
+            }
+        }
+    }
+
+    /// Reads the result of [`Entry::encode`].
+    pub(super) fn decode(bytes: &mut &[u8]) -> Option<Entry> {
+        let bytes_max = bytes.len() as u64;
+        let mut number = || decode_varint(bytes).ok();
+        let (main, sub, created) = (number()? as i64, number()? as u32, number()? as i64);
+        let state = number()?.rotate_right(2);
+        let older_len = u32::try_from(number().filter(|len| *len <= bytes_max)?).ok()?;
+        let mut older = Vec::with_capacity(older_len as usize);
+        for _ in 0..older_len {
+            older.push(Older {
+                main: number()? as i64,
+                sub: number()? as u32,
+                state: (number()? as u32).rotate_right(1),
+            });
+        }
+        let mains = older.iter().map(|older| older.main).chain([main]);
+        [1].into_iter().chain(mains).is_sorted().then(|| Entry {
+            older: older.into(),
+            main,
+            created,
+            state,
+            sub,
+            older_len,
+        })
+    }
+
     #[cfg(test)]
     pub(super) fn older_bytes(&self) -> usize {
         self.older.len() * size_of::<Older>()
     }
 
-    fn modified(&self) -> Revision {
+    pub(super) fn modified(&self) -> Revision {
         Revision {
             main: self.main,
             sub: i64::from(self.sub),

@@ -1,6 +1,6 @@
 //! The index: all keys and the revisions at which they changed.
 //!
-//! It is kept in memory and is rebuilt from the records at start. A read first finds the records of
+//! It is kept in memory and is loaded from its cache or from the records at start. A read first finds the records of
 //! its keys at a revision here, then fetches them from the backend.
 //!
 //! ```text
@@ -12,6 +12,7 @@
 //!
 //! It contains no locks and no records; the store guards it by a lock.
 
+mod bulk;
 mod changes;
 mod entry;
 mod keys;
@@ -20,6 +21,7 @@ mod tree;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
+pub(crate) use bulk::{Decoder, Encoded};
 pub(crate) use entry::{Located, Origin, Prior};
 
 use crate::{RecordKey, Revision};
@@ -126,7 +128,8 @@ impl Index {
         prior
     }
 
-    /// Restores a put from its record at start. Records must come in the order of their revisions.
+    /// Restores a put from its record at start. Records must come in the order of their revisions;
+    /// one that the index has already is skipped.
     pub(crate) fn restore_put(
         &mut self,
         key: &[u8],
@@ -142,6 +145,9 @@ impl Index {
         let (_, split) = self.root.upsert(
             key,
             &mut |entry| {
+                if entry.modified() >= revision {
+                    return 0;
+                }
                 let live = isize::from(!entry.is_live());
                 entry.put(put, origin);
                 live
@@ -158,7 +164,7 @@ impl Index {
         let (_, split) = self.root.upsert(
             key,
             &mut |entry| {
-                let live = -isize::from(entry.is_live());
+                let live = -isize::from(entry.is_live() && entry.modified() < revision);
                 if live != 0 {
                     entry.tombstone(revision.main, sub);
                 }
@@ -265,7 +271,7 @@ impl Index {
     }
 
     #[cfg(test)]
-    fn check(&self) -> usize {
+    pub(crate) fn check(&self) -> usize {
         self.root.check(&[], None, true).0
     }
 }

@@ -11,7 +11,11 @@
 //! the root to a leaf. The contents of a node are behind a pointer, so that an insert never moves
 //! more than one node.
 
+mod sorted;
+
 use std::ops::ControlFlow;
+
+pub(super) use sorted::{Builder, Drain};
 
 use super::entry::Entry;
 use super::keys::KeyList;

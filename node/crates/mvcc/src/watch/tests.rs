@@ -459,7 +459,7 @@ fn watchers_survive_a_received_snapshot() {
     let backend = ahead.writer.backend();
     store
         .mvcc_writer
-        .replace(backend, &mut ahead.writer)
+        .replace(crate::Indexed::read(backend).unwrap(), &mut ahead.writer)
         .unwrap();
     round.finish(&store.mvcc, read).unwrap();
     sync(&store);
@@ -491,7 +491,7 @@ fn watchers_survive_a_received_snapshot() {
     let backend = further.writer.backend();
     store
         .mvcc_writer
-        .replace(backend, &mut further.writer)
+        .replace(crate::Indexed::read(backend).unwrap(), &mut further.writer)
         .unwrap();
     sync(&store);
     assert!(
@@ -669,7 +669,7 @@ fn run(seed: u64) {
                 let backend = store.writer.backend();
                 store
                     .mvcc_writer
-                    .replace(backend, &mut store.writer)
+                    .replace(crate::Indexed::read(backend).unwrap(), &mut store.writer)
                     .unwrap();
             }
             _ => {

@@ -1,10 +1,12 @@
 //! The tasks that a member runs in the background: it publishes its name, decides the cluster
-//! version, revokes expired leases, compacts, and compares members and hashes. They run on the
-//! peers' runtime until the member stops.
+//! version, revokes expired leases, compacts, defragments, writes the index cache, and compares
+//! members and hashes. They run on the peers' runtime until the member stops.
 
 mod agreement;
 mod compactor;
 pub mod corrupt;
+mod forecast;
+mod reclaim;
 mod versions;
 
 use std::sync::Arc;
@@ -19,11 +21,21 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::background::compactor::Compactor;
 use crate::config::AutoCompaction;
+use crate::index_cache;
 use crate::loops::raft_client::{RaftClient, Reply};
 use crate::member::Member;
 
 /// The pause between two attempts to publish this member.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often the index cache is checked.
+const INDEX_CACHE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// After a write of the index cache, the next one waits this many times as long as it took.
+const INDEX_CACHE_PAUSE_FACTOR: u32 = 30;
+
+/// The pause after a write of the index cache that has failed.
+const INDEX_CACHE_RETRY_PAUSE: Duration = Duration::from_secs(300);
 
 /// Starts all tasks in the current runtime. `no_space` receives the replies that wait for the
 /// NOSPACE alarm.
@@ -50,7 +62,13 @@ pub fn start(
     }
     if let Some(mode) = member.config.background.auto_compaction {
         spawn(member, compact(m(), c(), mode));
+    } else if let Some(quota) = member.quota.bytes() {
+        spawn(member, forecast::run(m(), quota));
     }
+    if member.config.storage.auto_defrag {
+        spawn(member, reclaim::run(m()));
+    }
+    spawn(member, cache_index(m()));
 }
 
 /// Runs a task until the member stops. A panic of the task stops the member.
@@ -302,5 +320,30 @@ async fn compact(member: Arc<Member>, raft_client: Arc<RaftClient>, mode: AutoCo
             }
         };
         compactor.done(target, compacted, Instant::now());
+    }
+}
+
+/// Keeps the cache of the key index recent.
+async fn cache_index(member: Arc<Member>) {
+    let cleaning = member.clone();
+    let _ = tokio::task::spawn_blocking(move || cleaning.index_cache.clean_up()).await;
+    let mut pause = Duration::ZERO;
+    loop {
+        tokio::time::sleep(pause.max(INDEX_CACHE_INTERVAL)).await;
+        if !index_cache::is_wanted(&member.config.storage, &member.state.get().backend) {
+            continue;
+        }
+        let (member, began) = (member.clone(), Instant::now());
+        let update = move || member.index_cache.update(&member.state.get());
+        pause = match tokio::task::spawn_blocking(update).await {
+            Ok(Ok(()) | Err(mvcc::CacheError::Changing)) => {
+                began.elapsed() * INDEX_CACHE_PAUSE_FACTOR
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot write the cache of the key index; the next start may take longer");
+                INDEX_CACHE_RETRY_PAUSE
+            }
+            Err(_) => return,
+        };
     }
 }

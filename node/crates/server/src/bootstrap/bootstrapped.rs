@@ -18,6 +18,8 @@ pub struct Bootstrapped {
     pub applier: Applier,
     pub committer: Committer,
     pub source: Source,
+    /// The revision of the cache from which the index was loaded.
+    pub cached_revision: Option<i64>,
 }
 
 /// The source of the list of members at the start.

@@ -11,7 +11,7 @@ use platform::Disk;
 use crate::bootstrap::error::Error;
 use crate::config::{self, ANNOUNCED_VERSION, AuthToken, Config};
 
-/// Opens the database at the start.
+/// Opens the database at the start. The pages of a large one are not checked yet.
 pub(super) fn open_backend(
     disk: &Arc<dyn Disk>,
     config: &config::Storage,
@@ -27,6 +27,7 @@ pub(super) fn open_backend_at(
     let options = backend::Options {
         batch_changes: config.backend_batch_limit,
         sync: !config.unsafe_no_fsync,
+        defer_check_bytes: config.index_cache_bytes_min.unwrap_or(u64::MAX),
         ..backend::Options::default()
     };
     let (backend, mut writer, committer) = Backend::open(disk.clone(), path, options)?;
@@ -49,7 +50,7 @@ pub(crate) fn apply_config(config: &Config) -> Result<apply::Config, Error> {
         .parse()
         .map_err(|error: membership::Error| Error::Version(error.to_string()))?;
     Ok(apply::Config {
-        quota: quota(&config.storage),
+        quota: quota(config),
         lease: lease::Config {
             ttl_seconds_min: lease::ttl_seconds_min(config.raft.tick, config.raft.election_ticks),
             checkpoint_interval: config
@@ -67,9 +68,14 @@ pub(crate) fn apply_config(config: &Config) -> Result<apply::Config, Error> {
     })
 }
 
-/// The space quota of `--quota-backend-bytes`.
-pub fn quota(config: &config::Storage) -> Quota {
-    Quota::from_flag(config.quota_bytes.map_or(-1, |bytes| bytes as i64))
+/// The space quota of `--quota-backend-bytes`. While the way back to etcd is held open, the file
+/// must stay within it, because etcd would raise an alarm.
+pub fn quota(config: &Config) -> Quota {
+    let quota = Quota::from_flag(config.storage.quota_bytes.map_or(-1, |bytes| bytes as i64));
+    match config.storage.auto_defrag && config.cluster.version_hold.is_none() {
+        true => quota.without_free_pages(),
+        false => quota,
+    }
 }
 
 pub(super) fn exists(disk: &Arc<dyn Disk>, path: &Path) -> Result<bool, Error> {

@@ -39,6 +39,7 @@ pub(super) fn first_start(
         Ok((recovered, applier, committer)) => {
             created.keep();
             Ok(Bootstrapped {
+                cached_revision: None,
                 id,
                 cluster_id,
                 wal,

@@ -5,15 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use apply::Applier;
-use backend::{Backend, Committer};
+use backend::{Backend, Committer, Writer};
 use membership::Membership;
+use mvcc::Indexed;
 use platform::Disk;
 use raftpb::Snapshot;
 use snap::Snapshotter;
 
 use crate::bootstrap::database::{apply_config, exists, open_backend_at};
 use crate::bootstrap::error::{Error, replacement};
-use crate::bootstrap::members;
+use crate::bootstrap::{index, members};
 use crate::config::Config;
 
 /// Renames the file of a received snapshot to the path of the database, if a crash has prevented
@@ -56,7 +57,17 @@ pub(super) fn adopt_received_database(
     Ok(())
 }
 
-/// Checks that a received database can replace that of this member, and returns its membership.
+/// A received database that is open, has been read completely, and has its index.
+pub(crate) struct CheckedDatabase {
+    indexed: Indexed,
+    writer: Writer,
+    committer: Committer,
+    /// The members in its buckets.
+    stored: Membership,
+}
+
+/// Checks that a received database can replace that of this member, and returns it with its
+/// membership.
 ///
 /// # Errors
 /// The file is damaged, belongs to another snapshot, or has other members than the snapshot.
@@ -65,26 +76,31 @@ pub(crate) fn check_received(
     config: &Config,
     received: &Path,
     snapshot: &Snapshot,
-) -> Result<Membership, Error> {
-    let (backend, stored) = open_received(disk, config, received, snapshot.index())?;
-    let reconciled = members::of_received(&backend.view(), &stored, snapshot);
-    Ok(reconciled.map_err(unusable(received))?.membership)
+) -> Result<(CheckedDatabase, Membership), Error> {
+    let database = open_received(disk, config, received, snapshot.index())?;
+    let reconciled = members::of_received(&database.writer.view(), &database.stored, snapshot);
+    Ok((database, reconciled.map_err(unusable(received))?.membership))
 }
 
-/// Opens a received database and reads all of it. Returns it with the members in its buckets.
 fn open_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
     index: u64,
-) -> Result<(Backend, Membership), Error> {
+) -> Result<CheckedDatabase, Error> {
     let unusable = unusable(received);
-    let opened = Backend::open(disk.clone(), received, backend::Options::default());
-    let (backend, _, _) = opened.map_err(|error| unusable(error.to_string()))?;
+    let opened = open_backend_at(disk, &config.storage, received);
+    let (backend, writer, mut committer) = opened.map_err(|error| unusable(error.to_string()))?;
     check_index(&backend, index).map_err(&unusable)?;
+    let indexed = index::rebuild(&mut committer).map_err(|error| unusable(error.to_string()))?;
     let stored = apply::check_database(&backend.view(), apply_config(config)?.lease)
         .map_err(|error| unusable(error.to_string()))?;
-    Ok((backend, stored))
+    Ok(CheckedDatabase {
+        indexed,
+        writer,
+        committer,
+        stored,
+    })
 }
 
 fn unusable(received: &Path) -> impl Fn(String) -> Error {
@@ -103,14 +119,10 @@ fn check_index(backend: &Backend, index: u64) -> Result<(), String> {
     }
 }
 
-/// Replaces the state of the applier by that of a received database, and then the file of the
-/// database. If it fails, the previous file is unchanged. Returns the committer of the new database.
-///
-/// The simulation calls this function, too.
+/// Checks and installs a received database in one step. The simulation calls this, too.
 ///
 /// # Errors
-/// The received database cannot be used, although [`check_received`] has accepted it. The member
-/// must stop.
+/// The received database cannot be used.
 pub fn install_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
@@ -118,17 +130,35 @@ pub fn install_received(
     snapshot: &Snapshot,
     applier: &mut Applier,
 ) -> Result<Committer, Error> {
-    let (backend, mut writer, mut committer) = open_backend_at(disk, &config.storage, received)?;
-    check_index(&backend, snapshot.index()).map_err(unusable(received))?;
-    let view = backend.view();
-    let stored = Membership::load(&view, 0, applier.local_id(), 0)?;
-    let reconciled = members::of_received(&view, &stored, snapshot).map_err(unusable(received))?;
-    drop(view);
-    members::store(&reconciled, &mut writer)?;
-    applier.replace(backend, writer)?;
-    install_database(disk, config, received)?;
-    committer.renamed(&config.storage.database_path());
-    Ok(committer)
+    let (database, _) = check_received(disk, config, received, snapshot)?;
+    database.install(disk, config, received, snapshot, applier)
+}
+
+impl CheckedDatabase {
+    /// Replaces the state of the applier by that of this database, and then the file of the database
+    /// by `received`. Returns the committer of the new database. After an error the previous file is
+    /// unchanged, and the member must stop.
+    pub(crate) fn install(
+        mut self,
+        disk: &Arc<dyn Disk>,
+        config: &Config,
+        received: &Path,
+        snapshot: &Snapshot,
+        applier: &mut Applier,
+    ) -> Result<Committer, Error> {
+        let view = self.writer.view();
+        let stored = Membership::load(&view, 0, applier.local_id(), 0)?;
+        let reconciled =
+            members::of_received(&view, &stored, snapshot).map_err(unusable(received))?;
+        drop(view);
+        members::store(&reconciled, &mut self.writer)?;
+        let previous = applier.backend().clone();
+        applier.replace(self.indexed, self.writer)?;
+        install_database(disk, config, received)?;
+        previous.invalidate_replaced();
+        self.committer.renamed(&config.storage.database_path());
+        Ok(self.committer)
+    }
 }
 
 /// Replaces the database file by a received one.

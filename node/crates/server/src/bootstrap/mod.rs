@@ -7,10 +7,11 @@
 //! new      computed IDs      ┐
 //! join     IDs of the cluster┴▶ directories ▶ WAL (metadata, first entries) ▶ database
 //! restart  snapshot records of the WAL ▶ rename a received database, if necessary
-//!          ▶ WAL after the last snapshot ▶ database ▶ members, corrected by the log
+//!          ▶ WAL after the last snapshot ▶ database ▶ index ▶ members, corrected by the log
 //! ```
 //!
-//! This module uses no sockets or threads; the simulation starts its members with it, too.
+//! This module uses no sockets, and threads only for a large database; the simulation
+//! starts its members with it, too.
 
 mod bootstrapped;
 mod database;
@@ -18,6 +19,7 @@ mod dirs;
 mod error;
 mod first_start;
 mod force_new_cluster;
+mod index;
 mod install_database;
 mod members;
 mod restart;
@@ -33,8 +35,8 @@ use platform::Disk;
 pub use crate::bootstrap::bootstrapped::{Bootstrapped, Source};
 pub use crate::bootstrap::database::quota;
 pub use crate::bootstrap::error::Error;
-pub(crate) use crate::bootstrap::install_database::check_received;
 pub use crate::bootstrap::install_database::install_received;
+pub(crate) use crate::bootstrap::install_database::{CheckedDatabase, check_received};
 use crate::config::Config;
 
 /// How a member starts.

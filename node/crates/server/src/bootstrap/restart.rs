@@ -16,7 +16,7 @@ use crate::bootstrap::database::{apply_config, exists, open_backend};
 use crate::bootstrap::error::{Error, replacement};
 use crate::bootstrap::first_start::write_bootstrap;
 use crate::bootstrap::install_database::adopt_received_database;
-use crate::bootstrap::{force_new_cluster, members};
+use crate::bootstrap::{force_new_cluster, index, members};
 use crate::config::Config;
 
 pub(super) fn restart(
@@ -75,6 +75,7 @@ pub(super) fn restart(
             applier,
             committer,
             source: Source::Flags,
+            cached_revision: None,
         });
     }
     let last_index = on_disk
@@ -90,6 +91,7 @@ pub(super) fn restart(
             remedy: replacement(config),
         });
     }
+    let (indexed, cached_revision) = index::load(disk, config, &mut committer)?;
     let history = History {
         snapshot: &snapshotter.of_record(last.metadata()),
         entries: &on_disk.entries,
@@ -137,7 +139,7 @@ pub(super) fn restart(
         removed,
     };
     let cluster = Arc::new(Cluster::new(membership));
-    let applier = Applier::open(backend, writer, cluster, apply_config(config)?)?;
+    let applier = Applier::open_indexed(indexed, writer, cluster, apply_config(config)?)?;
     // The database is open and contains the last snapshot. Others were received, and the process
     // ended before raft decided.
     for name in snapshotter.release_databases(u64::MAX)? {
@@ -152,6 +154,7 @@ pub(super) fn restart(
         applier,
         committer,
         source: Source::Database,
+        cached_revision,
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raftnode::{Fetch, Fetched, SnapshotReady};
 use raftpb::MemberId;
 
+use crate::loops::log_hold::LogHold;
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::BackgroundWork;
 use crate::loops::received_databases::ReceivedDatabases;
@@ -18,6 +19,7 @@ pub(crate) struct BackgroundPool {
     pub(crate) inbox: Arc<RaftInbox>,
     pub state: Arc<CurrentState>,
     pub pinned: Arc<PinnedSnapshots>,
+    pub hold: Arc<LogHold>,
     pub wal: wal::Reader,
     pub received: Arc<ReceivedDatabases>,
 }
@@ -25,7 +27,7 @@ pub(crate) struct BackgroundPool {
 impl BackgroundWork for BackgroundPool {
     fn make_snapshot(&self, peer: MemberId) {
         let (inbox, pinned) = (self.inbox.clone(), self.pinned.clone());
-        let state = self.state.clone();
+        let (state, hold) = (self.state.clone(), self.hold.clone());
         self.runtime.spawn_blocking(move || {
             let state = state.get();
             let database = state.backend.snapshot();
@@ -33,6 +35,7 @@ impl BackgroundWork for BackgroundPool {
             let made = snapshots::of_committed(&database, cluster.cluster_id(), cluster.local_id());
             let snapshot = match made {
                 Ok(snapshot) if database.applied().index > 0 => {
+                    hold.begin(peer, database.applied().index, database.len());
                     pinned.pin(peer, database).then_some(snapshot)
                 }
                 Ok(_) => None,

@@ -5,8 +5,11 @@
 //! batch can be read from memory, [`Control::failure`] returns the cause, and a leader transfers its
 //! leadership.
 
+mod defragmentation;
+
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -15,6 +18,9 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use metrics::Histogram;
+
+pub(crate) use self::defragmentation::Cause;
+use self::defragmentation::{Defragmentation, Request};
 
 /// The pause before a failed commit is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -35,22 +41,22 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 /// The same without commits, for the memory of reads and of closed connections.
 const IDLE_RELEASE_INTERVAL: Duration = Duration::from_secs(30);
 
-type DefragmentDone = oneshot::Sender<Result<backend::Defragmented, backend::Error>>;
-
 /// Requests to the thread, and its state.
 pub struct Control {
     stop: AtomicBool,
     /// `--memory-mlock`
     locks_memory: bool,
-    defragment: Waiters<DefragmentDone>,
+    defragment: Waiters<Request>,
     committed: Waiters<oneshot::Sender<()>>,
     progress: Mutex<Progress>,
     /// `etcd_disk_backend_commit_duration_seconds`
     pub(crate) commit_seconds: Histogram,
     /// `etcd_disk_backend_defrag_duration_seconds`
     pub(crate) defragment_seconds: Histogram,
-    /// `etcd_disk_defrag_inflight`. The client that requested it may have disconnected.
+    /// A defragmentation that a client has requested is running. The client may have disconnected.
     pub defragmenting: watch::Sender<bool>,
+    /// An automatic one is running.
+    reclaiming: AtomicBool,
 }
 
 impl Default for Control {
@@ -65,6 +71,7 @@ impl Default for Control {
             // etcd's buckets: from 100 ms to 409.6 s.
             defragment_seconds: Histogram::doubling(Duration::from_millis(100), 13),
             defragmenting: watch::Sender::new(false),
+            reclaiming: AtomicBool::default(),
         }
     }
 }
@@ -119,12 +126,20 @@ impl Control {
         receiver
     }
 
-    /// Requests a defragmentation between two commits. The channel receives its result, or is
-    /// closed if there will be none.
-    pub fn defragment(&self) -> oneshot::Receiver<Result<backend::Defragmented, backend::Error>> {
-        let (sender, receiver) = oneshot::channel();
-        self.defragment.push(sender);
+    /// Requests a defragmentation. The channel receives its result, or is closed if there will be
+    /// none.
+    pub(crate) fn defragment(
+        &self,
+        cause: Cause,
+    ) -> oneshot::Receiver<Result<backend::Defragmented, String>> {
+        let (done, receiver) = oneshot::channel();
+        self.defragment.push(Request { cause, done });
         receiver
+    }
+
+    /// `etcd_disk_defrag_inflight`
+    pub(crate) fn is_defragmenting(&self) -> bool {
+        *self.defragmenting.borrow() || self.reclaiming.load(Ordering::Relaxed)
     }
 
     fn has_requests(&self) -> bool {
@@ -283,7 +298,21 @@ fn run(
     let mut committed = false;
     let mut logged = None;
     let mut lock_has_failed = false;
+    let mut defragmentation = Defragmentation::new(control);
+    let mut last_commit = Instant::now();
+    let page_check = check_pages(&committer);
     loop {
+        match page_check.try_recv() {
+            Ok(Ok(free)) => {
+                committer.add_free(free);
+                tracing::info!("checked all pages of the database");
+            }
+            Ok(Err(error)) => {
+                fatal(format!("checking the database failed: {error}"));
+                return false;
+            }
+            Err(_) => {}
+        }
         if control.locks_memory {
             let locked = committer.lock_in_memory();
             if let (Err(error), false) = (&locked, lock_has_failed) {
@@ -297,10 +326,15 @@ fn run(
             released = Instant::now();
             committed = false;
         }
-        if !control.has_requests() {
-            committer.wait_for_changes(RELEASE_INTERVAL);
-        }
-        let work = committer.wait(interval);
+        let work = if let Some(pause) = defragmentation.pause() {
+            committer.wait(pause.min(interval))
+                && (committer.is_due() || last_commit.elapsed() >= interval)
+        } else {
+            if !control.has_requests() {
+                committer.wait_for_changes(RELEASE_INTERVAL);
+            }
+            committer.wait(interval)
+        };
         let stop = control.stop.load(Ordering::Relaxed);
         let waiting = control.committed.take();
         if work || stop || !waiting.is_empty() {
@@ -313,6 +347,11 @@ fn run(
                 false => committer.commit_all(interval),
             };
             control.progress.lock().began = None;
+            last_commit = Instant::now();
+            if let Err(error) = &result {
+                // Its copy may be what has filled the disk.
+                defragmentation.fail(&mut committer, error);
+            }
             match result {
                 Ok(all) => {
                     let took = began.elapsed();
@@ -360,18 +399,29 @@ fn run(
                 }
             }
         }
-        for done in control.defragment.take() {
-            let began = Instant::now();
-            control.defragmenting.send_replace(true);
-            let result = committer.defragment();
-            control.defragmenting.send_replace(false);
-            control.defragment_seconds.observe(began.elapsed());
-            let _ = done.send(result);
-        }
         if stop {
             return true;
         }
+        defragmentation.step(&mut committer);
     }
+}
+
+/// Runs the check that the start has deferred on another thread, which then wakes this one.
+fn check_pages(committer: &Committer) -> Receiver<Result<backend::FreePages, backend::Error>> {
+    let (sender, receiver) = channel();
+    let Some(check) = committer.page_check() else {
+        return receiver;
+    };
+    let backend = committer.backend();
+    let thread = std::thread::Builder::new().name("page-check".into());
+    let spawned = thread.spawn(move || {
+        let _ = sender.send(check.run(&AtomicU64::new(0)));
+        backend.request_commit();
+    });
+    if let Err(error) = spawned {
+        tracing::warn!(%error, "cannot start a thread to check the database; its free pages stay unused");
+    }
+    receiver
 }
 
 #[cfg(test)]
@@ -416,7 +466,12 @@ mod tests {
         );
         // The same for later requests.
         assert!(control.commit().blocking_recv().is_err());
-        assert!(control.defragment().blocking_recv().is_err());
+        assert!(
+            control
+                .defragment(Cause::Requested)
+                .blocking_recv()
+                .is_err()
+        );
     }
 
     /// A backup is a copy of the committed state. It must contain every write that was acknowledged

@@ -22,6 +22,7 @@ pub struct Lifecycle {
     removal_known: watch::Sender<BTreeSet<MemberId>>,
     /// The reason, once the member must stop.
     stopping: watch::Sender<Option<String>>,
+    has_failed: AtomicBool,
 }
 
 /// Stops the member if the thread or task that holds it panics. Without one of its threads a member
@@ -52,6 +53,7 @@ impl Lifecycle {
             version_decided: watch::Sender::new(false),
             removal_known: watch::Sender::default(),
             stopping: watch::Sender::new(None),
+            has_failed: AtomicBool::new(false),
         }
     }
 
@@ -103,8 +105,14 @@ impl Lifecycle {
         self.stopping.borrow().is_some()
     }
 
+    /// Whether an error has occurred that stops the member.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
     /// Stops the member because of an error.
     pub fn fatal(&self, reason: String) {
+        self.has_failed.store(true, Ordering::Relaxed);
         if self.stop_for(reason.clone()) {
             tracing::error!(reason, "the member stops");
             self.raft_clients.fail_all(&api::Error::Stopped);

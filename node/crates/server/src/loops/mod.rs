@@ -25,6 +25,7 @@ pub(crate) mod background_pool;
 pub(crate) mod committer;
 pub mod inbox;
 pub(crate) mod lifecycle;
+pub(crate) mod log_hold;
 pub(crate) mod raft_client;
 pub(crate) mod raft_inbox;
 pub mod raft_loop;

@@ -9,7 +9,7 @@
 //! a leader's file may be damaged, and the sender may not be a member. The next start removes the
 //! files that a kill has left at any of these points.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use platform::Disk;
 use raftpb::{MemberId, Snapshot};
 use snap::{DatabaseReceiver, Snapshotter};
 
-use crate::bootstrap;
+use crate::bootstrap::{self, CheckedDatabase};
 use crate::config::Config;
 
 /// The largest received database, as a multiple of the space quota, or of the largest recommended
@@ -64,9 +64,9 @@ pub struct ReceivedDatabases {
     disk: Arc<dyn Disk>,
     snapshotter: Snapshotter,
     free_bytes: fn(&Path) -> io::Result<u64>,
-    /// The indexes of the databases that were passed to raft, and are neither installed nor ignored.
+    /// The databases that were passed to raft, and are neither installed nor ignored, by index.
     /// Another database of the same index must not replace such a file.
-    undecided: Mutex<BTreeSet<u64>>,
+    undecided: Mutex<BTreeMap<u64, CheckedDatabase>>,
 }
 
 impl ReceivedDatabases {
@@ -88,7 +88,7 @@ impl ReceivedDatabases {
 
     /// Begins to receive the database of the snapshot at `index`.
     pub fn receive(&self, index: u64) -> Result<DatabaseReceiver, Rejected> {
-        if self.undecided.lock().contains(&index) {
+        if self.undecided.lock().contains_key(&index) {
             return Err(Rejected::Undecided);
         }
         self.check_free_space()?;
@@ -117,26 +117,33 @@ impl ReceivedDatabases {
         local: MemberId,
     ) -> Result<PathBuf, Rejected> {
         let index = snapshot.index();
-        let received =
-            bootstrap::check_received(&self.disk, &self.config, receiver.path(), snapshot)?;
-        if received.member(local).is_none() {
+        // The disk writes while the processors check, and before the lock is taken, for which the
+        // applier may wait.
+        let (checked, synced) = std::thread::scope(|scope| {
+            let sync = std::thread::Builder::new().spawn_scoped(scope, || receiver.sync());
+            let checked =
+                bootstrap::check_received(&self.disk, &self.config, receiver.path(), snapshot);
+            let synced = sync.ok().and_then(|thread| thread.join().ok());
+            (checked, synced.unwrap_or_else(|| receiver.sync()))
+        });
+        let (database, members) = checked?;
+        if members.member(local).is_none() {
             return Err(Rejected::NotListed(local));
         }
-        // Synced before the lock is taken, for which the applier may wait.
-        receiver.sync()?;
+        synced?;
         let mut undecided = self.undecided.lock();
-        if undecided.contains(&index) {
+        if undecided.contains_key(&index) {
             return Err(Rejected::Undecided);
         }
         let path = receiver.finish()?;
-        undecided.insert(index);
+        undecided.insert(index, database);
         Ok(path)
     }
 
     /// Removes the database of a snapshot that raft has ignored.
     pub fn ignored(&self, index: u64) {
         let mut undecided = self.undecided.lock();
-        if !undecided.remove(&index) {
+        if undecided.remove(&index).is_none() {
             return;
         }
         match self.snapshotter.remove_database(index) {
@@ -150,7 +157,7 @@ impl ReceivedDatabases {
         }
     }
 
-    /// Replaces the state and the database by the received one, see [`bootstrap::install_received`].
+    /// Replaces the state and the database by the received one.
     pub fn install(
         &self,
         snapshot: &Snapshot,
@@ -159,10 +166,11 @@ impl ReceivedDatabases {
         let index = snapshot.index();
         let mut undecided = self.undecided.lock();
         let received = self.snapshotter.database_path(index);
-        let installed =
-            bootstrap::install_received(&self.disk, &self.config, &received, snapshot, applier);
-        undecided.remove(&index);
-        installed
+        let (disk, config) = (&self.disk, &self.config);
+        match undecided.remove(&index) {
+            Some(database) => database.install(disk, config, &received, snapshot, applier),
+            None => bootstrap::install_received(disk, config, &received, snapshot, applier),
+        }
     }
 
     fn bytes_max(&self) -> u64 {

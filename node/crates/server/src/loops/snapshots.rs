@@ -7,7 +7,7 @@
 //!   it has finished, the WAL writer writes the `.snap` file and its record.
 //! - **For a peer.** The committed state of the database is pinned, and sent as it is.
 //! - **Received.** Its file is complete and checked before the raft core requests the installation.
-//!   The applier reloads all stores from it, and then renames it to the path of the database. See
+//!   The applier takes all stores from it, and then renames it to the path of the database. See
 //!   [`received_databases`](crate::loops::received_databases).
 
 use std::collections::BTreeMap;
@@ -25,6 +25,7 @@ use raftpb::{MemberId, Snapshot, SnapshotMetadata};
 use crate::bootstrap;
 use crate::config;
 use crate::loops::committer::CommitterThread;
+use crate::loops::log_hold::LogHold;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::wal_writer::{WalInbox, WalJob};
 use crate::state::{CurrentState, State};
@@ -102,6 +103,7 @@ pub struct Snapshots {
     /// Restarted with each received database.
     pub committer: CommitterThread,
     pub received: Arc<ReceivedDatabases>,
+    pub(crate) hold: Arc<LogHold>,
     /// The index of the last own snapshot.
     pub last: u64,
     /// The next own snapshot waits until the database has committed this index.
@@ -124,6 +126,7 @@ impl Snapshots {
     /// Starts an own snapshot when it is due, and finishes one when the database is committed.
     pub fn step(&mut self, applier: &apply::Applier) -> Result<(), String> {
         let (backend, applied) = (applier.backend(), applier.applied().index);
+        self.hold.update(self.config.snapshot_catchup_entries);
         match self.wanted {
             None if self.forced || applied > self.last + self.config.snapshot_count => {
                 self.forced = false;
@@ -145,14 +148,17 @@ impl Snapshots {
         let snapshot = of_committed(&database, cluster.cluster_id(), cluster.local_id())
             .map_err(|error| format!("making a snapshot failed: {error}"))?;
         self.last = database.applied().index;
+        let keep_after = self.hold.needed_after().unwrap_or(u64::MAX).min(self.last);
         // As in etcd, at least the first entry is dropped, so that a new member gets a snapshot.
         // After a downgrade it could not apply the entries before it.
         let compact_to = self
             .last
             .saturating_sub(self.config.snapshot_catchup_entries)
+            .min(keep_after)
             .max(1);
         self.wal.push(WalJob::Snapshot {
             snapshot,
+            keep_after,
             compact_to,
         });
         Ok(())

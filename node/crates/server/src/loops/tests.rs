@@ -25,6 +25,7 @@ use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::CommitterThread;
 use crate::loops::lifecycle::Lifecycle;
+use crate::loops::log_hold::LogHold;
 use crate::loops::raft_client::{RaftClient, RaftClients};
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::{BackgroundWork, Outbound, RaftLoop};
@@ -322,6 +323,12 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     .expect("a thread");
     let stats: Arc<Stats> = Arc::default();
     let no_space = tokio::sync::mpsc::unbounded_channel().0;
+    let wal_dir = config.storage.wal_dir();
+    let hold = Arc::new(LogHold::new(
+        shared.progress.clone(),
+        Arc::default(),
+        wal_dir,
+    ));
     ApplierLoop {
         applier: bootstrapped.applier,
         publisher: Publisher::new(
@@ -351,6 +358,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
             config: config.storage,
             wal: Arc::default(),
             committer,
+            hold,
             last: 0,
             wanted: None,
             forced: false,
@@ -677,6 +685,11 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
         inbox: shared.inbox.clone(),
         state: shared.state.clone(),
         pinned: shared.pinned.clone(),
+        hold: Arc::new(LogHold::new(
+            shared.progress.clone(),
+            Arc::default(),
+            config.storage.wal_dir(),
+        )),
         wal: bootstrapped.wal.reader(),
         received: received_databases(config, disk, bootstrapped.snapshotter.clone()),
     };
@@ -815,6 +828,7 @@ fn old_snapshot_files_are_removed_in_intervals() {
         let mut snapshot = snapshot.clone();
         snapshot.metadata.get_or_insert_default().term = term;
         let job = WalJob::Snapshot {
+            keep_after: snapshot.index(),
             snapshot,
             compact_to: 0,
         };

@@ -34,6 +34,8 @@ pub enum WalJob {
     Snapshot {
         /// Its metadata, and etcd's v2 store.
         snapshot: Snapshot,
+        /// The files with the entries after this index stay. At most the index of the snapshot.
+        keep_after: u64,
         /// Raft may drop its entries up to this index.
         compact_to: u64,
     },
@@ -115,13 +117,14 @@ impl WalWriter {
                 }
                 WalJob::Snapshot {
                     snapshot,
+                    keep_after,
                     compact_to,
                 } => {
                     let index = snapshot.metadata.as_ref().map_or(0, |m| m.index);
                     self.save_commit(index)?;
                     self.save_snapshot(&snapshot)?;
                     must_sync = false;
-                    self.wal.release_to(index)?;
+                    self.wal.release_to(keep_after)?;
                     self.wal.purge(self.max_wals)?;
                     self.snapshotter.release_databases(index)?;
                     tracing::info!(snapshot_index = index, "saved snapshot to disk");

@@ -93,6 +93,11 @@ impl Member {
             "Current backend storage quota size in bytes.",
             self.quota_bytes(),
         );
+        text.gauge(
+            "quorate_history_full_seconds",
+            "Estimated time until old revisions that nothing compacts fill the quota; 0 if that is not expected soon.",
+            count(&stats.history_full_seconds),
+        );
         text.labelled(
             "etcd_server_version",
             "gauge",
@@ -151,7 +156,7 @@ impl Member {
         text.gauge(
             "etcd_disk_defrag_inflight",
             "Whether or not defrag is active on the member. 1 means active, 0 means not.",
-            u8::from(*self.committer.defragmenting.borrow()),
+            u8::from(self.committer.is_defragmenting()),
         );
         text.gauge(
             "etcd_mvcc_db_total_size_in_bytes",

@@ -21,6 +21,7 @@ use raftpb::MemberId;
 use tokio::sync::watch;
 
 use crate::config::{ANNOUNCED_VERSION, Config, QUORATE_VERSION, QUOTA_BYTES_DEFAULT};
+use crate::index_cache::IndexCache;
 use crate::loops::committer;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
@@ -55,6 +56,7 @@ pub struct Member {
     pub stats: Arc<Stats>,
     pub(crate) wal_metrics: Arc<WalMetrics>,
     pub quota: Quota,
+    pub(crate) index_cache: IndexCache,
     pub(crate) password_hashing: PasswordHashing,
     pub(crate) verified_tokens: VerifiedTokens,
     /// The number of leader changes before the last [`Member::catch_up`].
@@ -195,10 +197,7 @@ impl Member {
         cost: u64,
         is_accepted: impl FnOnce() -> bool,
     ) -> Result<(), api::Error> {
-        if self
-            .quota
-            .allows(self.state.get().backend.size_bytes(), cost)
-        {
+        if self.quota.allows(&self.state.get().backend, cost) {
             return Ok(());
         }
         if is_accepted() {
@@ -243,11 +242,11 @@ impl Member {
 
     /// Replaces the database file by a compact copy. Reads and writes continue meanwhile.
     pub async fn defragment(&self) -> Result<(), api::Error> {
-        let done = self.committer.defragment();
+        let done = self.committer.defragment(committer::Cause::Requested);
         self.state.get().backend.request_commit();
         match done.await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(api::Error::Other(error.to_string().into())),
+            Ok(Err(error)) => Err(api::Error::Other(error.into())),
             Err(_) => Err(api::Error::Stopped),
         }
     }

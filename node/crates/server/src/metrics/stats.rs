@@ -79,6 +79,8 @@ pub struct Stats {
     pub(crate) proposals_rejected: AtomicU64,
     pub(crate) read_indexes_failed: AtomicU64,
     pub(crate) slow_apply: AtomicU64,
+    /// The time until old revisions fill the quota; 0 without a warning.
+    pub(crate) history_full_seconds: AtomicU64,
     pub(crate) health_success: AtomicU64,
     pub(crate) health_failures: AtomicU64,
     /// Leases that this leader revoked because they had expired.
@@ -137,6 +139,7 @@ impl Default for Stats {
             proposals_rejected: AtomicU64::default(),
             read_indexes_failed: AtomicU64::default(),
             slow_apply: AtomicU64::default(),
+            history_full_seconds: AtomicU64::default(),
             health_success: AtomicU64::default(),
             health_failures: AtomicU64::default(),
             leases_expired: AtomicU64::default(),

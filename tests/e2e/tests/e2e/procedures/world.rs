@@ -171,6 +171,10 @@ impl World {
             // The check would add five seconds to each membership change.
             "--strict-reconfig-check=false".to_owned(),
         ];
+        if *program == Program::Quorate {
+            // A start from the cache compares its index with that of the records.
+            member.flags.push("--index-cache-min-bytes=0".to_owned());
+        }
         member.flags.extend(initial.iter().chain(&*flags).cloned());
         member.spawn();
     }

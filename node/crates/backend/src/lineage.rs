@@ -1,0 +1,107 @@
+//! A lineage: a sequence of commits without one by another program in between.
+//!
+//! A cache of the database is valid only within the lineage in which it was written. The database
+//! has no room for a mark of that, so a small file next to it gets the ID of the lineage and, before
+//! each commit, the fingerprints of the trees before and after it. If the database has neither at
+//! the next start, something else has changed or replaced it.
+//!
+//! The file is never synced, and errors are ignored: outdated content only ends the lineage.
+
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use platform::DiskFile;
+
+use crate::page::read_u64;
+use crate::tree::Tree;
+use crate::{Backend, Committer};
+
+type Fingerprint = [u64; 5];
+
+/// The file: the ID, the number of free pages, and two fingerprints, all little-endian.
+const WORDS: usize = 12;
+
+/// A lineage that the database belongs to, from [`Backend::lineage_in`].
+#[derive(Debug)]
+pub struct Lineage {
+    pub id: u64,
+    file: Arc<dyn DiskFile>,
+    free_pages: u64,
+}
+
+/// The last announced commit, and where it is written.
+#[derive(Debug, Default)]
+pub(crate) struct CommitRecord {
+    last: Mutex<(u64, [Fingerprint; 2])>,
+    file: OnceLock<(u64, Arc<dyn DiskFile>)>,
+}
+
+impl CommitRecord {
+    /// To be called before the meta page of `next` can be read from the database.
+    pub(crate) fn announce(&self, current: &Tree, next: &Tree, free_pages: u64) {
+        *self.last.lock() = (free_pages, [fingerprint(current), fingerprint(next)]);
+        self.write();
+    }
+
+    fn write(&self) {
+        let Some((id, file)) = self.file.get() else {
+            return;
+        };
+        let last = self.last.lock();
+        let words = [*id, last.0]
+            .into_iter()
+            .chain(last.1.into_iter().flatten());
+        let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
+        let _ = file.write_all_at(&bytes, 0);
+    }
+}
+
+impl Backend {
+    /// The ID of the lineage, if commits are recorded.
+    pub fn lineage(&self) -> Option<u64> {
+        self.shared.record.file.get().map(|(id, _)| *id)
+    }
+
+    /// Records the commits in `file` from now on, unless they are recorded already. `id` must be new.
+    pub fn begin_lineage(&self, id: u64, file: Arc<dyn DiskFile>) {
+        let _ = self.shared.record.file.set((id, file));
+        self.shared.record.write();
+    }
+
+    /// The lineage in `file`, if the last commit belongs to it.
+    pub fn lineage_in(&self, file: Arc<dyn DiskFile>) -> Option<Lineage> {
+        let mut bytes = [0; 8 * WORDS];
+        file.read_exact_at(&mut bytes, 0).ok()?;
+        let words: [u64; WORDS] = std::array::from_fn(|at| read_u64(&bytes, 8 * at).unwrap_or(0));
+        let [id, free_pages, fingerprints @ ..] = words;
+        let own = fingerprint(&self.shared.layers().tree);
+        let belongs = fingerprints.chunks(own.len()).any(|one| one == own);
+        belongs.then_some(Lineage {
+            id,
+            file,
+            free_pages,
+        })
+    }
+}
+
+impl Committer {
+    /// Continues the lineage of a previous process. To be called before the first commit.
+    pub fn continue_lineage(&mut self, lineage: Lineage) {
+        if let Some(tree) = &self.store.unchecked {
+            self.store.unchecked_free = lineage.free_pages.min(tree.meta.high_water);
+            self.shared.report_sizes(&self.store);
+        }
+        let _ = self.store.record.file.set((lineage.id, lineage.file));
+    }
+}
+
+fn fingerprint(tree: &Tree) -> Fingerprint {
+    let (meta, applied) = (tree.meta, tree.applied);
+    [
+        meta.txid,
+        meta.root,
+        meta.high_water,
+        applied.index,
+        applied.term,
+    ]
+}

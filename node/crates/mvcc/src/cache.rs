@@ -1,0 +1,183 @@
+//! The cache of the index, with which a start reads only the newest records.
+//!
+//! It is written block by block while transactions continue, so it has all revisions up to the one
+//! at its beginning, and some later ones. A start replays the records from that revision on and
+//! skips those that it has. It also repeats a later compaction in memory, unless that has removed
+//! records that it would have to replay.
+//!
+//! The caller ensures that the database continues the one of the cache, by the ID of their
+//! [`backend::Lineage`]. `docs/formats.md` specifies the file.
+
+use std::io::{self, Read, Write};
+use std::ops::ControlFlow;
+use std::sync::atomic::AtomicU64;
+
+use backend::{Backend, Bucket, View};
+
+use crate::index::{Decoder, Encoded};
+use crate::indexed::compactions;
+use crate::record::RecordHead;
+use crate::{Error, IndexPart, Indexed, Mvcc, Revision};
+
+/// The first number of the header. Another format gets another one, and is rebuilt.
+const FORMAT: i64 = i64::from_le_bytes(*b"qindex01");
+
+/// Why a cache is not written or not used.
+#[derive(Debug, thiserror::Error)]
+pub enum CacheError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Store(#[from] Error),
+    #[error("it is damaged, or has another format")]
+    Damaged,
+    #[error("it belongs to another database")]
+    OtherDatabase,
+    #[error("it is newer than the database")]
+    Newer,
+    #[error("it is older than the compaction at revision {0}")]
+    Compacted(i64),
+    #[error("a compaction or a snapshot is changing the index")]
+    Changing,
+}
+
+impl Mvcc {
+    /// Writes the cache, and returns the revision up to which it is complete. Writers wait for one
+    /// block at most.
+    pub fn write_cache(&self, lineage: u64, file: &mut dyn Write) -> Result<i64, CacheError> {
+        let (revision, compacted) = (self.revision(), self.compact_revision());
+        // The index is ahead of the records while a compaction deletes them.
+        if compactions(&self.view())?.0 != compacted {
+            return Err(CacheError::Changing);
+        }
+        let header = [FORMAT, lineage as i64, revision, compacted];
+        let mut sum = 0;
+        write_block(file, &mut sum, header.map(i64::to_le_bytes).as_flattened())?;
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let (mut block, view) = {
+                let state = self.state.read();
+                if state.compacted != compacted || state.backend.lineage() != Some(lineage) {
+                    return Err(CacheError::Changing);
+                }
+                (state.index.encode_block(&from), state.backend.view())
+            };
+            fill_in_leases(&mut block, &view)?;
+            drop(view);
+            if !block.bytes.is_empty() {
+                write_block(file, &mut sum, &block.bytes)?;
+            }
+            next = block.next;
+        }
+        write_block(file, &mut sum, &[])?;
+        Ok(revision)
+    }
+}
+
+impl Indexed {
+    /// Reads a cache and the records after it. Also returns the revision of the cache.
+    pub fn from_cache(
+        backend: Backend,
+        lineage: u64,
+        file: &mut dyn Read,
+    ) -> Result<(Indexed, i64), CacheError> {
+        let (mut block, mut sum) = (Vec::new(), 0);
+        read_block(file, &mut sum, &mut block)?;
+        let header = block.as_chunks().0.iter().copied().map(i64::from_le_bytes);
+        let [FORMAT, written_in, revision @ (1..), compacted] = header.collect::<Vec<_>>()[..]
+        else {
+            return Err(CacheError::Damaged);
+        };
+        let view = backend.view();
+        let (finished, scheduled) = compactions(&view)?;
+        if written_in as u64 != lineage {
+            return Err(CacheError::OtherDatabase);
+        } else if finished < compacted {
+            return Err(CacheError::Newer);
+        } else if finished.max(scheduled) > revision {
+            return Err(CacheError::Compacted(finished.max(scheduled)));
+        }
+        let mut decoder = Decoder::new((finished > compacted).then_some(finished));
+        while read_block(file, &mut sum, &mut block)? {
+            decoder.block(&block).ok_or(CacheError::Damaged)?;
+        }
+        let (index, newest, leases) = decoder.finish();
+        let mut part = IndexPart {
+            index,
+            current: 0,
+            leases: leases.into_iter().collect(),
+        };
+        let from = Revision::new(revision, 0).to_bytes();
+        part.extend(&view, &from, None, &AtomicU64::new(0))?;
+        let leases = part.leases.into_iter().collect();
+        let indexed = Indexed::new(backend, part.index, part.current, leases)?;
+        match indexed.state.current >= newest.max(revision) {
+            true => Ok((indexed, revision)),
+            false => Err(CacheError::Newer),
+        }
+    }
+
+    /// Whether a cache has given another result than the records give; for tests. During a
+    /// compaction the cache still has revisions that are about to be removed, so this returns false.
+    pub fn differs_from_records(&self) -> Result<bool, Error> {
+        let read = Indexed::read(self.state.backend.clone())?;
+        let content = |indexed: &Indexed| {
+            let (mut bytes, mut next) = (Vec::new(), Some(Vec::new()));
+            while let Some(from) = next.filter(|_| indexed.scheduled == 0) {
+                let block = indexed.state.index.encode_block(&from);
+                bytes.extend(block.bytes);
+                next = block.next;
+            }
+            (
+                bytes,
+                indexed.state.current,
+                indexed.restored.leases.clone(),
+            )
+        };
+        Ok(content(self) != content(&read))
+    }
+}
+
+/// The index knows only whether a key has a lease.
+fn fill_in_leases(block: &mut Encoded, view: &View) -> Result<(), CacheError> {
+    for (offset, revision) in &block.leases {
+        let (record_key, mut lease) = (revision.to_bytes(), None);
+        let scanned = view.scan(Bucket::Key, &record_key, None, &mut |key, record| {
+            lease = (key == &record_key[..])
+                .then(|| RecordHead::decode(*revision, record).map(|head| head.lease));
+            ControlFlow::Break(())
+        });
+        scanned.map_err(Error::from)?;
+        let lease = lease.ok_or(CacheError::Changing)??;
+        block.bytes[*offset..offset + 8].copy_from_slice(&lease.to_le_bytes());
+    }
+    Ok(())
+}
+
+/// `sum` covers all blocks so far, so that none can be missing or come from another file.
+fn write_block(file: &mut dyn Write, sum: &mut u32, block: &[u8]) -> io::Result<()> {
+    let len = u32::try_from(block.len()).map_err(io::Error::other)?;
+    *sum = crc32c::crc32c_append(*sum, block);
+    file.write_all([len, *sum].map(u32::to_le_bytes).as_flattened())?;
+    file.write_all(block)
+}
+
+/// Returns false for the empty block at the end.
+fn read_block(file: &mut dyn Read, sum: &mut u32, block: &mut Vec<u8>) -> Result<bool, CacheError> {
+    let mut head = [[0; 4]; 2];
+    match file.read_exact(head.as_flattened_mut()) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(CacheError::Damaged),
+        read => Ok(read?),
+    }?;
+    let [len, expected] = head.map(u32::from_le_bytes);
+    block.clear();
+    file.take(len.into()).read_to_end(block)?;
+    *sum = crc32c::crc32c_append(*sum, block);
+    match *sum == expected && block.len() as u64 == u64::from(len) {
+        true => Ok(len > 0),
+        false => Err(CacheError::Damaged),
+    }
+}
+
+#[cfg(test)]
+mod tests;

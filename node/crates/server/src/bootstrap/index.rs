@@ -1,0 +1,122 @@
+//! The index of a database that is opened: from its cache, or from all records.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use backend::{Backend, Bucket, Committer};
+use mvcc::{IndexPart, Indexed};
+use platform::Disk;
+
+use crate::bootstrap::database::quota;
+use crate::bootstrap::error::Error;
+use crate::config::Config;
+use crate::index_cache;
+
+/// A smaller database is read within a tenth of a second, and without further threads.
+const LARGE_BYTES: u64 = 64 << 20;
+
+/// Merging the parts compares the next keys of all of them, so more would not be faster.
+const THREADS_MAX: usize = 16;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Also returns the revision of the cache, if that was used. The pages are then checked later,
+/// unless the file is near its limit.
+pub(super) fn load(
+    disk: &Arc<dyn Disk>,
+    config: &Config,
+    committer: &mut Committer,
+) -> Result<(Indexed, Option<i64>), Error> {
+    let began = Instant::now();
+    if index_cache::is_wanted(&config.storage, &committer.backend()) {
+        match index_cache::load(disk.as_ref(), &config.storage, committer) {
+            Ok((indexed, revision)) => {
+                let took = began.elapsed();
+                tracing::info!(revision, ?took, "loaded the key index from its cache");
+                // Each start in a test compares both ways.
+                debug_assert!(!indexed.differs_from_records().unwrap_or(false));
+                // Until the free pages are known, commits extend the file.
+                let size = indexed.backend().size_bytes();
+                if quota(config).file_bytes_max() < size + size / 5 {
+                    check_pages(committer)?;
+                }
+                return Ok((indexed, Some(revision)));
+            }
+            Err(reason) => tracing::info!(
+                reason,
+                "the cache of the key index is not used; reading the whole database"
+            ),
+        }
+    }
+    Ok((rebuild(committer)?, None))
+}
+
+/// Checks all pages and reads all records.
+pub(super) fn rebuild(committer: &mut Committer) -> Result<Indexed, Error> {
+    let backend = committer.backend();
+    // First, because it reads the file in its order, which is much faster on a cold disk.
+    check_pages(committer)?;
+    let indexed = match backend.size_bytes() < LARGE_BYTES {
+        true => Indexed::read(backend),
+        false => with_progress("indexing keys", &backend, |read| {
+            on_all_cores(&backend, read)
+        }),
+    };
+    indexed.map_err(|error| apply::Fatal::Mvcc { index: 0, error }.into())
+}
+
+fn check_pages(committer: &mut Committer) -> Result<(), Error> {
+    if let Some(check) = committer.page_check() {
+        let backend = committer.backend();
+        committer.add_free(with_progress("checking pages", &backend, |read| {
+            check.run(read)
+        })?);
+    }
+    Ok(())
+}
+
+fn on_all_cores(backend: &Backend, read_bytes: &AtomicU64) -> Result<Indexed, mvcc::Error> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let view = backend.view();
+    let keys = view.split_keys(Bucket::Key, cores.min(THREADS_MAX))?;
+    let read = |part: usize| {
+        let from = part.checked_sub(1).map_or(&[][..], |at| &keys[at]);
+        IndexPart::read(&view, from, keys.get(part).map(Vec::as_slice), read_bytes)
+    };
+    let parts = std::thread::scope(|scope| {
+        let spawn = |part| std::thread::Builder::new().spawn_scoped(scope, move || read(part));
+        let threads: Vec<_> = (0..=keys.len()).map(spawn).collect();
+        let join = |(part, thread): (usize, std::io::Result<std::thread::ScopedJoinHandle<_>>)| {
+            match thread.map(std::thread::ScopedJoinHandle::join) {
+                Ok(joined) => joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+                Err(_) => read(part),
+            }
+        };
+        let parts = threads.into_iter().enumerate().map(join);
+        parts.collect::<Result<Vec<_>, _>>()
+    });
+    let indexed = Indexed::of_parts(backend.clone(), parts?);
+    platform::release_unused_memory();
+    indexed
+}
+
+/// Logs the number of bytes that `work` reports, while it runs.
+fn with_progress<T>(step: &str, backend: &Backend, work: impl FnOnce(&AtomicU64) -> T) -> T {
+    let (read, total_bytes) = (&AtomicU64::new(0), backend.size_in_use_bytes().max(1));
+    if total_bytes < LARGE_BYTES {
+        return work(read);
+    }
+    std::thread::scope(|scope| {
+        let (_running, ended) = channel::<()>();
+        // Without this thread, only the lines are missing.
+        let _ = std::thread::Builder::new().spawn_scoped(scope, move || {
+            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let percent = read.load(Ordering::Relaxed) * 100 / total_bytes;
+                tracing::info!(step, percent, total_bytes, "reading the database");
+            }
+        });
+        work(read)
+    })
+}

@@ -1,0 +1,262 @@
+//! What large databases need, tested with small ones: space that comes back, the cache of the index,
+//! and one snapshot for a new member.
+
+use std::fs;
+use std::io::Read as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use testkit::{Cluster, Kind, Member, Spec, eventually, quorate, report_skipped_test, tool};
+
+use crate::load::{Load, assert_holds, read_all};
+use crate::metrics;
+
+const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
+const PATIENCE: Duration = Duration::from_secs(90);
+const LOADED: &str = "loaded the key index from its cache";
+
+/// Writes this many values of 100 kB to one key.
+fn overwrite(member: &Member, count: usize) {
+    let output = Command::new(quorate())
+        .args(["bench", "put", "--val-size=100000", "--clients=4"])
+        .arg(format!("--total={count}"))
+        .arg(format!("--endpoints={}", member.endpoint()))
+        .output();
+    assert!(output.expect("quorate starts").status.success());
+}
+
+fn compact(member: &Member) {
+    let etcdctl = member.etcdctl();
+    let revision = etcdctl.json(&["get", "none"])["header"]["revision"].to_string();
+    etcdctl.ok(&["compact", "--physical", &revision]);
+}
+
+fn until_logged(member: &Member, words: &str) {
+    eventually(words, PATIENCE, || {
+        let log = member.log_text();
+        log.contains(words).then_some(()).ok_or(log)
+    });
+}
+
+fn file_bytes(member: &Member) -> f64 {
+    let text = metrics::of(&member.endpoint());
+    metrics::total(&text, "etcd_mvcc_db_total_size_in_bytes")
+}
+
+/// The file is above the quota, and nearly all of it is free.
+#[test]
+fn free_pages_raise_no_alarm_and_are_given_back_unless_that_is_switched_off() {
+    for (kind, flag, reclaims) in [
+        (Kind::Etcd, None, false),
+        (Kind::Quorate, Some("--auto-defrag=false"), false),
+        (Kind::Quorate, Some("--hold-cluster-version=3.7"), false),
+        (Kind::Quorate, None, true),
+    ] {
+        let Some(mut cluster) = Cluster::start(&Spec::of(kind, 1)) else {
+            return report_skipped_test("free_pages", MISSING);
+        };
+        let member = &mut cluster.members[0];
+        overwrite(member, 100);
+        compact(member);
+        let quota = file_bytes(member) as u64 - 100_000;
+        member.terminate();
+        member.flags.push(format!("--quota-backend-bytes={quota}"));
+        member.flags.extend(flag.map(str::to_owned));
+        member.start();
+        let etcdctl = member.etcdctl();
+        let put = etcdctl.run(&["put", "key", "value"]);
+        assert_eq!(put.status.success(), reclaims, "{kind:?} {flag:?}");
+        let alarms = etcdctl.ok(&["alarm", "list"]);
+        assert_eq!(alarms.contains("NOSPACE"), !reclaims, "{kind:?} {flag:?}");
+        if reclaims {
+            let load = Load::start(&[member.endpoint()], "load/", 2);
+            until_logged(member, "finished automatic defragmentation");
+            assert!(file_bytes(member) < quota as f64 / 2.0);
+            let acknowledged = load.finish();
+            member.kill();
+            member.start();
+            assert_holds(&read_all(&[member.endpoint()], "load/"), &acknowledged);
+        }
+    }
+}
+
+/// etcdutl opens the file, and then waits for its lock.
+#[test]
+fn a_tool_that_has_opened_a_replaced_file_cannot_use_it() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("replaced_file", MISSING);
+    };
+    let (path, etcdctl) = (cluster.members[0].database(), cluster.etcdctl());
+    let is_zeroed = |mut file: fs::File| {
+        let mut metas = [1; 8192];
+        file.read_exact(&mut metas).expect("two pages");
+        metas == [0; 8192]
+    };
+    let opened = fs::File::open(&path).expect("the database");
+    etcdctl.ok(&["defrag"]);
+    assert!(is_zeroed(opened));
+
+    let backup = cluster.dir().join("backup");
+    fs::hard_link(&path, &backup).expect("a link");
+    etcdctl.ok(&["defrag"]);
+    assert!(!is_zeroed(fs::File::open(backup).expect("the link")));
+}
+
+#[test]
+fn a_file_near_its_quota_does_not_grow_after_a_start_from_the_cache() {
+    let spec = Spec::of(Kind::Quorate, 1)
+        .flag("--index-cache-min-bytes=0")
+        .flag("--auto-defrag=false");
+    let Some(mut cluster) = Cluster::start(&spec) else {
+        return report_skipped_test("near_quota", MISSING);
+    };
+    let member = &mut cluster.members[0];
+    overwrite(member, 50);
+    compact(member);
+    let before = file_bytes(member);
+    member.terminate();
+    let quota = before as u64 + 200_000;
+    member.flags.push(format!("--quota-backend-bytes={quota}"));
+    assert_starts(member, LOADED, "");
+    overwrite(member, 10);
+    member.etcdctl().ok(&["compact", "--physical", "52"]);
+    assert!(file_bytes(member) <= before);
+    assert!(!member.log_text().contains("checked all pages"));
+}
+
+#[test]
+fn history_that_nothing_compacts_is_reported_before_the_quota_is_reached() {
+    let spec = Spec::of(Kind::Quorate, 1).flag("--quota-backend-bytes=16000000");
+    let Some(cluster) = Cluster::start(&spec) else {
+        return report_skipped_test("history_warning", MISSING);
+    };
+    let member = &cluster.members[0];
+    let explain = || {
+        let endpoints = format!("--endpoints={}", member.endpoint());
+        let output = Command::new(quorate())
+            .args(["explain", &endpoints])
+            .output();
+        String::from_utf8_lossy(&output.expect("quorate starts").stdout).into_owned()
+    };
+    overwrite(member, 90);
+    until_logged(member, "old revisions fill the database");
+    let text = explain();
+    assert!(text.contains("old revisions will fill the quota"), "{text}");
+    assert!(text.contains("--auto-compaction-retention"), "{text}");
+    // Nothing was compacted unasked.
+    member.etcdctl().ok(&["get", "none", "--rev=2"]);
+    compact(member);
+    eventually("the end of the warning", PATIENCE, || {
+        let text = explain();
+        (!text.contains("old revisions")).then_some(()).ok_or(text)
+    });
+}
+
+fn cache(member: &Member, name: &str) -> PathBuf {
+    member.data_dir.join("member").join(name)
+}
+
+/// Starts a stopped member, and checks that it logs these words and has these keys.
+fn assert_starts(member: &mut Member, words: &str, keys: &str) {
+    member.start();
+    let log = member.log_text();
+    assert!(log.contains(words), "{words}: {log}");
+    assert_eq!(member.etcdctl().ok(&["get", "k", "--prefix"]), keys);
+}
+
+#[test]
+fn the_index_cache_is_used_only_if_nothing_else_has_touched_the_directory() {
+    const FLAG: &str = "--index-cache-min-bytes=0";
+    const CHANGED: &str = "another program or a snapshot has changed the database";
+    let spec = Spec::of(Kind::Quorate, 1).flag(FLAG);
+    let started = Cluster::start(&spec).zip(Cluster::start(&spec));
+    let (Some((mut cluster, mut other)), Some(etcdutl)) = (started, tool("etcdutl")) else {
+        return report_skipped_test("index_cache", MISSING);
+    };
+    let (member, other) = (&mut cluster.members[0], &mut other.members[0]);
+    let etcdctl = member.etcdctl();
+    let granted = etcdctl.ok(&["lease", "grant", "600"]);
+    let lease = granted.split(' ').nth(1).expect("an ID");
+    etcdctl.ok(&["put", "k1", "a", "--lease", lease]);
+    etcdctl.ok(&["put", "k2", "b"]);
+    member.terminate();
+    assert_starts(member, LOADED, "k1\na\nk2\nb\n");
+
+    // The cache has the lease of a key. Later records and a defragmentation do not invalidate it.
+    etcdctl.ok(&["lease", "revoke", lease]);
+    etcdctl.ok(&["defrag"]);
+    etcdctl.ok(&["put", "k2", "c"]);
+    member.kill();
+    fs::write(cache(member, "index.tmp"), "interrupted").expect("a file");
+    assert_starts(member, LOADED, "k2\nc\n");
+    until_logged(member, "checked all pages of the database");
+    let old = fs::read(cache(member, "index")).expect("the cache");
+    compact(member);
+    member.terminate();
+    assert!(!cache(member, "index.tmp").exists());
+    fs::write(cache(member, "index"), &old).expect("a file");
+    assert_starts(member, "it is older than the compaction", "k2\nc\n");
+
+    other.terminate();
+    let foreign = fs::read(cache(other, "index")).expect("the cache");
+    for (words, content) in [
+        ("it belongs to another database", Some(&foreign[..])),
+        ("it is damaged", Some(&old[..20])),
+        ("member/index: No such file", None),
+    ] {
+        member.terminate();
+        fs::remove_file(cache(member, "index")).expect("the stop has written it");
+        content.inspect(|it| fs::write(cache(member, "index"), it).expect("a file"));
+        assert_starts(member, words, "k2\nc\n");
+    }
+
+    member.terminate();
+    let defragmented = Command::new(etcdutl)
+        .args(["defrag", "--data-dir"])
+        .arg(&member.data_dir)
+        .output();
+    assert!(defragmented.expect("etcdutl starts").status.success());
+    assert_starts(member, CHANGED, "k2\nc\n");
+
+    member.terminate();
+    member.flags.retain(|flag| flag != FLAG);
+    member.program = tool("etcd");
+    member.start();
+    etcdctl.ok(&["put", "k2", "d"]);
+    member.terminate();
+    assert!(!member.log_text().contains("index.lineage"));
+    member.flags.push(FLAG.to_owned());
+    member.program = None;
+    assert_starts(member, CHANGED, "k2\nd\n");
+    member.terminate();
+    assert_starts(member, LOADED, "k2\nd\n");
+}
+
+/// The leader drops its log many times while the snapshot is on its way.
+#[test]
+fn one_snapshot_is_enough_for_a_new_member_under_load() {
+    let spec = Spec::of(Kind::Quorate, 1)
+        .flag("--snapshot-count=10")
+        .flag("--snapshot-catchup-entries=50");
+    let Some(mut cluster) = Cluster::start(&spec) else {
+        return report_skipped_test("one_snapshot", MISSING);
+    };
+    // Enough for an index that is built on all cores.
+    overwrite(&cluster.members[0], 700);
+    let (etcdctl, endpoints) = (cluster.etcdctl(), cluster.endpoints());
+    let load = Load::start(&endpoints, "load/", 4);
+    let learner = cluster.add_member(Kind::Quorate, &[]);
+    let add = ["member", "add", &learner.name, "--learner", "--peer-urls"];
+    etcdctl.ok(&[&add[..], &[&learner.peer_url]].concat());
+    learner.start();
+    let acknowledged = load.finish();
+    assert!(!acknowledged.is_empty());
+    let log = learner.log_text();
+    assert_eq!(log.matches("applied snapshot").count(), 1, "{log}");
+    let all = ["get", "load/", "--prefix", "--consistency=s"];
+    eventually("the keys of the leader", PATIENCE, || {
+        let is_equal = learner.etcdctl().ok(&all) == etcdctl.ok(&all);
+        is_equal.then_some(()).ok_or_else(String::new)
+    });
+}
