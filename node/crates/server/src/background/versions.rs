@@ -44,23 +44,34 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let first: Option<Version> = VERSION_FIRST.parse().ok();
     let mut undecided_since: Option<Instant> = None;
     let mut holders = Vec::new();
+    let mut published = member.lifecycle.published();
+    let mut is_new_term = false;
     loop {
-        let wait = match member.state.get().cluster.get().version() {
+        let cluster = member.state.get().cluster.get();
+        let wait = match cluster.version() {
             None => member.config.raft.tick,
             version if version == first.as_ref() => VERSION_FIRST_INTERVAL,
             Some(_) => VERSION_INTERVAL,
         };
+        // A tick gives the first entry of the term time to be applied.
+        let pause = if is_new_term {
+            member.config.raft.tick
+        } else {
+            wait
+        };
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
-            changed = leadership.changed() => {
+            () = tokio::time::sleep(pause) => {}
+            // The first clients of a new cluster arrive now.
+            Ok(()) = published.changed(), if cluster.version().is_none() => {}
+            changed = leadership.changed(), if !is_new_term => {
                 if changed.is_err() {
                     return;
                 }
-                leadership.mark_unchanged();
-                // Gives the first entry of the term time to be applied.
-                tokio::time::sleep(member.config.raft.tick).await;
+                is_new_term = true;
+                continue;
             }
         }
+        is_new_term = false;
         let Some(term) = member.progress.leading_term() else {
             undecided_since = None;
             holders.clear();
