@@ -829,9 +829,9 @@ mod tests {
         });
         let mut modules: Vec<String> = modules.collect();
         // `make bench-operator` runs the first, the second needs no more tools than `kube`, and the
-        // third has a suite of its own.
-        modules
-            .retain(|name| !["bench::", "fake_kubelet::", "long_migration::"].contains(&&**name));
+        // others have suites of their own.
+        let others = ["bench::", "fake_kubelet::", "long_migration::", "shards::"];
+        modules.retain(|name| !others.contains(&&**name));
         modules.sort();
         assert_eq!(modules, suites::OPERATOR_MODULES);
     }

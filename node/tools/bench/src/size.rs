@@ -128,9 +128,9 @@ fn measure(flags: &Flags, side: Side, program: PathBuf, dir: &Path) -> Result<[f
     run.start("first start")?;
     run.fill()?;
     run.update()?;
-    let status: pb::StatusResponse = run.call(&run.endpoint(), STATUS, &pb::StatusRequest {})?;
     run.cluster.stop();
     let clean_start = run.start("start after a clean stop")?;
+    let status: pb::StatusResponse = run.call(&run.endpoint(), STATUS, &pb::StatusRequest {})?;
     let pid = run.cluster.members[0].pid().context("the member ended")?;
     let (memory, _) = proc::memory(&pid.to_string())?;
     run.update()?;

@@ -28,6 +28,9 @@ fn overwrite(member: &Member, count: usize) {
 
 fn compact(member: &Member) {
     let etcdctl = member.etcdctl();
+    // This commits, so that the records are in the file before they are removed.
+    let copy = member.data_dir.with_extension("snapshot");
+    etcdctl.ok(&["snapshot", "save", &copy.to_string_lossy()]);
     let revision = etcdctl.json(&["get", "none"])["header"]["revision"].to_string();
     etcdctl.ok(&["compact", "--physical", &revision]);
 }

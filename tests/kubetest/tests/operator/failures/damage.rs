@@ -51,7 +51,8 @@ fn a_full_database_is_compacted_and_accepts_writes_again() {
         return;
     };
     let mut wanted = spec(3);
-    wanted["options"] = json!({"quotaBackendBytes": "16Mi"});
+    // Otherwise a member may be faster than the operator.
+    wanted["options"] = json!({"quotaBackendBytes": "16Mi", "autoDefrag": false});
     let cluster = Cluster::with_member_proxy(world, "full", &wanted);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(3, STEP * 2);
