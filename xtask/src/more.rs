@@ -330,7 +330,7 @@ const LONG_SUITES: &[LongSuite] = &[
         seeds: Seeds::None,
         cases: 0,
         environment: &[],
-        at_once: 2,
+        at_once: 1,
         rounds: 1,
         test_max_s: 2_700,
         only_without_budget: true,
