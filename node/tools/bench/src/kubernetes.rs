@@ -22,11 +22,11 @@ use api::etcdserverpb::{
 use clap::Args;
 use cli::number;
 use client::{Connection, Exchange, framed};
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use http::HeaderValue;
 use prost::Message;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::cases::{Common, RANGE, Ready, TXN};
 use crate::load::{self, Access, Outcome, Plan};
@@ -62,6 +62,8 @@ const NODES_MAX: usize = 1_000_000;
 const WRITES_MAX: u64 = 10_000_000;
 /// Duration of a run without `--total`, in seconds.
 const DEFAULT_S: f64 = 10.0;
+/// The length of the schedule of [`during`].
+const BACKGROUND_S: f64 = 1200.0;
 
 const API_SERVERS: usize = 3;
 /// Objects that one transaction creates before the run; within etcd's limits of 128 operations and
@@ -117,6 +119,48 @@ pub(crate) fn run(
         reads_per_write: flags.rw_ratio,
         compactions: flags.compactions,
     };
+    run_until(traffic, plan, show, ready, std::future::pending())
+}
+
+/// Runs `work` under the traffic of this many nodes, for at most [`BACKGROUND_S`].
+pub(crate) fn during<T>(
+    plan: &Plan,
+    nodes: usize,
+    work: impl FnOnce() -> T,
+) -> Result<(T, Result<Outcome>)> {
+    let traffic = Traffic {
+        nodes,
+        writes: (nodes as f64 * traffic::writes_per_node() * BACKGROUND_S).ceil() as u64,
+        reads_per_write: 0.1,
+        compactions: 0,
+    };
+    let (began, has_begun) = std::sync::mpsc::channel();
+    let (working, has_ended) = oneshot::channel::<()>();
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(move || {
+            let ready = &mut || Ok(began.send(())?);
+            run_until(traffic, plan, false, ready, has_ended.map(drop))
+        });
+        let result = has_begun.recv().map(|()| work());
+        drop(working);
+        let outcome = thread
+            .join()
+            .map_err(|_| anyhow!("the traffic has panicked"))?;
+        match result {
+            Ok(result) => Ok((result, outcome)),
+            Err(ended) => Err(outcome.err().unwrap_or_else(|| ended.into())),
+        }
+    })
+}
+
+/// After `stop`, only the requests in flight are completed.
+fn run_until(
+    traffic: Traffic,
+    plan: &Plan,
+    show: bool,
+    ready: Ready<'_>,
+    stop: impl Future<Output = ()>,
+) -> Result<Outcome> {
     load::runtime()?.block_on(async {
         let mut run = Run::connect(plan, traffic.schedule()).await?;
         let revision = run.create_objects(traffic.nodes).await?;
@@ -124,7 +168,7 @@ pub(crate) fn run(
         ready()?;
         let (cpu, start) = (proc::own_cpu()?, Instant::now());
         let progress = Progress::new("kubernetes", traffic.writes, show);
-        run.send_and_watch(streams, progress).await?;
+        run.send_and_watch(streams, progress, stop).await?;
         let mut outcome = run.outcome.into_inner();
         outcome.elapsed = start.elapsed();
         outcome.client_cpu = proc::own_cpu()?.saturating_sub(cpu);
@@ -197,7 +241,13 @@ impl Run {
     }
 
     /// Runs the schedule until all responses and events have arrived.
-    async fn send_and_watch(&self, streams: Vec<Exchange>, mut progress: Progress) -> Result<()> {
+    async fn send_and_watch(
+        &self,
+        streams: Vec<Exchange>,
+        mut progress: Progress,
+        stop: impl Future<Output = ()>,
+    ) -> Result<()> {
+        let mut stop = std::pin::pin!(stop.fuse());
         let watchers = streams.into_iter().enumerate();
         let mut watchers: FuturesUnordered<_> = watchers
             .map(|(index, stream)| self.watch(index, stream))
@@ -213,7 +263,12 @@ impl Run {
             tokio::select! {
                 biased;
                 Some(result) = in_flight.next() => result?,
-                Some(number) = due.recv() => {
+                () = &mut stop => {
+                    unsent = 0;
+                    watchers.clear();
+                    deadline.as_mut().reset((Instant::now() + TIMEOUT).into());
+                }
+                Some(number) = due.recv(), if unsent > 0 => {
                     unsent -= 1;
                     in_flight.push(self.perform(number));
                 }

@@ -12,7 +12,7 @@
 //!     ├── watch     watch-latency: time from a put to its events
 //!     ├── kubernetes the traffic of API servers, at a fixed rate with random arrivals
 //!     ├── report    Outcome as text or JSON
-//!     ├── size      one large database of etcd and one of Quorate: start, memory, new members
+//!     ├── size      a large database, and many watchers, leases and keys, in etcd and in Quorate
 //!     └── compare   runs the same cases against three members of etcd and three of Quorate
 //!           ├── rows      the cases with their flags
 //!           ├── mode      TLS and auth of the members, and of the clients

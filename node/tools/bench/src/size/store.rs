@@ -1,0 +1,312 @@
+//! The members that one part of `bench size` runs on.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use api::etcdserverpb as pb;
+use bytes::Bytes;
+use client::{Connection, framed};
+use local::cluster::{Cluster, Member, Options, free_block};
+use prost::Message;
+
+use crate::cases::{self, RANGE, TXN};
+use crate::compare::{Side, TemporaryDir};
+use crate::load::{self, Access, Call, Plan, Workload};
+use crate::proc;
+
+pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(super) const PREFIX: &str = "/bench/size/objects/";
+pub(super) const PREFIX_END: &str = "/bench/size/objects0";
+
+/// The bytes and operations of one transaction, within etcd's limits.
+pub(super) const TXN_BYTES: usize = 1 << 20;
+pub(super) const TXN_OPERATIONS: usize = 128;
+
+pub(super) const POLL: Duration = Duration::from_millis(5);
+const STEP_TIMEOUT: Duration = Duration::from_secs(3600);
+
+pub(super) struct Store {
+    pub side: Side,
+    pub runtime: tokio::runtime::Runtime,
+    pub cluster: Cluster,
+    options: Options,
+    /// Removed after the members have ended.
+    _dir: TemporaryDir,
+}
+
+impl Store {
+    pub(super) fn create(side: Side, program: &Path, members: usize, dir: &Path) -> Result<Store> {
+        let dir = TemporaryDir(dir.join(format!("size-{}-{}", side.name(), std::process::id())));
+        let options = Options {
+            program: program.to_owned(),
+            members,
+            base_port: free_block(23_790, members + 1)?,
+            dir: dir.0.clone(),
+            flags: vec!["--quota-backend-bytes=1099511627776".to_owned()],
+            tls: false,
+        };
+        let mut store = Store {
+            side,
+            runtime: load::runtime()?,
+            cluster: Cluster::prepare(&options)?,
+            options,
+            _dir: dir,
+        };
+        store.start()?;
+        Ok(store)
+    }
+
+    /// The time until a linearizable read succeeds.
+    pub(super) fn start(&mut self) -> Result<Duration> {
+        let (began, read) = (Instant::now(), get(0));
+        self.cluster.start()?;
+        while !(self.cluster.all_ready()? && self.call::<pb::RangeResponse>(RANGE, &read).is_ok()) {
+            ensure!(began.elapsed() < STEP_TIMEOUT, "the start does not end");
+            std::thread::sleep(POLL);
+        }
+        Ok(began.elapsed())
+    }
+
+    /// Writes the keys with the numbers below `keys`.
+    pub(super) fn fill(&self, keys: u64, value_bytes: usize, lease: i64) -> Result<()> {
+        let value = cases::value(value_bytes);
+        let at_once = (TXN_BYTES / value_bytes.max(1)).min(TXN_OPERATIONS);
+        self.in_transactions(keys, at_once as u64, &|number| {
+            pb::request_op::Request::RequestPut(put(number, &value, lease))
+        })
+    }
+
+    /// Performs the operations with the numbers below `count`.
+    pub(super) fn in_transactions(
+        &self,
+        count: u64,
+        at_once: u64,
+        operation: &dyn Fn(u64) -> pb::request_op::Request,
+    ) -> Result<()> {
+        self.load(TXN, count.div_ceil(at_once), 4, &mut |number| {
+            let numbers = number * at_once..count.min((number + 1) * at_once);
+            let requests = numbers.map(|number| Some(operation(number)));
+            framed(&pb::TxnRequest {
+                success: requests.map(|request| pb::RequestOp { request }).collect(),
+                ..Default::default()
+            })
+        })
+    }
+
+    pub(super) fn load(
+        &self,
+        method: &'static str,
+        total: u64,
+        clients: usize,
+        request: &mut dyn FnMut(u64) -> Bytes,
+    ) -> Result<()> {
+        let plan = Plan {
+            clients,
+            total,
+            ..self.plan()
+        };
+        let workload = Workload {
+            name: "write",
+            methods: &[method],
+            kinds: &["write"],
+            next: &mut |number, _| Call {
+                method: 0,
+                kind: 0,
+                request: request(number),
+            },
+        };
+        match load::run(&plan, workload, true)?.errors.pop_first() {
+            Some((error, count)) => bail!("{count} calls of {method} failed: {error}"),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn plan(&self) -> Plan {
+        Plan {
+            endpoints: self.cluster.endpoints(),
+            access: Access::default(),
+            conns: 2,
+            clients: 1,
+            total: 0,
+            rate: None,
+        }
+    }
+
+    /// Starts a learner, and returns when it has applied what the leader had. It is a member until
+    /// the result is dropped.
+    pub(super) fn add_learner(&self) -> Result<Learner<'_>> {
+        let (base, new) = (self.options.base_port, self.options.members as u16);
+        let endpoint = |member: u16| format!("127.0.0.1:{}", base + 2 * member);
+        let peer = |member: u16| format!("http://127.0.0.1:{}", base + 2 * member + 1);
+        let request = pb::MemberAddRequest {
+            peer_urls: vec![peer(new)],
+            is_learner: true,
+        };
+        let added: pb::MemberAddResponse =
+            self.call("/etcdserverpb.Cluster/MemberAdd", &request)?;
+        let dir = TemporaryDir(self.options.dir.join("learner"));
+        let name = |member: u16| format!("m{}", member + 1);
+        let all: Vec<_> = (0..=new)
+            .map(|it| format!("{}={}", name(it), peer(it)))
+            .collect();
+        let mut flags = vec![
+            format!("--name={}", name(new)),
+            format!("--data-dir={}", dir.0.display()),
+            format!("--listen-client-urls=http://{}", endpoint(new)),
+            format!("--advertise-client-urls=http://{}", endpoint(new)),
+            format!("--listen-peer-urls={}", peer(new)),
+            format!("--initial-advertise-peer-urls={}", peer(new)),
+            format!("--initial-cluster={}", all.join(",")),
+            "--initial-cluster-state=existing".to_owned(),
+        ];
+        flags.extend_from_slice(&self.options.flags);
+        let program = self.options.program.clone();
+        let mut learner = Learner {
+            store: self,
+            id: added.member.context("no member was added")?.id,
+            member: Member::new(&name(new), program, flags, &self.options.dir),
+            _dir: dir,
+        };
+        learner.member.start()?;
+        let applied = |endpoint: &str| self.status_of(endpoint).map(|it| it.raft_applied_index);
+        self.wait("the learner has caught up", || {
+            if !learner.member.is_ready()? {
+                return Ok(false);
+            }
+            let goal = applied(&self.endpoint())?;
+            Ok(applied(&endpoint(new)).is_ok_and(|index| index >= goal))
+        })?;
+        Ok(learner)
+    }
+
+    /// Runs `work`, and returns the most anonymous memory that a member had meanwhile, in MB.
+    pub(super) fn with_memory<T>(&self, work: impl FnOnce() -> T) -> (T, f64) {
+        let pids: Vec<_> = self
+            .cluster
+            .members
+            .iter()
+            .filter_map(Member::pid)
+            .collect();
+        let (running, ended) = mpsc::channel::<()>();
+        std::thread::scope(|scope| {
+            let sampler = scope.spawn(move || {
+                let mut most = 0;
+                loop {
+                    let samples = pids
+                        .iter()
+                        .filter_map(|it| proc::memory(&it.to_string()).ok());
+                    most = samples.fold(most, |most, (anonymous, _)| most.max(anonymous));
+                    if ended.recv_timeout(4 * POLL) != Err(RecvTimeoutError::Timeout) {
+                        return most as f64 / 1e6;
+                    }
+                }
+            });
+            let result = work();
+            drop(running);
+            (result, sampler.join().unwrap_or(f64::NAN))
+        })
+    }
+
+    pub(super) fn wait(&self, what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
+        let began = Instant::now();
+        while !is_done()? {
+            ensure!(
+                began.elapsed() < STEP_TIMEOUT,
+                "waited {STEP_TIMEOUT:?} until {what}"
+            );
+            std::thread::sleep(4 * POLL);
+        }
+        Ok(())
+    }
+
+    pub(super) fn status(&self) -> Result<pb::StatusResponse> {
+        self.status_of(&self.endpoint())
+    }
+
+    fn status_of(&self, endpoint: &str) -> Result<pb::StatusResponse> {
+        self.call_at(
+            endpoint,
+            "/etcdserverpb.Maintenance/Status",
+            &pb::StatusRequest {},
+        )
+    }
+
+    /// Calls the first member.
+    pub(super) fn call<T: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<T> {
+        self.call_at(&self.endpoint(), path, request)
+    }
+
+    fn call_at<T: Message + Default>(
+        &self,
+        endpoint: &str,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<T> {
+        let call = async { Connection::open(endpoint).await?.unary(path, request).await };
+        Ok(self.runtime.block_on(call)?)
+    }
+
+    /// Calls the first member, and returns the size of its responses without keeping them.
+    pub(super) fn download(&self, path: &'static str, request: &impl Message) -> Result<u64> {
+        self.runtime.block_on(async {
+            let mut connection = Connection::open(&self.endpoint()).await?;
+            let method = connection.method(path)?;
+            Ok(connection.call(method, framed(request), false).await?.bytes)
+        })
+    }
+
+    pub(super) fn endpoint(&self) -> String {
+        self.cluster.members[0].endpoint.clone()
+    }
+
+    pub(super) fn announce(&self, step: &str) {
+        // Standard error may be closed.
+        let _ = writeln!(io::stderr(), "{}: {step}", self.side.name());
+    }
+}
+
+pub(super) struct Learner<'a> {
+    store: &'a Store,
+    id: u64,
+    member: Member,
+    _dir: TemporaryDir,
+}
+
+impl Drop for Learner<'_> {
+    fn drop(&mut self) {
+        self.member.kill();
+        let (path, id) = ("/etcdserverpb.Cluster/MemberRemove", self.id);
+        // If it stays, the next learner is rejected.
+        let _ =
+            (self.store).call::<pb::MemberRemoveResponse>(path, &pb::MemberRemoveRequest { id });
+    }
+}
+
+/// Keys of 40 bytes, which are not written in their order.
+pub(super) fn key(number: u64) -> Bytes {
+    let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    format!("{PREFIX}key-{scattered:016x}").into()
+}
+
+pub(super) fn get(number: u64) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: key(number),
+        ..Default::default()
+    }
+}
+
+pub(super) fn put(number: u64, value: &Bytes, lease: i64) -> pb::PutRequest {
+    pb::PutRequest {
+        key: key(number),
+        value: value.clone(),
+        lease,
+        ..Default::default()
+    }
+}
