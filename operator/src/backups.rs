@@ -29,7 +29,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crd::{QuorateBackup, QuorateBackupSchedule, Reason};
+use crd::{QuorateBackup, QuorateBackupSchedule, QuorateCluster, Reason};
 use futures::future::{BoxFuture, ready};
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
@@ -43,6 +43,7 @@ use self::silences::Silences;
 use crate::context::{Context, NamespaceLimits};
 use crate::intervals::AT_REST;
 use crate::isolation::Fault;
+use crate::kubernetes::by_cluster::{ByCluster, ClusterOf};
 use crate::kubernetes::namespaces::Terminating;
 use crate::kubernetes::requests::answer;
 use crate::kubernetes::unreadable;
@@ -60,8 +61,10 @@ type Reconcile<K> = for<'a> fn(&'a Backups, &'a K) -> BoxFuture<'a, kube::Result
 /// Reconciles both kinds in one namespace, or in all.
 pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     context.caches.filled().await;
-    let (backups, backup_changes) = watch::<QuorateBackup>(&context, namespace);
-    let (schedules, schedule_changes) = watch::<QuorateBackupSchedule>(&context, namespace);
+    let (by_cluster, backup_changes) = watch(&context, namespace, cluster_of);
+    let (schedules, schedule_changes) =
+        watch::<QuorateBackupSchedule>(&context, namespace, |_| None);
+    let (backups, schedules) = (by_cluster.store.clone(), schedules.store);
     // A change of a backup also concerns its schedule. The controller drains this channel into its
     // queue, which has one entry for each schedule.
     let (sender, concerned) = futures::channel::mpsc::unbounded();
@@ -78,7 +81,7 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     let schedule_keys = futures::stream::select(schedule_keys, concerned);
     let shared = Arc::new(Backups {
         context,
-        backups: backups.clone(),
+        backups: by_cluster,
         silences: Silences::default(),
     });
     let metrics = &shared.context.http_state.metrics.schedules;
@@ -102,17 +105,28 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     );
 }
 
+fn cluster_of(backup: &QuorateBackup) -> Option<ObjectRef<QuorateCluster>> {
+    Some(ObjectRef::new(&backup.spec.cluster_name).within(&backup.namespace()?))
+}
+
 /// A cache, and its changed objects. The objects of a list follow when the cache has all of them.
-fn watch<K: Kind>(context: &Context, namespace: Option<&str>) -> (Store<K>, BoxStream<'static, K>) {
+fn watch<K: Kind>(
+    context: &Context,
+    namespace: Option<&str>,
+    cluster_of: ClusterOf<K>,
+) -> (ByCluster<K>, BoxStream<'static, K>) {
     let (store, writer) = reflector::store();
+    let store = ByCluster::new(store, cluster_of);
     let cache = store.clone();
     let changes = unreadable::watch::<K>(&context.client, namespace, watcher::Config::default())
         .default_backoff()
         .reflect(writer)
         .flat_map(move |event| {
+            event.iter().for_each(|event| cache.update(event));
             futures::stream::iter(match event {
                 Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => vec![object],
                 Ok(watcher::Event::InitDone) => cache
+                    .store
                     .state()
                     .into_iter()
                     .map(Arc::unwrap_or_clone)

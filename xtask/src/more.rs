@@ -350,6 +350,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: true,
         failpoints: false,
     },
+    // One operator with a thousand clusters.
+    LongSuite {
+        name: "thousand",
+        packages: &["kubetest"],
+        only: &["thousand::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 1,
+        rounds: 1,
+        test_max_s: 1_800,
+        only_without_budget: true,
+        failpoints: false,
+    },
     // Patroni, OpenStack's libraries, jetcd and other real clients, proxies and h2spec.
     LongSuite {
         name: APPLICATIONS,
@@ -830,7 +844,13 @@ mod tests {
         let mut modules: Vec<String> = modules.collect();
         // `make bench-operator` runs the first, the second needs no more tools than `kube`, and the
         // others have suites of their own.
-        let others = ["bench::", "fake_kubelet::", "long_migration::", "shards::"];
+        let others = [
+            "bench::",
+            "fake_kubelet::",
+            "long_migration::",
+            "shards::",
+            "thousand::",
+        ];
         modules.retain(|name| !others.contains(&&**name));
         modules.sort();
         assert_eq!(modules, suites::OPERATOR_MODULES);

@@ -47,6 +47,7 @@ const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "migration::long::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),
+    ("kubetest", "thousand::"),
 ];
 
 /// Each other test of the workspace is in exactly one suite. Naming a package that does not exist is

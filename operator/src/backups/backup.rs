@@ -401,7 +401,7 @@ fn is_saving(shared: &Backups, backup: &QuorateBackup, directory: &str) -> bool 
                 .source()
                 .is_some_and(|source| source.directory == directory)
     };
-    !matching(&shared.backups, saves).is_empty()
+    !matching(&shared.backups.store, saves).is_empty()
 }
 
 /// Whether a schedule archives revisions to the directory of a backup.
@@ -517,6 +517,7 @@ mod tests {
     use super::*;
     use crate::backups::silences::Silences;
     use crate::fixtures::{Fixture, api_server, context};
+    use crate::kubernetes::by_cluster::ByCluster;
 
     fn cluster_and_backup() -> (QuorateCluster, QuorateBackup) {
         let mut cluster = Fixture::settled().objects.cluster.as_ref().clone();
@@ -547,7 +548,7 @@ mod tests {
         let silences = Silences::default();
         let shared = Backups {
             context,
-            backups,
+            backups: ByCluster::new(backups, |_| None),
             silences,
         };
         for (name, phase, expected) in [
@@ -576,7 +577,7 @@ mod tests {
         context.caches.clusters = clusters;
         let shared = Backups {
             context: context.into(),
-            backups: reflector::store().0,
+            backups: ByCluster::new(reflector::store().0, |_| None),
             silences: Silences::default(),
         };
         let changes = async |since| {

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{ListParams, Patch};
+use kube::runtime::reflector::ObjectRef;
 use manifests::REVISION_LABEL;
 use manifests::backup::{Task, archive_pod, archive_revision, source};
 use serde_json::json;
@@ -22,7 +23,7 @@ use super::shared::{Backups, POLL};
 use super::state::{State, is_hibernated};
 use super::task::{self, creation_message, only};
 use crate::intervals::AT_REST;
-use crate::kubernetes::caches::{filled, matching};
+use crate::kubernetes::caches::filled;
 use crate::kubernetes::requests::{answer, merging, posting};
 use crate::metrics::schedules::Gauges;
 use crate::observe::backup_pods::{self, Progress};
@@ -39,7 +40,7 @@ pub(super) async fn reconcile(
     if schedule.metadata.deletion_timestamp.is_some() {
         return Ok(None);
     }
-    filled(&shared.backups).await;
+    filled(&shared.backups.store).await;
     let (spec, name) = (&schedule.spec, schedule.name_any());
     let cluster = shared.cluster(schedule, &spec.cluster_name);
     let target = cluster.as_ref().and_then(|(cluster, tls)| {
@@ -58,7 +59,11 @@ pub(super) async fn reconcile(
     let archiver = run_archiver(shared, schedule, target.as_ref(), is_enabled).await?;
     let source = target.as_ref().map(|(_, source, _)| source);
     let now = Timestamp::now();
-    let cached = matching(&shared.backups, |backup| schedule.has(backup));
+    let namespace = schedule.namespace().unwrap_or_default();
+    let mut cached = shared
+        .backups
+        .of(&ObjectRef::new(&spec.cluster_name).within(&namespace));
+    cached.retain(|backup| schedule.has(backup));
     let listed;
     let observed = |backups| Observed {
         schedule,

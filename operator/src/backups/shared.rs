@@ -9,13 +9,14 @@ use crd::{
 };
 use k8s_openapi::NamespaceResourceScope;
 use kube::runtime::events::{Event, EventType};
-use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
 use super::silences::Silences;
 use super::state::State;
 use crate::context::Context;
+use crate::kubernetes::by_cluster::ByCluster;
 use crate::kubernetes::requests::posting;
 use crate::observe::objects::cached_objects;
 
@@ -43,7 +44,7 @@ impl Kind for QuorateBackupSchedule {}
 /// The state that both controllers share.
 pub(super) struct Backups {
     pub(super) context: Arc<Context>,
-    pub(super) backups: Store<QuorateBackup>,
+    pub(super) backups: ByCluster<QuorateBackup>,
     pub(super) silences: Silences,
 }
 

@@ -115,7 +115,7 @@ fn spec_with_defaults(replicas: u32) -> Value {
     spec
 }
 
-fn create(world: &World, namespace: &str, name: &str, spec: &Value) {
+pub(crate) fn create(world: &World, namespace: &str, name: &str, spec: &Value) {
     let object = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateCluster",
         "metadata": {"name": name, "namespace": namespace},

@@ -60,6 +60,7 @@ mod specs;
 mod stale_reads;
 mod state;
 mod storage;
+mod thousand;
 mod tls;
 mod world;
 mod writer;
