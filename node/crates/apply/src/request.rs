@@ -302,9 +302,7 @@ impl Applier {
     fn lease_revoke(&mut self, id: LeaseId) -> Result<Response, Failure> {
         let keys = self.lessor.keys(id).map_err(|error| lease_error(&error))?;
         let mut txn = self.mvcc.txn(&mut self.writer);
-        for key in keys {
-            txn.delete_range(&key, &[])?;
-        }
+        txn.delete_keys(keys);
         txn.end();
         self.lessor
             .revoke(id, &mut self.writer)

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::index::{Index, Keys, Located};
 use crate::store::State;
-use crate::{Error, Mvcc, Operations, RecordKey, Revision, record};
+use crate::{Error, Listing, Mvcc, Operations, RecordKey, Revision, record};
 
 /// Entries of the index visited while holding the lock once: about 50 µs.
 const WALK_MAX: usize = 1024;
@@ -266,6 +266,56 @@ impl Mvcc {
                 revision,
             }));
         }
+        let mut kvs = Vec::new();
+        let walked = self.walk(options, pinned, &mut |view, found| {
+            let modified = found.located.modified;
+            let Some(kv) = found.pair(|| fetch(view, modified))? else {
+                return Ok(false);
+            };
+            options.meter(&kv)?;
+            kvs.push(kv);
+            Ok(true)
+        })?;
+        Ok(walked.map(|(_, count, revision)| RangeResult {
+            kvs,
+            count,
+            revision,
+        }))
+    }
+
+    /// Reads all pairs of a range, but keeps only their positions. Returns them with the current
+    /// revision.
+    pub fn list(&self, options: &RangeOptions<'_>) -> Result<(Listing, i64), Error> {
+        loop {
+            let (mut records, mut encoded_len) = (Vec::new(), 0);
+            let walked = self.walk(options, None, &mut |view, found| {
+                let modified = found.located.modified;
+                let Some(record) = view.get(Bucket::Key, &modified.to_bytes())? else {
+                    return Ok(false);
+                };
+                encoded_len += Listing::encoded_len_of(&record);
+                options.meter(&record::decode(modified, record)?)?;
+                records.push(modified);
+                Ok(true)
+            })?;
+            match walked {
+                Some((view, _, revision)) => {
+                    return Ok((Listing::new(view, records, encoded_len), revision));
+                }
+                None if options.revision > 0 => return Err(Error::Compacted),
+                None => {}
+            }
+        }
+    }
+
+    /// Passes the keys of a range to `take`, which returns false if the record is missing. Returns
+    /// the view, the count and the current revision; `None` if a compaction has passed the read.
+    fn walk(
+        &self,
+        options: &RangeOptions<'_>,
+        pinned: Option<i64>,
+        take: &mut impl FnMut(&View, Found) -> Result<bool, Error>,
+    ) -> Result<Option<(View, i64, i64)>, Error> {
         let lookup = Lookup::new(options);
         let (view, current, at, mut chunk, mut total) = {
             let state = self.state.read();
@@ -278,19 +328,16 @@ impl Mvcc {
             };
             (state.backend.view(), current, at, chunk, total)
         };
-        let mut kvs = Vec::with_capacity(chunk.found.len());
+        let mut taken = 0;
         loop {
+            taken += chunk.found.len();
             for found in chunk.found {
                 let modified = found.located.modified;
-                match found.pair(|| fetch(&view, modified))? {
-                    Some(kv) => {
-                        options.meter(&kv)?;
-                        kvs.push(kv);
-                    }
-                    None => return self.check_missing_record(modified, at).map(|()| None),
+                if !take(&view, found)? {
+                    return self.check_missing_record(modified, at).map(|()| None);
                 }
             }
-            let Some(next) = chunk.next.filter(|_| kvs.len() < lookup.limit) else {
+            let Some(next) = chunk.next.filter(|_| taken < lookup.limit) else {
                 break;
             };
             let state = self.state.read();
@@ -301,7 +348,7 @@ impl Mvcc {
                 &state.index,
                 at,
                 Some(&next),
-                lookup.limit - kvs.len(),
+                lookup.limit - taken,
                 WALK_MAX,
             );
         }
@@ -311,12 +358,7 @@ impl Mvcc {
             };
             total = Some(walked);
         }
-        let count = total.unwrap_or(kvs.len()) as i64;
-        Ok(Some(RangeResult {
-            kvs,
-            count,
-            revision: current,
-        }))
+        Ok(Some((view, total.unwrap_or(taken) as i64, current)))
     }
 
     /// Counts keys by visiting them; `None` if a compaction passed the revision in the meantime.

@@ -159,35 +159,46 @@ impl WriteTxn<'_> {
         let found = range_inside(self.state(), self.writer, self.revision(), &keys)?.kvs;
         let mut deleted = Vec::with_capacity(found.len());
         for KeyValue { key, .. } in found {
-            let revision = self.next_revision();
-            let prior = self
-                .index()
-                .tombstone(&key, revision)
-                .expect("the range returned this key as live");
-            let lease = self.lease_of(prior)?;
-            let record = KeyValue {
-                key: key.clone(),
-                ..KeyValue::default()
-            };
-            let record_key = RecordKey {
-                revision,
-                tombstone: true,
-            };
-            self.writer
-                .put(Bucket::Key, &record_key.to_bytes(), record::encode(&record));
-            let kv = KeyValue {
-                mod_revision: revision.main,
-                ..record
-            };
-            self.changes.push(Change {
-                kv,
-                tombstone: true,
-                encoded: Bytes::new(),
-                replaced: Some(prior.modified),
-            });
+            let prior = self.tombstone(key.clone());
+            let lease = self.lease_of(prior.expect("the range returned this key as live"))?;
             deleted.push(Deleted { key, lease });
         }
         Ok(deleted)
+    }
+
+    /// Deletes the keys of a lease that is being revoked. No record is read.
+    pub fn delete_keys(&mut self, keys: Vec<Bytes>) {
+        self.operations.get_mut().deletes += keys.len() as u64;
+        self.changes.reserve_exact(keys.len());
+        for key in keys {
+            self.tombstone(key);
+        }
+    }
+
+    /// Returns the replaced record; `None` if the key is not live.
+    fn tombstone(&mut self, key: Bytes) -> Option<Prior> {
+        let revision = self.next_revision();
+        let prior = self.index().tombstone(&key, revision)?;
+        let record = KeyValue {
+            key,
+            ..KeyValue::default()
+        };
+        let record_key = RecordKey {
+            revision,
+            tombstone: true,
+        };
+        self.writer
+            .put(Bucket::Key, &record_key.to_bytes(), record::encode(&record));
+        self.changes.push(Change {
+            kv: KeyValue {
+                mod_revision: revision.main,
+                ..record
+            },
+            tombstone: true,
+            encoded: Bytes::new(),
+            replaced: Some(prior.modified),
+        });
+        Some(prior)
     }
 
     /// Counts the reads so far as a transaction of their own, as etcd does: it evaluates the

@@ -1,6 +1,6 @@
 //! Watchers by key: finds the watchers of a changed key.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -53,12 +53,20 @@ impl Watched {
     }
 }
 
-/// Watchers by key or range: single keys in a hash map, ranges in an interval tree.
+/// Watchers by key or range: single keys in a map, ranges in an interval tree.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    keys: HashMap<Bytes, BTreeSet<WatcherKey>>,
-    ranges: IntervalTree<BTreeSet<WatcherKey>>,
+    keys: BTreeMap<Bytes, Watchers>,
+    ranges: IntervalTree<Watchers>,
     len: usize,
+}
+
+/// The watchers of one key or range. Most have one, which needs no allocation.
+#[derive(Debug, Default)]
+struct Watchers {
+    /// Below all others.
+    first: Option<WatcherKey>,
+    others: BTreeSet<WatcherKey>,
 }
 
 impl Group {
@@ -80,8 +88,8 @@ impl Group {
             Watched::Range(from, end) => self.ranges.get_mut(from, end),
         };
         let Some(set) = set else { return };
-        self.len -= usize::from(set.remove(&watcher));
-        if set.is_empty() {
+        self.len -= usize::from(set.remove(watcher));
+        if set.first.is_none() {
             match watched {
                 Watched::Key(key) => drop(self.keys.remove(key)),
                 Watched::Range(from, end) => self.ranges.remove(from, end),
@@ -91,11 +99,32 @@ impl Group {
 
     /// Visits the watchers of a key.
     pub(super) fn visit(&self, key: &[u8], visitor: &mut dyn FnMut(WatcherKey)) {
-        if let Some(set) = self.keys.get(key) {
-            set.iter().for_each(|watcher| visitor(*watcher));
+        let mut visit = |set: &Watchers| {
+            set.first
+                .iter()
+                .chain(&set.others)
+                .for_each(|watcher| visitor(*watcher));
+        };
+        self.keys.get(key).into_iter().for_each(&mut visit);
+        self.ranges.stab(key, &mut visit);
+    }
+}
+
+impl Watchers {
+    fn insert(&mut self, watcher: WatcherKey) -> bool {
+        let Some(first) = self.first else {
+            self.first = Some(watcher);
+            return true;
+        };
+        self.first = Some(first.min(watcher));
+        first != watcher && self.others.insert(first.max(watcher))
+    }
+
+    fn remove(&mut self, watcher: WatcherKey) -> bool {
+        if self.first != Some(watcher) {
+            return self.others.remove(&watcher);
         }
-        self.ranges.stab(key, &mut |set| {
-            set.iter().for_each(|watcher| visitor(*watcher))
-        });
+        self.first = self.others.pop_first();
+        true
     }
 }

@@ -49,7 +49,8 @@ pub(super) struct Hub {
     /// Incremented when the store is replaced: records read from the old one are then dropped.
     pub(super) epoch: u64,
     streams: HashMap<StreamKey, Stream>,
-    pub(super) watchers: HashMap<WatcherKey, Watcher>,
+    /// Not a hash map: the growth of one with a million entries would stop all writes.
+    pub(super) watchers: BTreeMap<WatcherKey, Box<Watcher>>,
     /// The memory of `watchers`.
     pub(super) watcher_bytes: usize,
     pub(super) synced: Group,
@@ -199,7 +200,7 @@ impl WatchHub {
             current,
             epoch: 0,
             streams: HashMap::new(),
-            watchers: HashMap::new(),
+            watchers: BTreeMap::new(),
             watcher_bytes: 0,
             synced: Group::default(),
             unsynced: BTreeSet::new(),
@@ -264,7 +265,6 @@ impl WatchHub {
                 }
                 watcher.in_sync_queue = watcher.state == WatcherState::Waiting;
             }
-            // Ordered by the set, not the hash map: the same in every run.
             let waiting = hub
                 .unsynced
                 .iter()
@@ -495,7 +495,7 @@ impl Hub {
         let start = request.start_revision;
         let is_filtered = |filter| request.filters().any(|requested| requested == filter);
         let synced = start == 0 || start > self.current;
-        let watcher = Watcher {
+        let watcher = Box::new(Watcher {
             stream: stream_key,
             queue: stream.queue.clone(),
             id,
@@ -512,7 +512,7 @@ impl Hub {
             quiet: true,
             state: WatcherState::Synced,
             in_sync_queue: false,
-        };
+        });
         self.answer(
             stream_key,
             Response::Created {

@@ -112,7 +112,8 @@ async fn read_leader(
     credentials: &Credentials,
     prefix: &Prefix,
 ) -> Result<LeaderResponse, Status> {
-    let mut oldest = kv::range(context.clone(), credentials.clone(), prefix.oldest()).await?;
+    let mut oldest =
+        kv::decoded_range(context.clone(), credentials.clone(), prefix.oldest()).await?;
     Ok(LeaderResponse {
         header: oldest.header,
         kv: oldest.kvs.pop(),

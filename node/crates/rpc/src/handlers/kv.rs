@@ -1,15 +1,18 @@
 //! The KV service (etcd `v3rpc/key.go`, `v3_server.go`).
 
+mod ranged;
+
 use std::sync::Arc;
 use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::{PermissionCheck, check};
 use bytes::Bytes;
-use mvcc::{MeteredView, Mvcc, RangeCursor, ReadView};
+use mvcc::{Listing, MeteredView, Mvcc, RangeCursor, ReadView};
 use server::member::access::Credentials;
 use tokio::task::spawn_blocking;
 
+use self::ranged::Ranged;
 use crate::config::Config;
 use crate::context::Context;
 use crate::limits::Limit;
@@ -32,6 +35,19 @@ pub(crate) async fn range(
     context: Arc<Context>,
     credentials: Credentials,
     request: pb::RangeRequest,
+) -> Result<Ranged, Status> {
+    check::check_range_request(&request)?;
+    let may_list = Listing::answers(&request);
+    let mut ranged = counted_range(&context, Some(&credentials), &request, may_list).await?;
+    context.fill(&mut ranged.response.header);
+    Ok(ranged)
+}
+
+/// [`range`] for a handler that uses the pairs.
+pub(crate) async fn decoded_range(
+    context: Arc<Context>,
+    credentials: Credentials,
+    request: pb::RangeRequest,
 ) -> Result<pb::RangeResponse, Status> {
     check::check_range_request(&request)?;
     let mut response = read_range(&context, Some(&credentials), &request).await?;
@@ -46,8 +62,19 @@ pub(crate) async fn read_range(
     credentials: Option<&Credentials>,
     request: &pb::RangeRequest,
 ) -> Result<pb::RangeResponse, api::Error> {
+    Ok(counted_range(context, credentials, request, false)
+        .await?
+        .response)
+}
+
+async fn counted_range(
+    context: &Context,
+    credentials: Option<&Credentials>,
+    request: &pb::RangeRequest,
+    may_list: bool,
+) -> Result<Ranged, api::Error> {
     let began = Instant::now();
-    let result = read_range_from(context, credentials, request, began).await;
+    let result = read_range_from(context, credentials, request, may_list, began).await;
     let took = began.elapsed();
     let stats = &context.member.stats;
     stats.count_request("Range", result.is_ok(), took);
@@ -64,8 +91,9 @@ async fn read_range_from(
     context: &Context,
     credentials: Option<&Credentials>,
     request: &pb::RangeRequest,
+    may_list: bool,
     mut began: Instant,
-) -> Result<pb::RangeResponse, api::Error> {
+) -> Result<Ranged, api::Error> {
     if !request.serializable {
         context.raft_client.linearizable_read().await?;
         began = Instant::now();
@@ -83,12 +111,14 @@ async fn read_range_from(
     let result = match short_read(&state.mvcc, request) {
         Err(mvcc::Error::TooLarge) => {
             let (mvcc, request) = (state.mvcc.clone(), request.clone());
-            on_another_thread(move |meter| {
-                read_again(&mvcc, meter, |view| mvcc::range_request(view, &request))
+            on_another_thread(move |meter| match may_list {
+                true => Ranged::list(&mvcc, &request, meter),
+                false => read_again(&mvcc, meter, |view| mvcc::range_request(view, &request))
+                    .map(Ranged::from),
             })
             .await?
         }
-        result => result,
+        result => result.map(Ranged::from),
     };
     member.stats.count_range(result.is_ok(), began.elapsed());
     let response = result.map_err(|error| server::from_mvcc(&error))?;

@@ -67,14 +67,31 @@ async fn serve(
     let stream = mvcc.watch_stream_with_sink(relay::wake(wake.clone()), Box::new(direct.clone()));
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
-    tokio::select! {
+    let result = tokio::select! {
         result = read_requests(context, &call, &unconfirmed, &stream, requests, &capacity) => result,
         result = send_responses(&direct, &stream, &wake, &capacity, sender) => result,
         status = unconfirmed.confirm() => Err(status),
         status = admission::leader_lost(context), if call.require_leader => Err(status),
         () = sender.closed() => Ok(()),
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
+    };
+    if result
+        .as_ref()
+        .err()
+        .is_none_or(|status| status.code == api::Code::Canceled)
+    {
+        remove_in_turn(stream).await;
     }
+    result
+}
+
+/// Removes the watchers of a client that has gone. The streams of a connection end at the same time,
+/// and would otherwise all run before the next request of another client.
+async fn remove_in_turn(stream: WatchStream) {
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _turn = TURN.lock().await;
+    tokio::task::yield_now().await;
+    drop(stream);
 }
 
 /// Returns when the client has reset the stream.
