@@ -4,6 +4,10 @@ use crate::error::Damage;
 use crate::page::{LeafElement, Page};
 use crate::pages::{DEPTH_MAX, Pages};
 
+/// A cursor that has left this many leaves is a scan, and reads the next ones ahead. Otherwise a file
+/// that is not in memory would be read with one request to the disk for each page.
+const SCAN_LEAVES_MIN: usize = 3;
+
 /// Points to an element, or to the end. The keys must be ascending: so if damaged pages form a
 /// cycle, the cursor returns an error instead of looping.
 #[derive(Debug)]
@@ -12,6 +16,7 @@ pub(crate) struct Cursor<'a> {
     /// The path from the root to the leaf, with the index in each page.
     stack: Vec<(Page<'a>, usize)>,
     saw_nested: bool,
+    leaves_left: usize,
 }
 
 impl<'a> Cursor<'a> {
@@ -20,6 +25,7 @@ impl<'a> Cursor<'a> {
             pages,
             stack: Vec::new(),
             saw_nested: false,
+            leaves_left: 0,
         }
     }
 
@@ -33,6 +39,7 @@ impl<'a> Cursor<'a> {
             pages,
             stack: Vec::with_capacity(6),
             saw_nested: false,
+            leaves_left: 0,
         };
         let mut page = root;
         loop {
@@ -109,6 +116,14 @@ impl<'a> Cursor<'a> {
         let Some((left, _)) = self.stack.pop() else {
             return Ok(());
         };
+        self.leaves_left += 1;
+        // Once for each parent: at its first leaf, or when the scan begins.
+        if let Some((parent, index)) = self.stack.last()
+            && (self.leaves_left == SCAN_LEAVES_MIN
+                || self.leaves_left > SCAN_LEAVES_MIN && *index == 0)
+        {
+            self.pages.read_ahead(parent, index + 1..parent.count());
+        }
         let mut page = loop {
             let Some((page, index)) = self.stack.last_mut() else {
                 return Ok(());

@@ -1,5 +1,6 @@
 //! Access to the pages of a tree.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,6 +12,10 @@ use crate::page::{Page, PageHeader};
 /// Maximum depth of a tree. With two keys per branch, 64 levels have more pages than a file can; a
 /// deeper tree means that the pages form a cycle.
 pub(crate) const DEPTH_MAX: usize = 64;
+
+/// Pages that are this near are read ahead together with those between them, which usually are their
+/// overflow pages.
+const READ_AHEAD_GAP_BYTES: u64 = 64 << 10;
 
 /// The pages below the high water mark of one transaction, read through a memory mapping.
 #[derive(Debug, Clone)]
@@ -69,6 +74,19 @@ impl Pages {
             }
         }
         Ok(child)
+    }
+
+    /// Asks the disk for these children of a branch, with one request for pages that are near each
+    /// other.
+    pub(crate) fn read_ahead(&self, branch: &Page<'_>, children: Range<usize>) {
+        let ids = children.filter_map(|index| Some(branch.branch_element(index).ok()?.1));
+        let mut ids: Vec<u64> = ids.filter(|id| *id < self.high_water).collect();
+        ids.sort_unstable();
+        let size = self.page_size as u64;
+        for run in ids.chunk_by(|id, next| (next - id) * size <= READ_AHEAD_GAP_BYTES) {
+            let (first, last) = (run[0], run[run.len() - 1]);
+            (self.mapping).read_ahead(first * size, ((last - first + 1) * size) as usize);
+        }
     }
 
     fn peek(&self, id: u64, count: u64) -> Result<std::borrow::Cow<'_, [u8]>, Damage> {

@@ -104,6 +104,11 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Makes written data and the length durable (fdatasync). After an error, none of the data
     /// written since the last success can be relied on, even if a later call succeeds.
     fn sync_data(&self) -> io::Result<()>;
+    /// Waits for the writes to the disk that the last call began, and begins those of the data written
+    /// since. It makes nothing durable, but keeps a later sync short. An error is one of a sync.
+    fn write_back(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// As [`DiskFile::sync_data`], and also makes times and permissions durable (fsync).
     fn sync_all(&self) -> io::Result<()>;
     /// Takes an exclusive lock on the file, or returns false at once if another handle has it. The
@@ -133,6 +138,9 @@ pub trait Mapping: Send + Sync + Debug {
     /// Returns bytes `offset..offset + len` that keep the mapping alive. Fails with `InvalidInput`
     /// outside the mapping.
     fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<MapSlice>;
+    /// Begins to read these bytes of the file into memory, without waiting. Only a hint: bytes outside
+    /// the mapping are ignored.
+    fn read_ahead(&self, _offset: u64, _len: usize) {}
     /// Reads bytes `offset..offset + len` of the file into memory, and keeps them there as long as
     /// the mapping exists (mlock). A disk in memory has nothing to do.
     fn lock(&self, _offset: u64, _len: usize) -> io::Result<()> {

@@ -102,6 +102,28 @@ impl Drop for MappedRegion {
     }
 }
 
+/// Asks the kernel to read the pages of these bytes, which must begin at a page.
+pub(crate) fn read_ahead(bytes: &[u8]) {
+    // SAFETY: the range is mapped while it is borrowed, and the advice does not change its content.
+    unsafe {
+        libc::madvise(
+            bytes.as_ptr().cast_mut().cast(),
+            bytes.len(),
+            libc::MADV_WILLNEED,
+        )
+    };
+}
+
+/// Calls sync_file_range(2) for the whole file; see [`crate::DiskFile::write_back`].
+pub(crate) fn write_back(file: &File) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+    // SAFETY: the call takes only numbers, and the descriptor is open.
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// Calls mlock(2) for the pages of these bytes.
 pub(crate) fn lock(bytes: &[u8]) -> io::Result<()> {
     // SAFETY: the range is mapped while it is borrowed, and mlock does not change its content.

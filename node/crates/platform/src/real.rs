@@ -143,6 +143,13 @@ impl DiskFile for RealFile {
         self.file.sync_data()
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        match mmap::write_back(&self.file) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
+            result => result,
+        }
+    }
+
     fn sync_all(&self) -> io::Result<()> {
         self.file.sync_all()
     }
@@ -204,6 +211,12 @@ impl Mapping for RealMapping {
     fn slice(self: Arc<Self>, offset: u64, len: usize) -> io::Result<MapSlice> {
         let offset = self.check(offset, len)?;
         Ok(MapSlice::mapped(self.region.clone(), offset, len))
+    }
+
+    fn read_ahead(&self, offset: u64, len: usize) {
+        if let Ok(offset) = self.check(offset, len) {
+            mmap::read_ahead(self.region.bytes(offset, len));
+        }
     }
 
     fn lock(&self, offset: u64, len: usize) -> io::Result<()> {

@@ -85,7 +85,8 @@ pub struct Timeouts {
     pub ask: Duration,
     /// Either side aborts a snapshot transfer that makes no progress for this time.
     pub snapshot_stall: Duration,
-    /// From the last byte of a snapshot until the receiver has synced it and answered.
+    /// From the last byte of a snapshot until the receiver has synced it and answered. A large one
+    /// gets ten times as long as its transfer took.
     pub snapshot_answer: Duration,
     /// Between two probes of a peer. etcd: one second less than the read timeout.
     pub probe: Duration,

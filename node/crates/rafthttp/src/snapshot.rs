@@ -200,12 +200,15 @@ struct Progress {
 
 /// Returns when there was no progress for too long.
 async fn stalled(progress: &Mutex<Progress>, shared: &Shared) -> Duration {
-    let timeouts = &shared.config.timeouts;
+    let (timeouts, began) = (&shared.config.timeouts, Instant::now());
     loop {
         let (deadline, limit) = {
             let progress = progress.lock();
             let limit = if progress.sent {
-                timeouts.snapshot_answer
+                // The receiver reads the database twice, perhaps from a disk that is slower than the
+                // network.
+                let transfer = progress.at.saturating_duration_since(began);
+                timeouts.snapshot_answer.max(10 * transfer)
             } else {
                 timeouts.snapshot_stall
             };

@@ -12,6 +12,10 @@ use crate::{Error, Snapshotter, database_index};
 /// Size of the buffer between the reader and the disk.
 const COPY_BYTES: usize = 1 << 20;
 
+/// Received bytes go to the disk in pieces of this size. One sync of gigabytes at the end would delay
+/// every log on that disk by seconds.
+const WRITE_BACK_BYTES: u64 = 4 << 20;
+
 /// A database that is being received. Dropping it before [`DatabaseReceiver::finish`] removes the
 /// file.
 #[derive(Debug)]
@@ -86,7 +90,11 @@ impl DatabaseReceiver {
         self.file
             .write_all_at(bytes, self.written)
             .map_err(failed)?;
-        self.written += bytes.len() as u64;
+        let written = self.written + bytes.len() as u64;
+        if written / WRITE_BACK_BYTES != self.written / WRITE_BACK_BYTES {
+            self.file.write_back().map_err(failed)?;
+        }
+        self.written = written;
         Ok(())
     }
 
