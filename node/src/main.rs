@@ -13,6 +13,7 @@ mod review;
 mod rotation;
 mod run;
 mod security;
+mod starting;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -26,6 +26,7 @@ use crate::config::urls::Listeners;
 use crate::discover::{self, Discovery};
 use crate::ports::{self, Ports};
 use crate::process_limits;
+use crate::starting::Starting;
 
 /// How long a stopping member waits for open requests.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -54,6 +55,7 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
         peers_runtime: peers_runtime.handle().clone(),
     };
     let Ports { peers, clients } = ports::open(&config)?;
+    let starting = Starting::answer(&clients).context("the thread that reports the start")?;
 
     let planned = plan(
         surroundings.disk.as_ref(),
@@ -65,7 +67,7 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
     let restart = matches!(start, Start::Restart);
     let mut bootstrapped = match bootstrap::bootstrap(&surroundings.disk, member, start) {
         Err(removed @ bootstrap::Error::Removed { .. }) => {
-            drop(clients);
+            drop((starting, clients));
             let advice = vote_after_removal(member, surroundings, peers, peers_runtime);
             return Err(with_advice(removed.into(), advice));
         }
@@ -88,6 +90,7 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
         stop_threads(running, peers_runtime);
         return Err(error);
     }
+    drop(starting);
     let servers = serve_clients(
         &config.rpc,
         &running,

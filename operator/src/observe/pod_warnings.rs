@@ -4,6 +4,7 @@
 //! ```text
 //! unschedulable, no image, crashes   ─▶ the Pod's status
 //! volume or network is not available ─▶ only the kubelet's Events
+//! the member reads a large database  ─▶ its metrics port
 //! ```
 //!
 //! Events are not watched, as there are many. They are read only for a Pod that is scheduled and
@@ -50,6 +51,10 @@ pub(crate) async fn read_pod_warnings(scope: &Scope<'_>, objects: &mut ClusterOb
             _ if backup_pods::is_running(pod) => {
                 (Some(restore_progress(pod).await), Instant::now())
             }
+            _ if is_starting(pod) => {
+                let progress = backup_pods::progress(pod).await;
+                (progress.map(|it| in_short(&it.message)), Instant::now())
+            }
             _ => (warning(&scope.context.client, pod).await, Instant::now()),
         };
         new.insert(uid, answer);
@@ -61,7 +66,7 @@ pub(crate) async fn read_pod_warnings(scope: &Scope<'_>, objects: &mut ClusterOb
     scope.with_cache(|cache| cache.warnings = new);
 }
 
-/// Pods that are scheduled, and whose containers are not created in the usual time.
+/// Pods that are scheduled, and whose containers are not created or started in the usual time.
 fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &Pod> {
     let pods = objects.pods.iter().flatten().map(AsRef::as_ref);
     pods.filter(move |pod: &&Pod| {
@@ -73,7 +78,22 @@ fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &P
         let late = made.is_some_and(|made| {
             u128::from(now_ms.saturating_sub(made)) > CREATED_WITHIN.as_millis()
         });
-        placed && late && is_pending(pod) && status_message(pod).is_none()
+        placed && late && (is_pending(pod) || is_starting(pod)) && status_message(pod).is_none()
+    })
+}
+
+/// Whether the member has run for a while, and has not passed its startup probe.
+fn is_starting(pod: &Pod) -> bool {
+    let statuses = pod
+        .status
+        .iter()
+        .flat_map(|it| &it.container_statuses)
+        .flatten();
+    let mut statuses =
+        statuses.filter(|it| it.name == manifests::CONTAINER && it.started == Some(false));
+    let since = statuses.find_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    since.is_some_and(|since| {
+        u128::from(now_ms().saturating_sub(ms(since))) > CREATED_WITHIN.as_millis()
     })
 }
 
@@ -245,6 +265,18 @@ mod tests {
     fn container(state: Value, last: Value) -> Value {
         json!({"phase": "Pending", "containerStatuses": [{"name": "quorate", "image": "", "imageID": "",
             "ready": false, "restartCount": 0, "state": state, "lastState": last}]})
+    }
+
+    #[test]
+    fn a_member_is_asked_for_its_progress_only_during_a_long_start() {
+        let is_asked = |started: bool, since: Timestamp| {
+            let mut status = container(json!({"running": {"startedAt": since}}), json!({}));
+            status["containerStatuses"][0]["started"] = started.into();
+            is_starting(&serde_json::from_value(json!({"status": status})).expect("a Pod"))
+        };
+        assert!(is_asked(false, Timestamp::UNIX_EPOCH));
+        assert!(!is_asked(true, Timestamp::UNIX_EPOCH));
+        assert!(!is_asked(false, Timestamp::now()));
     }
 
     #[test]

@@ -12,10 +12,6 @@ use backend::Backend;
 /// The default quota: 2 GiB.
 pub(crate) const BYTES_DEFAULT: u64 = 2 << 30;
 
-/// The largest quota recommended by etcd, 8 GiB. A larger one causes a warning, because sending a
-/// large database to a new member takes long.
-pub const BYTES_RECOMMENDED_MAX: u64 = 8 << 30;
-
 /// Estimated metadata of a key, in addition to key and value.
 const KEY_OVERHEAD: u64 = 256;
 

@@ -14,7 +14,6 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::time::{Duration, Instant};
 
 use apply::Applier;
-use apply::quota::BYTES_RECOMMENDED_MAX;
 use backend::Committer;
 use membership::Membership;
 use parking_lot::Mutex;
@@ -124,7 +123,6 @@ pub fn start(
         cached_revision,
     } = bootstrapped;
     log_cluster(&applier.cluster().get(), source);
-    warn_of_quota(&config.storage);
     warn_of_request_size(&config.requests);
     let was_removed = recovered.removed;
     let last_snapshot = recovered.snapshot_index;
@@ -563,19 +561,6 @@ fn log_cluster(cluster: &Membership, source: Source) {
         source = source.text(),
         "loaded cluster"
     );
-}
-
-/// Logs a space quota above the recommended maximum, with etcd's message.
-fn warn_of_quota(config: &config::Storage) {
-    if let Some(bytes) = config.quota_bytes
-        && bytes > BYTES_RECOMMENDED_MAX
-    {
-        tracing::warn!(
-            quota_size_bytes = bytes,
-            quota_maximum_size_bytes = BYTES_RECOMMENDED_MAX,
-            "quota exceeds the maximum value"
-        );
-    }
 }
 
 /// Logs a size limit of requests that the peer protocol does not allow.

@@ -55,8 +55,7 @@ const LIVENESS_FAILURES: i32 = 6;
 /// the alarm CORRUPT and is replaced at once.
 ///
 /// `--corrupt-check-time` is off, as in etcd. It reads the whole database of every member each
-/// time, from the disk that also has the log. Reading a large database takes longer than the leader
-/// waits, so that nothing is compared. And it reports the first member that differs from the
+/// time, from the disk that also has the log. And it reports the first member that differs from the
 /// leader, even if the leader's data is wrong, so that a correct member would be replaced. Without
 /// it, a store that is never compacted is compared only at starts. `spec.options.autoCompaction`
 /// compacts it; Kubernetes compacts its own store.

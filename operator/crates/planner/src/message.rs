@@ -142,6 +142,12 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
             };
             Some(format!("{name} has not started for {}{why}", Span(for_ms)))
         }
+        PodPhase::Running { .. } if silent && pod.problem.is_some() => {
+            let (since, problem) = (Span(for_ms), pod.problem.as_ref()?);
+            Some(format!(
+                "{name} runs and has not answered for {since}: {problem}"
+            ))
+        }
         PodPhase::Running { .. } if for_ms >= LONG_MS => {
             let state = if silent {
                 "has not answered"

@@ -16,7 +16,7 @@ use crate::load::{client, read_all, runtime};
 const DISK_MIB: u32 = 14;
 
 /// Mounts a small tmpfs, or changes its size.
-fn mount(at: &Path, mib: u32, again: bool) -> bool {
+pub(crate) fn mount(at: &Path, mib: u32, again: bool) -> bool {
     let options = format!("{}size={mib}m", if again { "remount," } else { "" });
     let mut command = Command::new("mount");
     command

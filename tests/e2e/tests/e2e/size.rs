@@ -7,9 +7,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use api::etcdserverpb as pb;
 use testkit::{Cluster, Kind, Member, Spec, eventually, quorate, report_skipped_test, tool};
 
-use crate::load::{Load, assert_holds, read_all};
+use crate::api::wire::http1;
+use crate::faults::Unmount;
+use crate::full_disk::mount;
+use crate::load::{Load, assert_holds, client, read_all, runtime};
 use crate::metrics;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
@@ -262,4 +266,200 @@ fn one_snapshot_is_enough_for_a_new_member_under_load() {
         let is_equal = learner.etcdctl().ok(&all) == etcdctl.ok(&all);
         is_equal.then_some(()).ok_or_else(String::new)
     });
+}
+
+/// The number of rounds until the alarm NOSPACE. In each, a client replaces its objects by slightly
+/// larger ones, keeps a small key next to each, and compacts. The part in use stays small.
+fn rounds_of_churn(kind: Kind, rounds_max: usize) -> Option<usize> {
+    const QUOTA: &str = "--quota-backend-bytes=8000000";
+    let cluster = Cluster::start(&Spec::of(kind, 1).flag(QUOTA))?;
+    let mut client = client(&cluster.endpoints());
+    let mut round = async |round: usize| -> Result<(), tonic::Status> {
+        let (size, mut revision) = (60_000 + round % 20 * 8192, 0);
+        for object in 0..1_500_000 / size {
+            for (key, size) in [
+                (format!("big/{object}"), size),
+                (format!("small/{}/{object}", round % 20), 900),
+            ] {
+                let (key, value) = (key.into(), vec![0; size].into());
+                let put = client
+                    .put(pb::PutRequest {
+                        key,
+                        value,
+                        ..Default::default()
+                    })
+                    .await?;
+                revision = put.into_inner().header.expect("a header").revision;
+            }
+        }
+        client
+            .compact(pb::CompactionRequest {
+                revision,
+                physical: true,
+            })
+            .await
+            .map(drop)
+    };
+    let failed = (0..rounds_max).find(|number| runtime().block_on(round(*number)).is_err());
+    let alarms = cluster.etcdctl().ok(&["alarm", "list"]);
+    assert_eq!(
+        alarms.contains("NOSPACE"),
+        failed.is_some(),
+        "{kind:?} {failed:?}"
+    );
+    Some(failed.unwrap_or(rounds_max))
+}
+
+#[test]
+fn churn_that_stops_etcd_runs_ten_times_as_long_without_an_alarm() {
+    let Some(etcd) = rounds_of_churn(Kind::Etcd, 60) else {
+        return report_skipped_test("churn", MISSING);
+    };
+    assert!((2..60).contains(&etcd), "etcd has run {etcd} rounds");
+    assert_eq!(rounds_of_churn(Kind::Quorate, 10 * etcd), Some(10 * etcd));
+}
+
+#[test]
+fn without_room_for_a_copy_or_a_cache_the_log_names_the_disk_and_nothing_is_lost() {
+    let disk = tempfile::tempdir().expect("a directory");
+    if !mount(disk.path(), 250, false) {
+        return report_skipped_test("no_room", "a tmpfs cannot be mounted here; run as root");
+    }
+    let _unmount = Unmount(disk.path().to_owned());
+    let spec = Spec::of(Kind::Quorate, 1).flag("--index-cache-min-bytes=0");
+    let Some(mut cluster) = Cluster::prepare(&spec) else {
+        return report_skipped_test("no_room", MISSING);
+    };
+    let member = &mut cluster.members[0];
+    member.data_dir = disk.path().join("data");
+    member.flags.retain(|flag| !flag.starts_with("--data-dir="));
+    member
+        .flags
+        .push(format!("--data-dir={}", member.data_dir.display()));
+    member.start();
+    member.etcdctl().ok(&["put", "k", "v"]);
+    overwrite(member, 100);
+    compact(member);
+    let quota = file_bytes(member) as u64 - 100_000;
+    member.terminate();
+    assert!(
+        member
+            .log_text()
+            .contains("cannot write the cache of the key index")
+    );
+    member.flags.push(format!("--quota-backend-bytes={quota}"));
+    assert_starts(member, "the cache of the key index is not used", "k\nv\n");
+    until_logged(member, "for the copy and the log; enlarge it");
+    member.etcdctl().ok(&["put", "k", "w"]);
+
+    member.kill();
+    assert!(mount(disk.path(), 600, true));
+    member.start();
+    until_logged(member, "finished automatic defragmentation");
+    member.terminate();
+    assert_starts(member, LOADED, "k\nw\n");
+}
+
+/// The start takes long because a paused peer returns no hash.
+#[test]
+fn a_long_start_shows_its_progress_on_the_metrics_port() {
+    const SIGSTOP: i32 = 19;
+    let spec = Spec::of(Kind::Quorate, 3).flag("--feature-gates=InitialCorruptCheck=true");
+    let Some(mut cluster) = Cluster::start(&spec) else {
+        return report_skipped_test("start_progress", MISSING);
+    };
+    // A member that is never started reserves a port.
+    let metrics = cluster.add_member(Kind::Quorate, &[]).endpoint();
+    cluster.members[0].terminate();
+    cluster.members[2].signal(SIGSTOP);
+    let member = &mut cluster.members[0];
+    member
+        .flags
+        .push(format!("--listen-metrics-urls=http://{metrics}"));
+    member.spawn();
+    until_logged(member, "comparing the hash");
+    let page = http1(&metrics, "GET", "/livez");
+    assert!(page.starts_with("HTTP/1.0 503"), "{page}");
+    assert!(page.contains(r#""message":"comparing the hash"#), "{page}");
+    member.wait_ready();
+    assert!(http1(&metrics, "GET", "/livez").starts_with("HTTP/1.1 200"));
+}
+
+/// A range of more than a megabyte is copied from the database into the response.
+#[test]
+fn a_large_list_equals_that_of_etcd() {
+    let lists = [Kind::Etcd, Kind::Quorate].map(|kind| {
+        let cluster = Cluster::start(&Spec::of(kind, 1))?;
+        let mut client = client(&cluster.endpoints());
+        for number in 0..50 {
+            let (key, value) = (
+                format!("k{}", number * 7 % 40).into(),
+                vec![number as u8; number * 3000].into(),
+            );
+            let put = pb::PutRequest {
+                key,
+                value,
+                ..Default::default()
+            };
+            runtime().block_on(client.put(put)).expect("a put");
+        }
+        cluster.etcdctl().ok(&["del", "k7"]);
+        cluster.etcdctl().ok(&["compact", "35"]);
+        let mut lists = Vec::new();
+        for (revision, sort_order, sort_target) in [
+            (0, 0, 0),
+            (45, 1, 0),
+            (34, 0, 0),
+            (99, 0, 0),
+            (0, 2, 0),
+            (0, 0, 3),
+        ] {
+            let (key, range_end) = ("k".into(), "l".into());
+            let range = pb::RangeRequest {
+                key,
+                range_end,
+                revision,
+                sort_order,
+                sort_target,
+                ..Default::default()
+            };
+            let list = runtime()
+                .block_on(client.range(range))
+                .map(tonic::Response::into_inner);
+            let list = list.map(|it| (it.header.map(|it| it.revision), it.count, it.more, it.kvs));
+            lists.push(list.map_err(|status| status.message().to_owned()));
+        }
+        Some(lists)
+    });
+    let [Some(etcd), Some(quorate)] = lists else {
+        return report_skipped_test("large_list", MISSING);
+    };
+    assert_eq!(etcd.iter().flatten().count(), 4);
+    assert_eq!(etcd.iter().zip(&quorate).position(|(a, b)| a != b), None);
+}
+
+#[test]
+fn the_benchmark_measures_every_figure() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let output = Command::new(quorate())
+        .args([
+            "bench",
+            "size",
+            "--without-etcd",
+            "--keys=5000",
+            "--many=2000",
+            "--nodes=2000",
+            "--dir",
+        ])
+        .arg(dir.path())
+        .output()
+        .expect("quorate starts");
+    let [text, progress] =
+        [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+    assert!(
+        output.status.success() && !text.contains("failed"),
+        "{text}{progress}"
+    );
+    assert_eq!(text.matches(": slowest").count(), 10, "{text}");
+    assert!(text.contains("start after kill -9"), "{text}");
 }

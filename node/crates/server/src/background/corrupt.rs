@@ -136,7 +136,18 @@ fn compare_at_start(
 }
 
 impl Member {
-    async fn peer_hashes(&self, revision: i64) -> Vec<PeerHash> {
+    /// The hash at the current revision, and those of the peers.
+    async fn all_hashes(&self) -> Result<(KeyValueHash, Vec<PeerHash>), api::Error> {
+        /// A peer may have a slower disk, or less of its database in memory.
+        const PEER_SLOWER: u32 = 4;
+        let began = Instant::now();
+        let (ours, _) = self.hash_kv(0).await?;
+        let peers = self.peer_hashes(ours.revision, PEER_SLOWER * began.elapsed());
+        Ok((ours, peers.await))
+    }
+
+    /// `reading`: the time that a peer may need to read its database.
+    async fn peer_hashes(&self, revision: i64, reading: Duration) -> Vec<PeerHash> {
         let cluster = self.state.get().cluster.get();
         let others = || cluster.members().filter(|other| other.id != self.id);
         // Each peer has its share of the time, so that one without a response does not use all of
@@ -145,7 +156,7 @@ impl Member {
             / u32::try_from(others().count().max(1)).unwrap_or(u32::MAX);
         let mut hashes = Vec::new();
         for other in others() {
-            let deadline = Instant::now() + share;
+            let deadline = Instant::now() + share + reading;
             match self
                 .peers
                 .hash_kv(&other.peer_urls, revision, deadline)
@@ -192,6 +203,9 @@ const WAIT_FOR_PEERS: Duration = Duration::from_secs(20);
 /// The pause between two requests for these hashes, because each reads the whole database.
 const HASH_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// From this time on, the check is reported as the progress of the start.
+const LONG_CHECK: Duration = Duration::from_secs(2);
+
 /// The check before a member with data serves clients (feature gate `InitialCorruptCheck`).
 ///
 /// # Errors
@@ -199,8 +213,16 @@ const HASH_RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub async fn initial_check(member: &Member) -> Result<()> {
     let until = Instant::now() + WAIT_FOR_PEERS;
     let (ours, differ, start) = loop {
-        let (ours, _) = member.hash_kv(0).await?;
-        let peers = member.peer_hashes(ours.revision).await;
+        let mut hashes = std::pin::pin!(member.all_hashes());
+        let (ours, peers) = match tokio::time::timeout(LONG_CHECK, &mut hashes).await {
+            Ok(hashes) => hashes?,
+            Err(_) => {
+                let step = "comparing the hash of the data with the peers (InitialCorruptCheck)";
+                tracing::info!(step, "reading the database");
+                crate::bootstrap::set_progress(step.to_owned());
+                hashes.await?
+            }
+        };
         let members = member.state.get().cluster.get().members().count();
         let (differ, start) = compare_at_start(ours, &peers, members);
         let differ: Vec<String> = differ.iter().map(ToString::to_string).collect();
@@ -253,8 +275,7 @@ pub(crate) async fn check_periodically(member: Arc<Member>, raft_client: Arc<Raf
 }
 
 async fn check_once(member: &Member, raft_client: &RaftClient) -> Result<(), api::Error> {
-    let (before, _) = member.hash_kv(0).await?;
-    let peers = member.peer_hashes(before.revision).await;
+    let (before, peers) = member.all_hashes().await?;
     raft_client.linearizable_read().await?;
     let (after, revision) = member.hash_kv(0).await?;
     if let Some(id) = compare_periodic(member.id, before, after, revision, &peers) {
@@ -296,7 +317,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
         let mut compared = 0;
         for ours in hashes {
             compared += 1;
-            let peers = member.peer_hashes(ours.revision).await;
+            let peers = member.peer_hashes(ours.revision, Duration::ZERO).await;
             match compare_compaction(member.id, ours, &peers, members) {
                 Compared::Incomplete => {
                     // A member that did not respond may have the hash.

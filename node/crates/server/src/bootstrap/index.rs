@@ -1,9 +1,8 @@
 //! The index of a database that is opened: from its cache, or from all records.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicU64;
+use std::time::Instant;
 
 use backend::{Backend, Bucket, Committer};
 use mvcc::{IndexPart, Indexed};
@@ -11,16 +10,12 @@ use platform::Disk;
 
 use crate::bootstrap::database::quota;
 use crate::bootstrap::error::Error;
+use crate::bootstrap::progress::{LARGE_BYTES, with_progress};
 use crate::config::Config;
 use crate::index_cache;
 
-/// A smaller database is read within a tenth of a second, and without further threads.
-const LARGE_BYTES: u64 = 64 << 20;
-
 /// Merging the parts compares the next keys of all of them, so more would not be faster.
 const THREADS_MAX: usize = 16;
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Also returns the revision of the cache, if that was used. The pages are then checked later,
 /// unless the file is near its limit.
@@ -100,23 +95,4 @@ fn on_all_cores(backend: &Backend, read_bytes: &AtomicU64) -> Result<Indexed, mv
     let indexed = Indexed::of_parts(backend.clone(), parts?);
     platform::release_unused_memory();
     indexed
-}
-
-/// Logs the number of bytes that `work` reports, while it runs.
-fn with_progress<T>(step: &str, backend: &Backend, work: impl FnOnce(&AtomicU64) -> T) -> T {
-    let (read, total_bytes) = (&AtomicU64::new(0), backend.size_in_use_bytes().max(1));
-    if total_bytes < LARGE_BYTES {
-        return work(read);
-    }
-    std::thread::scope(|scope| {
-        let (_running, ended) = channel::<()>();
-        // Without this thread, only the lines are missing.
-        let _ = std::thread::Builder::new().spawn_scoped(scope, move || {
-            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let percent = read.load(Ordering::Relaxed) * 100 / total_bytes;
-                tracing::info!(step, percent, total_bytes, "reading the database");
-            }
-        });
-        work(read)
-    })
 }

@@ -22,6 +22,7 @@ mod force_new_cluster;
 mod index;
 mod install_database;
 mod members;
+mod progress;
 mod restart;
 pub mod startup_check;
 #[cfg(test)]
@@ -37,6 +38,8 @@ pub use crate::bootstrap::database::quota;
 pub use crate::bootstrap::error::Error;
 pub use crate::bootstrap::install_database::install_received;
 pub(crate) use crate::bootstrap::install_database::{CheckedDatabase, check_received};
+pub use crate::bootstrap::progress::progress;
+pub(crate) use crate::bootstrap::progress::set_progress;
 use crate::config::Config;
 
 /// How a member starts.

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apply::Applier;
-use apply::quota::BYTES_RECOMMENDED_MAX;
 use backend::Committer;
 use parking_lot::Mutex;
 use platform::Disk;
@@ -29,6 +28,9 @@ use crate::config::Config;
 /// quota if that is higher. A database exceeds the quota of its member only a little, but members
 /// may have different quotas. A larger one is rejected.
 const DATABASE_QUOTAS_MAX: u64 = 2;
+
+/// The largest quota that etcd recommends.
+const BYTES_RECOMMENDED_MAX: u64 = 8 << 30;
 
 /// Free bytes that a received database leaves on the disk: the next segment of the log. At this
 /// limit the database is rejected, and the member continues to write its log.

@@ -60,6 +60,13 @@ fn a_member_that_does_not_start_shows_the_reason() {
         message_of(PodPhase::Running { ready: false }, None),
         "x-2 runs and has not answered for 10m0s; see `kubectl logs x-2`"
     );
+    assert_eq!(
+        message_of(
+            PodPhase::Running { ready: false },
+            Some("indexing keys: 40%")
+        ),
+        "x-2 runs and has not answered for 10m0s: indexing keys: 40%"
+    );
     // A short start needs no advice.
     let mut observed = silent(pending, None);
     observed.now_ms -= 9 * MINUTE + MINUTE / 2;
