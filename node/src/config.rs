@@ -216,6 +216,7 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
         host_whitelist: given.list("host-whitelist"),
         watch_progress_notify_interval: requests.watch_progress_notify_interval,
         extensive_metrics,
+        has_usage: given.bool("usage"),
     })
 }
 

@@ -175,6 +175,7 @@ pub(crate) const FLAGS: &[Flag] = flags! {
     "hold-cluster-version" Text, "", "Keep the cluster version and the storage version from rising above this one (3.5, 3.6 or 3.7), so that etcd of that version can still start on the data and join. It holds while any member has the flag, and never lowers a version.";
     "auto-defrag" Bool, "true", "Defragment the database while serving when much of it is free or it nears its quota. The quota then limits the part in use, not the file.";
     "index-cache-min-bytes" Int, "67108864", "From this size of the database on, keep a cache of the key index in the data directory, with which a start does not read all values (<0 turns it off).";
+    "usage" Bool, "true", "Count requests by prefix and client, and report them and the space by prefix to `quorate top` and the console.";
     "config-file" Text, "", "Path to the server configuration file; other flags and the environment are then ignored.";
     "version" Bool, "false", "Print the version and exit.";
     "experimental-bootstrap-defrag-threshold-megabytes" Renamed, "", "";

@@ -65,6 +65,11 @@ const LABELS: &[(&str, &str)] = &[
     ("operator_cluster_voters", "namespace cluster"),
     ("peer_requests_rejected_total", "status"),
     ("tls_handshakes_aborted_total", "port reason"),
+    ("usage_client_requests_per_minute", "client"),
+    ("usage_history_bytes", "prefix"),
+    ("usage_keys", "prefix"),
+    ("usage_live_bytes", "prefix"),
+    ("usage_prefix_requests_per_minute", "prefix"),
 ];
 
 pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {

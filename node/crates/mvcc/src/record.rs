@@ -25,6 +25,7 @@ pub(crate) struct RecordHead<'a> {
 const KEY: u32 = 1;
 const CREATE_REVISION: u32 = 2;
 const VERSION: u32 = 4;
+const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
 impl<'a> RecordHead<'a> {
@@ -34,6 +35,22 @@ impl<'a> RecordHead<'a> {
             at,
             what: what.to_string(),
         })
+    }
+
+    /// [`RecordHead::decode`], and the length of the value.
+    pub(crate) fn decode_with_size(at: Revision, record: &'a [u8]) -> Result<(Self, usize), Error> {
+        let (head, mut rest) = (Self::decode(at, record)?, record);
+        while !rest.is_empty()
+            && let Ok((field, wire_type)) = decode_key(&mut rest)
+        {
+            if (field, wire_type) == (VALUE, WireType::LengthDelimited) {
+                return Ok((head, decode_varint(&mut rest).unwrap_or(0) as usize));
+            }
+            if skip_field(wire_type, field, &mut rest, DecodeContext::default()).is_err() {
+                break;
+            }
+        }
+        Ok((head, 0))
     }
 
     fn try_decode(record: &'a [u8]) -> Result<Self, prost::DecodeError> {

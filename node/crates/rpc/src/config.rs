@@ -36,6 +36,8 @@ pub struct Config {
     pub watch_progress_notify_interval: Duration,
     /// `--metrics=extensive`: also measure the durations of calls.
     pub extensive_metrics: bool,
+    /// `--usage`: count calls by prefix and client, and serve the Usage service.
+    pub has_usage: bool,
 }
 
 impl Config {

@@ -7,6 +7,7 @@ use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use server::{Member, RaftClient};
 use telemetry::trace::Span;
+use tls::Remote;
 
 use crate::config::Config;
 
@@ -26,6 +27,7 @@ pub(crate) struct Call {
     pub credentials: Credentials,
     /// The parent of the spans of its requests.
     pub span: Span,
+    pub remote: Remote,
 }
 
 /// The additional metadata of a call that changes the membership.

@@ -10,7 +10,9 @@ use telemetry::trace::Span;
 use tls::Remote;
 
 use crate::config::Config;
+use crate::context::{Call, Context};
 use crate::metadata::Metadata;
+use crate::meter::Caller;
 use crate::stats::{self, Counters};
 use crate::{request_stats, spans};
 
@@ -19,8 +21,11 @@ pub(crate) struct Counted {
     remote: Remote,
     /// [`Config::warning_unary_request_duration`]
     slow: Duration,
-    /// Receives the encoded message of a unary call, for the log.
+    /// Receives the encoded message of a call that has only one, for the log and the usage.
     pub request: OnceLock<Bytes>,
+    /// Empty without `--usage`.
+    caller: OnceLock<Caller>,
+    began: Instant,
     /// `None` once the call is counted, or once its stream counts it.
     call: Option<stats::Call>,
 }
@@ -38,7 +43,16 @@ impl Counted {
             remote,
             slow: config.warning_unary_request_duration,
             request: OnceLock::new(),
+            caller: OnceLock::new(),
+            began,
             call: Some(method.start(metadata.client_version(), config.extensive_metrics, began)),
+        }
+    }
+
+    /// Sets the client for which the call counts.
+    pub(crate) fn identify(&self, context: &Context, call: &Call) {
+        if let Some(caller) = Caller::of(context, call) {
+            let _ = self.caller.set(caller);
         }
     }
 
@@ -56,7 +70,9 @@ impl Counted {
 
     /// Passes the counters to a streaming response.
     pub(crate) fn into_stream(mut self) -> Option<stats::Call> {
-        self.call.take()
+        let call = self.call.take()?;
+        self.count_usage(call.method(), 0, call.elapsed());
+        Some(call)
     }
 
     /// Counts the end of a call without a streaming response. `response` is its message as protobuf.
@@ -70,15 +86,24 @@ impl Counted {
             method.send(response.map_or(0, <[u8]>::len));
         }
         call.end(code);
+        let took = call.elapsed();
+        self.count_usage(method, response.map_or(0, <[u8]>::len), took);
         if method.is_unary() {
             let ended = request_stats::Ended {
                 method,
                 remote: self.remote,
-                took: call.elapsed(),
+                took,
                 request: self.request.get(),
                 response,
             };
             ended.log(self.slow);
+        }
+    }
+
+    fn count_usage(&self, method: &Counters, response_bytes: usize, took: Duration) {
+        if let Some(caller) = self.caller.get() {
+            let request = self.request.get().map_or(&[][..], |request| request);
+            caller.count(method.name, request, response_bytes, self.began, took);
         }
     }
 }

@@ -61,12 +61,19 @@ pub(crate) async fn answer(
     let result = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
-            let call = metadata.call(connection.common_name.as_ref(), span.clone())?;
+            let call = metadata.call(
+                connection.common_name.as_ref(),
+                connection.remote,
+                span.clone(),
+            )?;
+            if let Some(counted) = &counted {
+                counted.identify(context, &call);
+            }
             let logged = counted.as_ref().map(|counted| &counted.request);
             let front = Grpc {
                 metadata,
                 messages: Messages::new(to.inbound(), &head.encoding, config, counters)?,
-                logged: logged.filter(|_| counters.is_some_and(|method| method.is_unary())),
+                logged,
             };
             let (service, name) = match &head.path {
                 Path::Known(method) => (method.service, method.name),

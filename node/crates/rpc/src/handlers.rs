@@ -13,4 +13,5 @@ pub(crate) mod lock;
 pub(crate) mod maintenance;
 mod mutex;
 mod unconfirmed;
+pub(crate) mod usage;
 pub(crate) mod watch;

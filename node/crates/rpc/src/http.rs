@@ -16,6 +16,7 @@ use self::response::{JSON, error, method_not_allowed, plain};
 use crate::config::{Config, Serves};
 use crate::connections::{self, Connection};
 use crate::context::Context;
+use crate::handlers::usage;
 use crate::{limits, memory, methods, spans, stats, unread};
 
 /// The text format of Prometheus, with the parameters that its Go library sends.
@@ -131,6 +132,7 @@ fn metrics(context: &Context) -> Response<Bytes> {
     scrape.write(&mut text);
     spans::write(&mut text);
     debug::write(&mut text);
+    usage::write(context, &mut text);
     if context.config.extensive_metrics {
         stats::write_took(&mut text, &methods);
     }

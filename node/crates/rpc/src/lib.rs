@@ -17,9 +17,10 @@
 //!   clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
+//! - `meter`: the calls and the watchers of each client.
 //! - `rules`, `admission`: what a method can require, and the checks before a handler runs.
-//! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election and
-//!   Health.
+//! - `handlers`: the services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election,
+//!   Health and Usage.
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
 //! - `methods`: the table of all methods, with their rules, handlers and counters.
 //! - `metadata`, `counted`: the metadata of a call from its headers, and the counting of a call.
@@ -60,6 +61,7 @@ mod limits;
 mod link;
 mod memory;
 mod metadata;
+mod meter;
 mod methods;
 mod request_stats;
 mod router;

@@ -6,6 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
+use tls::Remote;
 
 use crate::context::{Call, ChangeOptions};
 use crate::stats::ClientVersion;
@@ -80,7 +81,12 @@ impl Metadata {
     }
 
     /// The metadata that every call can have. `common_name` is that of the client's certificate.
-    pub(crate) fn call(&self, common_name: Option<&Arc<str>>, span: Span) -> Result<Call, Status> {
+    pub(crate) fn call(
+        &self,
+        common_name: Option<&Arc<str>>,
+        remote: Remote,
+        span: Span,
+    ) -> Result<Call, Status> {
         if matches!(self.version, Some((_, false))) {
             return Err(api::Error::InvalidClientApiVersion.into());
         }
@@ -89,6 +95,7 @@ impl Metadata {
             require_leader: self.require_leader == Some(true),
             credentials: Credentials::new(self.token.clone(), common_name),
             span,
+            remote,
         })
     }
 

@@ -22,7 +22,7 @@ use api::{v3electionpb, v3lockpb};
 
 use crate::admission;
 use crate::context::{Call, Context};
-use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, watch};
+use crate::handlers::{auth, cluster, election, kv, lease, lock, maintenance, usage, watch};
 use crate::invoke::{self, Front};
 use crate::rules::Basis::{CaughtUp, Current, Own};
 use crate::rules::Needs::{self, CheckedByHandler, Nothing, Root, User};
@@ -250,6 +250,10 @@ methods! {
             "RoleRevokePermission" at "/v3/auth/role/revoke":
                 unary(pb::AuthRoleRevokePermissionRequest) => auth::role_revoke_permission,
                 needs: |_| CheckedByHandler;
+        }
+        "quorate.Usage" {
+            "Get": unary(::usage::Request) => usage::get,
+                needs: |_| Root(Own), served_by_learner: |_| true;
         }
         "grpc.health.v1.Health" {
             "Check": unary(HealthCheckRequest) => maintenance::health_check,

@@ -31,6 +31,15 @@ pub struct WatchHub {
     has_streams: AtomicBool,
 }
 
+/// How far the watchers of one stream are behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamLag {
+    pub watchers: usize,
+    pub unsynced: usize,
+    /// Of the watcher that is furthest behind.
+    pub revisions: u64,
+}
+
 /// Numbers for the metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchCounts {
@@ -288,6 +297,28 @@ impl WatchHub {
         );
         self.has_streams.store(true, Ordering::Relaxed);
         key
+    }
+
+    pub(super) fn lag(&self, key: StreamKey) -> StreamLag {
+        let hub = self.hub.lock();
+        let mut lag = StreamLag::default();
+        let Some(stream) = hub.streams.get(&key) else {
+            return lag;
+        };
+        lag.watchers = stream.watchers.len();
+        if hub.unsynced.is_empty() {
+            return lag;
+        }
+        let watchers = (stream.watchers.values()).filter_map(|key| hub.watchers.get(key));
+        for watcher in watchers.filter(|watcher| {
+            use WatcherState::{Blocked, Syncing, Waiting};
+            matches!(watcher.state, Waiting | Syncing | Blocked)
+        }) {
+            let behind = hub.current + 1 - watcher.filter.min_revision;
+            lag.unsynced += 1;
+            lag.revisions = lag.revisions.max(behind.try_into().unwrap_or(0));
+        }
+        lag
     }
 
     pub(super) fn remove_stream(&self, key: StreamKey) {

@@ -43,7 +43,7 @@ use api::etcdserverpb as pb;
 
 pub use direct::Sink;
 pub use event::{Change, Event, Events, Response, fragments};
-pub use hub::{WatchCounts, WatchHub};
+pub use hub::{StreamLag, WatchCounts, WatchHub};
 pub use queue::Wake;
 pub use sync::{SYNC_STEP_RECORDS, SyncStep};
 
@@ -139,6 +139,11 @@ impl WatchStream {
     /// The memory of the watchers of all streams. The hub has no limit; the caller refuses watchers.
     pub fn all_watchers_bytes(&self) -> usize {
         self.hub().with(|hub, _| hub.watcher_bytes)
+    }
+
+    /// Its watchers, and those that are behind.
+    pub fn lag(&self) -> StreamLag {
+        self.hub().lag(self.key)
     }
 
     /// The number of responses in the queue.

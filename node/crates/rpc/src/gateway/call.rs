@@ -79,7 +79,8 @@ pub(super) async fn run(
         };
         let answer = pin!(async {
             // A certificate never identifies the user of the gateway.
-            let call = metadata.call(None, span.clone())?;
+            let call = metadata.call(None, client.remote, span.clone())?;
+            counted.identify(context, &call);
             let (service, name) = (route.service, route.name);
             match methods::dispatch(context.clone(), call, service, name, front).await?? {
                 Answer::Stream(mut responses, _) => {

@@ -23,6 +23,7 @@ use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::context::{Call, Context};
 use crate::limits::Limit;
+use crate::meter::Caller;
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
@@ -65,6 +66,8 @@ async fn serve(
     };
     let mvcc = context.member.state.get().mvcc.clone();
     let stream = mvcc.watch_stream_with_sink(relay::wake(wake.clone()), Box::new(direct.clone()));
+    let stream = Arc::new(stream);
+    let _listed = Caller::of(context, &call).map(|caller| caller.list(&stream));
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
     let result = tokio::select! {

@@ -207,6 +207,22 @@ impl Member {
         identity.ok_or(api::Error::InvalidAuthToken)
     }
 
+    /// The name of a client for statistics: its user, or the common name of its certificate. It
+    /// grants nothing, and verifies no signature: a new JSON Web Token has no name yet.
+    #[must_use]
+    pub fn name_of(&self, credentials: &Credentials) -> Option<Arc<str>> {
+        let user = credentials.token().and_then(|token| {
+            let token = token.strip_prefix("Bearer ").unwrap_or(token);
+            if let AuthToken::Jwt(_) = &self.config.auth.auth_token {
+                let verified = self.verified_tokens.0.lock();
+                return Some(verified.get(token)?.username.as_str().into());
+            }
+            let identity = self.state.get().auth.token_user(token, self.clock.now())?;
+            Some(identity.user.into())
+        });
+        user.or_else(|| credentials.common_name.clone().filter(|it| !it.is_empty()))
+    }
+
     /// Checks that the client has logged in, if authentication is enabled.
     ///
     /// # Errors

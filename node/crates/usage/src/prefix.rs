@@ -1,0 +1,56 @@
+//! The prefix under which a key is counted.
+
+/// A longer prefix would be an ID rather than a name; the key counts for a shorter one.
+const PREFIX_BYTES_MAX: usize = 128;
+
+const KUBERNETES: &str = "/registry/";
+
+/// The resource type of a key of Kubernetes, otherwise the first two folders. It ends with a slash,
+/// or is empty.
+pub(crate) fn of(key: &[u8]) -> &[u8] {
+    let two = folders(key, 2);
+    // Custom resources are below their API group, and two types share `services`.
+    let is_deeper = (two.strip_prefix(KUBERNETES.as_bytes()))
+        .is_some_and(|name| name.contains(&b'.') || name == b"services/");
+    if is_deeper { folders(key, 3) } else { two }
+}
+
+/// The first `count` folders of a key, or as many as it has.
+pub(crate) fn folders(key: &[u8], count: usize) -> &[u8] {
+    let bytes = key.iter().enumerate().take(PREFIX_BYTES_MAX).skip(1);
+    let last = bytes.filter(|(_, byte)| **byte == b'/').take(count).last();
+    &key[..last.map_or(0, |(at, _)| at + 1)]
+}
+
+/// Whether a prefix of a report is a resource type of Kubernetes.
+pub fn is_kubernetes(prefix: &str) -> bool {
+    prefix.starts_with(KUBERNETES)
+}
+
+/// The prefix in a report.
+pub(crate) fn name(prefix: &[u8]) -> String {
+    match prefix {
+        [] => "(no prefix)".to_owned(),
+        _ => crate::text::escape(prefix),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_prefix_is_a_resource_type_or_two_folders() {
+        for (key, prefix) in [
+            ("/registry/pods/default/web", "/registry/pods/"),
+            ("/registry/minions/node.example", "/registry/minions/"),
+            ("/registry/services/specs/a/b", "/registry/services/specs/"),
+            ("/registry/a.io/things/ns/b", "/registry/a.io/things/"),
+            ("/app/users/7/name", "/app/users/"),
+            ("app/7", "app/"),
+            ("/plain", ""),
+            ("", ""),
+            (&format!("a/{}/b", "x".repeat(200)), "a/"),
+        ] {
+            assert_eq!(super::of(key.as_bytes()), prefix.as_bytes(), "{key}");
+        }
+    }
+}

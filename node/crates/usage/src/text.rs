@@ -1,0 +1,66 @@
+//! Keys as text that is safe in a terminal and in a page, and that can be converted back.
+
+use std::fmt::Write as _;
+
+/// Writes `\xNN` for each byte of invalid UTF-8, of a control character, and of a backslash.
+pub fn escape(bytes: &[u8]) -> String {
+    escape_except(bytes, &[])
+}
+
+/// [`escape`] that leaves some characters as they are.
+pub fn escape_except(bytes: &[u8], kept: &[char]) -> String {
+    fn hex(text: &mut String, bytes: &[u8]) {
+        for byte in bytes {
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for char in chunk.valid().chars() {
+            match (char == '\\' || is_invisible(char)) && !kept.contains(&char) {
+                true => hex(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes()),
+                false => text.push(char),
+            }
+        }
+        hex(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// For text from a server, which should be escaped already and is not changed if it is.
+pub fn printable(text: &str) -> String {
+    escape_except(text.as_bytes(), &['\\'])
+}
+
+/// The inverse of [`escape`].
+pub fn unescape(text: &str) -> Vec<u8> {
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    while let Some(&first) = rest.first() {
+        let digits = rest.strip_prefix(b"\\x").and_then(|rest| rest.get(..2));
+        let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        bytes.push(byte.unwrap_or(first));
+        rest = &rest[if byte.is_some() { 4 } else { 1 }..];
+    }
+    bytes
+}
+
+/// Control characters, and those that have no width or change the direction of text.
+fn is_invisible(char: char) -> bool {
+    char.is_control()
+        || matches!(char, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_escaped_key_is_printable_and_can_be_converted_back() {
+        let key = b"\xc3\xa9<b>\x1b[2J\xff\\x41\xe2\x80\xae";
+        let text = escape(key);
+        assert_eq!(text, r"é<b>\x1b[2J\xff\x5cx41\xe2\x80\xae");
+        assert_eq!(printable(&text), text);
+        assert_eq!(unescape(&text), key);
+        assert_eq!(unescape(r"\xé\x"), r"\xé\x".as_bytes());
+    }
+}
