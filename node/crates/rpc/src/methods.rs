@@ -252,7 +252,7 @@ methods! {
                 needs: |_| CheckedByHandler;
         }
         "quorate.Usage" {
-            "Get": unary(::usage::Request) => usage::get,
+            "Usage": unary(::usage::Request) => usage::report,
                 needs: |_| Root(Own), served_by_learner: |_| true;
         }
         "grpc.health.v1.Health" {

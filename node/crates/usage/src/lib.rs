@@ -25,7 +25,7 @@ pub use scan::Scan;
 pub use traffic::{Call, Client, Traffic, WINDOW_SECONDS_MAX};
 
 /// The gRPC method that answers a [`Request`] with a [`Report`]. etcd does not have it.
-pub const METHOD: &str = "/quorate.Usage/Get";
+pub const METHOD: &str = "/quorate.Usage/Usage";
 
 /// The name of the row for everything that has no row of its own.
 pub const OTHER: &str = "(other)";

@@ -3,7 +3,7 @@
 /// A longer prefix would be an ID rather than a name; the key counts for a shorter one.
 const PREFIX_BYTES_MAX: usize = 128;
 
-const KUBERNETES: &str = "/registry/";
+pub(crate) const KUBERNETES: &str = "/registry/";
 
 /// The resource type of a key of Kubernetes, otherwise the first two folders. It ends with a slash,
 /// or is empty.

@@ -5,6 +5,9 @@ use std::cmp::Reverse;
 use prost::Message;
 use serde::Serialize;
 
+/// A longer prefix is cut in a message.
+const PHRASE_CHARS_MAX: usize = 80;
+
 /// Asks a member for its usage.
 #[derive(Clone, PartialEq, Message)]
 pub struct Request {
@@ -129,6 +132,21 @@ impl Prefix {
     /// Live bytes and history.
     pub fn bytes(&self) -> u64 {
         self.live_bytes.saturating_add(self.history_bytes)
+    }
+}
+
+impl Space {
+    /// The three largest prefixes as a phrase for messages, with shares that are rounded so that it
+    /// rarely changes. The space may come from any server.
+    pub fn largest_prefixes(&self) -> Option<String> {
+        let all: f64 = self.prefixes.iter().map(|row| row.bytes() as f64).sum();
+        let phrase = |row: &Prefix| {
+            let name: String = row.prefix.chars().take(PHRASE_CHARS_MAX).collect();
+            let percent = 100.0 * row.bytes() as f64 / all;
+            format!("{} ({percent:.0} %)", crate::text::printable(&name))
+        };
+        let phrases: Vec<_> = self.prefixes.iter().take(3).map(phrase).collect();
+        (all > 0.0).then(|| format!("the largest prefixes are {}", phrases.join(", ")))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sums the records of a database by prefix.
 //!
-//! The sums are exact. If there are too many prefixes, the first folder that has most of them becomes
-//! one prefix.
+//! If there are too many prefixes, the first folder that has most of them becomes one prefix, and the
+//! sums stay exact. If no folder has many, the smaller half of the prefixes moves to [`OTHER`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,9 @@ use crate::{KEYS_LISTED, OTHER, prefix, text};
 /// Kubernetes with many operators has several hundred resource types.
 const PREFIXES_MAX: usize = 1000;
 
+/// A folder with fewer prefixes is not the reason for a full table.
+const FOLDED_PREFIXES_MIN: usize = 100;
+
 /// Keys whose revisions are counted at a time.
 const KEYS_COUNTED: usize = 10_000;
 
@@ -22,8 +25,6 @@ pub struct Scan {
     prefixes: BTreeMap<Vec<u8>, Prefix>,
     /// First folders that count as one prefix.
     folded: BTreeSet<Vec<u8>>,
-    /// No folder is left to fold; new prefixes count as `other`.
-    is_full: bool,
     other: Prefix,
     largest: BTreeSet<(u64, Vec<u8>)>,
     revisions: Tally,
@@ -34,7 +35,6 @@ impl Default for Scan {
         Self {
             prefixes: BTreeMap::new(),
             folded: BTreeSet::new(),
-            is_full: false,
             other: Prefix::default(),
             largest: BTreeSet::new(),
             revisions: Tally::new(KEYS_COUNTED),
@@ -101,7 +101,7 @@ impl Scan {
                 true => first,
                 false => prefix::of(key),
             };
-            if self.prefixes.contains_key(name) || self.is_full {
+            if self.prefixes.contains_key(name) {
                 return self.prefixes.get_mut(name).unwrap_or(&mut self.other);
             }
             if self.prefixes.len() < PREFIXES_MAX {
@@ -116,21 +116,35 @@ impl Scan {
         for name in self.prefixes.keys() {
             *counts.entry(prefix::folders(name, 1)).or_default() += 1;
         }
+        counts.remove(prefix::KUBERNETES.as_bytes());
         let most = counts.into_iter().max_by_key(|(_, count)| *count);
-        let Some((first, 2..)) = most else {
-            self.is_full = true;
-            return;
+        let Some((first, FOLDED_PREFIXES_MIN..)) = most else {
+            return self.drop_smaller_half();
         };
         let (first, mut sum) = (first.to_vec(), Prefix::default());
         let is_below = |name: &Vec<u8>, _: &mut Prefix| name.starts_with(&first);
         for (_, row) in self.prefixes.extract_if(.., is_below) {
-            sum.keys += row.keys;
-            sum.live_bytes += row.live_bytes;
-            sum.history_bytes += row.history_bytes;
+            add_row(&mut sum, &row);
         }
         self.prefixes.insert(first.clone(), sum);
         self.folded.insert(first);
     }
+
+    fn drop_smaller_half(&mut self) {
+        let mut rows = Vec::from_iter(std::mem::take(&mut self.prefixes));
+        rows.sort_by_key(|(_, row)| Reverse(row.bytes()));
+        for (name, row) in rows.drain(rows.len() / 2..) {
+            add_row(&mut self.other, &row);
+            self.folded.remove(&name);
+        }
+        self.prefixes.extend(rows);
+    }
+}
+
+fn add_row(sum: &mut Prefix, row: &Prefix) {
+    sum.keys += row.keys;
+    sum.live_bytes += row.live_bytes;
+    sum.history_bytes += row.history_bytes;
 }
 
 #[cfg(test)]
@@ -145,20 +159,21 @@ mod tests {
             scan.add(format!("/sessions/{id}/a").as_bytes(), 0, false);
             scan.add(b"/app/hot/k", 0, false);
         }
-        scan.add(b"/app/big/k", 9_999_990, true);
         for id in 10_000..13_000 {
             scan.add(format!("{id}/k").as_bytes(), 0, true);
         }
+        scan.add(b"/app/big/k", 9_999_990, true);
         let space = scan.finish(7, true);
         let rows = space.prefixes.iter().take(3);
         let rows = rows.map(|row| (&*row.prefix, row.keys, row.live_bytes, row.history_bytes));
-        let other = 3000 - (PREFIXES_MAX as u64 - 2);
         let expected = [
-            ("/app/", 1, 10_000_000, 300_000),
+            ("/app/big/", 1, 10_000_000, 0),
             ("/sessions/", 30_000, 600_000, 510_000),
-            (OTHER, other, other * 7, 0),
+            ("/app/hot/", 0, 0, 300_000),
         ];
         assert_eq!(rows.collect::<Vec<_>>(), expected);
+        let keys: u64 = space.prefixes.iter().map(|row| row.keys).sum();
+        assert!(keys == 33_001 && space.prefixes.len() <= PREFIXES_MAX + 1);
         assert_eq!(space.largest_keys[0].key, "/app/big/k");
         let most = &space.most_revisions[0];
         assert_eq!((&*most.key, most.amount), ("/app/hot/k", 30_000));

@@ -3,8 +3,8 @@
 //! A call costs one lookup, of its flow: client, method and prefix together. The lists by client,
 //! method and prefix are sums of flows. Keys are sampled, since most of them occur once.
 
+use core::net::IpAddr;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::report::{Load, Rate};
@@ -22,6 +22,10 @@ const KEYS_KEPT: usize = 64;
 /// In each slot, the keys of this many calls are all counted; then one in [`KEY_SAMPLE`].
 const KEYS_EXACT: u64 = 1000;
 const KEY_SAMPLE: u64 = 32;
+
+/// The same for flows. Calls at such a rate are batched, and so cheap that a lookup for each would show.
+const FLOWS_EXACT: u64 = 50_000;
+const FLOW_SAMPLE: u64 = 8;
 
 /// The sender of a call.
 #[derive(Clone, Copy, Debug)]
@@ -70,16 +74,23 @@ impl Traffic {
             bytes: weight * call.bytes as u64,
             micros: weight * call.took.as_micros() as u64,
         };
-        encode_flow(call, &mut self.name);
-        slot.flows.add(&self.name, sum(1));
-        let Some(key) = call.key else { return };
         slot.calls += 1;
-        // Knuth's generator: every 32nd call would miss keys of a client that cycles through them.
+        // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.
         self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
-        if slot.calls <= KEYS_EXACT {
-            slot.keys.add(cut(key), sum(1));
-        } else if (self.random >> 33).is_multiple_of(KEY_SAMPLE) {
-            slot.keys.add(cut(key), sum(KEY_SAMPLE));
+        let weight = |exact: u64, sample: u64| match slot.calls <= exact {
+            true => Some(1),
+            false => (self.random >> 33).is_multiple_of(sample).then_some(sample),
+        };
+        let (of_flow, of_key) = (
+            weight(FLOWS_EXACT, FLOW_SAMPLE),
+            weight(KEYS_EXACT, KEY_SAMPLE),
+        );
+        if let Some(weight) = of_flow {
+            encode_flow(call, &mut self.name);
+            slot.flows.add(&self.name, sum(weight));
+        }
+        if let Some((key, weight)) = call.key.zip(of_key) {
+            slot.keys.add(cut(key), sum(weight));
         }
     }
 
@@ -199,6 +210,20 @@ mod tests {
             key: Some(key.as_bytes()),
             bytes: 10,
             took: Duration::from_millis(1),
+        }
+    }
+
+    #[test]
+    fn sampled_calls_have_the_rates_of_all() {
+        let mut traffic = Traffic::default();
+        for number in 0..1_000_000_u64 {
+            let client = Client::Name(if number % 8 == 0 { "rare" } else { "busy" });
+            traffic.add(Duration::from_micros(10 * number), &call(client, "k"));
+        }
+        let load = traffic.load(Duration::from_secs(10), 10);
+        for (at, expected) in [(0, 87_500.0), (1, 12_500.0)] {
+            let found = load.clients[at].requests_per_second;
+            assert!((found / expected - 1.0).abs() < 0.03, "{found}");
         }
     }
 

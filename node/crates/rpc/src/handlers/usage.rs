@@ -46,8 +46,8 @@ struct Finished {
     next: Instant,
 }
 
-/// `Usage.Get`
-pub(crate) async fn get(
+/// `Usage.Usage`
+pub(crate) async fn report(
     context: Arc<Context>,
     _: Credentials,
     request: Request,
@@ -128,11 +128,13 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
     }
     let is_open = !context.member.state.get().auth.is_enabled();
     let is_public = |name: &str| is_open || usage::is_kubernetes(name);
+    let prefix = |name: &str| format!("prefix=\"{name}\"");
+    let client = |name: &str| format!("client=\"{name}\"");
     let space = (SCANS.lock().last.as_ref()).and_then(|last| last.space.clone().ok());
     let prefixes = space.unwrap_or_default().prefixes;
     let of_space = |amount: fn(&usage::Prefix) -> u64| {
         let rows = prefixes.iter().map(|row| (&*row.prefix, amount(row)));
-        series("prefix", rows, is_public)
+        series(prefix, rows, is_public)
     };
     text.labelled(
         "quorate_usage_keys",
@@ -160,26 +162,23 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
         "quorate_usage_prefix_requests_per_minute",
         "gauge",
         "Requests of the last minute for the busiest prefixes.",
-        &series("prefix", load.prefixes.iter().map(per_minute), is_public),
+        &series(prefix, load.prefixes.iter().map(per_minute), is_public),
     );
     text.labelled(
         "quorate_usage_client_requests_per_minute",
         "gauge",
         "Requests of the last minute from the busiest clients.",
-        &series("client", load.clients.iter().map(per_minute), |_| is_open),
+        &series(client, load.clients.iter().map(per_minute), |_| is_open),
     );
 }
 
 /// The first rows that may be named, and the sum of the rest.
 fn series<'a>(
-    label: &str,
+    label: impl Fn(&str) -> String,
     rows: impl Iterator<Item = (&'a str, u64)>,
     is_public: impl Fn(&str) -> bool,
 ) -> Vec<(String, u64)> {
-    let labels = |name: &str| {
-        let name = name.replace('\\', "\\\\").replace('"', "\\\"");
-        format!("{label}=\"{name}\"")
-    };
+    let labels = |name: &str| label(&name.replace('\\', "\\\\").replace('"', "\\\""));
     let (mut series, mut rest) = (Vec::new(), 0);
     for (name, amount) in rows {
         match series.len() < LABELS_MAX && name != usage::OTHER && is_public(name) {
