@@ -7,6 +7,7 @@ pub(crate) mod compare;
 pub(crate) mod credentials;
 pub(crate) mod login;
 mod peers;
+mod usage;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -34,6 +34,8 @@ pub(crate) struct MemberResponses {
     pub committed: u64,
     /// the revision up to which the store is known to be compacted
     pub compacted: i64,
+    /// with NOSPACE, a phrase that names them
+    pub(crate) largest_prefixes: Option<String>,
 }
 
 impl MemberResponses {

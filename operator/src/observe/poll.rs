@@ -110,7 +110,14 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
             compacted = revision;
         }
     }
+    let mut alarms = member_list.iter().flat_map(|list| &list.alarms);
+    let is_full = alarms.any(|alarm| alarm.alarm() == api::etcdserverpb::AlarmType::Nospace);
+    let largest_prefixes = match &reader_url {
+        Some(url) if is_full => members.largest_prefixes(url).await,
+        _ => None,
+    };
     MemberResponses {
+        largest_prefixes,
         at: Some(at),
         by_member,
         urls: urls.into_iter().collect(),

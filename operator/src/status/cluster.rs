@@ -231,6 +231,10 @@ fn conditions(current: &Reconciliation, refused: Option<&Refused>) -> Vec<Condit
             _ => false,
         });
         let message = refused.map_or(&one.message, |refused| &refused.message);
+        let message = match (one.kind, one.reason, &current.responses.largest_prefixes) {
+            (Kind::AlarmRaised, "NoSpace", Some(largest)) => format!("{message}; {largest}"),
+            _ => message.clone(),
+        };
         let status = match refused {
             Some(refused) if refused.needs_user || refused.stalls => {
                 Truth::from(one.kind == Kind::Stalled)
@@ -246,7 +250,7 @@ fn conditions(current: &Reconciliation, refused: Option<&Refused>) -> Vec<Condit
             }
             .to_owned(),
             reason: refused.map_or(one.reason, |_| REFUSED).to_owned(),
-            message: bounded(message.clone()),
+            message: bounded(message),
             observed_generation: current.objects.cluster.metadata.generation,
             last_transition_time: time(current.observed.now_ms),
         }

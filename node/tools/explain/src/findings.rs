@@ -123,11 +123,13 @@ fn of_cluster(cluster: &Cluster, findings: &mut Vec<Finding>) {
         of_member(cluster, member, findings);
     }
     agreement(cluster, findings);
+    let largest = (cluster.answers()).find_map(|(_, answer)| answer.largest_prefixes.as_ref());
+    let largest = largest.map_or(String::new(), |phrase| format!("; {phrase}"));
     for alarm in &cluster.alarms {
         let name = cluster.name(alarm.member);
         let (message, remedy) = match alarm.kind.as_str() {
             "NOSPACE" => (
-                format!("{name} has raised NOSPACE: its database has reached the quota or its disk is full, and all members reject writes"),
+                format!("{name} has raised NOSPACE: its database has reached the quota or its disk is full, and all members reject writes{largest}"),
                 "free space (compact, then defragment each member) or raise --quota-backend-bytes, then run `etcdctl alarm disarm`".to_owned(),
             ),
             "CORRUPT" => (

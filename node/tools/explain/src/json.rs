@@ -12,7 +12,25 @@ use crate::report::{Cluster, Member, Report};
 const VERSION: u32 = 1;
 
 pub(crate) fn render(report: &Report) -> String {
-    let value = json!({
+    format!("{:#}\n", of_report(report))
+}
+
+pub(crate) fn with_links(report: &Report) -> Value {
+    let mut value = of_report(report);
+    for (at, cluster) in report.clusters.iter().enumerate() {
+        for (index, member) in cluster.members.iter().enumerate() {
+            if let Some(peers) = member.answer.as_ref().and_then(|it| it.connected.as_ref()) {
+                let linked = peers.iter().filter(|(_, is_up)| **is_up);
+                value["clusters"][at]["members"][index]["answer"]["connected"] =
+                    linked.map(|(peer, _)| id(*peer)).collect();
+            }
+        }
+    }
+    value
+}
+
+fn of_report(report: &Report) -> Value {
+    json!({
         "version": VERSION,
         "clusters": list(&report.clusters, of_cluster),
         "disks": list(&report.disks, of_disk),
@@ -21,8 +39,7 @@ pub(crate) fn render(report: &Report) -> String {
             "error": error,
         })),
         "findings": list(&report.findings, of_finding),
-    });
-    format!("{value:#}\n")
+    })
 }
 
 fn list<'a, T: 'a>(items: impl IntoIterator<Item = &'a T>, one: impl Fn(&T) -> Value) -> Value {

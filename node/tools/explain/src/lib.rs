@@ -138,6 +138,19 @@ pub fn diagnose(
     create_report(endpoints, security, Vec::new(), timeout, json)
 }
 
+/// The JSON report for the console, with a token of `Authenticate` if there is one. The answer of each
+/// member also has `connected`, the IDs of the peers to which it has a link.
+pub async fn observe(
+    endpoints: &[String],
+    security: &Security,
+    token: Option<&str>,
+    timeout: Duration,
+) -> serde_json::Value {
+    let endpoints = poll::all(endpoints, security, token, timeout).await;
+    let disks = Vec::new();
+    json::with_links(&report::report(&observed::Observed { endpoints, disks }))
+}
+
 fn create_report(
     endpoints: &[String],
     security: &Security,
@@ -149,7 +162,7 @@ fn create_report(
         .enable_all()
         .build()
         .context("cannot create the tokio runtime")?;
-    let endpoints = runtime.block_on(poll::all(endpoints, security, timeout));
+    let endpoints = runtime.block_on(poll::all(endpoints, security, None, timeout));
     // Does not wait for a pending name resolution, which cannot be cancelled.
     runtime.shutdown_background();
     let report = report::report(&observed::Observed { endpoints, disks });

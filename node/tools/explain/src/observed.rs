@@ -50,6 +50,8 @@ pub struct Answer {
     pub members: Vec<Listed>,
     /// Whether the member is connected to each peer; `None` without metrics.
     pub connected: Option<BTreeMap<u64, bool>>,
+    /// With NOSPACE, a phrase that names them.
+    pub largest_prefixes: Option<String>,
 }
 
 /// The server software of a member.

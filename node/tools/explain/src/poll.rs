@@ -23,13 +23,14 @@ const ACTIVE_PEERS: &str = "etcd_network_active_peers{";
 pub(crate) async fn all(
     given: &[String],
     security: &Security,
+    token: Option<&str>,
     timeout: Duration,
 ) -> Vec<PolledEndpoint> {
     let normal = |endpoint: &String| security.endpoint(endpoint);
     let mut endpoints: Vec<String> = given.iter().map(normal).collect();
     let mut known = BTreeSet::new();
     endpoints.retain(|endpoint| known.insert(endpoint.clone()));
-    let mut polled = round(&endpoints, security, timeout).await;
+    let mut polled = round(&endpoints, security, token, timeout).await;
     let answered: BTreeSet<u64> = answers(&polled).map(|answer| answer.member).collect();
     let mut named: Vec<String> = answers(&polled)
         .flat_map(|answer| &answer.members)
@@ -39,7 +40,7 @@ pub(crate) async fn all(
         .filter(|endpoint| known.insert(endpoint.clone()))
         .collect();
     named.truncate(ENDPOINTS_MAX);
-    polled.extend(round(&named, security, timeout).await);
+    polled.extend(round(&named, security, token, timeout).await);
     let listed: Vec<u64> = answers(&polled)
         .filter(|answer| !answer.members.is_empty())
         .map(|answer| answer.cluster)
@@ -62,13 +63,14 @@ fn answers(polled: &[PolledEndpoint]) -> impl Iterator<Item = &Answer> {
 async fn round(
     endpoints: &[String],
     security: &Security,
+    token: Option<&str>,
     timeout: Duration,
 ) -> Vec<PolledEndpoint> {
     let mut polls = JoinSet::new();
     for (index, endpoint) in endpoints.iter().cloned().enumerate() {
-        let security = security.clone();
+        let (security, token) = (security.clone(), token.map(str::to_owned));
         polls.spawn(async move {
-            let answer = poll(&endpoint, &security, None, timeout).await;
+            let answer = poll(&endpoint, &security, token.as_deref(), timeout).await;
             let polled = PolledEndpoint { endpoint, answer };
             (index, polled)
         });
@@ -117,7 +119,32 @@ pub async fn poll(
             answer.quota_bytes = gauge(&metrics, "etcd_server_quota_backend_bytes");
         }
     }
+    let is_full = answer.alarms.iter().any(|alarm| alarm.kind == "NOSPACE");
+    if is_full && answer.program != Program::Etcd {
+        let largest = largest_prefixes(endpoint, security, token, timeout / 2);
+        answer.largest_prefixes = tokio::time::timeout(timeout, largest).await.ok().flatten();
+    }
     Ok(answer)
+}
+
+/// `None` without the role `root`, and until the member has scanned its database.
+async fn largest_prefixes(
+    endpoint: &str,
+    security: &Security,
+    token: Option<&str>,
+    wait: Duration,
+) -> Option<String> {
+    let mut connection = Connection::open_with(endpoint, security).await.ok()?;
+    if let Some(token) = token {
+        connection.authorize(token).ok()?;
+    }
+    let request = usage::Request {
+        window_seconds: 0,
+        wants_space: true,
+        wait_ms: wait.as_millis().try_into().ok()?,
+    };
+    let report: usage::Report = connection.unary(usage::METHOD, &request).await.ok()?;
+    report.space?.largest_prefixes()
 }
 
 async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Result<Answer, Error> {
@@ -173,6 +200,7 @@ async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Resu
             })
             .collect(),
         connected: None,
+        largest_prefixes: None,
     })
 }
 

@@ -52,6 +52,7 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         alarms: Vec::new(),
         is_downgrading: false,
         holds_version: false,
+        largest_prefixes: None,
         history_full_seconds: 0,
         storage_version: String::new(),
         members: members.iter().map(|id| listed(*id)).collect(),
