@@ -618,7 +618,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<std::time::Duration> {
 /// The text of `--help`.
 pub(crate) fn help() -> String {
     let mut text = String::from(
-        "Usage:\n\n  quorate [flags]\n    Start a member, as etcd does.\n\n  quorate local|bench|util|explain|migrate --help\n    Run a local cluster, measure the performance, inspect and repair data directories,\n    diagnose a cluster, or check whether an etcd cluster can move to Quorate.\n\n  quorate --version\n    Show the version.\n\nFlags (also accepted as environment variables ETCD_<FLAG>):\n",
+        "Usage:\n\n  quorate [flags]\n    Start a member, as etcd does.\n\n  quorate local|bench|util|explain|migrate --help\n    Run a local cluster, measure the performance, inspect and repair data directories,\n    diagnose a cluster, or check whether an etcd cluster can move to Quorate.\n\n  quorate top|console --help\n    Show what fills and loads a store, in the terminal or on a web page.\n\n  quorate --version\n    Show the version.\n\nFlags (also accepted as environment variables ETCD_<FLAG>):\n",
     );
     for flag in FLAGS
         .iter()

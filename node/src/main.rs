@@ -35,6 +35,8 @@ fn main() -> ExitCode {
         Some("local") => command(local::main(&arguments[1..]), 2),
         Some("bench") => command(bench::main(&arguments[1..]), 2),
         Some("explain") => command(explain::main(&arguments[1..]), 2),
+        Some("top") => command(top::main(&arguments[1..]), 2),
+        Some("console") => command(console::main(&arguments[1..]), 2),
         Some("migrate") => migrate::main(&arguments[1..], review::command_line)
             .unwrap_or_else(|error| command(Err(error), 2)),
         // Like every other error of this command.

@@ -134,7 +134,21 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal(
         "explain",
-        &["api", "cli", "client", "offline", "platform", "quorum"],
+        &[
+            "api", "cli", "client", "offline", "platform", "quorum", "usage",
+        ],
+    ),
+    normal(
+        "top",
+        &[
+            "api", "backend", "cli", "client", "explain", "mvcc", "platform", "usage",
+        ],
+    ),
+    normal(
+        "console",
+        &[
+            "api", "cli", "client", "explain", "platform", "top", "usage",
+        ],
     ),
     normal(
         "replica",
@@ -170,6 +184,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "quorate",
         &[
             "bench",
+            "console",
             "discovery",
             "explain",
             "failpoint",
@@ -183,6 +198,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "server",
             "telemetry",
             "tls",
+            "top",
         ],
     ),
     normal(
@@ -213,6 +229,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "planner",
             "quorum",
             "tls",
+            "usage",
         ],
     ),
     normal(

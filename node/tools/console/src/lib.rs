@@ -1,0 +1,84 @@
+//! `quorate console`: one read-only web page about a cluster.
+//!
+//! ```text
+//!   browser ─▶ server ─ guard ┬ the files in `page/`
+//!                             ├ cluster: `explain` and metrics, sampled every second ─┐
+//!                             ├ space: the usage of `top` ────────────────────────────┼─▶ members
+//!                             └ keys, value: ranges and watches ──────────────────────┘
+//! ```
+//!
+//! The process listens on loopback, and calls only the endpoints of its flags and of their member
+//! list, with the user's credentials. No request of a browser can choose an endpoint or a method.
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod guard;
+mod keys;
+mod server;
+mod space;
+mod value;
+
+use std::io::{self, Write as _};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use clap::Parser;
+use tokio::net::TcpListener;
+use top::{ConnectFlags, Session};
+
+/// Serves a read-only web page about a cluster of Quorate or etcd, and prints its address.
+///
+/// The address contains a random token. Everybody on this machine who has it can read what the
+/// user of this command can read.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate console",
+    args_override_self = true,
+    verbatim_doc_comment
+)]
+struct Flags {
+    /// The port on 127.0.0.1; 0 selects a free one
+    #[arg(long, value_name = "PORT", default_value_t = 0)]
+    port: u16,
+    /// Exit at the end of standard input, for a program that starts the console
+    #[arg(long)]
+    until_end_of_input: bool,
+    #[command(flatten)]
+    connect: ConnectFlags,
+}
+
+/// Runs the command with the arguments after `console`.
+///
+/// # Errors
+/// Invalid flags, or the port is in use. The page shows the problems of the cluster.
+pub fn main(arguments: &[String]) -> Result<()> {
+    let flags: Flags = cli::parse(arguments)?;
+    let session = Session::new(&flags.connect)?;
+    if flags.until_end_of_input {
+        std::thread::spawn(|| {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+            std::process::exit(0);
+        });
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot create the tokio runtime")?;
+    runtime.block_on(async {
+        let port = flags.port;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+        let listener = listener
+            .with_context(|| format!("cannot listen on 127.0.0.1:{port}; set another --port"))?;
+        let (address, token) = (listener.local_addr()?, guard::new_token());
+        // A browser sends the fragment to nobody; the page puts it into a header.
+        writeln!(io::stdout(), "http://{address}/#{token}")?;
+        let console = server::Console {
+            token,
+            cluster: cluster::sample(session.clone()),
+            space: Arc::default(),
+            session,
+        };
+        server::serve(listener, Arc::new(console)).await
+    })
+}

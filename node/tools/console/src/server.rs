@@ -1,0 +1,138 @@
+//! The HTTP server and its routes.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
+use http_body_util::Full;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use top::Session;
+
+use crate::{cluster, guard, keys, space};
+
+/// Further connections wait; hyper closes one that sends no request for 30 s.
+const CONNECTIONS_MAX: usize = 256;
+
+/// The pause after a failed `accept`, which usually lacks a file descriptor.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// They contain nothing about the cluster, and so need no token.
+const FILES: &[(&str, &str, &str)] = &[
+    ("/", "text/html", include_str!("../page/index.html")),
+    ("/style.css", "text/css", include_str!("../page/style.css")),
+    (
+        "/icon.svg",
+        "image/svg+xml",
+        include_str!("../page/icon.svg"),
+    ),
+    ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
+    ("/cluster.js", SCRIPT, include_str!("../page/cluster.js")),
+    ("/usage.js", SCRIPT, include_str!("../page/usage.js")),
+    ("/keys.js", SCRIPT, include_str!("../page/keys.js")),
+];
+const SCRIPT: &str = "text/javascript";
+
+/// What all requests share.
+pub(crate) struct Console {
+    pub token: String,
+    pub session: Session,
+    pub cluster: Arc<Mutex<cluster::Sampled>>,
+    pub space: Arc<Mutex<space::Scanned>>,
+}
+
+pub(crate) async fn serve(listener: TcpListener, console: Arc<Console>) -> Result<()> {
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    loop {
+        let permit = room.clone().acquire_owned().await?;
+        let Ok((socket, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let console = console.clone();
+        let service = service_fn(move |request: Request<_>| {
+            let (console, request) = (console.clone(), request.map(drop));
+            async move { Ok::<_, Infallible>(answer(&console, &request).await) }
+        });
+        tokio::spawn(async move {
+            let mut builder = http1::Builder::new();
+            let builder = builder.timer(TokioTimer::new());
+            let _ = builder
+                .serve_connection(TokioIo::new(socket), service)
+                .await;
+            drop(permit);
+        });
+    }
+}
+
+async fn answer(console: &Console, request: &Request<()>) -> Response<Full<Bytes>> {
+    let (headers, uri) = (request.headers(), request.uri());
+    if let Err(text) = guard::check_origin(headers) {
+        return error(StatusCode::FORBIDDEN, text);
+    }
+    if request.method() != Method::GET {
+        let text = "the console is read-only and accepts only GET";
+        return error(StatusCode::METHOD_NOT_ALLOWED, text);
+    }
+    if let Some((_, kind, text)) = FILES.iter().find(|file| file.0 == uri.path()) {
+        return response(StatusCode::OK, kind, text.as_bytes().into());
+    }
+    if let Err(text) = guard::check_token(headers, &console.token) {
+        return error(StatusCode::UNAUTHORIZED, text);
+    }
+    let (session, key) = (&console.session, |name| parameter(uri, name));
+    let number = |name| String::from_utf8(key(name)).ok()?.parse().ok();
+    let result = match uri.path() {
+        "/api/cluster" => Ok(console.cluster.lock().to_json()),
+        "/api/usage" => space::usage(session, &console.space).await,
+        "/api/keys" => keys::list(session, &key("prefix"), &key("from")).await,
+        "/api/key" => keys::history(session, &key("key"), key("reveal") == b"true").await,
+        "/api/changes" => keys::changes(session, &key("prefix"), number("after")).await,
+        _ => return error(StatusCode::NOT_FOUND, "no such page; open /"),
+    };
+    match result {
+        Ok(value) => of_json(StatusCode::OK, &value),
+        Err(failure) => error(StatusCode::BAD_GATEWAY, &format!("{failure:#}")),
+    }
+}
+
+/// A parameter of the query, which is a key as [`usage::text::escape`] writes it.
+fn parameter(uri: &Uri, name: &str) -> Vec<u8> {
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    let value = pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+    let decoded = usage::text::unescape(&value.unwrap_or_default().replace('%', "\\x"));
+    usage::text::unescape(&String::from_utf8_lossy(&decoded))
+}
+
+fn error(status: StatusCode, text: &str) -> Response<Full<Bytes>> {
+    of_json(status, &json!({ "error": text }))
+}
+
+fn of_json(status: StatusCode, value: &Value) -> Response<Full<Bytes>> {
+    response(status, "application/json", value.to_string().into())
+}
+
+fn response(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(body));
+    *response.status_mut() = status;
+    for (name, value) in [
+        ("content-type", kind),
+        ("content-security-policy", guard::POLICY),
+        ("x-content-type-options", "nosniff"),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("cross-origin-opener-policy", "same-origin"),
+        ("referrer-policy", "no-referrer"),
+        ("cache-control", "no-store"),
+    ] {
+        (response.headers_mut()).insert(name, HeaderValue::from_static(value));
+    }
+    response
+}

@@ -1,0 +1,68 @@
+//! Describes one revision of a key for the page.
+
+use std::fmt::Write as _;
+
+use api::mvccpb::KeyValue;
+use serde_json::{Value, json};
+use usage::text::{escape, escape_except};
+use usage::wire::field;
+
+/// The rest of a larger value is not shown.
+const SHOWN_BYTES_MAX: usize = 64 << 10;
+
+/// The value of a Secret does not leave the console unless `reveal` is set.
+pub(crate) fn describe(pair: &KeyValue, reveal: bool) -> Value {
+    let parsed = serde_json::from_slice::<Value>(&pair.value).ok();
+    let object = kubernetes(&pair.value, parsed.as_ref());
+    // The key also identifies a Secret that is encrypted at rest.
+    let is_secret =
+        object["kind"] == "Secret" || pair.key.windows(9).any(|part| part == b"/secrets/");
+    let mut value = json!({
+        "revision": pair.mod_revision,
+        "version": pair.version,
+        "bytes": pair.value.len(),
+        "object": object,
+        "hidden": is_secret && !reveal,
+    });
+    if !is_secret || reveal {
+        let shown = &pair.value[..pair.value.len().min(SHOWN_BYTES_MAX)];
+        let text = |bytes| escape_except(bytes, &['\n', '\t', '\\']);
+        value["cut"] = (shown.len() < pair.value.len()).into();
+        value["text"] = text(shown).into();
+        value["hex"] = hex(shown).into();
+        let parsed = parsed.filter(|_| shown.len() == pair.value.len());
+        let pretty = parsed.map(|parsed| format!("{parsed:#}"));
+        value["json"] = pretty.as_ref().map(|pretty| text(pretty.as_bytes())).into();
+    }
+    value
+}
+
+/// The kind and the name of an object in protobuf or JSON; null for another value.
+fn kubernetes(value: &[u8], parsed: Option<&Value>) -> Value {
+    let [kind, name, namespace] = match (value.strip_prefix(b"k8s\0"), parsed) {
+        // `runtime.Unknown` has the type and the object, whose first field is its metadata.
+        (Some(unknown), _) => [&[1, 2][..], &[2, 1, 1], &[2, 1, 3]].map(|it| field(unknown, it)),
+        (None, Some(object)) if object["apiVersion"].is_string() => {
+            ["/kind", "/metadata/name", "/metadata/namespace"]
+                .map(|path| Some(object.pointer(path)?.as_str()?.as_bytes()))
+        }
+        _ => return Value::Null,
+    }
+    .map(|part| part.map(escape));
+    kind.map_or(
+        Value::Null,
+        |kind| json!({ "kind": kind, "name": name, "namespace": namespace }),
+    )
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for (number, line) in bytes.chunks(16).enumerate() {
+        let _ = write!(text, "{:04x} ", number * 16);
+        for byte in line {
+            let _ = write!(text, " {byte:02x}");
+        }
+        text.push('\n');
+    }
+    text
+}

@@ -1,0 +1,149 @@
+//! `quorate top`: what fills a store, and who loads it.
+//!
+//! ```text
+//!   Quorate members ─▶ members: the Usage service ─┐
+//!   etcd ────────────▶ scan: ranges ───────────────┼─▶ usage::Report ─▶ text or JSON
+//!   a snapshot file ─▶ scan: records ──────────────┘
+//! ```
+//!
+//! The console uses the same [`Session`] and [`observe`]. The crate changes nothing.
+#![forbid(unsafe_code)]
+
+mod members;
+mod scan;
+mod session;
+mod text;
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use clap::Parser;
+
+pub use members::{Observed, observe};
+pub use scan::ranges as scan_ranges;
+pub use session::{ConnectFlags, Session};
+
+const REFRESH: Duration = Duration::from_secs(2);
+
+/// Must be raised when a key of the JSON is removed or changes its meaning.
+const JSON_VERSION: u32 = 1;
+
+/// Shows what fills a store and who loads it.
+///
+/// On a terminal the command refreshes until Ctrl-C. Of etcd or a snapshot file it shows the space,
+/// from one scan. It changes nothing and shows no values.
+#[derive(Debug, Parser)]
+#[command(name = "quorate top", args_override_self = true, verbatim_doc_comment)]
+struct Flags {
+    /// Scan this snapshot file, or the database of a stopped member, instead of a cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "endpoints")]
+    snapshot: Option<PathBuf>,
+    /// Print all tables once, also on a terminal
+    #[arg(long)]
+    once: bool,
+    /// Print once, as JSON with all rows
+    #[arg(long)]
+    json: bool,
+    /// Rates are those of about this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = cli::number(1..=usage::WINDOW_SECONDS_MAX))]
+    window: u32,
+    /// Rows of each table
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = cli::number(1..=1000_usize))]
+    rows: usize,
+    #[command(flatten)]
+    connect: ConnectFlags,
+}
+
+/// Runs the command with the arguments after `top`.
+///
+/// # Errors
+/// Invalid flags, an invalid file, or no member returns its usage or its keys.
+pub fn main(arguments: &[String]) -> Result<()> {
+    let flags: Flags = cli::parse(arguments)?;
+    if let Some(file) = &flags.snapshot {
+        let space = scan::file(file, &mut progress);
+        clear_progress();
+        let mut observed = Observed::default();
+        observed.report.space = Some(space?);
+        return print(&flags, &observed);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot create the tokio runtime")?;
+    let result = runtime.block_on(run(&flags));
+    // Does not wait for a pending name resolution, which cannot be cancelled.
+    runtime.shutdown_background();
+    result
+}
+
+async fn run(flags: &Flags) -> Result<()> {
+    let session = Session::new(&flags.connect)?;
+    let is_live = io::stdout().is_terminal() && !flags.once && !flags.json;
+    let mut observed = observe(&session, flags.window).await?;
+    if observed.report.load.is_none() {
+        let space = scan::ranges(&session, &mut progress).await;
+        clear_progress();
+        observed.report.space = Some(space?);
+        return print(flags, &observed);
+    }
+    if !is_live {
+        // With another client that asks, a further scan may always be running.
+        let waited = std::time::Instant::now();
+        while let Some(percent) = observed.report.scan_percent
+            && (observed.report.space.as_ref())
+                .is_none_or(|space| space.age_seconds > waited.elapsed().as_secs())
+        {
+            progress(percent);
+            observed = observe(&session, flags.window).await?;
+        }
+        clear_progress();
+        return print(flags, &observed);
+    }
+    let mut screen = text::render(&observed, flags.rows, true);
+    loop {
+        // Home, and erase the screen.
+        write(&format!(
+            "\x1b[H\x1b[J{screen}Ctrl-C ends; --once has more tables "
+        ))?;
+        tokio::time::sleep(REFRESH).await;
+        screen = match observe(&session, flags.window).await {
+            Ok(observed) => text::render(&observed, flags.rows, true),
+            Err(error) => format!("{error:#}\n"),
+        };
+    }
+}
+
+fn print(flags: &Flags, observed: &Observed) -> Result<()> {
+    if !flags.json {
+        return write(&text::render(observed, flags.rows, false));
+    }
+    let mut value = observed.to_json();
+    value["version"] = JSON_VERSION.into();
+    write(&format!("{value:#}\n"))
+}
+
+/// A closed pipe is not an error.
+fn write(text: &str) -> Result<()> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+fn progress(percent: u32) {
+    let bar = "#".repeat(percent.min(100) as usize * 2 / 5);
+    on_terminal(&format!("\rscanning [{bar:<40}] {percent:>3} %"));
+}
+
+fn clear_progress() {
+    on_terminal("\r\x1b[K");
+}
+
+fn on_terminal(text: &str) {
+    if io::stderr().is_terminal() {
+        let _ = io::stderr().write_all(text.as_bytes());
+    }
+}
