@@ -46,7 +46,7 @@ help:
 run: need-rust
 	@[ -x $(TARGET)/quick/quorate ] || echo "Building quorate: two to three minutes on two cores, the first time." >&2
 	@cargo build --profile quick --package quorate
-	@exec $(TARGET)/quick/quorate local $(ARGS)
+	@exec $(TARGET)/quick/quorate local --console $(ARGS)
 
 # Works without Go: the tests that need real etcd are then skipped and listed.
 test: need-rust

@@ -38,6 +38,9 @@ struct Flags {
     /// Another executable that takes etcd's flags; without it this one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Also run `quorate console`, and print its address to standard error
+    #[arg(long)]
+    console: bool,
     /// Flags of every member
     #[arg(last = true, value_name = "FLAGS OF EVERY MEMBER")]
     member_flags: Vec<String>,
@@ -80,7 +83,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
         .build()?;
     runtime.block_on(async {
         let mut local = Local::new(&options)?;
-        let result = local.run().await;
+        let result = local.run(flags.console).await;
         if local.terminal {
             // The status line does not end with a newline.
             let _ = writeln!(io::stdout());
@@ -275,7 +278,7 @@ impl Local {
     }
 
     /// Starts the members and handles events until a signal or a key ends the command.
-    async fn run(&mut self) -> Result<()> {
+    async fn run(&mut self, has_console: bool) -> Result<()> {
         self.cluster.start()?;
         let deadline = Instant::now() + START_TIMEOUT;
         while !self.cluster.all_ready()? {
@@ -288,7 +291,13 @@ impl Local {
                 return Ok(());
             }
         }
-        line(&self.cluster.endpoints().join(","))?;
+        let endpoints = self.cluster.endpoints().join(",");
+        line(&endpoints)?;
+        let console = has_console.then(|| crate::console::start(&endpoints));
+        let console = console.transpose()?;
+        if let Some((address, _)) = &console {
+            notice(&format!("console: {address}"));
+        }
         let _single_keys = self.read_keys();
         let mut status = Instant::now();
         loop {

@@ -21,6 +21,7 @@
 
 pub mod cluster;
 mod command;
+mod console;
 mod os;
 pub mod slow_sync;
 mod status;

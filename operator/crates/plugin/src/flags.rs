@@ -23,6 +23,8 @@ pub(crate) enum Command {
     Status(Status),
     /// Show what the members report, what is wrong and what to do: runs `quorate explain` in a member's Pod
     Explain(Explain),
+    /// Print the address of a read-only web page about the cluster, and serve it until Ctrl-C
+    Console(crate::console::Flags),
     /// Promote a learner if the leader's check allows it; the operator does this automatically
     Promote(Promote),
     /// Recover from a permanent loss of the quorum with the data of one surviving member

@@ -55,7 +55,8 @@ impl Kubectl {
         Self { flags }
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    /// kubectl with these words and no input.
+    pub(crate) fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         command.args(&self.flags).args(words).stdin(Stdio::null());
         command

@@ -3,6 +3,7 @@
 //! ```text
 //! kubectl quorate status  ──▶ kubectl get           QuorateCluster, QuorateMember, Pod
 //!                 explain ──▶ kubectl exec          quorate explain, in a member's Pod
+//!                 console ──▶ kubectl exec          quorate console, and kubectl port-forward to it
 //!                 promote ──▶ kubectl port-forward  MemberPromote; the leader checks it
 //!                 recover ──▶ kubectl annotate      quorate.dev/recover-from; the operator executes it
 //!                 backup  ──▶ kubectl create        QuorateBackup
@@ -23,6 +24,7 @@
 mod backup;
 mod claims;
 mod complete;
+mod console;
 mod flags;
 mod kubectl;
 mod migrate;
@@ -79,6 +81,7 @@ fn run(arguments: &[String]) -> Result<()> {
     match cli::parse::<Plugin>(arguments)?.command {
         Some(Command::Status(flags)) => status::command(&flags),
         Some(Command::Explain(flags)) => query::explain(&flags),
+        Some(Command::Console(flags)) => console::command(&flags),
         Some(Command::Promote(flags)) => promote::command(&flags),
         Some(Command::Recover(flags)) => recover::command(&flags),
         Some(Command::Backup(flags)) => backup::command(&flags),

@@ -15,7 +15,7 @@ use crate::print;
 const TIMEOUT_MS: u64 = 2000;
 
 /// The time for `kubectl exec` to reach a Pod. It waits without end on a node that hangs.
-const EXEC_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const EXEC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// In addition, `quorate explain` gets this many timeouts of a member, for its rounds of requests.
 const ROUNDS_MAX: u32 = 10;
@@ -46,27 +46,14 @@ fn run_in_pod(
     timeout_ms: u64,
     json: bool,
 ) -> Result<String> {
-    let endpoints = endpoints(cluster, members);
-    let tls = [
-        ("cacert", "ca.crt"),
-        ("cert", "tls.crt"),
-        ("key", "tls.key"),
-    ]
-    .map(|(flag, file)| format!("--{flag}={}/{file}", manifests::TLS_PATH));
+    let connect = connect_flags(cluster, members);
     let pod_timeout = EXEC_TIMEOUT + Duration::from_millis(timeout_ms) * ROUNDS_MAX;
     let mut failures = Vec::new();
     for pod in healthiest_first(cluster, members) {
         let timeout = format!("--timeout={timeout_ms}");
-        let endpoints = format!("--endpoints={}", endpoints.join(","));
         let mut words = vec!["exec", &pod, "-c", manifests::CONTAINER, "--"];
         words.extend(["quorate", "explain", &timeout]);
-        if !endpoints.ends_with('=') {
-            words.push(&endpoints);
-        }
-        // The Pod has the members' certificate, which is also valid for clients.
-        if endpoints.contains("https://") {
-            words.extend(tls.iter().map(String::as_str));
-        }
+        words.extend(connect.iter().map(String::as_str));
         if json {
             words.push("--json");
         }
@@ -84,6 +71,25 @@ fn run_in_pod(
             failures.join("\n")
         }
     ))
+}
+
+/// The flags with which a command in a member's Pod reaches all members.
+pub(crate) fn connect_flags(cluster: &Cluster, members: &[Member]) -> Vec<String> {
+    let endpoints = endpoints(cluster, members).join(",");
+    let mut flags = Vec::new();
+    if !endpoints.is_empty() {
+        flags.push(format!("--endpoints={endpoints}"));
+    }
+    // The Pod has the members' certificate, which is also valid for clients.
+    if endpoints.contains("https://") {
+        let files = [
+            ("cacert", "ca.crt"),
+            ("cert", "tls.crt"),
+            ("key", "tls.key"),
+        ];
+        flags.extend(files.map(|(flag, file)| format!("--{flag}={}/{file}", manifests::TLS_PATH)));
+    }
+    flags
 }
 
 /// The members' endpoints inside the Kubernetes cluster. The list in the cluster's status begins with the Service,
