@@ -4,6 +4,7 @@
 //! `target/tools/NAME` links to the program, or to the directory of the installation.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::{Result, install, paths, tools};
@@ -31,6 +32,9 @@ const TOOLS: &[(&str, Install)] = &[
     ("etcd-3.4.16", install::conda),
     ("h2spec", h2spec),
     ("http2-programs", http2_programs),
+    // For the page of the console.
+    ("chromium", chromium),
+    ("browser", install::npm),
 ];
 
 /// The tools that only the long suite `applications` needs. They are installed only if they are named.
@@ -46,6 +50,8 @@ pub(crate) const APPLICATIONS: &[&str] = &[
     "etcd-3.4.16",
     "h2spec",
     "http2-programs",
+    "chromium",
+    "browser",
 ];
 
 /// Defines `build` for the next two scripts, with the flags of [`tools`], so that all use the same
@@ -71,6 +77,16 @@ const H2SPEC: &str = r#"
 build -o "$1/h2spec" github.com/summerwind/h2spec/cmd/h2spec
 "#;
 
+/// Starts an unpacked Chromium with its libraries and fonts.
+const CHROMIUM: &str = r#"#!/bin/sh
+root=$(dirname "$(readlink -f "$0")")
+libraries=$root/usr/lib/$(uname -m)-linux-gnu
+export LD_LIBRARY_PATH="$libraries:$libraries/pulseaudio:$root/lib/$(uname -m)-linux-gnu"
+export XDG_DATA_HOME="$root/usr/share"
+[ -d /etc/fonts ] || export FONTCONFIG_PATH="$root/etc/fonts"
+exec "$root/usr/lib/chromium/chromium" "$@"
+"#;
+
 const CARGO_BUILD: &str = r#"
 "${CARGO:-cargo}" build --locked --manifest-path "$2/Cargo.toml" --target-dir "$1"
 "#;
@@ -87,6 +103,19 @@ pub(crate) fn ensure(wanted: &[&str]) -> Vec<(&'static str, String)> {
     };
     let chosen = TOOLS.iter().filter(|(name, _)| wanted.contains(name));
     chosen.filter_map(failure).collect()
+}
+
+/// The program on `PATH`, or a script that starts Debian's package, unpacked.
+fn chromium(name: &str) -> Result<PathBuf> {
+    if let Some(installed) = install::on_path(name) {
+        return Ok(installed);
+    }
+    let packages = [name, "chromium-common", "fonts-dejavu-core"];
+    let script = install::debian_root(name, &packages, name)?.join("start");
+    fs::write(&script, CHROMIUM)
+        .and_then(|()| fs::set_permissions(&script, fs::Permissions::from_mode(0o755)))
+        .map_err(|error| format!("cannot write {}: {error}", script.display()))?;
+    Ok(script)
 }
 
 /// The directory whose `bin` has PostgreSQL's programs. Debian does not put the server on `PATH`.

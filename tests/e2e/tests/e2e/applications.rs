@@ -1,10 +1,11 @@
 //! Real applications and client libraries on three members.
 //!
 //! Only `make more SUITES=applications` runs these tests and installs their tools. The programs
-//! with the calls and the assertions are in `tests/tools`. All tests pass with etcd as
-//! `QUORATE_BIN`.
+//! with the calls and the assertions are in `tests/tools`. All tests but that of the console
+//! pass with etcd as `QUORATE_BIN`.
 
 mod clients;
+mod console;
 mod h2spec;
 mod patroni;
 mod proxies;

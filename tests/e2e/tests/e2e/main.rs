@@ -43,4 +43,5 @@ mod tls;
 mod tokens;
 mod unix_peers;
 mod upkeep;
+mod usage;
 mod watches;

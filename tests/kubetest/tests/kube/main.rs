@@ -20,6 +20,7 @@ mod klog;
 mod kubeadm;
 mod run;
 mod static_pod;
+mod usage;
 mod writer;
 
 use testkit::{Kind, report_skipped_test, tool};
@@ -49,6 +50,13 @@ fn an_api_server_runs_on_the_static_pods_of_kubeadm() {
         if is_whole() {
             kubeadm::run(Kind::Etcd);
         }
+    }
+}
+
+#[test]
+fn the_usage_of_an_api_servers_store_agrees_with_a_scan() {
+    if has_tools("the_usage_of_an_api_servers_store_agrees_with_a_scan") {
+        usage::run();
     }
 }
 

@@ -62,5 +62,6 @@ mod state;
 mod storage;
 mod thousand;
 mod tls;
+mod usage;
 mod world;
 mod writer;

@@ -1,7 +1,8 @@
 //! Tests of `kubectl quorate`, run through kubectl.
 //!
 //! There is no kubelet that could execute commands in a Pod, so these commands run on this machine,
-//! where the members' addresses are local. All other commands go to the real kubectl.
+//! where the members' addresses are local, and the port of a console needs no forwarding.
+//! All other commands go to the real kubectl.
 
 use std::fs;
 use std::io::Write as _;
@@ -26,6 +27,11 @@ for word in "$@"; do
         while [ "$1" != -- ]; do shift; done
         shift
         exec "$@"
+    fi
+    if [ "$word" = port-forward ] && grep -qs "quorate console" LOG; then
+        for port; do :; done
+        echo "Forwarding from 127.0.0.1$port -> ${port#:}"
+        exit
     fi
 done
 exec REAL "$@"

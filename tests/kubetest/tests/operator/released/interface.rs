@@ -19,13 +19,15 @@ use crate::world::{workspace, world};
 type Names = BTreeSet<String>;
 
 /// The commands that the help of no other command lists.
-const COMMANDS: [&str; 9] = [
+const COMMANDS: [&str; 11] = [
     "kubectl-quorate",
     "quorate",
     "quorate bench",
+    "quorate console",
     "quorate explain",
     "quorate local",
     "quorate migrate",
+    "quorate top",
     "quorate util",
     "quorate-backup",
     "quorate-operator",

@@ -1,0 +1,364 @@
+//! `quorate top`, the metrics of usage, and the API of `quorate console`, on real members and on etcd.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use client::Connection;
+use serde_json::{Value, json};
+use testkit::{Cluster, Kind, Spec, eventually, quorate, report_skipped_test};
+
+use crate::load::{client, runtime};
+
+const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
+const WITHIN: Duration = Duration::from_secs(30);
+
+/// Markup, an escape sequence, and invalid UTF-8.
+const ODD: &[u8] = b"/odd/\x1b[2J\"\xff/<img src=x onerror=alert(1)>";
+const ODD_TEXT: &str = r#"/odd/\x1b[2J"\xff/<img src=x onerror=alert(1)>"#;
+
+/// A running `quorate console`.
+pub(crate) struct Console {
+    child: Child,
+    pub address: String,
+}
+
+impl Console {
+    pub(crate) fn start(flags: &[&str]) -> Self {
+        let mut command = Command::new(quorate());
+        command
+            .args(["console", "--until-end-of-input"])
+            .args(flags);
+        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().expect("quorate starts");
+        let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        let address = lines.next().expect("an address").expect("text");
+        Self { child, address }
+    }
+
+    /// `host:port`, and the token.
+    fn parts(&self) -> (&str, &str) {
+        self.address["http://".len()..]
+            .split_once("/#")
+            .expect("a token")
+    }
+
+    fn get(&self, path: &str) -> Value {
+        let (host, token) = self.parts();
+        let head = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nAuthorization: Bearer {token}");
+        let response = http(host, &head);
+        let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+        serde_json::from_str(body).expect("JSON")
+    }
+
+    fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        eventually(path, WITHIN, || match self.get(path) {
+            value if holds(&value) => Ok(value),
+            value => Err(value.to_string()),
+        })
+    }
+}
+
+impl Drop for Console {
+    fn drop(&mut self) {
+        // This closes its input.
+        let _ = self.child.wait();
+    }
+}
+
+fn http(address: &str, head: &str) -> String {
+    let mut socket = TcpStream::connect(address).expect("a connection");
+    write!(socket, "{head}\r\n\r\n").expect("sent");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).expect("a response");
+    response
+}
+
+fn run(arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new(quorate()).args(arguments).output();
+    let output = output.expect("quorate starts");
+    match output.status.success() {
+        true => Ok(String::from_utf8(output.stdout).expect("UTF-8")),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
+}
+
+fn top(arguments: &[&str]) -> Value {
+    let text = run(&[&["top", "--json"], arguments].concat()).expect("a report");
+    serde_json::from_str(&text).expect("JSON")
+}
+
+fn put(endpoint: &str, key: &[u8], value: &[u8]) -> bool {
+    let request = pb::PutRequest {
+        key: key.to_vec().into(),
+        value: value.to_vec().into(),
+        ..Default::default()
+    };
+    let mut client = client(&[endpoint.to_owned()]);
+    runtime().block_on(client.put(request)).is_ok()
+}
+
+/// The keys that these tests and that of the page expect.
+pub(crate) fn fill(endpoint: &str) {
+    let put = |key: &[u8], value: &[u8]| assert!(put(endpoint, key, value));
+    for number in 100..220 {
+        put(format!("/app/big/{number}").as_bytes(), &[b'v'; 988]);
+    }
+    for number in 10..40 {
+        put(
+            b"/app/hot/k",
+            format!("{{\"a\":1,\"n\":{number}}}").as_bytes(),
+        );
+    }
+    put(ODD, b"<script>alert(1)</script>\x1b[2J\xff");
+    let secret = b"k8s\0\x0a\x08\x12\x06Secret\x12\x0f\x0a\x04\x0a\x02db\x12\x07hunter2";
+    put(b"/registry/secrets/ns/db", secret);
+}
+
+fn one(kind: Kind, flags: &[&str]) -> Option<(Cluster, String)> {
+    let spec = (flags.iter()).fold(Spec::of(kind, 1), |spec, flag| spec.flag(flag));
+    let cluster = Cluster::start(&spec)?;
+    let endpoint = cluster.members[0].endpoint();
+    Some((cluster, endpoint))
+}
+
+#[test]
+fn a_member_etcd_and_a_snapshot_have_the_same_space() {
+    for (kind, flag, is_counted) in [
+        (Kind::Quorate, "--usage=true", true),
+        (Kind::Quorate, "--usage=false", false),
+        (Kind::Etcd, "--log-level=info", false),
+    ] {
+        let Some((cluster, endpoint)) = one(kind, &[flag]) else {
+            return report_skipped_test("usage", MISSING);
+        };
+        fill(&endpoint);
+        cluster.etcdctl().ok(&["del", "/app/big/100"]);
+        let expected = |has_history: bool| {
+            let old = |bytes| if has_history { bytes } else { 0 };
+            [
+                json!({"prefix": "/app/big/", "keys": 119, "live_bytes": 119_000, "history_bytes": old(1012)}),
+                json!({"prefix": "/app/hot/", "keys": 1, "live_bytes": 24, "history_bytes": old(29 * 24)}),
+            ]
+        };
+        let assert_space = |report: &Value, has_history| {
+            let prefixes = report["space"]["prefixes"].as_array().expect("prefixes");
+            assert_eq!(prefixes.len(), 4, "{report:#}");
+            for row in expected(has_history) {
+                assert!(prefixes.contains(&row), "{row} in {report:#}");
+            }
+            assert_eq!(prefixes[0]["prefix"], "/app/big/");
+        };
+        let report = top(&["--endpoints", &endpoint]);
+        assert_space(&report, is_counted);
+        assert_eq!(report["load"].is_object(), is_counted);
+        let text = run(&["top", "--endpoints", &endpoint]).expect("a report");
+        assert!(
+            text.contains(r"/odd/\x1b[2J") && !text.contains('\x1b'),
+            "{text}"
+        );
+        let metrics = http(&endpoint, "GET /metrics HTTP/1.0");
+        let series = "quorate_usage_live_bytes{prefix=\"/app/big/\"} 119000\n";
+        assert_eq!(metrics.contains(series), is_counted);
+        assert_eq!(
+            metrics.contains(r#"{prefix="/odd/\\x1b[2J\"\\xff/"}"#),
+            is_counted
+        );
+
+        let file = cluster.dir().join("snapshot.db");
+        let path = file.to_str().expect("UTF-8");
+        cluster.etcdctl().ok(&["snapshot", "save", path]);
+        let saved = std::fs::read(&file).expect("a snapshot");
+        let report = top(&["--snapshot", path]);
+        assert_space(&report, true);
+        let most = &report["space"]["most_revisions"][0];
+        assert_eq!(*most, json!({"key": "/app/hot/k", "amount": 29}));
+        assert!(std::fs::read(&file).expect("a snapshot") == saved);
+        for damaged in [&saved[..0], &saved[..100], &saved[..20_000]] {
+            std::fs::write(&file, damaged).expect("written");
+            let error = run(&["top", "--snapshot", path]).expect_err("no database");
+            assert!(error.contains("expected a file of"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn with_auth_usage_needs_root_and_names_users() {
+    let Some((cluster, endpoint)) = one(Kind::Quorate, &["--bcrypt-cost=4"]) else {
+        return report_skipped_test("usage", MISSING);
+    };
+    for command in [
+        "user add root:r",
+        "user grant-role root root",
+        "user add noisy:n",
+        "role add app",
+        "role grant-permission app readwrite --prefix /private/",
+        "user grant-role noisy app",
+        "auth enable",
+    ] {
+        cluster
+            .etcdctl()
+            .ok(&command.split(' ').collect::<Vec<_>>());
+    }
+    let noisy = cluster.etcdctl().flag("--user", "noisy:n");
+    for _ in 0..5 {
+        noisy.ok(&["put", "/private/k", "hunter2"]);
+    }
+    for user in ["", "noisy:n", "root:wrong"] {
+        let error = run(&["top", "--endpoints", &endpoint, "--user", user]).expect_err("denied");
+        assert!(error.contains("a user with the role root"), "{error}");
+    }
+    let report = top(&["--endpoints", &endpoint, "--user=root:r"]);
+    let flows = report["load"]["flows"].as_array().expect("flows");
+    let is_noisy = |flow: &Value| flow["name"] == "noisy Put /private/";
+    assert!(flows.iter().any(is_noisy), "{report:#}");
+    assert_eq!(report["load"]["keys"][0]["name"], "/private/k");
+    assert!(!report.to_string().contains("hunter2"));
+    let metrics = http(&endpoint, "GET /metrics HTTP/1.0");
+    assert!(metrics.contains("quorate_usage_keys{prefix=\"(other)\"} 1\n"));
+    assert!(!metrics.contains("/private/") && !metrics.contains("noisy"));
+
+    // The console has the permissions of its user.
+    let console = Console::start(&["--endpoints", &endpoint, "--user=noisy:n"]);
+    let listed = console.get("/api/keys?prefix=/private/");
+    assert_eq!(listed["entries"], json!([{"key": "/private/k"}]));
+    for denied in ["/api/keys?prefix=/", "/api/usage"] {
+        let error = console.get(denied)["error"].to_string();
+        assert!(error.contains("permission denied"), "{error}");
+    }
+}
+
+#[test]
+fn a_watcher_that_does_not_read_is_listed_as_lagging() {
+    let Some((_cluster, endpoint)) = one(Kind::Quorate, &[]) else {
+        return report_skipped_test("usage", MISSING);
+    };
+    let mut watch = runtime().block_on(async {
+        let mut connection = Connection::open(&endpoint).await.expect("a connection");
+        let watch = connection.exchange("/etcdserverpb.Watch/Watch").await;
+        watch.expect("a stream")
+    });
+    for _ in 0..20 {
+        let create = pb::WatchCreateRequest {
+            key: "k".into(),
+            ..Default::default()
+        };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        watch
+            .send(&pb::WatchRequest { request_union })
+            .expect("sent");
+    }
+    let until = |what, before: &dyn Fn(), holds: &dyn Fn(&Value) -> bool| {
+        eventually(what, WITHIN, || {
+            before();
+            let watchers = &top(&["--endpoints", &endpoint])["watchers"];
+            holds(watchers).then_some(()).ok_or(watchers.to_string())
+        });
+    };
+    let synced =
+        json!([{"client": "127.0.0.1", "watchers": 20, "lagging": 0, "revisions_behind": 0}]);
+    until("20 watchers", &|| (), &|watchers| *watchers == synced);
+    let write = || assert!((0..5).all(|_| put(&endpoint, b"k", &vec![0; 1 << 20])));
+    until("a lag", &write, &|watchers| {
+        watchers[0]["lagging"] == 20 && watchers[0]["revisions_behind"].as_u64() > Some(0)
+    });
+    drop(watch);
+    until("no watcher", &|| (), &|watchers| *watchers == json!([]));
+}
+
+#[test]
+fn with_nospace_explain_names_the_largest_prefixes() {
+    let Some((_cluster, endpoint)) = one(Kind::Quorate, &["--quota-backend-bytes=2000000"]) else {
+        return report_skipped_test("usage", MISSING);
+    };
+    for (key, bytes) in [("/b/k", 3), ("/c/k", 2), ("/d/k", 1)] {
+        assert!(put(&endpoint, key.as_bytes(), &vec![0; bytes]));
+    }
+    eventually("the prefixes", WITHIN, || {
+        put(&endpoint, b"/a/k", &vec![0; 500_000]);
+        let text = run(&["explain", "--endpoints", &endpoint])?;
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let phrase = "the largest prefixes are /a/ (100 %), /b/ (0 %), /c/ (0 %)";
+        text.contains(phrase).then_some(()).ok_or(text)
+    });
+}
+
+#[test]
+fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
+    for kind in [Kind::Quorate, Kind::Etcd] {
+        let Some((_cluster, endpoint)) = one(kind, &[]) else {
+            return report_skipped_test("usage", MISSING);
+        };
+        fill(&endpoint);
+        let console = Console::start(&["--endpoints", &endpoint]);
+        let (host, token) = console.parts();
+        let wrong = "0".repeat(token.len());
+        for (method, name, origin, token, status) in [
+            ("GET", host, host, token, "200"),
+            ("GET", host, host, &wrong, "401"),
+            ("GET", host, host, &token[..8], "401"),
+            ("GET", "evil.example", "evil.example", token, "403"),
+            ("GET", host, "127.0.0.1:1", token, "403"),
+            ("POST", host, host, token, "405"),
+        ] {
+            let head = format!(
+                "{method} /api/keys HTTP/1.0\r\nHost: {name}\r\nOrigin: http://{origin}\r\nAuthorization: Bearer {token}"
+            );
+            let response = http(host, &head);
+            assert_eq!(&response[9..12], status, "{head}");
+            assert!(response.contains("content-security-policy: default-src 'none'"));
+        }
+
+        let folders = json!([{"key": "/app/big/", "keys": 120}, {"key": "/app/hot/", "keys": 1}]);
+        assert_eq!(
+            console.get("/api/keys?prefix=%2Fapp%2F")["entries"],
+            folders
+        );
+        let (mut from, mut keys) = (Some(String::new()), 0);
+        while let Some(next) = from {
+            let page = console.get(&format!("/api/keys?prefix=/app/big/&from={next}"));
+            keys += page["entries"].as_array().expect("entries").len();
+            from = page["next"].as_str().map(|next| next.replace('\\', "%5C"));
+        }
+        assert_eq!(keys, 120);
+        let odd: String = ODD_TEXT
+            .bytes()
+            .map(|byte| format!("%{byte:02x}"))
+            .collect();
+        let odd = &console.get(&format!("/api/key?key={odd}"))["versions"][0];
+        assert_eq!(odd["text"], r"<script>alert(1)</script>\x1b[2J\xff");
+        let hot = console.get("/api/key?key=/app/hot/k");
+        assert_eq!(hot["versions"][9]["text"], r#"{"a":1,"n":30}"#);
+
+        let secret = &console.get("/api/key?key=/registry/secrets/ns/db")["versions"][0];
+        assert_eq!(
+            secret["object"],
+            json!({"kind": "Secret", "name": "db", "namespace": null})
+        );
+        assert!(
+            ["text", "hex", "json"]
+                .iter()
+                .all(|form| secret[form].is_null())
+        );
+        let secret = console.get("/api/key?key=/registry/secrets/ns/db&reveal=true");
+        assert!(secret.to_string().contains("hunter2"));
+
+        let after = &console.get("/api/changes?prefix=/app/")["revision"];
+        assert!(put(&endpoint, b"/other", b"") && put(&endpoint, b"/app/new", b""));
+        let changes = console.get(&format!("/api/changes?prefix=/app/&after={after}"));
+        assert_eq!(changes["changes"][0]["key"], "/app/new", "{changes}");
+        console.until("/api/usage", |usage| {
+            usage["space"]["prefixes"][0]["keys"] == 120
+        });
+        console.until("/api/cluster", |cluster| {
+            put(&endpoint, b"/other", b"");
+            let last = cluster["points"]
+                .as_array()
+                .and_then(|points| points.last());
+            let fields = ["requests", "latency", "sync", "database"];
+            last.is_some_and(|last| fields.iter().all(|it| last[it].as_f64() > Some(0.0)))
+        });
+    }
+}
