@@ -90,7 +90,7 @@ async fn serve(
 
 /// Removes the watchers of a client that has gone. The streams of a connection end at the same time,
 /// and would otherwise all run before the next request of another client.
-async fn remove_in_turn(stream: WatchStream) {
+async fn remove_in_turn(stream: Arc<WatchStream>) {
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _turn = TURN.lock().await;
     tokio::task::yield_now().await;
