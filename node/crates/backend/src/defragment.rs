@@ -34,7 +34,7 @@ const STEP_BYTES: usize = 1 << 20;
 /// to wait for them.
 const SYNC_BYTES: u64 = 4 << 20;
 /// The same for the freeing of the replaced file.
-const SHRINK_BYTES: u64 = 16 << 20;
+const SHRINK_BYTES: u64 = 8 << 20;
 
 /// The result of a defragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,9 @@ impl ReplacedFile {
         let is_unused = Arc::strong_count(file) == 1 && file.is_unlinked();
         // As in `Store::release`: the reads of the last reader come first.
         fence(Ordering::Acquire);
-        kept.is_some_and(|kept| is_unused && kept >= SHRINK_BYTES && file.set_len(kept).is_ok())
+        // Without the sync, the next one of the log would pay for all steps since the last.
+        let free = |kept| file.set_len(kept).and_then(|()| file.sync_all());
+        kept.is_some_and(|kept| is_unused && kept >= SHRINK_BYTES && free(kept).is_ok())
     }
 }
 

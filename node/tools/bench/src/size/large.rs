@@ -164,7 +164,7 @@ impl Maintenance<'_> {
                     let result = work();
                     let took = began.elapsed();
                     // Files are synced and freed after the response.
-                    std::thread::sleep(took / 4);
+                    std::thread::sleep(took / 2 + (2 * took).min(Duration::from_secs(2)));
                     (result, took)
                 });
                 (result, most - before)

@@ -130,8 +130,10 @@ fn free_later(replaced: ReplacedFile) {
     // If the thread cannot start, the file is freed here.
     let _ = std::thread::Builder::new().spawn(move || {
         std::thread::sleep(READERS_TIME);
+        let mut began = Instant::now();
         while replaced.shrink() {
-            std::thread::sleep(SHRINK_PAUSE);
+            std::thread::sleep(began.elapsed().max(SHRINK_PAUSE));
+            began = Instant::now();
         }
     });
 }
