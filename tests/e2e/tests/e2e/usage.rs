@@ -185,6 +185,18 @@ fn a_member_etcd_and_a_snapshot_have_the_same_space() {
 }
 
 #[test]
+fn with_client_certificates_the_metrics_name_no_prefix() {
+    let spec = Spec::of(Kind::Quorate, 1).flag("--client-cert-auth");
+    let Some(cluster) = Cluster::start(&spec) else {
+        return report_skipped_test("usage_metrics", "etcdctl is missing; run `make tools`");
+    };
+    cluster.etcdctl().ok(&["put", "/private/k", "v"]);
+    let metrics = http(&cluster.members[0].endpoint(), "GET /metrics HTTP/1.0");
+    assert!(metrics.contains("quorate_usage_prefix_requests_per_minute"));
+    assert!(!metrics.contains("/private/"), "{metrics}");
+}
+
+#[test]
 fn with_auth_usage_needs_root_and_names_users() {
     let Some((cluster, endpoint)) = one(Kind::Quorate, &["--bcrypt-cost=4"]) else {
         return report_skipped_test("usage", MISSING);

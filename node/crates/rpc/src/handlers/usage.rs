@@ -120,13 +120,14 @@ fn scan(member: &Member, mvcc: &Mvcc) -> Result<Space, api::Error> {
     Err(api::Error::Stopped)
 }
 
-/// Writes the metrics. Everybody may read them, so while auth is enabled they name no client, and no
-/// prefix except the resource types of Kubernetes.
+/// Writes the metrics. Everybody may read them, so with auth or client certificates they name no
+/// client, and no prefix except the resource types of Kubernetes.
 pub(crate) fn write(context: &Context, text: &mut Text) {
     if !context.config.has_usage {
         return;
     }
-    let is_open = !context.member.state.get().auth.is_enabled();
+    let is_open =
+        !context.config.requires_certificates && !context.member.state.get().auth.is_enabled();
     let is_public = |name: &str| is_open || usage::is_kubernetes(name);
     let prefix = |name: &str| format!("prefix=\"{name}\"");
     let client = |name: &str| format!("client=\"{name}\"");
