@@ -34,6 +34,7 @@
 //! `docs/formats.md` specifies the file format.
 #![forbid(unsafe_code)]
 
+mod arrival;
 mod bucket;
 mod committer;
 mod cow;
@@ -62,6 +63,7 @@ use std::sync::Arc;
 
 use platform::Disk;
 
+pub use arrival::{Arrival, Leaves, Shorten};
 pub use bucket::Bucket;
 pub use committer::Committer;
 pub use defragment::{Defragmented, ReplacedFile};

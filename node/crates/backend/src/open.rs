@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use platform::{Disk, DiskFile, OpenMode};
 
 use crate::Options;
+use crate::arrival::Leaves;
 use crate::bucket::Bucket;
 use crate::error::Error;
 use crate::freelist::PageSet;
@@ -95,7 +96,8 @@ impl Store {
         let is_deferred = needed >= defer_check_bytes;
         let free = match is_deferred {
             true => PageSet::default(),
-            false => free_pages(&pages, &meta, &AtomicU64::new(0)).map_err(explain)?,
+            false => free_pages(&pages, &meta, &Leaves::default(), &AtomicU64::new(0))
+                .map_err(explain)?,
         };
         let tree = Arc::new(Tree::load(pages.clone(), meta)?);
         let mut store = Store::new(disk, &pages, options, free, freelist)?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::Applied;
+use crate::arrival::Leaves;
 use crate::bucket::Bucket;
 use crate::error::Error;
 use crate::layer::{Change, LayerWalk};
@@ -37,6 +38,27 @@ pub struct View {
 impl View {
     pub(crate) fn new(layers: Arc<Layers>) -> View {
         View { layers }
+    }
+
+    /// The part of this view that never changes: it lacks the pending batch.
+    pub fn settled(&self) -> View {
+        View::new(Arc::new(Layers {
+            pending: Arc::default(),
+            frozen: self.layers.frozen.clone(),
+            tree: self.layers.tree.clone(),
+        }))
+    }
+
+    /// A view for scans, in which the values of these leaves are shortened.
+    pub fn shortened(&self, arrived: &Arc<Leaves>) -> Result<View, Error> {
+        let Some(tree) = arrived.tree(&self.layers.tree)? else {
+            return Ok(self.clone());
+        };
+        Ok(View::new(Arc::new(Layers {
+            pending: self.layers.pending.clone(),
+            frozen: self.layers.frozen.clone(),
+            tree: Arc::new(tree),
+        })))
     }
 
     /// Returns a copy of the value of a key.

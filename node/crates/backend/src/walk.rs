@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::arrival::Leaves;
 use crate::error::{Damage, Error};
 use crate::freelist::{PageSet, Run};
 use crate::meta::{Meta, NO_FREELIST};
@@ -34,8 +35,20 @@ pub struct FreePages {
 impl PageCheck {
     /// Reads all pages in use, and keeps their bytes so far in `read_bytes`.
     pub fn run(self, read_bytes: &AtomicU64) -> Result<FreePages, Error> {
+        self.run_after(&Arc::default(), read_bytes)
+    }
+
+    /// [`PageCheck::run`], without reading the leaves again that were read at their arrival.
+    pub fn run_after(
+        self,
+        arrived: &Arc<Leaves>,
+        read_bytes: &AtomicU64,
+    ) -> Result<FreePages, Error> {
         let PageCheck(tree) = self;
-        let free = free_pages(&tree.pages, &tree.meta, read_bytes);
+        let free = match arrived.tree(&tree)? {
+            Some(short) => free_pages(&short.pages, &tree.meta, arrived, read_bytes),
+            None => free_pages(&tree.pages, &tree.meta, &Leaves::default(), read_bytes),
+        };
         let pages = free.map_err(|damage| tree.pages.explain(damage))?;
         Ok(FreePages { tree, pages })
     }
@@ -45,6 +58,7 @@ impl PageCheck {
 pub(crate) fn free_pages(
     pages: &Pages,
     meta: &Meta,
+    arrived: &Leaves,
     read_bytes: &AtomicU64,
 ) -> Result<PageSet, Damage> {
     let mut used = PageSet::with_capacity(meta.high_water);
@@ -54,6 +68,7 @@ pub(crate) fn free_pages(
     }
     let mut reader = Reader {
         pages,
+        arrived,
         buffer: Vec::new(),
         start: 0,
     };
@@ -61,6 +76,10 @@ pub(crate) fn free_pages(
     // Terminates, because a second visit of the same page is an error.
     while !level.is_empty() {
         level.sort_unstable();
+        // Those in memory first, so that no read from the file includes them.
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            level.iter().partition(|id| arrived.get(**id).is_some());
+        level = [known, unknown].concat();
         let mut below = Vec::new();
         for at in 0..level.len() {
             visit(&mut reader, &level[at..], &mut used, &mut below)?;
@@ -173,6 +192,7 @@ pub(crate) fn freelist_run(pages: &Pages, meta: &Meta) -> Result<Option<Run>, Da
 /// Reads pages in ascending order through a buffer.
 struct Reader<'p> {
     pages: &'p Pages,
+    arrived: &'p Leaves,
     buffer: Vec<u8>,
     /// Offset of the buffer in the file.
     start: u64,
@@ -186,6 +206,9 @@ impl Reader<'_> {
                 id,
                 format!("outside 2..{}", self.pages.high_water),
             ));
+        }
+        if self.arrived.get(id).is_some() {
+            return self.pages.page_and_overflow(id);
         }
         let size = self.pages.page_size as u64;
         let offset = id * size;

@@ -85,6 +85,13 @@ impl Indexed {
 }
 
 impl IndexPart {
+    /// Appends what the index needs of a record; see [`backend::Shorten`].
+    pub fn shorten(key: &[u8], value: &[u8], short: &mut Vec<u8>) -> Option<()> {
+        read_record(key, value)
+            .ok()
+            .map(|(_, head)| head.encode(short))
+    }
+
     /// Reads the records between two keys of [`View::split_keys`], and adds their size to
     /// `read_bytes`.
     pub fn read(

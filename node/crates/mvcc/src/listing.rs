@@ -8,16 +8,18 @@ use backend::{Bucket, View};
 use bytes::{BufMut, Bytes};
 use prost::encoding::bytes as field;
 
-use crate::{Revision, has_revision_filters, is_default_order};
+use crate::{Error, Revision, has_revision_filters, is_default_order};
 
 /// The number of the field `kvs` in `RangeResponse`.
 const KVS: u32 = 2;
 
-/// The result of [`Mvcc::list`](crate::Mvcc::list). Its view keeps the records readable.
-#[derive(Debug)]
+/// The result of [`Mvcc::list`](crate::Mvcc::list). A later compaction does not change it.
+#[derive(Debug, Default)]
 pub struct Listing {
-    view: View,
+    settled: Option<View>,
     records: Vec<Revision>,
+    /// The records of the pending batch, from which a compaction may remove them, in their order.
+    pending: Vec<Bytes>,
     encoded_len: usize,
 }
 
@@ -29,16 +31,22 @@ impl Listing {
         is_whole && is_by_key && is_default_order(request) && !has_revision_filters(request)
     }
 
-    pub(crate) fn new(view: View, records: Vec<Revision>, encoded_len: usize) -> Listing {
-        Listing {
-            view,
-            records,
-            encoded_len,
+    /// Adds a record and returns it, unless it is missing. `view` is the same in each call.
+    pub(crate) fn add(&mut self, view: &View, at: Revision) -> Result<Option<Bytes>, Error> {
+        let (settled, key) = (
+            self.settled.get_or_insert_with(|| view.settled()),
+            at.to_bytes(),
+        );
+        let mut record = settled.get(Bucket::Key, &key)?;
+        if record.is_none() {
+            record = view.get(Bucket::Key, &key)?;
+            self.pending.extend(record.clone());
         }
-    }
-
-    pub(crate) fn encoded_len_of(record: &Bytes) -> usize {
-        field::encoded_len(KVS, record)
+        if let Some(record) = &record {
+            self.records.push(at);
+            self.encoded_len += field::encoded_len(KVS, record);
+        }
+        Ok(record)
     }
 
     pub fn count(&self) -> usize {
@@ -52,17 +60,17 @@ impl Listing {
     /// Appends [`Listing::encoded_len`] bytes: the field `kvs` of a `RangeResponse`. If the file was
     /// damaged after the first read, they end with zeros, which no client can decode.
     pub fn encode(&self, buffer: &mut impl BufMut) {
-        let mut left = self.encoded_len;
+        let Some(settled) = &self.settled else {
+            return;
+        };
+        let (mut left, mut pending) = (self.encoded_len, self.pending.iter().cloned());
         for revision in &self.records {
-            let record = self
-                .view
-                .get(Bucket::Key, &revision.to_bytes())
-                .ok()
-                .flatten();
-            let Some(record) = record.filter(|it| Listing::encoded_len_of(it) <= left) else {
+            let record = settled.get(Bucket::Key, &revision.to_bytes()).ok();
+            let record = record.and_then(|record| record.or_else(|| pending.next()));
+            let Some(record) = record.filter(|it| field::encoded_len(KVS, it) <= left) else {
                 break;
             };
-            left -= Listing::encoded_len_of(&record);
+            left -= field::encoded_len(KVS, &record);
             field::encode(KVS, &record, buffer);
         }
         buffer.put_bytes(0, left);

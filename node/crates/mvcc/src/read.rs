@@ -46,6 +46,8 @@ pub trait Meter: std::fmt::Debug {
     /// Called with the size of each pair that a read has collected. If it returns false, the read
     /// ends with [`Error::TooLarge`].
     fn count(&self, bytes: usize) -> bool;
+    /// The read has dropped its pairs, and begins again.
+    fn begin_again(&self) {}
 }
 
 /// A view whose reads are counted by a meter.
@@ -276,7 +278,7 @@ impl Mvcc {
             kvs.push(kv);
             Ok(true)
         })?;
-        Ok(walked.map(|(_, count, revision)| RangeResult {
+        Ok(walked.map(|(count, revision)| RangeResult {
             kvs,
             count,
             revision,
@@ -287,35 +289,31 @@ impl Mvcc {
     /// revision.
     pub fn list(&self, options: &RangeOptions<'_>) -> Result<(Listing, i64), Error> {
         loop {
-            let (mut records, mut encoded_len) = (Vec::new(), 0);
+            let mut listing = Listing::default();
             let walked = self.walk(options, None, &mut |view, found| {
                 let modified = found.located.modified;
-                let Some(record) = view.get(Bucket::Key, &modified.to_bytes())? else {
+                let Some(record) = listing.add(view, modified)? else {
                     return Ok(false);
                 };
-                encoded_len += Listing::encoded_len_of(&record);
                 options.meter(&record::decode(modified, record)?)?;
-                records.push(modified);
                 Ok(true)
             })?;
             match walked {
-                Some((view, _, revision)) => {
-                    return Ok((Listing::new(view, records, encoded_len), revision));
-                }
+                Some((_, revision)) => return Ok((listing, revision)),
                 None if options.revision > 0 => return Err(Error::Compacted),
-                None => {}
+                None => options.meter.iter().for_each(|meter| meter.begin_again()),
             }
         }
     }
 
     /// Passes the keys of a range to `take`, which returns false if the record is missing. Returns
-    /// the view, the count and the current revision; `None` if a compaction has passed the read.
+    /// the count and the current revision; `None` if a compaction has passed the read.
     fn walk(
         &self,
         options: &RangeOptions<'_>,
         pinned: Option<i64>,
         take: &mut impl FnMut(&View, Found) -> Result<bool, Error>,
-    ) -> Result<Option<(View, i64, i64)>, Error> {
+    ) -> Result<Option<(i64, i64)>, Error> {
         let lookup = Lookup::new(options);
         let (view, current, at, mut chunk, mut total) = {
             let state = self.state.read();
@@ -358,7 +356,7 @@ impl Mvcc {
             };
             total = Some(walked);
         }
-        Ok(Some((view, total.unwrap_or(taken) as i64, current)))
+        Ok(Some((total.unwrap_or(taken) as i64, current)))
     }
 
     /// Counts keys by visiting them; `None` if a compaction passed the revision in the meantime.

@@ -7,8 +7,8 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{
-    DecodeContext, WireType, decode_key, decode_varint, encoded_len_varint, int64, key_len,
-    skip_field,
+    DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint,
+    encoded_len_varint, int64, key_len, skip_field,
 };
 
 use crate::{Error, Revision};
@@ -51,6 +51,20 @@ impl<'a> RecordHead<'a> {
             }
         }
         Ok((head, 0))
+    }
+
+    /// Appends a record with only these fields.
+    pub(crate) fn encode(&self, record: &mut Vec<u8>) {
+        encode_key(KEY, WireType::LengthDelimited, record);
+        encode_varint(self.key.len() as u64, record);
+        record.extend_from_slice(self.key);
+        for (field, number) in [
+            (CREATE_REVISION, self.created),
+            (VERSION, self.version),
+            (LEASE, self.lease),
+        ] {
+            int64::encode(field, &number, record);
+        }
     }
 
     fn try_decode(record: &'a [u8]) -> Result<Self, prost::DecodeError> {

@@ -625,6 +625,28 @@ fn a_range_of_several_chunks_is_read_completely() {
 }
 
 #[test]
+fn a_compaction_does_not_change_a_listing_that_is_not_sent_yet() {
+    let mut store = Fixture::new();
+    store.put("b", "committed");
+    store.commit();
+    store.put("a", "pending");
+    store.put("c", "pending too");
+    let options = RangeOptions {
+        key: b"a",
+        end: b"z",
+        ..Default::default()
+    };
+    let expected = ReadView::range(&*store.mvcc, &options).unwrap().kvs;
+    let (listing, _) = store.mvcc.list(&options).unwrap();
+    store.delete("a", "z");
+    let last = store.put("a", "new");
+    store.compact(last);
+    let mut bytes = Vec::new();
+    listing.encode(&mut bytes);
+    assert_eq!(pb::RangeResponse::decode(&bytes[..]).unwrap().kvs, expected);
+}
+
+#[test]
 fn a_store_with_a_malformed_record_does_not_open() {
     for (key, value) in [
         (&b"short"[..], &b""[..]),

@@ -261,6 +261,10 @@ fn one_snapshot_is_enough_for_a_new_member_under_load() {
     assert!(!acknowledged.is_empty());
     let log = learner.log_text();
     assert_eq!(log.matches("applied snapshot").count(), 1, "{log}");
+    assert!(
+        log.contains("read-leaves") && !log.contains(r#""read-leaves":0"#),
+        "{log}"
+    );
     let all = ["get", "load/", "--prefix", "--consistency=s"];
     eventually("the keys of the leader", PATIENCE, || {
         let is_equal = learner.etcdctl().ok(&all) == etcdctl.ok(&all);
@@ -345,7 +349,7 @@ fn without_room_for_a_copy_or_a_cache_the_log_names_the_disk_and_nothing_is_lost
     assert!(
         member
             .log_text()
-            .contains("cannot write the cache of the key index")
+            .contains("the cache of the key index is not updated")
     );
     member.flags.push(format!("--quota-backend-bytes={quota}"));
     assert_starts(member, "the cache of the key index is not used", "k\nv\n");

@@ -4,6 +4,7 @@
 //! repeats it.
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
+mod arrival;
 mod crash;
 mod damage;
 mod defragment;

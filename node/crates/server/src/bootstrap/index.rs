@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use backend::{Backend, Bucket, Committer};
+use backend::{Bucket, Committer, Leaves, View};
 use mvcc::{IndexPart, Indexed};
 use platform::Disk;
 
@@ -35,7 +35,7 @@ pub(super) fn load(
                 // Until the free pages are known, commits extend the file.
                 let size = indexed.backend().size_bytes();
                 if quota(config).file_bytes_max() < size + size / 5 {
-                    check_pages(committer)?;
+                    check_pages(committer, &Arc::default())?;
                 }
                 return Ok((indexed, Some(revision)));
             }
@@ -45,42 +45,49 @@ pub(super) fn load(
             ),
         }
     }
-    Ok((rebuild(committer)?, None))
+    Ok((rebuild(committer, Arc::default())?, None))
 }
 
-/// Checks all pages and reads all records.
-pub(super) fn rebuild(committer: &mut Committer) -> Result<Indexed, Error> {
+/// Checks all pages and indexes all records. Reads only the leaves that have not `arrived`.
+pub(super) fn rebuild(committer: &mut Committer, arrived: Arc<Leaves>) -> Result<Indexed, Error> {
     let backend = committer.backend();
     // First, because it reads the file in its order, which is much faster on a cold disk.
-    check_pages(committer)?;
-    let indexed = match backend.size_bytes() < LARGE_BYTES {
-        true => Indexed::read(backend),
-        false => with_progress("indexing keys", &backend, |read| {
-            on_all_cores(&backend, read)
-        }),
+    check_pages(committer, &arrived)?;
+    let (view, has_arrived) = (backend.view().shortened(&arrived)?, arrived.count() > 0);
+    let is_large = backend.size_bytes() >= LARGE_BYTES;
+    let parts = match is_large {
+        true => with_progress("indexing keys", &backend, |read| on_all_cores(&view, read)),
+        false => IndexPart::read(&view, &[], None, &AtomicU64::new(0)).map(|part| vec![part]),
     };
-    indexed.map_err(|error| apply::Fatal::Mvcc { index: 0, error }.into())
+    drop((view, arrived));
+    let indexed = parts.and_then(|parts| Indexed::of_parts(backend, parts));
+    let indexed = indexed.map_err(|error| apply::Fatal::Mvcc { index: 0, error })?;
+    // Each snapshot in a test compares both ways.
+    debug_assert!(!has_arrived || !indexed.differs_from_records().unwrap_or(false));
+    if is_large {
+        platform::release_unused_memory();
+    }
+    Ok(indexed)
 }
 
-fn check_pages(committer: &mut Committer) -> Result<(), Error> {
+fn check_pages(committer: &mut Committer, arrived: &Arc<Leaves>) -> Result<(), Error> {
     if let Some(check) = committer.page_check() {
         let backend = committer.backend();
         committer.add_free(with_progress("checking pages", &backend, |read| {
-            check.run(read)
+            check.run_after(arrived, read)
         })?);
     }
     Ok(())
 }
 
-fn on_all_cores(backend: &Backend, read_bytes: &AtomicU64) -> Result<Indexed, mvcc::Error> {
+fn on_all_cores(view: &View, read_bytes: &AtomicU64) -> Result<Vec<IndexPart>, mvcc::Error> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let view = backend.view();
     let keys = view.split_keys(Bucket::Key, cores.min(THREADS_MAX))?;
     let read = |part: usize| {
         let from = part.checked_sub(1).map_or(&[][..], |at| &keys[at]);
-        IndexPart::read(&view, from, keys.get(part).map(Vec::as_slice), read_bytes)
+        IndexPart::read(view, from, keys.get(part).map(Vec::as_slice), read_bytes)
     };
-    let parts = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let spawn = |part| std::thread::Builder::new().spawn_scoped(scope, move || read(part));
         let threads: Vec<_> = (0..=keys.len()).map(spawn).collect();
         let join = |(part, thread): (usize, std::io::Result<std::thread::ScopedJoinHandle<_>>)| {
@@ -91,8 +98,5 @@ fn on_all_cores(backend: &Backend, read_bytes: &AtomicU64) -> Result<Indexed, mv
         };
         let parts = threads.into_iter().enumerate().map(join);
         parts.collect::<Result<Vec<_>, _>>()
-    });
-    let indexed = Indexed::of_parts(backend.clone(), parts?);
-    platform::release_unused_memory();
-    indexed
+    })
 }

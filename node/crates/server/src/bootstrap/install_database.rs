@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use apply::Applier;
-use backend::{Backend, Committer, Writer};
+use backend::{Backend, Committer, Leaves, Writer};
 use membership::Membership;
 use mvcc::Indexed;
 use platform::Disk;
@@ -51,7 +51,7 @@ pub(super) fn adopt_received_database(
     };
     if behind {
         tracing::info!(snapshot_index = index, "Recovering from snapshot backend");
-        open_received(disk, config, &received, index)?;
+        open_received(disk, config, &received, Arc::default(), index)?;
         install_database(disk, config, &received)?;
     }
     Ok(())
@@ -75,9 +75,10 @@ pub(crate) fn check_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
+    arrived: Arc<Leaves>,
     snapshot: &Snapshot,
 ) -> Result<(CheckedDatabase, Membership), Error> {
-    let database = open_received(disk, config, received, snapshot.index())?;
+    let database = open_received(disk, config, received, arrived, snapshot.index())?;
     let reconciled = members::of_received(&database.writer.view(), &database.stored, snapshot);
     Ok((database, reconciled.map_err(unusable(received))?.membership))
 }
@@ -86,13 +87,15 @@ fn open_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
+    arrived: Arc<Leaves>,
     index: u64,
 ) -> Result<CheckedDatabase, Error> {
     let unusable = unusable(received);
     let opened = open_backend_at(disk, &config.storage, received);
     let (backend, writer, mut committer) = opened.map_err(|error| unusable(error.to_string()))?;
     check_index(&backend, index).map_err(&unusable)?;
-    let indexed = index::rebuild(&mut committer).map_err(|error| unusable(error.to_string()))?;
+    let indexed =
+        index::rebuild(&mut committer, arrived).map_err(|error| unusable(error.to_string()))?;
     let stored = apply::check_database(&backend.view(), apply_config(config)?.lease)
         .map_err(|error| unusable(error.to_string()))?;
     Ok(CheckedDatabase {
@@ -130,7 +133,7 @@ pub fn install_received(
     snapshot: &Snapshot,
     applier: &mut Applier,
 ) -> Result<Committer, Error> {
-    let (database, _) = check_received(disk, config, received, snapshot)?;
+    let (database, _) = check_received(disk, config, received, Arc::default(), snapshot)?;
     database.install(disk, config, received, snapshot, applier)
 }
 

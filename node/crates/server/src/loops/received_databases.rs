@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apply::Applier;
-use backend::Committer;
+use backend::{Arrival, Committer};
+use mvcc::IndexPart;
 use parking_lot::Mutex;
 use platform::Disk;
 use raftpb::{MemberId, Snapshot};
@@ -60,6 +61,12 @@ pub enum Rejected {
     Snap(#[from] snap::Error),
 }
 
+/// A database that is being received. Dropping it removes the file.
+pub struct Incoming {
+    pub file: DatabaseReceiver,
+    arrival: Arrival,
+}
+
 /// The received databases of a member.
 pub struct ReceivedDatabases {
     config: Config,
@@ -89,16 +96,20 @@ impl ReceivedDatabases {
     }
 
     /// Begins to receive the database of the snapshot at `index`.
-    pub fn receive(&self, index: u64) -> Result<DatabaseReceiver, Rejected> {
+    pub fn receive(&self, index: u64) -> Result<Incoming, Rejected> {
         if self.undecided.lock().contains_key(&index) {
             return Err(Rejected::Undecided);
         }
         self.check_free_space()?;
-        Ok(self.snapshotter.receive_database(index)?)
+        Ok(Incoming {
+            file: self.snapshotter.receive_database(index)?,
+            arrival: Arrival::new(IndexPart::shorten),
+        })
     }
 
     /// Writes the next bytes, within the limits.
-    pub fn write(&self, receiver: &mut DatabaseReceiver, bytes: &[u8]) -> Result<(), Rejected> {
+    pub fn write(&self, incoming: &mut Incoming, bytes: &[u8]) -> Result<(), Rejected> {
+        let receiver = &mut incoming.file;
         let (before, after) = (receiver.written(), receiver.written() + bytes.len() as u64);
         let max = self.bytes_max();
         if after > max {
@@ -107,6 +118,7 @@ impl ReceivedDatabases {
         if before / FREE_CHECK_BYTES != after / FREE_CHECK_BYTES {
             self.check_free_space()?;
         }
+        incoming.arrival.push(bytes);
         Ok(receiver.write(bytes)?)
     }
 
@@ -114,17 +126,28 @@ impl ReceivedDatabases {
     /// to raft.
     pub fn finish(
         &self,
-        receiver: DatabaseReceiver,
+        incoming: Incoming,
         snapshot: &Snapshot,
         local: MemberId,
     ) -> Result<PathBuf, Rejected> {
-        let index = snapshot.index();
+        let (index, receiver, arrived) =
+            (snapshot.index(), incoming.file, incoming.arrival.finish());
+        tracing::info!(
+            index,
+            read_leaves = arrived.count(),
+            "a database has arrived; indexing its keys"
+        );
         // The disk writes while the processors check, and before the lock is taken, for which the
         // applier may wait.
         let (checked, synced) = std::thread::scope(|scope| {
             let sync = std::thread::Builder::new().spawn_scoped(scope, || receiver.sync());
-            let checked =
-                bootstrap::check_received(&self.disk, &self.config, receiver.path(), snapshot);
+            let checked = bootstrap::check_received(
+                &self.disk,
+                &self.config,
+                receiver.path(),
+                arrived,
+                snapshot,
+            );
             let synced = sync.ok().and_then(|thread| thread.join().ok());
             (checked, synced.unwrap_or_else(|| receiver.sync()))
         });

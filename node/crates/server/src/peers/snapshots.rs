@@ -8,10 +8,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use rafthttp::{BoxFuture, SnapshotStore, SnapshotWriter};
 use raftpb::{MemberId, Message, Snapshot};
-use snap::DatabaseReceiver;
 
 use crate::loops::raft_inbox::RaftInbox;
-use crate::loops::received_databases::{ReceivedDatabases, Rejected};
+use crate::loops::received_databases::{Incoming, ReceivedDatabases, Rejected};
 use crate::metrics::stats::Stats;
 use crate::state::CurrentState;
 use crate::state::progress::RaftProgress;
@@ -109,7 +108,7 @@ impl SnapshotStore for ReceivedSnapshots {
 
 struct Receiving {
     /// `None` only during a write.
-    receiver: Option<DatabaseReceiver>,
+    receiver: Option<Incoming>,
     databases: Arc<ReceivedDatabases>,
     snapshot: Snapshot,
     id: MemberId,
@@ -118,7 +117,7 @@ struct Receiving {
 }
 
 impl Receiving {
-    fn take(&mut self) -> io::Result<DatabaseReceiver> {
+    fn take(&mut self) -> io::Result<Incoming> {
         self.receiver
             .take()
             .ok_or_else(|| io::Error::other("an earlier write failed"))
@@ -141,7 +140,7 @@ impl SnapshotWriter for Receiving {
     fn finish(mut self: Box<Self>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let receiver = self.take()?;
-            let (bytes, syncing) = (receiver.written(), Instant::now());
+            let (bytes, syncing) = (receiver.file.written(), Instant::now());
             let (databases, id) = (self.databases.clone(), self.id);
             let snapshot = self.snapshot.clone();
             let path = blocking(move || databases.finish(receiver, &snapshot, id)).await?;
