@@ -362,6 +362,10 @@ impl ReadMeter {
 }
 
 impl mvcc::Meter for ReadMeter {
+    fn begin_again(&self) {
+        self.restart();
+    }
+
     fn count(&self, bytes: usize) -> bool {
         let counted = self.bytes.get().saturating_add(bytes);
         self.bytes.set(counted);

@@ -92,6 +92,11 @@ async fn serve(
 /// and would otherwise all run before the next request of another client.
 async fn remove_in_turn(stream: Arc<WatchStream>) {
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    // A small stream is created faster than it would get its turn, so those would pile up.
+    const WATCHERS_MIN: usize = 64;
+    if stream.lag().watchers < WATCHERS_MIN {
+        return;
+    }
     let _turn = TURN.lock().await;
     tokio::task::yield_now().await;
     drop(stream);
