@@ -211,7 +211,7 @@ const LONG_CHECK: Duration = Duration::from_secs(2);
 /// # Errors
 /// A peer has different data at the same revision, and no majority agrees with this member.
 pub async fn initial_check(member: &Member) -> Result<()> {
-    let until = Instant::now() + WAIT_FOR_PEERS;
+    let mut until = None;
     let (ours, differ, start) = loop {
         let mut hashes = std::pin::pin!(member.all_hashes());
         let (ours, peers) = match tokio::time::timeout(LONG_CHECK, &mut hashes).await {
@@ -227,6 +227,8 @@ pub async fn initial_check(member: &Member) -> Result<()> {
         let (differ, start) = compare_at_start(ours, &peers, members);
         let differ: Vec<String> = differ.iter().map(ToString::to_string).collect();
         let all_answered = peers.len() + 1 >= members;
+        // From the end of the first round, which takes long with a large database.
+        let until = *until.get_or_insert_with(|| Instant::now() + WAIT_FOR_PEERS);
         if start == Start::Allowed || all_answered || Instant::now() > until {
             break (ours, differ, start);
         }
