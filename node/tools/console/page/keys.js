@@ -59,11 +59,11 @@ async function follow(prefix, signal) {
   for (; !signal.aborted; await pause(1000)) {
     if (document.hidden) continue;
     try {
-      const { revision, changes } = await get("changes", { prefix, after }, signal);
+      const { revision, changes, skipped } = await get("changes", { prefix, after }, signal);
       [after, recent] = [revision, [...changes, ...recent].slice(0, CHANGES_SHOWN)];
       const rows = recent.map(({ key, deleted, revision }) => row(key, () => openKey(key), `${deleted ? "delete" : "put"} at ${revision}`));
-      show("changes", rows.length ? rows : note("None yet."));
-      if (changes.some(({ key }) => key === selected.key)) load(selected);
+      show("changes", skipped ? [note("The store is busy; some changes are not listed."), ...rows] : rows.length ? rows : note("None yet."));
+      if (selected.key !== undefined && (skipped || changes.some(({ key }) => key === selected.key))) load(selected);
     } catch (error) {
       if (!signal.aborted) show("changes", note(error.message));
     }

@@ -100,6 +100,7 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
     let Some(after) = after else {
         return Ok(json!({ "revision": now, "changes": [] }));
     };
+    let skipped = after < now.saturating_sub(CHANGES_REVISIONS_MAX);
     let after = after.max(now.saturating_sub(CHANGES_REVISIONS_MAX));
     let create = pb::WatchCreateRequest {
         key: keys.key,
@@ -134,7 +135,9 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
         })
         .collect();
     let revision = changes.first().map(|change| change["revision"].clone());
-    Ok(json!({ "revision": revision.unwrap_or(now.into()), "changes": changes }))
+    Ok(
+        json!({ "revision": revision.unwrap_or(now.into()), "changes": changes, "skipped": skipped }),
+    )
 }
 
 const RANGE: &str = "/etcdserverpb.KV/Range";

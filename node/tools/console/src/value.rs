@@ -31,8 +31,8 @@ pub(crate) fn describe(pair: &KeyValue, reveal: bool) -> Value {
         value["text"] = text(shown).into();
         value["hex"] = hex(shown).into();
         let parsed = parsed.filter(|_| shown.len() == pair.value.len());
-        let pretty = parsed.map(|parsed| format!("{parsed:#}"));
-        value["json"] = pretty.as_ref().map(|pretty| text(pretty.as_bytes())).into();
+        let pretty = parsed.map(|_| indented(&pair.value));
+        value["json"] = pretty.as_deref().map(text).into();
     }
     value
 }
@@ -55,6 +55,32 @@ fn kubernetes(value: &[u8], parsed: Option<&Value>) -> Value {
     )
 }
 
+/// Indents valid JSON. Printing it again would round numbers, sort fields and drop duplicates.
+fn indented(json: &[u8]) -> Vec<u8> {
+    let (mut text, mut depth) = (Vec::new(), 0_usize);
+    let (mut in_string, mut is_escaped, mut previous) = (false, false, 0);
+    for &byte in json {
+        if in_string {
+            in_string = is_escaped || byte != b'"';
+            is_escaped = !is_escaped && byte == b'\\';
+        } else if byte.is_ascii_whitespace() {
+            continue;
+        } else {
+            let (has_opened, closes) = (b"{[".contains(&previous), b"}]".contains(&byte));
+            depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
+            if has_opened != closes || previous == b',' {
+                text.push(b'\n');
+                text.resize(text.len() + 2 * depth, b' ');
+            } else if previous == b':' {
+                text.push(b' ');
+            }
+            (in_string, previous) = (byte == b'"', byte);
+        }
+        text.push(byte);
+    }
+    text
+}
+
 fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (number, line) in bytes.chunks(16).enumerate() {
@@ -65,4 +91,20 @@ fn hex(bytes: &[u8]) -> String {
         text.push('\n');
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_indented_and_otherwise_unchanged() {
+        let usual = r#" {"a":[1,{},[]],"b":{"c":"\\\" {,:\\"}}"#;
+        let parsed: Value = serde_json::from_str(usual).expect("JSON");
+        assert_eq!(indented(usual.as_bytes()), format!("{parsed:#}").as_bytes());
+        assert_eq!(
+            indented(br#"{"b":12345678901234567890123,"b":1.10}"#),
+            b"{\n  \"b\": 12345678901234567890123,\n  \"b\": 1.10\n}"
+        );
+    }
 }

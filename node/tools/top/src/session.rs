@@ -14,6 +14,8 @@ use prost::Message;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
+const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+
 /// Limit for endpoints from member lists, which are data from the network.
 const ENDPOINTS_MAX: usize = 64;
 
@@ -43,6 +45,7 @@ pub struct Session {
 #[derive(Default)]
 struct State {
     listed: Vec<String>,
+    cluster_id: Option<u64>,
     connections: BTreeMap<String, Connection>,
     token: Option<String>,
     /// The endpoint that has answered last.
@@ -92,15 +95,30 @@ impl Session {
     /// No endpoint returns it.
     pub async fn discover(&self) -> Result<()> {
         let request = pb::MemberListRequest::default();
-        let (_, list): (_, pb::MemberListResponse) = self
-            .call_any("/etcdserverpb.Cluster/MemberList", &request)
-            .await?;
-        let urls = list.members.iter().filter_map(|it| it.client_urls.first());
-        let urls = urls.take(ENDPOINTS_MAX);
-        self.state().listed = urls.map(|url| self.security.endpoint(url)).collect();
+        let (_, list): (_, pb::MemberListResponse) = self.call_any(MEMBER_LIST, &request).await?;
+        self.state().listed = self.listed(&list);
+        self.state().cluster_id = list.header.map(|header| header.cluster_id);
         let known = self.endpoints();
         self.state().connections.retain(|it, _| known.contains(it));
         Ok(())
+    }
+
+    /// An endpoint of each member. If the user has asked for TLS, no credential is sent without it.
+    fn listed(&self, list: &pb::MemberListResponse) -> Vec<String> {
+        let has_tls = |endpoint: &String| endpoint.starts_with("https://");
+        let needs_tls = self.given.iter().any(has_tls);
+        let endpoint = |member: &pb::Member| {
+            let mut all = member
+                .client_urls
+                .iter()
+                .map(|url| self.security.endpoint(url));
+            all.find(|endpoint| !needs_tls || has_tls(endpoint))
+        };
+        list.members
+            .iter()
+            .filter_map(endpoint)
+            .take(ENDPOINTS_MAX)
+            .collect()
     }
 
     /// Calls the first endpoint that answers, and returns it too.
@@ -170,15 +188,12 @@ impl Session {
     /// The member is down, or rejects the password.
     pub async fn connect(&self, endpoint: &str) -> Result<Connection, Error> {
         let open = self.state().connections.get(endpoint).cloned();
-        let mut connection = match open {
+        let is_new = open.is_none();
+        let plain = match open {
             Some(connection) => connection,
-            None => {
-                let new = Connection::open_within(endpoint, &self.security, CONNECT_TIMEOUT);
-                let new = new.await?;
-                (self.state().connections).insert(endpoint.to_owned(), new.clone());
-                new
-            }
+            None => Connection::open_within(endpoint, &self.security, CONNECT_TIMEOUT).await?,
         };
+        let mut connection = plain.clone();
         if let (Some(login), None) = (&self.login, self.token()) {
             let path = "/etcdserverpb.Auth/Authenticate";
             match connection
@@ -193,7 +208,32 @@ impl Session {
         if let Some(token) = self.token() {
             connection.authorize(&token)?;
         }
+        if is_new {
+            self.check_cluster(endpoint, &mut connection).await?;
+            self.state().connections.insert(endpoint.to_owned(), plain);
+        }
         Ok(connection)
+    }
+
+    /// Behind a tunnel, the address that a member advertises may be that of another cluster.
+    async fn check_cluster(
+        &self,
+        endpoint: &str,
+        connection: &mut Connection,
+    ) -> Result<(), Error> {
+        let expected = self.state().cluster_id;
+        let Some(expected) = expected.filter(|_| !self.given.iter().any(|it| it == endpoint))
+        else {
+            return Ok(());
+        };
+        let request = pb::MemberListRequest::default();
+        let list: pb::MemberListResponse = connection.unary(MEMBER_LIST, &request).await?;
+        match list.header.unwrap_or_default().cluster_id {
+            seen if seen == expected => Ok(()),
+            seen => Err(Error::Broken(format!(
+                "a member advertises {endpoint}, but that is cluster {seen:x}, expected {expected:x}; name each member in --endpoints"
+            ))),
+        }
     }
 
     /// Returns whether there was a connection.
@@ -218,6 +258,9 @@ pub(crate) fn describe(endpoint: &str, error: &Error) -> String {
         _ if is_denied.iter().any(|part| text.contains(part)) => {
             format!("{endpoint}: {text}; set --user or --cert to a user with the role root")
         }
+        Error::Broken(_) if text.contains("broken pipe") => {
+            format!("{text}; if {endpoint} uses TLS, set --cacert, and --cert with --key")
+        }
         Error::Broken(_) if text.contains(endpoint) => text,
         _ => format!("{endpoint}: {text}"),
     })
@@ -237,4 +280,35 @@ fn login(user: &str) -> Result<pb::AuthenticateRequest> {
         name: name.to_owned(),
         password,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_an_endpoint_with_tls_none_without_it_is_used() {
+        let member = |urls: &[&str]| pb::Member {
+            client_urls: urls.iter().map(|url| (*url).to_owned()).collect(),
+            ..Default::default()
+        };
+        let list = pb::MemberListResponse {
+            members: vec![
+                member(&["http://a:1"]),
+                member(&["http://b:1", "https://b:2"]),
+            ],
+            ..Default::default()
+        };
+        let listed = |given: &str| {
+            let session = Session {
+                security: Security::default(),
+                given: vec![given.to_owned()],
+                login: None,
+                state: Arc::default(),
+            };
+            session.listed(&list)
+        };
+        assert_eq!(listed("a:1"), ["a:1", "b:1"]);
+        assert_eq!(listed("https://b:2"), ["https://b:2"]);
+    }
 }
