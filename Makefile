@@ -8,7 +8,7 @@
 #                 random walks through memberships, with kills and cut links; AT_ONCE=2, TIME_S=200 for one walk
 #   make bench    comparison with etcd; ARGS="--quick" is passed to `quorate bench compare`
 #   make bench-size
-#                 starts, memory, a new learner and a defragmentation with 2.8 GB, next to etcd; ARGS="--keys 500000"
+#                 starts, maintenance under load with 2.8 GB, and many watchers, next to etcd; ARGS="--keys 500000"
 #   make bench-operator
 #                 the operator: time to Ready, write outages, API requests, memory; ARGS="--quick", ARGS="--only many --json"
 #   make bench-backup
