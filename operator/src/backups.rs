@@ -25,7 +25,6 @@ mod silences;
 mod state;
 mod task;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,9 +33,8 @@ use futures::future::{BoxFuture, ready};
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::ResourceExt as _;
-use kube::runtime::controller::{self, Action, Config, applier};
-use kube::runtime::reflector::{self, ObjectRef, Store};
-use kube::runtime::{WatchStreamExt as _, watcher};
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::watcher;
 
 use self::shared::{Backups, Kind, POLL, RETRY};
 use self::silences::Silences;
@@ -45,8 +43,9 @@ use crate::intervals::AT_REST;
 use crate::isolation::Fault;
 use crate::kubernetes::by_cluster::{ByCluster, ClusterOf};
 use crate::kubernetes::namespaces::Terminating;
+use crate::kubernetes::queue::{self, Action};
 use crate::kubernetes::requests::answer;
-use crate::kubernetes::unreadable;
+use crate::kubernetes::{caches, unreadable};
 use crate::status::faults;
 
 /// A reconcile that takes longer is abandoned and repeated.
@@ -73,11 +72,11 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
             // Both controllers end together.
             let _ = sender.unbounded_send(ObjectRef::new(name).within(&namespace));
         }
-        ObjectRef::from_obj(&backup)
+        ObjectRef::from_obj(backup.as_ref())
     });
     let ending = in_terminating_namespaces(context.caches.terminating.clone(), backups.clone());
     let backup_keys = futures::stream::select(backup_keys, ending);
-    let schedule_keys = schedule_changes.map(|schedule| ObjectRef::from_obj(&schedule));
+    let schedule_keys = schedule_changes.map(|schedule| ObjectRef::from_obj(schedule.as_ref()));
     let schedule_keys = futures::stream::select(schedule_keys, concerned);
     let shared = Arc::new(Backups {
         context,
@@ -109,36 +108,13 @@ fn cluster_of(backup: &QuorateBackup) -> Option<ObjectRef<QuorateCluster>> {
     Some(ObjectRef::new(&backup.spec.cluster_name).within(&backup.namespace()?))
 }
 
-/// A cache, and its changed objects. The objects of a list follow when the cache has all of them.
 fn watch<K: Kind>(
     context: &Context,
     namespace: Option<&str>,
     cluster_of: ClusterOf<K>,
-) -> (ByCluster<K>, BoxStream<'static, K>) {
-    let (store, writer) = reflector::store();
-    let store = ByCluster::new(store, cluster_of);
-    let cache = store.clone();
-    let changes = unreadable::watch::<K>(&context.client, namespace, watcher::Config::default())
-        .default_backoff()
-        .reflect(writer)
-        .flat_map(move |event| {
-            event.iter().for_each(|event| cache.update(event));
-            futures::stream::iter(match event {
-                Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => vec![object],
-                Ok(watcher::Event::InitDone) => cache
-                    .store
-                    .state()
-                    .into_iter()
-                    .map(Arc::unwrap_or_clone)
-                    .collect(),
-                Ok(_) => Vec::new(),
-                Err(error) => {
-                    tracing::warn!(kind = %K::kind(&()), %error, "the watch was interrupted");
-                    Vec::new()
-                }
-            })
-        });
-    (store, changes.boxed())
+) -> (ByCluster<K>, BoxStream<'static, Arc<K>>) {
+    let events = unreadable::watch(&context.client, namespace, watcher::Config::default());
+    caches::cached(events, cluster_of)
 }
 
 /// The backups whose finalizer must be removed before the operator loses its Role; see
@@ -152,7 +128,7 @@ fn in_terminating_namespaces(
         .map(move |()| terminating.reported())
         .filter(|names| ready(!names.is_empty()));
     let held = names.flat_map(move |names| {
-        futures::stream::iter(crate::kubernetes::caches::matching(&backups, |backup| {
+        futures::stream::iter(caches::matching(&backups, |backup| {
             !backup.finalizers().is_empty()
                 && backup.namespace().is_some_and(|name| names.contains(&name))
         }))
@@ -172,7 +148,7 @@ async fn control<K: Kind>(
     fail: impl Fn(&K, Reason) + Sync,
 ) {
     let (limits, fail) = (&NamespaceLimits::new(CONCURRENCY), &fail);
-    let start = |object: Arc<K>, shared: Arc<Backups>| {
+    let start = |object: Arc<K>| {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let others = shared.context.own_operators.as_ref();
         let is_foreign = others.is_some_and(|others| others.manage(&namespace));
@@ -183,10 +159,10 @@ async fn control<K: Kind>(
             let _permit = limits.wait(&namespace).await;
             let context = &shared.context;
             if is_foreign || !context.leadership.may_act() {
-                return Ok(Action::requeue(AT_REST));
+                return Action::requeue(AT_REST);
             }
             let work = {
-                let (shared, object) = (Arc::clone(&shared), Arc::clone(&object));
+                let (shared, object) = (Arc::clone(shared), Arc::clone(&object));
                 async move {
                     let result = reconcile(&shared, &object).await;
                     let fault = result.as_ref().err().and_then(Fault::of_request);
@@ -199,42 +175,29 @@ async fn control<K: Kind>(
                 .await
             {
                 Ok(Ok(after)) => {
-                    return Ok(after.map_or_else(Action::await_change, Action::requeue));
+                    return after.map_or_else(Action::await_change, Action::requeue);
                 }
                 // The cache was stale.
                 Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {
-                    return Ok(Action::requeue(POLL));
+                    return Action::requeue(POLL);
                 }
                 Ok(Err(error)) => answer(&error),
                 Err(failure) => {
                     if let Some(fault) = &failure.fault {
                         fail(&object, fault.reason());
                     }
-                    return Ok(faults::failure(context, object.as_ref(), &failure).await);
+                    return faults::failure(context, object.as_ref(), &failure).await;
                 }
             };
             shared.context.http_state.metrics.failure();
             tracing::warn!(kind = %K::kind(&()), namespace, name, error, "the reconcile failed");
-            Ok(Action::requeue(RETRY))
+            Action::requeue(RETRY)
         }
-        .boxed()
     };
-    applier(
-        start,
-        |_, never: &Infallible, _| match *never {},
-        Arc::clone(shared),
-        store,
-        keys.map(Ok::<_, Infallible>),
-        // A status with new progress causes the next reconcile.
-        Config::default().debounce(POLL / 5),
-    )
-    .for_each(|done| {
-        if let Err(controller::Error::ObjectNotFound(gone)) = done {
-            let namespace = gone.namespace.as_deref().unwrap_or_default();
-            shared.context.isolation.forget::<K>(namespace, &gone.name);
-            forget(namespace, &gone.name);
-        }
-        ready(())
-    })
-    .await;
+    let gone = |namespace: &str, name: &str| {
+        shared.context.isolation.forget::<K>(namespace, name);
+        forget(namespace, name);
+    };
+    // A status with new progress causes the next reconcile.
+    queue::run(&store, keys, POLL / 5, start, gone).await;
 }

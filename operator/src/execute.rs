@@ -21,7 +21,6 @@ mod pods;
 use std::time::Duration;
 
 use crd::QuorateClusterStatus;
-use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use planner::WaitingOn;
 
@@ -35,6 +34,7 @@ use crate::context::Scope;
 use crate::context::certificate_cache::read_interval;
 use crate::error::{Error, within};
 use crate::intervals::{AFTER_ACTION, AT_REST, WAITING};
+use crate::kubernetes::queue::Action;
 use crate::status::cluster::waits_only_for_auth;
 use crate::status::events::{ClusterEvent, publish};
 use crate::status::recovery_order::remove_done_order;

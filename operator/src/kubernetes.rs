@@ -7,5 +7,6 @@ pub(crate) mod managed_fields;
 pub(crate) mod namespaces;
 pub(crate) mod ownership;
 pub(crate) mod pod_user;
+pub(crate) mod queue;
 pub(crate) mod requests;
 pub(crate) mod unreadable;

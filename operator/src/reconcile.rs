@@ -13,7 +13,6 @@
 use std::time::Duration;
 
 use crd::QuorateCluster;
-use kube::runtime::controller::Action;
 
 use crate::cluster::objects::ClusterObjects;
 use crate::cluster::reconciliation::Reconciliation;
@@ -30,6 +29,7 @@ use crate::ensure::services::{ensure_services, has_services};
 use crate::error::{Error, within};
 use crate::execute::{execute, record_action};
 use crate::intervals::{AFTER_ACTION, DETAILS_MAX_AGE, WAITING};
+use crate::kubernetes::queue::Action;
 use crate::observe::migration::objects::read_migration;
 use crate::observe::objects::read_again;
 use crate::observe::pod_warnings::read_pod_warnings;

@@ -2,12 +2,12 @@
 
 use crd::{CLUSTER_FINALIZER, MEMBER_FINALIZER, QuorateCluster};
 use kube::ResourceExt as _;
-use kube::runtime::controller::Action;
 
 use crate::cluster::objects::ClusterObjects;
 use crate::context::Scope;
 use crate::error::{Error, api_error, within};
 use crate::intervals::WAITING;
+use crate::kubernetes::queue::Action;
 use crate::kubernetes::requests::set_finalizer;
 
 /// Adds or removes the finalizers. Returns when to reconcile again if this reconcile ends here.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crd::{QuorateCluster, QuorateMember};
 use futures::stream::{BoxStream, SelectAll};
-use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -177,30 +177,39 @@ fn follow<K>(
 ) -> ByCluster<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
-    K::DynamicType: Hash + Eq,
+{
+    let (cache, changes) = cached(events.modify(slim), cluster_of);
+    let clusters = changes.filter_map(move |object| futures::future::ready(cluster_of(&object)));
+    triggers.push(clusters.boxed());
+    cache
+}
+
+/// A cache, and its changed objects. The objects of a list follow when the cache has all of them, since
+/// it gets none before the last page.
+pub(crate) fn cached<K>(
+    events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
+    cluster_of: ClusterOf<K>,
+) -> (ByCluster<K>, BoxStream<'static, Arc<K>>)
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
 {
     let (reader, writer) = reflector::store::<K>();
     let cache = ByCluster::new(reader, cluster_of);
     let index = cache.clone();
-    let kind = K::kind(&()).into_owned();
-    let events = events
-        .modify(slim)
-        .default_backoff()
-        .reflect(writer)
-        .inspect_ok(move |event| index.update(event))
-        .touched_objects()
-        .filter_map(move |event| {
-            let cluster = match event {
-                Ok(object) => cluster_of(&object),
-                Err(error) => {
-                    tracing::warn!(kind, %error, "the watch was interrupted");
-                    None
-                }
-            };
-            futures::future::ready(cluster)
-        });
-    triggers.push(events.boxed());
-    cache
+    let events = events.default_backoff().reflect(writer);
+    let changes = events.flat_map(move |event| {
+        event.iter().for_each(|event| index.update(event));
+        futures::stream::iter(match event {
+            Ok(watcher::Event::Apply(one) | watcher::Event::Delete(one)) => vec![Arc::new(one)],
+            Ok(watcher::Event::InitDone) => index.store.state(),
+            Ok(_) => Vec::new(),
+            Err(error) => {
+                tracing::warn!(kind = %K::kind(&()), %error, "the watch was interrupted");
+                Vec::new()
+            }
+        })
+    });
+    (cache, changes.boxed())
 }
 
 /// All objects of a store for which `passes` returns true.
@@ -214,13 +223,6 @@ where
         .into_iter()
         .filter(|object| passes(object))
         .collect()
-}
-
-/// Triggers as a stream of results, which is what the controller's queue takes.
-pub(crate) fn infallible(
-    triggers: Triggers,
-) -> impl Stream<Item = Result<ObjectRef<QuorateCluster>, std::convert::Infallible>> {
-    triggers.map(Ok)
 }
 
 #[cfg(test)]
@@ -239,6 +241,16 @@ mod tests {
         writer.apply_watcher_event(&watcher::Event::InitDone);
         let all = tokio::time::timeout(Duration::from_secs(10), futures::future::join_all(waiting));
         all.await.expect("no task waits on");
+    }
+
+    #[tokio::test]
+    async fn the_objects_of_a_list_are_reported_when_the_cache_has_them() {
+        use watcher::Event::{Init, InitApply, InitDone};
+        let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "a"}})).expect("a Pod");
+        let events = futures::stream::iter([Init, InitApply(pod), InitDone].map(Ok));
+        let (cache, mut changes) = cached(events, of_label);
+        let changed = changes.next().await.expect("a change");
+        assert_eq!(cache.store.state(), [changed]);
     }
 
     #[test]

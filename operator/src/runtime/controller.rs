@@ -1,22 +1,20 @@
 //! Decides when which cluster is reconciled: after events of the watches, after a time, and after an
 //! error with a growing delay. `reconcile.rs` has the reconcile itself.
-//!
-//! One cluster is never reconciled twice at the same time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crd::QuorateCluster;
-use futures::{FutureExt as _, StreamExt as _};
-use kube::runtime::controller::{Action, Config, applier};
+use futures::FutureExt as _;
 use kube::runtime::reflector::ObjectRef;
 
 use crate::context::{Context, Scope};
 use crate::error::Error;
 use crate::intervals::{AFTER_ACTION, AT_REST, backoff};
 use crate::isolation::Fault;
-use crate::kubernetes::caches::{Triggers, infallible};
+use crate::kubernetes::caches::Triggers;
+use crate::kubernetes::queue::{self, Action};
 use crate::observe::objects::cached_objects;
 use crate::reconcile::reconcile;
 use crate::status::faults;
@@ -30,32 +28,24 @@ const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Reconciles until the triggers end.
 pub(crate) async fn run(context: Arc<Context>, triggers: Triggers) {
-    let clusters = context.caches.clusters.clone();
-    // Unlimited: `NamespaceLimits` limits the clusters of each namespace.
-    let config = Config::default().debounce(DEBOUNCE).concurrency(0);
-    let work = applier(
-        |cluster, context| start(cluster, context).boxed(),
-        |cluster, error, context| after_error(&cluster, error, &context),
-        Arc::clone(&context),
-        clusters,
-        infallible(triggers),
-        config,
-    );
-    let filled = {
-        let context = Arc::clone(&context);
-        async move {
-            context.caches.filled().await;
-            context.http_state.ready.store(true, Ordering::Release);
-            tracing::info!("the caches are filled; reconciling clusters");
-        }
+    let context = &context;
+    let reconcile = |cluster| async move {
+        let result = start(Arc::clone(&cluster), Arc::clone(context)).await;
+        result.unwrap_or_else(|error| after_error(&cluster, &error, context))
     };
-    let work = work.for_each(|done| {
-        if let Err(kube::runtime::controller::Error::ObjectNotFound(gone)) = &done {
-            let namespace = gone.namespace.as_deref().unwrap_or_default();
-            forget(&context, namespace, &gone.name);
-        }
-        futures::future::ready(())
-    });
+    let gone = |namespace: &str, name: &str| forget(context, namespace, name);
+    let work = queue::run(
+        &context.caches.clusters,
+        triggers,
+        DEBOUNCE,
+        reconcile,
+        gone,
+    );
+    let filled = async {
+        context.caches.filled().await;
+        context.http_state.ready.store(true, Ordering::Release);
+        tracing::info!("the caches are filled; reconciling clusters");
+    };
     futures::join!(work, filled);
 }
 

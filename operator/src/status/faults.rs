@@ -13,7 +13,6 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{GetParams, Patch, PostParams};
 use kube::core::Request;
-use kube::runtime::controller::Action;
 use kube::runtime::events::{Event, EventType};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt as _};
@@ -22,6 +21,7 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::flags::ACT;
 use crate::isolation::{Failure, Fault};
+use crate::kubernetes::queue::Action;
 use crate::kubernetes::requests::{MANAGER, answer, merging};
 use crate::kubernetes::unreadable::{self, Lenient};
 
