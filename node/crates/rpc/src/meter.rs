@@ -57,11 +57,24 @@ impl Caller {
         began: Instant,
         took: Duration,
     ) {
+        let key = usage::wire::key_of_request(method, request);
+        self.count_key(method, key, request.len() + response_bytes, began, took);
+    }
+
+    /// Counts a call, or a request on a stream.
+    pub(crate) fn count_key(
+        &self,
+        method: &'static str,
+        key: Option<&[u8]>,
+        bytes: usize,
+        began: Instant,
+        took: Duration,
+    ) {
         let call = usage::Call {
             client: self.client(),
             method,
-            key: usage::wire::key_of_request(method, request),
-            bytes: request.len() + response_bytes,
+            key,
+            bytes,
             took,
         };
         let now = (began + took).saturating_duration_since(*START);

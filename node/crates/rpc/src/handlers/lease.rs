@@ -5,10 +5,12 @@ use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use apply::PermissionCheck;
+use prost::Message as _;
 use server::member::access::Credentials;
 
 use crate::admission;
 use crate::context::{Call, Context};
+use crate::meter::Caller;
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
@@ -155,6 +157,7 @@ async fn renew_all(
     sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
     let (member, raft_client) = (&context.member, &context.raft_client);
+    let caller = Caller::of(context, call);
     loop {
         let request = match requests.next::<pb::LeaseKeepAliveRequest>().await {
             Ok(Some(request)) => request,
@@ -168,6 +171,7 @@ async fn renew_all(
                 return Err(status);
             }
         };
+        let began = Instant::now();
         let _span = call.span.child(|| spans::lease_renew(&request));
         if member.progress.leader() == 0 {
             // For the error `no leader`, at which clients with `hasleader` give their leases up.
@@ -193,6 +197,10 @@ async fn renew_all(
             id,
             ttl,
         };
+        if let Some(caller) = &caller {
+            let bytes = request.encoded_len() + renewed.encoded_len();
+            caller.count_key("LeaseRenew", None, bytes, began, began.elapsed());
+        }
         if !sender.message(&renewed).await {
             return Ok(());
         }

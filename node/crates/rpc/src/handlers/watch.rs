@@ -111,6 +111,7 @@ async fn read_requests(
     mut requests: impl Requests,
     capacity: &Notify,
 ) -> Result<(), Status> {
+    let caller = Caller::of(context, call);
     loop {
         while stream.waiting_answers() >= ANSWERS_WAITING_MAX {
             capacity.notified().await;
@@ -130,6 +131,7 @@ async fn read_requests(
         };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
+                let began = Instant::now();
                 let _span = call.span.child(|| spans::watch(&create));
                 match permit_watch(context, &call.credentials, unconfirmed, &create).await {
                     Ok(()) => create_within_limit(stream, &create),
@@ -138,6 +140,11 @@ async fn read_requests(
                         return Err(error.into());
                     }
                     Err(error) => stream.refuse(&error.status_text()),
+                }
+                if let Some(caller) = &caller {
+                    let (key, bytes) =
+                        (Some(&create.key[..]), prost::Message::encoded_len(&create));
+                    caller.count_key("WatchCreate", key, bytes, began, began.elapsed());
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
