@@ -69,8 +69,9 @@ bench: need-rust tools
 	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench compare $(ARGS)
 
 bench-size: need-rust tools
-	cargo build --release --package quorate
-	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench size $(ARGS)
+	cargo build --release --package quorate --package quorate-backup
+	@QUORATE_TOOLS="$${QUORATE_TOOLS:-target/tools}" exec $(TARGET)/release/quorate bench size \
+		--backup-program $(TARGET)/release/quorate-backup $(ARGS)
 
 bench-operator: need-rust need-go
 	@cargo xtask bench-operator $(ARGS)

@@ -1,5 +1,6 @@
 //! `quorate bench size`: what a large database, or many of something, costs etcd and Quorate.
 
+mod backup;
 mod large;
 mod many;
 mod store;
@@ -56,6 +57,9 @@ pub(crate) struct Flags {
     /// The executable to compare with etcd [default: this one]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// The executable of quorate-backup; with it, the maintenance includes a backup and a restore
+    #[arg(long, value_name = "FILE")]
+    backup_program: Option<PathBuf>,
     /// Where to create the data directories [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,

@@ -456,6 +456,8 @@ fn the_benchmark_measures_every_figure() {
             "--dir",
         ])
         .arg(dir.path())
+        .arg("--backup-program")
+        .arg(quorate().with_file_name("quorate-backup"))
         .output()
         .expect("quorate starts");
     let [text, progress] =
@@ -464,6 +466,6 @@ fn the_benchmark_measures_every_figure() {
         output.status.success() && !text.contains("failed"),
         "{text}{progress}"
     );
-    assert_eq!(text.matches(": slowest").count(), 10, "{text}");
+    assert_eq!(text.matches(": slowest").count(), 12, "{text}");
     assert!(text.contains("start after kill -9"), "{text}");
 }

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb as pb;
 use client::framed;
 
+use super::backup::Backup;
 use super::store::{self, PUT, Store, TXN_OPERATIONS};
 use super::{Figure, Flags, Goal, HEARTBEAT_MS};
 use crate::cases::{self, Random};
@@ -86,6 +87,10 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
             &pb::SnapshotRequest {},
         )
     })?;
+    if let Some(program) = &flags.backup_program {
+        let (_, backup) = run.step("backup", &[], || Backup::save(program, store))?;
+        run.step("restore", &[], || backup.restore())?;
+    }
     run.step("learner", &[Limit::P99, Limit::Memory], || {
         store.add_learner()
     })?;

@@ -262,6 +262,10 @@ impl Store {
         })
     }
 
+    pub(super) fn dir(&self) -> &Path {
+        &self.options.dir
+    }
+
     pub(super) fn endpoint(&self) -> String {
         self.cluster.members[0].endpoint.clone()
     }
