@@ -6,11 +6,11 @@ every(400, async () => {
   if (!report) return;
   const cluster = report.clusters[0];
   verdict(...summary(cluster));
-  show("cluster-error", !cluster && error);
+  show("cluster-error", error);
   show("identity", cluster && `cluster ${cluster.cluster_id} · term ${cluster.term} · read-only`);
   show("picture", cluster && picture(cluster));
   show("members", cluster && members(cluster));
-  show("findings", report.findings.length ? report.findings.map(finding) : html("p", { class: "good" }, "Nothing looks wrong."));
+  show("findings", report.findings.length ? report.findings.map(finding) : !error && html("p", { class: "good" }, "Nothing looks wrong."));
   const quotas = (cluster?.members ?? []).map((member) => member.answer?.quota_bytes).filter((quota) => quota > 0);
   show("plots",
     plot("Requests per second", points, "requests", number),

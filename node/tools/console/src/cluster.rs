@@ -105,6 +105,10 @@ async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
         let (endpoints, token) = (session.endpoints(), session.token());
         let report = explain::observe(&endpoints, &session.security, token.as_deref(), TIMEOUT);
         let (report, now) = tokio::join!(report, counters(&session, answering));
+        // etcd forgets simple tokens when it restarts.
+        if report["findings"].to_string().contains("auth token") {
+            let _ = tokio::time::timeout(TIMEOUT, session.discover()).await;
+        }
         for (endpoint, counters) in &now {
             let earlier = before.get(endpoint).unwrap_or(counters);
             for ((total, new), old) in totals.iter_mut().zip(counters).zip(earlier) {

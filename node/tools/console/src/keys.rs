@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
         range_end: Default::default(),
         ..keys.clone()
     };
-    let (endpoint, now): (_, pb::RangeResponse) = session.call_any(RANGE, &first).await?;
+    let (endpoint, now) = range_at(session, &first).await?;
     let now = now.header.unwrap_or_default().revision;
     let Some(after) = after else {
         return Ok(json!({ "revision": now, "changes": [] }));
@@ -106,6 +106,8 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
         key: keys.key,
         range_end: keys.range_end,
         start_revision: after.saturating_add(1),
+        // Events have their values. Only the first part of a large response is read.
+        fragment: true,
         ..Default::default()
     };
     let events = tokio::time::timeout(CHANGES_WAIT, async {
@@ -118,12 +120,12 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
             let response = watch.next::<pb::WatchResponse>().await?;
             let response = response.context("the member has ended the watch")?;
             if response.canceled || !response.events.is_empty() {
-                return anyhow::Ok(response.events);
+                return anyhow::Ok(response);
             }
         }
     });
-    let events = events.await.unwrap_or(Ok(Vec::new()))?;
-    let latest = events.iter().rev().take(CHANGES_MAX);
+    let response = events.await.unwrap_or(Ok(pb::WatchResponse::default()))?;
+    let latest = response.events.iter().rev().take(CHANGES_MAX);
     let changes: Vec<Value> = latest
         .filter_map(|event| {
             let pair = event.kv.as_ref()?;
@@ -134,16 +136,31 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
             }))
         })
         .collect();
-    let revision = changes.first().map(|change| change["revision"].clone());
-    Ok(
-        json!({ "revision": revision.unwrap_or(now.into()), "changes": changes, "skipped": skipped }),
-    )
+    let revision = match changes.first().and_then(|it| it["revision"].as_i64()) {
+        Some(last) if response.fragment => last.max(now),
+        last => last.unwrap_or(now),
+    };
+    let skipped = skipped || response.fragment;
+    Ok(json!({ "revision": revision, "changes": changes, "skipped": skipped }))
 }
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
 async fn range(session: &Session, request: &pb::RangeRequest) -> Result<pb::RangeResponse> {
-    Ok(session.call_any(RANGE, request).await?.1)
+    Ok(range_at(session, request).await?.1)
+}
+
+/// The endpoint that has answered, and its response.
+async fn range_at(
+    session: &Session,
+    request: &pb::RangeRequest,
+) -> Result<(String, pb::RangeResponse)> {
+    match session.call_any(RANGE, request).await {
+        Err(error) if error.to_string().contains("permission denied") => {
+            bail!("permission denied; enter a prefix that a role of the console's user may read")
+        }
+        result => result,
+    }
 }
 
 /// Serializable, so that the browser also works without a quorum.

@@ -44,6 +44,9 @@ struct Flags {
     /// Exit at the end of standard input, for a program that starts the console
     #[arg(long)]
     until_end_of_input: bool,
+    /// Read the value of --user from the first line of standard input
+    #[arg(long, conflicts_with = "user")]
+    user_from_input: bool,
     #[command(flatten)]
     connect: ConnectFlags,
 }
@@ -53,7 +56,11 @@ struct Flags {
 /// # Errors
 /// Invalid flags, or the port is in use. The page shows the problems of the cluster.
 pub fn main(arguments: &[String]) -> Result<()> {
-    let flags: Flags = cli::parse(arguments)?;
+    let mut flags: Flags = cli::parse(arguments)?;
+    if flags.user_from_input {
+        let line = io::stdin().lines().next().and_then(Result::ok);
+        flags.connect.user = Some(line.context("expected NAME:PASSWORD on standard input")?);
+    }
     let session = Session::new(&flags.connect)?;
     if flags.until_end_of_input {
         std::thread::spawn(|| {

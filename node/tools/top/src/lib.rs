@@ -9,6 +9,7 @@
 //! The console uses the same [`Session`] and [`observe`]. The crate changes nothing.
 #![forbid(unsafe_code)]
 
+mod live;
 mod members;
 mod scan;
 mod session;
@@ -16,7 +17,6 @@ mod text;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
@@ -25,14 +25,12 @@ pub use members::{Observed, observe};
 pub use scan::ranges as scan_ranges;
 pub use session::{ConnectFlags, Session};
 
-const REFRESH: Duration = Duration::from_secs(2);
-
 /// Must be raised when a key of the JSON is removed or changes its meaning.
 const JSON_VERSION: u32 = 1;
 
 /// Shows what fills a store and who loads it.
 ///
-/// On a terminal the command refreshes until Ctrl-C. Of etcd or a snapshot file it shows the space,
+/// On a terminal the command refreshes until you press q. Of etcd or a snapshot file it shows the space,
 /// from one scan. It changes nothing and shows no values.
 #[derive(Debug, Parser)]
 #[command(name = "quorate top", args_override_self = true, verbatim_doc_comment)]
@@ -102,18 +100,7 @@ async fn run(flags: &Flags) -> Result<()> {
         clear_progress();
         return print(flags, &observed);
     }
-    let mut screen = text::render(&observed, flags.rows, true);
-    loop {
-        // Home, and erase the screen.
-        write(&format!(
-            "\x1b[H\x1b[J{screen}Ctrl-C ends; --once has more tables "
-        ))?;
-        tokio::time::sleep(REFRESH).await;
-        screen = match observe(&session, flags.window).await {
-            Ok(observed) => text::render(&observed, flags.rows, true),
-            Err(error) => format!("{error:#}\n"),
-        };
-    }
+    live::show(&session, flags, observed).await
 }
 
 fn print(flags: &Flags, observed: &Observed) -> Result<()> {

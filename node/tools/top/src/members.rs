@@ -1,17 +1,24 @@
 //! Collects the usage of a cluster: the load of all members, and the space of one.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::etcdserverpb as pb;
 use client::Error;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 use usage::{Report, Request, Watchers};
 
 use crate::session::{Session, describe};
 
 /// A small database is scanned within this time, and needs no second request.
 const SCAN_WAIT_MS: u32 = 500;
+
+/// How long the other members may take after the first, so that one that hangs does not hide them.
+const LATER_MAX: Duration = Duration::from_secs(2);
 
 /// The usage of a cluster. It has no load if no member counts it, as in a cluster of etcd.
 #[derive(Clone, Debug, Default)]
@@ -39,18 +46,10 @@ impl Observed {
 /// No member answers, or the user lacks the role `root`.
 pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed> {
     session.discover().await?;
-    let ask = |endpoint: String| {
-        let session = session.clone();
-        tokio::spawn(async move {
-            let result = load_of(&session, &endpoint, window_seconds).await;
-            (endpoint, result)
-        })
-    };
-    let calls: Vec<_> = session.endpoints().into_iter().map(ask).collect();
     let (mut observed, mut seen) = (Observed::default(), BTreeSet::new());
     let mut can_scan = false;
-    for call in calls {
-        match call.await? {
+    for result in loads(session, window_seconds).await? {
+        match result {
             // Two endpoints can belong to one member.
             (_, Ok((member, _))) if !seen.insert(member) => {}
             (endpoint, Ok((_, report))) => {
@@ -92,12 +91,35 @@ pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed>
     Ok(observed)
 }
 
-/// The ID of the member, and its load.
-async fn load_of(
-    session: &Session,
-    endpoint: &str,
-    window_seconds: u32,
-) -> Result<(u64, Report), Error> {
+/// The ID of a member, and its load.
+type Load = Result<(u64, Report), Error>;
+
+/// The load of each endpoint, in their order.
+async fn loads(session: &Session, window_seconds: u32) -> Result<Vec<(String, Load)>> {
+    let ask = |(index, endpoint): (usize, String)| {
+        let session = session.clone();
+        // A late call continues until its own time limit, at which its connection is replaced.
+        tokio::spawn(async move { (index, load_of(&session, &endpoint, window_seconds).await) })
+    };
+    let endpoints = session.endpoints();
+    let mut calls: FuturesUnordered<_> = endpoints.iter().cloned().enumerate().map(ask).collect();
+    let late = || Error::Broken(format!("no answer {LATER_MAX:?} after another member's"));
+    let mut loads: Vec<_> = endpoints.into_iter().map(|it| (it, Err(late()))).collect();
+    let mut deadline = None;
+    while let Some(call) = match deadline {
+        Some(deadline) => timeout_at(deadline, calls.next()).await.ok().flatten(),
+        None => calls.next().await,
+    } {
+        let (index, load) = call?;
+        if !load.as_ref().is_err_and(Error::is_broken) {
+            deadline.get_or_insert(Instant::now() + LATER_MAX);
+        }
+        loads[index].1 = load;
+    }
+    Ok(loads)
+}
+
+async fn load_of(session: &Session, endpoint: &str, window_seconds: u32) -> Load {
     let request = Request {
         window_seconds,
         ..Request::default()

@@ -8,11 +8,16 @@ use anyhow::{Result, anyhow};
 use api::etcdserverpb as pb;
 use clap::Args;
 use client::{Connection, Error, Security};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use prost::Message;
 
 /// A member that takes longer to accept a connection counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// If a member has not answered after this time, the next one is asked too.
+const NEXT_MEMBER_AFTER: Duration = Duration::from_secs(1);
 
 const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 
@@ -28,7 +33,7 @@ pub struct ConnectFlags {
     endpoints: Vec<String>,
     /// The user, if auth is enabled; without a password here it is ETCDCTL_PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]")]
-    user: Option<String>,
+    pub user: Option<String>,
     #[command(flatten)]
     tls: cli::TlsFlags,
 }
@@ -124,7 +129,7 @@ impl Session {
     /// Calls the first endpoint that answers, and returns it too.
     ///
     /// # Errors
-    /// That of the first endpoint.
+    /// The first one, if all fail.
     pub async fn call_any<R: Message + Default>(
         &self,
         path: &'static str,
@@ -133,20 +138,28 @@ impl Session {
         let (mut endpoints, mut first) = (self.endpoints(), None);
         let preferred = self.state().preferred.clone();
         endpoints.sort_by_key(|endpoint| Some(endpoint) != preferred.as_ref());
-        for endpoint in endpoints {
-            match self.call(&endpoint, path, request).await {
-                Ok(response) => {
+        let mut calls = FuturesUnordered::new();
+        let mut unasked = endpoints
+            .into_iter()
+            .map(|endpoint| async move { (self.call(&endpoint, path, request).await, endpoint) });
+        loop {
+            calls.extend(unasked.next());
+            match tokio::time::timeout(NEXT_MEMBER_AFTER, calls.next()).await {
+                Ok(Some((Ok(response), endpoint))) => {
                     self.state().preferred = Some(endpoint.clone());
                     return Ok((endpoint, response));
                 }
                 // Each further attempt would cost a member a password hash.
-                Err(error) if error.to_string().contains("authentication failed") => {
-                    return Err(anyhow!(describe(&endpoint, &error)));
+                Ok(Some((Err(error), at)))
+                    if error.to_string().contains("authentication failed") =>
+                {
+                    return Err(anyhow!(describe(&at, &error)));
                 }
-                Err(error) => first = first.or(Some(describe(&endpoint, &error))),
+                Ok(Some((Err(error), at))) => first = first.or(Some(describe(&at, &error))),
+                Ok(None) => return Err(anyhow!(first.unwrap_or_default())),
+                Err(_) => {}
             }
         }
-        Err(anyhow!(first.unwrap_or_default()))
     }
 
     /// A unary call. It is repeated once if the connection or the token was too old.

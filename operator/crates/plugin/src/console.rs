@@ -1,7 +1,7 @@
 //! `kubectl quorate console`: runs `quorate console` in a member's Pod, which has the certificates and
 //! resolves the members' names, and forwards a local port to it.
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Child, Stdio};
 use std::sync::mpsc;
 
@@ -21,6 +21,9 @@ pub(crate) struct Flags {
     /// The Pod in which the console runs, and with which it ends [default: the leader's]
     #[arg(long, value_name = "POD")]
     pod: Option<String>,
+    /// The user of the store, with spec.auth; without a password here it is ETCDCTL_PASSWORD
+    #[arg(long, value_name = "NAME[:PASSWORD]")]
+    login: Option<String>,
     #[command(flatten)]
     kubectl: KubectlFlags,
 }
@@ -38,6 +41,7 @@ impl Drop for Running {
 
 /// `kubectl quorate console NAME`
 pub(crate) fn command(flags: &Flags) -> Result<()> {
+    let login = flags.login.as_deref().map(with_password).transpose()?;
     let kubectl = Kubectl::with(flags.kubectl.given());
     let cluster = kubectl.cluster(&flags.name)?;
     let members = cluster.own(&kubectl.members(false)?);
@@ -53,10 +57,16 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     let connect = query::connect_flags(&cluster, &members);
     let mut words = vec!["exec", "-i", &pod, "-c", manifests::CONTAINER, "--"];
     words.extend(["quorate", "console", "--until-end-of-input"]);
+    // Arguments would appear in the audit log of Kubernetes.
+    words.extend(login.as_ref().map(|_| "--user-from-input"));
     words.extend(connect.iter().map(String::as_str));
     let mut exec = kubectl.command(&words);
     let exec = exec.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let mut running = Running(exec.context("cannot run kubectl, which must be on PATH")?);
+    if let Some((login, input)) = login.zip(running.0.stdin.as_mut()) {
+        // If kubectl has exited, the address is missing below.
+        let _ = writeln!(input, "{login}");
+    }
     let output = running.0.stdout.take().context("kubectl has no output")?;
     let (sender, lines) = mpsc::channel();
     // The channel closes when kubectl exits.
@@ -75,6 +85,16 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     eprintln!("The console runs in {pod} until Ctrl-C.");
     while lines.recv().is_ok() {}
     bail!("the console in {pod} has ended; run the command again")
+}
+
+fn with_password(login: &str) -> Result<String> {
+    if login.contains(':') {
+        return Ok(login.to_owned());
+    }
+    let password = std::env::var("ETCDCTL_PASSWORD").ok();
+    let password = password
+        .context("--login has no password; set ETCDCTL_PASSWORD, or write NAME:PASSWORD")?;
+    Ok(format!("{login}:{password}"))
 }
 
 /// The port and the token of an address.

@@ -90,6 +90,15 @@ fn top(arguments: &[&str]) -> Value {
     serde_json::from_str(&text).expect("JSON")
 }
 
+/// The calls of a method in the window.
+fn requests(endpoint: &str, method: &str) -> f64 {
+    let load = &top(&["--endpoints", endpoint])["load"];
+    let mut methods = load["methods"].as_array().expect("methods").iter();
+    let rate = methods.find(|row| row["name"] == method).expect(method);
+    let number = |value: &Value| value.as_f64().expect("a number");
+    (number(&rate["requests_per_second"]) * number(&load["seconds"])).round()
+}
+
 fn put(endpoint: &str, key: &[u8], value: &[u8]) -> bool {
     let request = pb::PutRequest {
         key: key.to_vec().into(),
@@ -272,12 +281,36 @@ fn a_watcher_that_does_not_read_is_listed_as_lagging() {
     let synced =
         json!([{"client": "127.0.0.1", "watchers": 20, "lagging": 0, "revisions_behind": 0}]);
     until("20 watchers", &|| (), &|watchers| *watchers == synced);
+    assert_eq!(requests(&endpoint, "WatchCreate"), 20.0);
     let write = || assert!((0..5).all(|_| put(&endpoint, b"k", &vec![0; 1 << 20])));
     until("a lag", &write, &|watchers| {
         watchers[0]["lagging"] == 20 && watchers[0]["revisions_behind"].as_u64() > Some(0)
     });
     drop(watch);
     until("no watcher", &|| (), &|watchers| *watchers == json!([]));
+}
+
+#[test]
+fn keep_alives_are_counted_and_a_member_that_hangs_hides_no_other() {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 3)) else {
+        return report_skipped_test("usage", MISSING);
+    };
+    let leader = &cluster.members[cluster.leader()];
+    let granted = cluster.etcdctl().ok(&["lease", "grant", "600"]);
+    let lease = granted.split(' ').nth(1).expect("an ID");
+    cluster
+        .etcdctl()
+        .ok(&["lease", "keep-alive", "--once", lease]);
+    assert_eq!(requests(&leader.endpoint(), "LeaseRenew"), 1.0);
+
+    // It accepts connections, and answers nothing.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let silent = silent.local_addr().expect("an address").to_string();
+    let began = std::time::Instant::now();
+    let report = top(&["--endpoints", &format!("{silent},{}", leader.endpoint())]);
+    assert!(began.elapsed() < Duration::from_secs(9));
+    assert_eq!(report["members"].as_array().map(Vec::len), Some(3));
+    assert!(report["missing"].to_string().contains(&silent), "{report}");
 }
 
 #[test]
@@ -361,8 +394,15 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
         assert!(put(&endpoint, b"/other", b"") && put(&endpoint, b"/app/new", b""));
         let changes = console.get(&format!("/api/changes?prefix=/app/&after={after}"));
         assert_eq!(changes["changes"][0]["key"], "/app/new", "{changes}");
+        let after = &changes["revision"];
+        assert!((0..5).all(|_| put(&endpoint, b"/large", &vec![0; 1 << 20])));
+        let changes = console.get(&format!("/api/changes?prefix=/large&after={after}"));
+        let listed = changes["changes"].as_array().expect("changes").len();
+        let continues = changes["revision"] == changes["changes"][0]["revision"];
+        assert!(listed < 5, "{changes}");
+        assert!(continues || changes["skipped"] == true, "{changes}");
         console.until("/api/usage", |usage| {
-            usage["space"]["prefixes"][0]["keys"] == 120
+            usage["space"]["prefixes"][1]["keys"] == 120
         });
         console.until("/api/cluster", |cluster| {
             put(&endpoint, b"/other", b"");

@@ -24,7 +24,7 @@ fn create(world: &'static World, word: &str, auth: &Value) -> Cluster {
     cluster
 }
 
-fn set_password(cluster: &Cluster, name: &str, password: &str) {
+pub(crate) fn set_password(cluster: &Cluster, name: &str, password: &str) {
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "stringData": {"password": password},
         "metadata": {"name": name, "namespace": cluster.ns.name},

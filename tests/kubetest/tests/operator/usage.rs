@@ -10,7 +10,7 @@ use crate::world::world;
 /// Reads the API of the console at the address that the plugin prints, then ends the plugin.
 const OPEN: &str = r##"
 out=$(mktemp -u); mkfifo "$out"
-kubectl-quorate console q > "$out" & plugin=$!
+ETCDCTL_PASSWORD=secret kubectl-quorate console q --login=root > "$out" & plugin=$!
 trap 'kill $plugin; rm "$out"' EXIT
 read -r address < "$out"
 curl -sS --max-time 30 -H "Authorization: Bearer ${address#*#}" "${address%#*}api/keys?prefix=/full/"
@@ -35,6 +35,10 @@ fn a_full_cluster_names_its_largest_prefix_and_has_a_console() {
         conditions.contains("the largest prefixes are /full/ (100 %)")
     });
 
+    crate::auth::set_password(&cluster, "root", "secret");
+    let auth = json!({"enabled": true, "allowWithoutTLS": true, "rootPasswordSecretName": "root"});
+    cluster.patch(&json!({ "auth": auth }));
+    cluster.until("auth", STEP, |it| it["status"]["auth"]["enabled"] == true);
     let output = User::of(world, &cluster.ns.name).shell("sh", OPEN, "");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains(r#"{"key":"/full/0"}"#), "{output:?}");

@@ -1,0 +1,116 @@
+//! The live view: the usage on the alternate screen of a terminal, until the user quits.
+
+use std::io;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use crossterm::cursor::{Hide, MoveTo, Show};
+use crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use crossterm::execute;
+use crossterm::style::Print;
+use crossterm::terminal::{self, Clear, ClearType};
+use futures::StreamExt as _;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::members::{Observed, observe};
+use crate::session::Session;
+use crate::{Flags, text};
+
+const REFRESH: Duration = Duration::from_secs(2);
+
+/// Restores the terminal when it is dropped.
+struct Screen;
+
+impl Screen {
+    fn enter() -> io::Result<Self> {
+        terminal::enable_raw_mode()?;
+        let (screen, alternate) = (Self, terminal::EnterAlternateScreen);
+        execute!(io::stdout(), alternate, terminal::DisableLineWrap, Hide)?;
+        Ok(screen)
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        // The terminal may be gone.
+        let main = terminal::LeaveAlternateScreen;
+        let _ = execute!(io::stdout(), Show, terminal::EnableLineWrap, main);
+        let _ = terminal::disable_raw_mode();
+    }
+}
+
+pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let _screen = Screen::enter().context("cannot use the terminal; add --once")?;
+    let (sender, mut events) = tokio::sync::mpsc::channel(1);
+    std::thread::spawn(move || {
+        while event::read().is_ok_and(|event| sender.blocking_send(event).is_ok()) {}
+    });
+    let updates = futures::stream::repeat(()).then(|()| async {
+        tokio::time::sleep(REFRESH).await;
+        observe(session, flags.window).await
+    });
+    let (mut updates, mut latest) = (std::pin::pin!(updates), Ok(first));
+    loop {
+        let height = terminal::size().map_or(0, |(_, height)| height);
+        let height = if height == 0 { 24 } else { height.into() };
+        let page = page(&latest, flags.rows, height);
+        let clear = Clear(ClearType::FromCursorDown);
+        execute!(io::stdout(), MoveTo(0, 0), clear, Print(page))?;
+        tokio::select! {
+            Some(update) = updates.next() => latest = update,
+            event = events.recv() => if event.is_none_or(|event| quits(&event)) {
+                return Ok(());
+            },
+            _ = terminate.recv() => return Ok(()),
+            _ = interrupt.recv() => return Ok(()),
+        }
+    }
+}
+
+fn quits(event: &Event) -> bool {
+    event.as_key_event().is_some_and(|key| match key.code {
+        KeyCode::Char('c' | 'd') => key.modifiers == KeyModifiers::CONTROL,
+        code => matches!(code, KeyCode::Char('q') | KeyCode::Esc),
+    })
+}
+
+/// The text for a screen of this height, with as many of the rows as fit.
+fn page(latest: &Result<Observed>, rows: usize, height: usize) -> String {
+    let room = height.saturating_sub(1);
+    let text = match latest {
+        Ok(observed) => {
+            let texts = (1..=rows.min(room)).map(|rows| text::render(observed, rows, true));
+            let fitting = texts.take_while(|text| text.lines().count() <= room).last();
+            fitting.unwrap_or_else(|| text::render(observed, 1, true))
+        }
+        Err(error) => format!("{error:#}").replace("; ", ";\n"),
+    };
+    let lines = text.lines().take(room);
+    let lines: Vec<_> = lines.chain(["q quits; --once has more tables"]).collect();
+    lines.join("\r\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_screen_has_fewer_rows_and_still_the_last_line() {
+        let mut scan = usage::Scan::default();
+        for number in 0..30 {
+            scan.add(format!("/{number}/k").as_bytes(), number, true);
+        }
+        let mut observed = Observed::default();
+        observed.report.space = Some(scan.finish(1, true));
+        observed.missing.push("m2".to_owned());
+        let observed = Ok(observed);
+        for (height, rows) in [(100, 20), (12, 7), (6, 1)] {
+            let page = page(&observed, 20, height);
+            assert_eq!(page.matches("  /").count(), rows, "{page}");
+            assert!(page.lines().count() <= height && page.contains("not included: m2"));
+        }
+        assert_eq!(page(&observed, 20, 1), "q quits; --once has more tables");
+    }
+}
