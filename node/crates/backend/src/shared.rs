@@ -95,6 +95,14 @@ impl Backend {
         !self.shared.full.load(Ordering::Relaxed)
     }
 
+    /// Whether the writer may add changes that can wait, such as the deletions of a compaction. False
+    /// long before [`Backend::has_room`] is, so that they never take the room of clients' writes.
+    pub fn has_spare_room(&self) -> bool {
+        const CHANGES_MAX: usize = 10_000;
+        let layers = self.shared.layers();
+        self.has_room() && (layers.frozen.is_none() || layers.pending.changes() < CHANGES_MAX)
+    }
+
     /// Waits until [`Backend::has_room`], at most for `timeout`, and returns its result.
     pub fn wait_for_room(&self, timeout: Duration) -> bool {
         let mut handover = self.shared.handover.lock();

@@ -241,6 +241,23 @@ fn a_file_can_grow_by_less_than_a_whole_step() {
     store.commit();
 }
 
+#[test]
+fn behind_a_slow_commit_the_spare_room_ends_long_before_the_room() {
+    let disk = Arc::new(MemDisk::new());
+    let (backend, mut writer, mut committer) =
+        Backend::open(disk, Path::new(PATH), Options::default()).unwrap();
+    let mut deleted = 0_u64;
+    while backend.has_spare_room() {
+        writer.delete(Bucket::Key, &deleted.to_be_bytes());
+        writer.end_local();
+        deleted += 1;
+    }
+    assert_eq!(deleted, 20_000, "one batch is handed over, and one waits");
+    assert!(backend.has_room());
+    committer.commit_all(Duration::from_secs(10)).unwrap();
+    assert!(backend.has_spare_room());
+}
+
 /// The writer must not block: a thread that waits for the disk without a time limit could not be
 /// stopped.
 #[test]

@@ -164,7 +164,7 @@ impl ApplierLoop {
         if !self.applier.mvcc().is_compacting() {
             return NOTHING_TO_DO;
         }
-        if !self.applier.backend().has_room() {
+        if !self.applier.backend().has_spare_room() {
             return ROOM_POLL;
         }
         let pause = self.compaction.pace.pause_left(Instant::now());

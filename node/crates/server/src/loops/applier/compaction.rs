@@ -58,7 +58,7 @@ impl Compaction {
     pub(super) fn step(&mut self, applier: &mut apply::Applier) -> Result<(), String> {
         let began = Instant::now();
         if applier.mvcc().is_compacting()
-            && applier.backend().has_room()
+            && applier.backend().has_spare_room()
             && let Some(records) = self.pace.budget(began)
         {
             let (mvcc, writer) = applier.mvcc_writer();
