@@ -647,6 +647,46 @@ fn a_compaction_does_not_change_a_listing_that_is_not_sent_yet() {
 }
 
 #[test]
+fn a_listing_that_a_compaction_passes_is_metered_once() {
+    use std::cell::{Cell, RefCell};
+    /// Counts pairs, and compacts at the first.
+    struct Compacting(RefCell<Fixture>, Cell<usize>);
+    impl std::fmt::Debug for Compacting {
+        fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            self.1.fmt(formatter)
+        }
+    }
+    impl Meter for Compacting {
+        fn count(&self, _: usize) -> bool {
+            self.1.set(self.1.get() + 1);
+            let mut store = self.0.borrow_mut();
+            if store.mvcc.compact_revision() <= 0 {
+                let last = store.put("00000", "new");
+                store.compact(last);
+            }
+            true
+        }
+        fn begin_again(&self) {
+            self.1.set(0);
+        }
+    }
+    let mut store = Fixture::new();
+    for number in 0..5000 {
+        store.put(&format!("{number:05}"), "x");
+    }
+    let mvcc = store.mvcc.clone();
+    let meter = Compacting(RefCell::new(store), Cell::new(0));
+    let options = RangeOptions {
+        key: b"\0",
+        end: b"\0",
+        meter: Some(&meter),
+        ..Default::default()
+    };
+    let (_, revision) = mvcc.list(&options).unwrap();
+    assert_eq!((revision, meter.1.get()), (5002, 5000));
+}
+
+#[test]
 fn a_store_with_a_malformed_record_does_not_open() {
     for (key, value) in [
         (&b"short"[..], &b""[..]),
