@@ -1,7 +1,7 @@
 //! A snapshot in a local file: a database followed by its SHA-256, as etcd sends it.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, BufWriter, Read as _};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +22,9 @@ use crate::state::State;
 
 const CHECKSUM_BYTES: usize = 32;
 const WRITE_BYTES: usize = 1 << 20;
+
+/// A file is synced after this many bytes. Gigabytes at once would delay the log of a member on the same disk.
+const SYNC_BYTES: usize = 8 << 20;
 
 /// An open database. Nothing is written to its file before [`Database::commit`].
 pub struct Database {
@@ -143,7 +146,7 @@ impl Database {
 }
 
 /// Creates a file that only its owner can read.
-pub fn create(file: &Path) -> Result<BufWriter<File>> {
+pub fn create(file: &Path) -> Result<impl Write + use<>> {
     let created = File::options()
         .write(true)
         .create(true)
@@ -151,7 +154,32 @@ pub fn create(file: &Path) -> Result<BufWriter<File>> {
         .mode(0o600)
         .open(file);
     let created = created.with_context(|| format!("cannot create {}", file.display()))?;
-    Ok(BufWriter::with_capacity(WRITE_BYTES, created))
+    let synced = Synced {
+        file: created,
+        unsynced_bytes: 0,
+    };
+    Ok(BufWriter::with_capacity(WRITE_BYTES, synced))
+}
+
+struct Synced {
+    file: File,
+    unsynced_bytes: usize,
+}
+
+impl Write for Synced {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        let written = self.file.write(bytes)?;
+        self.unsynced_bytes += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Verifies the checksum at the end of a snapshot, and cuts it off.
