@@ -115,7 +115,9 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
     run.step("compaction of two thirds", &[], || {
         store.download("/etcdserverpb.KV/Compact", &compaction)
     })?;
-    if store.side == Side::Quorate && status.db_size >= AUTOMATIC_BYTES_MIN {
+    let has_shrunk = || anyhow::Ok(store.status()?.db_size < status.db_size / 2);
+    // After a long compaction it has ended already, and counts for the requests of that step.
+    if store.side == Side::Quorate && status.db_size >= AUTOMATIC_BYTES_MIN && !has_shrunk()? {
         store.announce("waiting for the automatic defragmentation");
         let is_copying = || {
             Ok(std::fs::read_to_string(&store.cluster.members[0].log)?
@@ -123,9 +125,7 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
         };
         store.wait("the member defragments", is_copying)?;
         run.step("automatic defragmentation", &[Limit::P99], || {
-            store.wait("the file shrinks", || {
-                Ok(store.status()?.db_size < status.db_size / 2)
-            })
+            store.wait("the file shrinks", has_shrunk)
         })?;
     }
     let elections = store.status()?.raft_term.saturating_sub(term) as f64;
