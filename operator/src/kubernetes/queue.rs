@@ -27,8 +27,9 @@ impl Action {
         Self(after)
     }
 
+    /// It waits for an hour at most, because a deletion during a gap in the watch has no event.
     pub(crate) const fn await_change() -> Self {
-        Self(Duration::MAX)
+        Self(Duration::from_secs(3600))
     }
 }
 
