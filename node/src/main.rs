@@ -17,6 +17,7 @@ mod starting;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -54,7 +55,8 @@ fn command(result: anyhow::Result<()>, usage_code: u8) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     let Some(usage) = error.downcast_ref::<clap::Error>() else {
-        eprintln!("quorate: {error:#}");
+        // The terminal may be gone.
+        let _ = writeln!(std::io::stderr(), "quorate: {error:#}");
         return ExitCode::FAILURE;
     };
     let text = usage.render();

@@ -79,7 +79,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
 
 async fn run(flags: &Flags) -> Result<()> {
     let session = Session::new(&flags.connect)?;
-    let is_live = io::stdout().is_terminal() && !flags.once && !flags.json;
+    let is_live = live::has_terminal() && !flags.once && !flags.json;
     let mut observed = observe(&session, flags.window).await?;
     if observed.report.load.is_none() {
         let space = scan::ranges(&session, &mut progress).await;

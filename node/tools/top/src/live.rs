@@ -1,6 +1,6 @@
 //! The live view: the usage on the alternate screen of a terminal, until the user quits.
 
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -39,9 +39,30 @@ impl Drop for Screen {
     }
 }
 
+/// Whether the output is a terminal that this process may control. A background job would be stopped.
+pub(crate) fn has_terminal() -> bool {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields: Vec<_> = stat
+        .rsplit(") ")
+        .take(1)
+        .flat_map(|it| it.split(' '))
+        .collect();
+    let (own_group, foreground_group) = (fields.get(2), fields.get(5));
+    io::stdout().is_terminal() && own_group == foreground_group
+}
+
 pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> Result<()> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut signals = Vec::new();
+    for kind in [
+        SignalKind::terminate,
+        SignalKind::interrupt,
+        SignalKind::hangup,
+        SignalKind::quit,
+    ] {
+        let mut signal = signal(kind())?;
+        signals.push(Box::pin(async move { signal.recv().await }));
+    }
+    let mut signalled = futures::future::select_all(signals);
     let _screen = Screen::enter().context("cannot use the terminal; add --once")?;
     let (sender, mut events) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
@@ -53,9 +74,11 @@ pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> R
     });
     let (mut updates, mut latest) = (std::pin::pin!(updates), Ok(first));
     loop {
-        let height = terminal::size().map_or(0, |(_, height)| height);
-        let height = if height == 0 { 24 } else { height.into() };
-        let page = page(&latest, flags.rows, height);
+        let size = terminal::size()
+            .ok()
+            .filter(|size| size.0 > 0 && size.1 > 0);
+        let (width, height) = size.unwrap_or((80, 24));
+        let page = page(&latest, flags.rows, width.into(), height.into());
         let clear = Clear(ClearType::FromCursorDown);
         execute!(io::stdout(), MoveTo(0, 0), clear, Print(page))?;
         tokio::select! {
@@ -63,8 +86,7 @@ pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> R
             event = events.recv() => if event.is_none_or(|event| quits(&event)) {
                 return Ok(());
             },
-            _ = terminate.recv() => return Ok(()),
-            _ = interrupt.recv() => return Ok(()),
+            _ = &mut signalled => return Ok(()),
         }
     }
 }
@@ -76,20 +98,31 @@ fn quits(event: &Event) -> bool {
     })
 }
 
-/// The text for a screen of this height, with as many of the rows as fit.
-fn page(latest: &Result<Observed>, rows: usize, height: usize) -> String {
+/// The text for a screen of this size, with as many of the rows as fit.
+fn page(latest: &Result<Observed>, rows: usize, width: usize, height: usize) -> String {
     let room = height.saturating_sub(1);
-    let text = match latest {
+    let mut lines = match latest {
         Ok(observed) => {
-            let texts = (1..=rows.min(room)).map(|rows| text::render(observed, rows, true));
-            let fitting = texts.take_while(|text| text.lines().count() <= room).last();
-            fitting.unwrap_or_else(|| text::render(observed, 1, true))
+            let lines = |rows| wrap(&text::render(observed, rows, true), width);
+            let all = (1..=rows.min(room)).map(lines);
+            let fitting = all.take_while(|lines| lines.len() <= room).last();
+            fitting.unwrap_or_else(|| lines(1))
         }
-        Err(error) => format!("{error:#}").replace("; ", ";\n"),
+        Err(error) => wrap(&format!("{error:#}"), width),
     };
-    let lines = text.lines().take(room);
-    let lines: Vec<_> = lines.chain(["q quits; --once has more tables"]).collect();
+    lines.truncate(room);
+    lines.push("q quits; --once has more tables".to_owned());
     lines.join("\r\n")
+}
+
+fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for line in text.lines() {
+        let characters: Vec<char> = line.chars().collect();
+        lines.extend(characters.chunks(width).map(String::from_iter));
+        lines.extend(line.is_empty().then(String::new));
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -107,10 +140,14 @@ mod tests {
         observed.missing.push("m2".to_owned());
         let observed = Ok(observed);
         for (height, rows) in [(100, 20), (12, 7), (6, 1)] {
-            let page = page(&observed, 20, height);
+            let page = page(&observed, 20, 80, height);
             assert_eq!(page.matches("  /").count(), rows, "{page}");
             assert!(page.lines().count() <= height && page.contains("not included: m2"));
         }
-        assert_eq!(page(&observed, 20, 1), "q quits; --once has more tables");
+        assert_eq!(
+            page(&observed, 20, 80, 1),
+            "q quits; --once has more tables"
+        );
+        assert_eq!(wrap("abcde\n\nf", 3), ["abc", "de", "", "f"]);
     }
 }

@@ -16,7 +16,8 @@ use prost::Message;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If a member has not answered after this time, the next one is asked too.
+/// If a member has not returned the member list after this time, the next one is asked too. Other calls
+/// may be expensive, and go to one member at a time, first to the one that has answered last.
 const NEXT_MEMBER_AFTER: Duration = Duration::from_secs(1);
 
 const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
@@ -142,17 +143,21 @@ impl Session {
         let mut unasked = endpoints
             .into_iter()
             .map(|endpoint| async move { (self.call(&endpoint, path, request).await, endpoint) });
+        // Other members would answer the same, and a wrong password would cost each a hash.
+        let is_final = |error: &Error| {
+            let text = error.to_string();
+            text.contains("authentication failed") || text.contains("permission denied")
+        };
         loop {
-            calls.extend(unasked.next());
+            if calls.is_empty() || path == MEMBER_LIST {
+                calls.extend(unasked.next());
+            }
             match tokio::time::timeout(NEXT_MEMBER_AFTER, calls.next()).await {
                 Ok(Some((Ok(response), endpoint))) => {
                     self.state().preferred = Some(endpoint.clone());
                     return Ok((endpoint, response));
                 }
-                // Each further attempt would cost a member a password hash.
-                Ok(Some((Err(error), at)))
-                    if error.to_string().contains("authentication failed") =>
-                {
+                Ok(Some((Err(error), at))) if is_final(&error) => {
                     return Err(anyhow!(describe(&at, &error)));
                 }
                 Ok(Some((Err(error), at))) => first = first.or(Some(describe(&at, &error))),
