@@ -24,7 +24,7 @@ const KEYS_EXACT: u64 = 1000;
 const KEY_SAMPLE: u64 = 32;
 
 /// The same for flows. Calls at such a rate are batched, and so cheap that a lookup for each would show.
-const FLOWS_EXACT: u64 = 50_000;
+const FLOWS_EXACT: u64 = 10_000;
 const FLOW_SAMPLE: u64 = 8;
 
 /// The sender of a call.
@@ -234,9 +234,9 @@ mod tests {
         for number in 0..400_000_u64 {
             let now = Duration::from_millis(number);
             let name = format!("/u/{number}/k");
-            traffic.add(now, &call(Client::Name(&name), &name));
-            if number % 4 == 0 {
-                traffic.add(now, &call(noisy, "/app/hot/k"));
+            match number % 4 {
+                0 => traffic.add(now, &call(noisy, "/app/hot/k")),
+                _ => traffic.add(now, &call(Client::Name(&name), &name)),
             }
         }
         let rows = traffic.slots.iter().map(|slot| slot.flows.rows().count());
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(load.flows[1].name, "10.0.255.7 Put /app/hot/");
         assert_eq!(rates(&load.clients[1]), (250.0, 2500.0));
         let all: f64 = load.methods.iter().map(|it| it.requests_per_second).sum();
-        assert!((all - 1250.0).abs() < 0.001, "{all}");
+        assert!((all - 1000.0).abs() < 0.001, "{all}");
         assert_eq!(load.keys[0].name, "/app/hot/k");
         assert!((225.0..275.0).contains(&load.keys[0].requests_per_second));
         assert_eq!(traffic.load(Duration::from_secs(470), 60).clients, []);
