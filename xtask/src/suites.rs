@@ -161,6 +161,7 @@ pub(crate) const OPERATOR_MODULES: &[&str] = &[
     "stale_reads::",
     "storage::",
     "tls::",
+    "usage::",
 ];
 
 /// Timeout of a test on the reference machine. The longest one takes two minutes next to others.

@@ -86,6 +86,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "initial-election-tick-advance",
             "memory-mlock",
             "socket-reuse-(port|address)",
+            "usage",
         ],
     ),
     ("basic|extensive", &["metrics"]),

@@ -268,6 +268,10 @@ fn outlive(kind: Kind) {
     let urls = format!("--listen-client-urls={},http://{plain}", member.client_url);
     member.flags.push(urls);
     cluster.start_all();
+    // etcd reads its files once more after it is ready, and exits if they are being replaced.
+    for member in &cluster.members {
+        pki.etcdctl(member).ok(&["get", "k"]);
+    }
 
     // From now on, connections begin with certificates that expire soon. The second member opens all
     // of its connections again.
