@@ -52,6 +52,16 @@ const TRANSACTIONS: &str = "grpc_server_handled_total{grpc_code=\"OK\",grpc_meth
 /// names of resources.
 const TLS_ERRORS: &[&str] = &["x509", "tls: "];
 
+/// The errors of a Go program that reads its own certificate and key for a handshake while they are
+/// overwritten in place, as kubeadm does. The next attempt succeeds.
+const HALF_WRITTEN: &[&str] = &[
+    "tls: failed to find any PEM data",
+    "tls: private key does not match public key",
+];
+
+/// What the other side of a handshake gets if that happens to etcd.
+const HALF_WRITTEN_REMOTE: &str = "remote error: tls: internal error";
+
 /// Runs the test with this program.
 pub(crate) fn run(kind: Kind) {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -86,7 +96,7 @@ pub(crate) fn run(kind: Kind) {
         "{kind:?} under kubeadm: {} writes, {} failed {}, at most {} ms without a write\n",
         result["acknowledged"], result["failed"], result["failures"], result["gap_ms"]
     ));
-    assert_no_tls_errors(&result, &control.api_log());
+    assert_no_tls_errors(kind, &result, &control.api_log());
     for node in &mut nodes {
         check_health(node);
         node.assert_alive();
@@ -94,6 +104,7 @@ pub(crate) fn run(kind: Kind) {
         let rejected = log.lines().find(|line| {
             line.contains("rejected connection on peer endpoint")
                 && (is_about_tls(line) || line.contains("certificate"))
+                && !(kind == Kind::Etcd && is_half_written(kind, line))
         });
         assert_eq!(rejected, None, "{}", node.name);
     }
@@ -206,14 +217,20 @@ fn is_about_tls(text: &str) -> bool {
     TLS_ERRORS.iter().any(|word| text.contains(word))
 }
 
-/// Neither the client of the API server nor the API server itself has seen an error of TLS.
-fn assert_no_tls_errors(result: &Value, log: &str) {
+fn is_half_written(kind: Kind, line: &str) -> bool {
+    HALF_WRITTEN.iter().any(|error| line.contains(error))
+        || kind == Kind::Etcd && line.contains(HALF_WRITTEN_REMOTE)
+}
+
+/// Neither the client of the API server nor the API server itself has seen an error of TLS, except
+/// about half-written files, from which Quorate must not suffer.
+fn assert_no_tls_errors(kind: Kind, result: &Value, log: &str) {
     let failures = result["failures"].to_string();
     assert!(!is_about_tls(&failures), "{failures}");
     let lines: Vec<&str> = log
         .lines()
         .filter(|line| line.contains("etcd") || line.contains("grpc"))
-        .filter(|line| is_about_tls(line))
+        .filter(|line| is_about_tls(line) && !is_half_written(kind, line))
         .collect();
     assert!(lines.is_empty(), "{lines:#?}");
 }
