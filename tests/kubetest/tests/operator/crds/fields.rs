@@ -243,8 +243,6 @@ fn every_flag_of_the_member_is_allowed_or_rejected_with_its_reason() {
         }
     });
     assert!(allowed.len() > 30, "{allowed:?}");
-    // The field takes at most 48 flags, and the tests of usage start members with this one.
-    allowed.retain(|flag| !flag.starts_with("--usage="));
 
     // A member starts with all of them, and none replaces a flag of the operator.
     let change = json!({"options": {"extraArgs": allowed}, "tls": {"enabled": true}});
