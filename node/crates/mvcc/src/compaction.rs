@@ -70,6 +70,8 @@ pub(crate) struct Compactions {
     ready: VecDeque<Ready>,
     /// Hash jobs that a thread has taken out of `hashing` to work on.
     taken: usize,
+    /// The writer has taken the first job out of `ready`, and has not finished it.
+    is_deleting: bool,
     /// Incremented when the store is replaced: jobs taken out before that are dropped.
     epoch: u64,
 }
@@ -135,7 +137,8 @@ impl Mvcc {
     /// Whether a compaction is under way.
     pub fn is_compacting(&self) -> bool {
         let compactions = self.compactions.lock();
-        compactions.taken > 0 || !compactions.hashing.is_empty() || !compactions.ready.is_empty()
+        let is_waiting = !compactions.hashing.is_empty() || !compactions.ready.is_empty();
+        is_waiting || compactions.taken > 0 || compactions.is_deleting
     }
 }
 
@@ -222,6 +225,7 @@ impl MvccWriter {
                 deleted: 0,
             });
         };
+        compactions.is_deleting = true;
         drop(compactions);
         failpoint!("compactAfterAcquiredBatchTxLock");
         let mut keys_visited = 0;
@@ -273,6 +277,7 @@ impl MvccWriter {
         if ready.store_hash {
             Mvcc::store_hash(&self.mvcc.hashes, ready.hash);
         }
+        self.mvcc.compactions.lock().is_deleting = false;
         Ok(work(CompactStep::Finished {
             hash: ready.hash,
             removed: ready.removed,

@@ -625,6 +625,24 @@ fn a_range_of_several_chunks_is_read_completely() {
 }
 
 #[test]
+fn a_compaction_is_under_way_also_during_its_steps() {
+    let mut store = Fixture::new();
+    store.put("a", "old");
+    let last = store.put("a", "new");
+    store.mvcc_writer.compact(&mut store.writer, last).unwrap();
+    while store.mvcc.compaction_hash_step(100).unwrap() {}
+    let mut seen = Vec::new();
+    let mut look = || {
+        seen.push(store.mvcc.is_compacting());
+        true
+    };
+    let work = (store.mvcc_writer).compact_step_while(&mut store.writer, 100, &mut look);
+    assert!(matches!(work.unwrap().step, CompactStep::Finished { .. }));
+    assert!(!seen.is_empty() && !seen.contains(&false), "{seen:?}");
+    assert!(!store.mvcc.is_compacting());
+}
+
+#[test]
 fn a_compaction_does_not_change_a_listing_that_is_not_sent_yet() {
     let mut store = Fixture::new();
     store.put("b", "committed");
