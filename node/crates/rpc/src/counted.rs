@@ -103,7 +103,9 @@ impl Counted {
     fn count_usage(&self, method: &Counters, response_bytes: usize, took: Duration) {
         if let Some(caller) = self.caller.get() {
             let request = self.request.get().map_or(&[][..], |request| request);
-            caller.count(method.name, request, response_bytes, self.began, took);
+            let key = || usage::wire::key_of_request(method.name, request);
+            let bytes = request.len() + response_bytes;
+            caller.count(method.name, key, bytes, self.began, took);
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Each serving thread has a table of its own, so that its lock is free except during a report.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Weak};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use mvcc::watch::WatchStream;
 use parking_lot::Mutex;
 use tls::Remote;
-use usage::{Client, Load, Traffic, Watchers};
+use usage::{Client, Load, Sampler, Traffic, Watchers};
 
 use crate::context::{Call, Context};
 
@@ -22,6 +23,7 @@ static THREADS: Mutex<Vec<Arc<Mutex<Traffic>>>> = Mutex::new(Vec::new());
 static STREAMS: Mutex<BTreeMap<u64, (Caller, Weak<WatchStream>)>> = Mutex::new(BTreeMap::new());
 
 thread_local! {
+    static SAMPLER: RefCell<Sampler> = RefCell::default();
     static TRAFFIC: Arc<Mutex<Traffic>> = {
         let traffic = Arc::<Mutex<Traffic>>::default();
         THREADS.lock().push(traffic.clone());
@@ -48,38 +50,28 @@ impl Caller {
         })
     }
 
-    /// Counts a call that has ended. `request` is its message as protobuf.
-    pub(crate) fn count(
+    /// Counts a call that has ended, or a request on a stream. Under load, few calls need their `key`.
+    pub(crate) fn count<'a>(
         &self,
         method: &'static str,
-        request: &[u8],
-        response_bytes: usize,
-        began: Instant,
-        took: Duration,
-    ) {
-        let key = usage::wire::key_of_request(method, request);
-        self.count_key(method, key, request.len() + response_bytes, began, took);
-    }
-
-    /// Counts a call, or a request on a stream.
-    pub(crate) fn count_key(
-        &self,
-        method: &'static str,
-        key: Option<&[u8]>,
+        key: impl FnOnce() -> Option<&'a [u8]>,
         bytes: usize,
         began: Instant,
         took: Duration,
     ) {
+        let now = (began + took).saturating_duration_since(*START);
+        let Some(sample) = SAMPLER.with_borrow_mut(|sampler| sampler.choose(now)) else {
+            return;
+        };
         let call = usage::Call {
             client: self.client(),
             method,
-            key,
+            key: key(),
             bytes,
             took,
         };
-        let now = (began + took).saturating_duration_since(*START);
         // It fails only for the calls that are dropped while their thread ends.
-        let _ = TRAFFIC.try_with(|traffic| traffic.lock().add(now, &call));
+        let _ = TRAFFIC.try_with(|traffic| traffic.lock().add(sample, &call));
     }
 
     /// Counts the watchers of a stream for this client.

@@ -22,7 +22,7 @@ pub mod wire;
 pub use prefix::is_kubernetes;
 pub use report::{Key, Load, Prefix, Rate, Report, Request, Space, Watchers};
 pub use scan::Scan;
-pub use traffic::{Call, Client, Traffic, WINDOW_SECONDS_MAX};
+pub use traffic::{Call, Client, Sample, Sampler, Traffic, WINDOW_SECONDS_MAX};
 
 /// The gRPC method that answers a [`Request`] with a [`Report`]. etcd does not have it.
 pub const METHOD: &str = "/quorate.Usage/Usage";

@@ -51,21 +51,60 @@ pub struct Traffic {
     slots: VecDeque<Slot>,
     /// The buffer for the name of a flow.
     name: Vec<u8>,
+}
+
+/// Chooses the calls of one thread that are counted, so that the others cost almost nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sampler {
+    slot: u64,
+    calls: u64,
     random: u64,
+}
+
+/// A chosen call: when it ended, and for how many calls it stands.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    slot: u64,
+    of_flow: u64,
+    of_key: Option<u64>,
+}
+
+impl Sampler {
+    /// Decides about a call that has ended at `now`.
+    #[inline]
+    pub fn choose(&mut self, now: Duration) -> Option<Sample> {
+        let slot = now.as_secs() / SLOT_SECONDS;
+        if slot > self.slot {
+            (self.slot, self.calls) = (slot, 0);
+        }
+        self.calls += 1;
+        // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.
+        self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
+        let weight = |exact: u64, sample: u64| match self.calls <= exact {
+            true => Some(1),
+            false => (self.random >> 33).is_multiple_of(sample).then_some(sample),
+        };
+        // A call whose key counts is among those whose flow counts.
+        const { assert!(KEYS_EXACT <= FLOWS_EXACT && KEY_SAMPLE.is_multiple_of(FLOW_SAMPLE)) };
+        Some(Sample {
+            slot,
+            of_flow: weight(FLOWS_EXACT, FLOW_SAMPLE)?,
+            of_key: weight(KEYS_EXACT, KEY_SAMPLE),
+        })
+    }
 }
 
 #[derive(Debug)]
 struct Slot {
     number: u64,
-    calls: u64,
     flows: Tally,
     keys: Tally,
 }
 
 impl Traffic {
-    /// Counts a call that has ended at `now`.
-    pub fn add(&mut self, now: Duration, call: &Call<'_>) {
-        self.advance(now.as_secs() / SLOT_SECONDS);
+    /// Counts a call that the thread's [`Sampler`] has chosen.
+    pub fn add(&mut self, sample: Sample, call: &Call<'_>) {
+        self.advance(sample.slot);
         let Some(slot) = self.slots.back_mut() else {
             return;
         };
@@ -74,22 +113,9 @@ impl Traffic {
             bytes: weight * call.bytes as u64,
             micros: weight * call.took.as_micros() as u64,
         };
-        slot.calls += 1;
-        // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.
-        self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
-        let weight = |exact: u64, sample: u64| match slot.calls <= exact {
-            true => Some(1),
-            false => (self.random >> 33).is_multiple_of(sample).then_some(sample),
-        };
-        let (of_flow, of_key) = (
-            weight(FLOWS_EXACT, FLOW_SAMPLE),
-            weight(KEYS_EXACT, KEY_SAMPLE),
-        );
-        if let Some(weight) = of_flow {
-            encode_flow(call, &mut self.name);
-            slot.flows.add(&self.name, sum(weight));
-        }
-        if let Some((key, weight)) = call.key.zip(of_key) {
+        encode_flow(call, &mut self.name);
+        slot.flows.add(&self.name, sum(sample.of_flow));
+        if let Some((key, weight)) = call.key.zip(sample.of_key) {
             slot.keys.add(cut(key), sum(weight));
         }
     }
@@ -150,7 +176,6 @@ impl Traffic {
         self.slots.retain(|slot| slot.number + slots >= number);
         self.slots.push_back(Slot {
             number,
-            calls: 0,
             flows: Tally::new(FLOWS_KEPT),
             keys: Tally::new(KEYS_KEPT),
         });
@@ -215,10 +240,12 @@ mod tests {
 
     #[test]
     fn sampled_calls_have_the_rates_of_all() {
-        let mut traffic = Traffic::default();
+        let (mut traffic, mut sampler) = (Traffic::default(), Sampler::default());
         for number in 0..1_000_000_u64 {
             let client = Client::Name(if number % 8 == 0 { "rare" } else { "busy" });
-            traffic.add(Duration::from_micros(10 * number), &call(client, "k"));
+            if let Some(sample) = sampler.choose(Duration::from_micros(10 * number)) {
+                traffic.add(sample, &call(client, "k"));
+            }
         }
         let load = traffic.load(Duration::from_secs(10), 10);
         for (at, expected) in [(0, 87_500.0), (1, 12_500.0)] {
@@ -229,14 +256,14 @@ mod tests {
 
     #[test]
     fn a_noisy_client_is_first_among_very_many_and_leaves_with_the_window() {
-        let mut traffic = Traffic::default();
+        let (mut traffic, mut sampler) = (Traffic::default(), Sampler::default());
         let noisy = Client::Address([10, 0, 255, 7].into());
         for number in 0..400_000_u64 {
-            let now = Duration::from_millis(number);
+            let sample = sampler.choose(Duration::from_millis(number)).unwrap();
             let name = format!("/u/{number}/k");
             match number % 4 {
-                0 => traffic.add(now, &call(noisy, "/app/hot/k")),
-                _ => traffic.add(now, &call(Client::Name(&name), &name)),
+                0 => traffic.add(sample, &call(noisy, "/app/hot/k")),
+                _ => traffic.add(sample, &call(Client::Name(&name), &name)),
             }
         }
         let rows = traffic.slots.iter().map(|slot| slot.flows.rows().count());

@@ -291,18 +291,23 @@ fn a_watcher_that_does_not_read_is_listed_as_lagging() {
 }
 
 #[test]
-fn keep_alives_are_counted_and_a_member_that_hangs_hides_no_other() {
+fn a_keep_alive_is_counted_once() {
+    let Some((cluster, endpoint)) = one(Kind::Quorate, &[]) else {
+        return report_skipped_test("usage", MISSING);
+    };
+    let etcdctl = cluster.etcdctl();
+    let granted = etcdctl.ok(&["lease", "grant", "600"]);
+    let lease = granted.split(' ').nth(1).expect("an ID");
+    etcdctl.ok(&["lease", "keep-alive", "--once", lease]);
+    assert_eq!(requests(&endpoint, "LeaseRenew"), 1.0);
+}
+
+#[test]
+fn a_member_that_hangs_hides_no_other() {
     let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 3)) else {
         return report_skipped_test("usage", MISSING);
     };
     let leader = &cluster.members[cluster.leader()];
-    let granted = cluster.etcdctl().ok(&["lease", "grant", "600"]);
-    let lease = granted.split(' ').nth(1).expect("an ID");
-    cluster
-        .etcdctl()
-        .ok(&["lease", "keep-alive", "--once", lease]);
-    // The members have counted for different times, so the sum of their rates gives no exact number.
-    assert!(requests(&leader.endpoint(), "LeaseRenew") >= 1.0);
 
     // It accepts connections, and answers nothing.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

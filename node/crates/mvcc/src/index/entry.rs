@@ -1,7 +1,7 @@
 //! The revisions of one key of the index.
 //!
 //! The last revision is stored in the entry itself, together with the create revision and version,
-//! which the next put needs. The older ones are in a slice of 16 bytes each:
+//! which the next put needs. The older ones are in a list, with 16 bytes each:
 //!
 //! ```text
 //! older: [put 3 v1] [put 5 v2] [tombstone 9] [put 12 v1]    last: put 20 v2, created 12
@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 
 use prost::encoding::{decode_varint, encode_varint};
+use thin_vec::ThinVec;
 
 use crate::{RecordKey, Revision};
 
@@ -55,12 +56,12 @@ const TOMBSTONE: u64 = 1 << 63;
 const OLDER_VERSION_MAX: u32 = u32::MAX >> 1;
 const OLDER_TOMBSTONE: u32 = 1 << 31;
 
-/// An entry has 48 bytes. Including its share of the node above and the unused capacity of the leaf,
-/// a key takes less than 70 bytes in addition to its own (tested).
+/// An entry has 40 bytes. Including its share of the node above and the unused capacity of the leaf,
+/// a key takes less than 62 bytes in addition to its own (tested).
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// Older revisions in ascending order, in the first `older_len` elements.
-    older: Box<[Older]>,
+    /// Older revisions in ascending order. Most keys have none, and then no allocation.
+    older: ThinVec<Older>,
     main: i64,
     /// Create revision of the last revision; 0 for a tombstone.
     created: i64,
@@ -69,10 +70,9 @@ pub(super) struct Entry {
     /// A sub-revision numbers the changes of one transaction, which are in memory together: 32 bits
     /// are enough. Larger ones are rejected at start.
     sub: u32,
-    older_len: u32,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Older {
     main: i64,
     sub: u32,
@@ -110,12 +110,11 @@ impl Entry {
     /// A key that has this tombstone as its first record.
     pub(super) fn restore_tombstone(main: i64, sub: u32) -> Self {
         Self {
-            older: Box::default(),
+            older: ThinVec::new(),
             main,
             created: 0,
             state: TOMBSTONE,
             sub,
-            older_len: 0,
         }
     }
 
@@ -167,7 +166,7 @@ impl Entry {
                 }),
             });
         }
-        let older = self.older();
+        let older = &self.older;
         let place = older
             .partition_point(|revision| revision.main <= at)
             .checked_sub(1)?;
@@ -181,7 +180,7 @@ impl Entry {
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,
     /// oldest first. Returns whether any revision is left.
     pub(super) fn compact(&mut self, at: i64, removed: &mut VecDeque<RecordKey>) -> bool {
-        let older = self.older();
+        let older = &self.older;
         let below = if self.main <= at {
             older.len() + 1
         } else {
@@ -199,8 +198,8 @@ impl Entry {
             return false;
         }
         if cut > 0 {
-            self.older = self.older()[cut..].into();
-            self.older_len -= cut as u32;
+            self.older.drain(..cut);
+            self.older.shrink_to_fit();
         }
         true
     }
@@ -209,16 +208,14 @@ impl Entry {
     /// skipped.
     pub(super) fn append(&mut self, later: Entry) {
         let skipped = usize::from(!self.is_live() && later.record(0).tombstone);
-        let Some(added) = later.older().get(skipped..) else {
+        let Some(added) = later.older.get(skipped..) else {
             return;
         };
         self.push_older();
-        let older: Box<[Older]> = [self.older(), added].concat().into();
-        *self = Entry {
-            older_len: older.len() as u32,
-            older,
-            ..later
-        };
+        let mut older = std::mem::take(&mut self.older);
+        older.reserve_exact(added.len());
+        older.extend_from_slice(added);
+        *self = Entry { older, ..later };
     }
 
     /// Appends the form for the cache: all numbers as varints.
@@ -226,10 +223,11 @@ impl Entry {
         // The flags are moved to the lowest bits, so that the numbers stay short.
         let state = self.state.rotate_left(2);
         let (main, created) = (self.main as u64, self.created as u64);
-        for number in [main, self.sub.into(), created, state, self.older_len.into()] {
+        let older_len = self.older.len() as u64;
+        for number in [main, self.sub.into(), created, state, older_len] {
             encode_varint(number, bytes);
         }
-        for older in self.older() {
+        for older in &self.older {
             let state = older.state.rotate_left(1);
             for number in [older.main as u64, older.sub.into(), state.into()] {
                 encode_varint(number, bytes);
@@ -244,7 +242,7 @@ impl Entry {
         let (main, sub, created) = (number()? as i64, number()? as u32, number()? as i64);
         let state = number()?.rotate_right(2);
         let older_len = u32::try_from(number().filter(|len| *len <= bytes_max)?).ok()?;
-        let mut older = Vec::with_capacity(older_len as usize);
+        let mut older = ThinVec::with_capacity(older_len as usize);
         for _ in 0..older_len {
             older.push(Older {
                 main: number()? as i64,
@@ -254,18 +252,21 @@ impl Entry {
         }
         let mains = older.iter().map(|older| older.main).chain([main]);
         [1].into_iter().chain(mains).is_sorted().then(|| Entry {
-            older: older.into(),
+            older,
             main,
             created,
             state,
             sub,
-            older_len,
         })
     }
 
     #[cfg(test)]
     pub(super) fn older_bytes(&self) -> usize {
-        self.older.len() * size_of::<Older>()
+        match self.older.capacity() {
+            0 => 0,
+            // The allocation begins with the length and the capacity.
+            capacity => 2 * size_of::<usize>() + capacity * size_of::<Older>(),
+        }
     }
 
     pub(super) fn modified(&self) -> Revision {
@@ -279,13 +280,9 @@ impl Entry {
         (self.state & VERSION_MASK) as i64
     }
 
-    fn older(&self) -> &[Older] {
-        &self.older[..self.older_len as usize]
-    }
-
     /// The record at `place`; the last revision follows the older ones.
     fn record(&self, place: usize) -> RecordKey {
-        match self.older().get(place) {
+        match self.older.get(place) {
             Some(older) => RecordKey {
                 revision: older.revision(),
                 tombstone: older.is_tombstone(),
@@ -312,16 +309,11 @@ impl Entry {
                 false => OLDER_TOMBSTONE,
             },
         };
-        let len = self.older_len as usize;
-        if len == self.older.len() {
+        if self.older.len() == self.older.capacity() {
             // Grow by an eighth: a revision takes at most 18 bytes, and copies are rare.
-            let mut grown = std::mem::take(&mut self.older).into_vec();
-            grown.reserve_exact(1 + len / 8);
-            grown.resize(len + 1 + len / 8, Older::default());
-            self.older = grown.into_boxed_slice();
+            self.older.reserve_exact(1 + self.older.len() / 8);
         }
-        self.older[len] = last;
-        self.older_len += 1;
+        self.older.push(last);
     }
 
     fn origin_of(&self, place: usize) -> Option<Origin> {
@@ -343,7 +335,7 @@ impl Entry {
         }
         // Otherwise take it from the last revision, if that belongs to the same generation. It does
         // exactly if the version grew by one with every revision in between.
-        let distance = i64::from(self.older_len) - place as i64;
+        let distance = (self.older.len() - place) as i64;
         (self.is_live() && self.version() - version == distance).then_some(Origin {
             created: self.created,
             version,
@@ -369,8 +361,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_has_48_bytes() {
-        assert_eq!(size_of::<Entry>(), 48);
+    fn an_entry_has_40_bytes() {
+        assert_eq!(size_of::<Entry>(), 40);
         assert_eq!(size_of::<Older>(), 16);
     }
 }

@@ -1,6 +1,7 @@
 //! Watchers by key: finds the watchers of a changed key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -10,11 +11,17 @@ use super::interval::{End, IntervalTree};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct WatcherKey(pub(super) u64);
 
-/// The key or range of a watcher.
+/// The key or range of a watcher. It is small, since a store may have a million watchers of single keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Watched {
-    Key(Bytes),
-    Range(Bytes, End),
+    Key(Arc<[u8]>),
+    Range(Box<Range>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Range {
+    from: Bytes,
+    end: End,
 }
 
 impl Watched {
@@ -22,15 +29,15 @@ impl Watched {
     pub(super) fn from_request(key: &Bytes, range_end: &Bytes) -> Option<Self> {
         // The keys are copied, because a slice would keep the whole request in memory.
         // The empty key stands for the smallest key.
-        let key = if key.is_empty() {
-            Bytes::from_static(b"\0")
-        } else {
-            Bytes::copy_from_slice(key)
+        let key: &[u8] = if key.is_empty() { b"\0" } else { key };
+        let range = |end| {
+            let from = Bytes::copy_from_slice(key);
+            Self::Range(Box::new(Range { from, end }))
         };
         match &range_end[..] {
-            b"" => Some(Self::Key(key)),
-            b"\0" => Some(Self::Range(key, None)),
-            end => (key < end).then(|| Self::Range(key, Some(Bytes::copy_from_slice(range_end)))),
+            b"" => Some(Self::Key(key.into())),
+            b"\0" => Some(range(None)),
+            end => (key < end).then(|| range(Some(Bytes::copy_from_slice(end)))),
         }
     }
 
@@ -41,14 +48,16 @@ impl Watched {
         OVERHEAD_BYTES
             + match self {
                 Self::Key(key) => key.len(),
-                Self::Range(from, end) => from.len() + end.as_ref().map_or(0, Bytes::len),
+                Self::Range(range) => range.from.len() + range.end.as_ref().map_or(0, Bytes::len),
             }
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         match self {
-            Self::Key(own) => own == key,
-            Self::Range(from, end) => from <= key && end.as_ref().is_none_or(|end| key < &end[..]),
+            Self::Key(own) => **own == *key,
+            Self::Range(range) => {
+                range.from <= key && range.end.as_ref().is_none_or(|end| key < &end[..])
+            }
         }
     }
 }
@@ -56,7 +65,7 @@ impl Watched {
 /// Watchers by key or range: single keys in a map, ranges in an interval tree.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    keys: BTreeMap<Bytes, Watchers>,
+    keys: BTreeMap<Arc<[u8]>, Watchers>,
     ranges: IntervalTree<Watchers>,
     len: usize,
 }
@@ -77,7 +86,7 @@ impl Group {
     pub(super) fn add(&mut self, watched: &Watched, watcher: WatcherKey) {
         let added = match watched {
             Watched::Key(key) => self.keys.entry(key.clone()).or_default().insert(watcher),
-            Watched::Range(from, end) => self.ranges.entry(from, end).insert(watcher),
+            Watched::Range(range) => self.ranges.entry(&range.from, &range.end).insert(watcher),
         };
         self.len += usize::from(added);
     }
@@ -85,14 +94,14 @@ impl Group {
     pub(super) fn remove(&mut self, watched: &Watched, watcher: WatcherKey) {
         let set = match watched {
             Watched::Key(key) => self.keys.get_mut(key),
-            Watched::Range(from, end) => self.ranges.get_mut(from, end),
+            Watched::Range(range) => self.ranges.get_mut(&range.from, &range.end),
         };
         let Some(set) = set else { return };
         self.len -= usize::from(set.remove(watcher));
         if set.first.is_none() {
             match watched {
                 Watched::Key(key) => drop(self.keys.remove(key)),
-                Watched::Range(from, end) => self.ranges.remove(from, end),
+                Watched::Range(range) => self.ranges.remove(&range.from, &range.end),
             }
         }
     }

@@ -199,7 +199,7 @@ async fn renew_all(
         };
         if let Some(caller) = &caller {
             let bytes = request.encoded_len() + renewed.encoded_len();
-            caller.count_key("LeaseRenew", None, bytes, began, began.elapsed());
+            caller.count("LeaseRenew", || None, bytes, began, began.elapsed());
         }
         if !sender.message(&renewed).await {
             return Ok(());

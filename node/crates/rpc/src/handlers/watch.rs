@@ -142,9 +142,9 @@ async fn read_requests(
                     Err(error) => stream.refuse(&error.status_text()),
                 }
                 if let Some(caller) = &caller {
-                    let (key, bytes) =
-                        (Some(&create.key[..]), prost::Message::encoded_len(&create));
-                    caller.count_key("WatchCreate", key, bytes, began, began.elapsed());
+                    let key = || Some(&create.key[..]);
+                    let bytes = prost::Message::encoded_len(&create);
+                    caller.count("WatchCreate", key, bytes, began, began.elapsed());
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
@@ -244,4 +244,32 @@ fn progress_interval(interval: Duration) -> Duration {
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |since| since.subsec_nanos() % 1000);
     interval + interval / 10 * spread / 1000
+}
+
+#[cfg(test)]
+mod tests {
+    use backend::{Backend, Options};
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_stream_with_many_watchers_waits_for_its_removal() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, file) = (Arc::new(platform::RealDisk), dir.path().join("db"));
+        let (backend, mut writer, _committer) =
+            Backend::open(disk, &file, Options::default()).unwrap();
+        let (mvcc, ..) = mvcc::Mvcc::open(backend, &mut writer).unwrap();
+        for (watchers, at_once) in [(1, true), (1000, false)] {
+            let stream = mvcc.watch_stream(relay::wake(Arc::default()));
+            for _ in 0..watchers {
+                stream.create(&pb::WatchCreateRequest {
+                    key: "k".into(),
+                    ..Default::default()
+                });
+            }
+            let removed = remove_in_turn(Arc::new(stream)).now_or_never();
+            assert_eq!(removed.is_some(), at_once, "{watchers} watchers");
+        }
+    }
 }
