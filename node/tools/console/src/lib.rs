@@ -59,7 +59,9 @@ pub fn main(arguments: &[String]) -> Result<()> {
     let mut flags: Flags = cli::parse(arguments)?;
     if flags.user_from_input {
         let line = io::stdin().lines().next().and_then(Result::ok);
-        flags.connect.user = Some(line.context("expected NAME:PASSWORD on standard input")?);
+        flags.connect.user = Some(line.context(
+            "standard input has no line of text; write NAME:PASSWORD to it, or omit --user-from-input",
+        )?);
     }
     let session = Session::new(&flags.connect)?;
     if flags.until_end_of_input {

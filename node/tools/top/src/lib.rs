@@ -114,10 +114,7 @@ fn print(flags: &Flags, observed: &Observed) -> Result<()> {
 
 /// A closed pipe is not an error.
 fn write(text: &str) -> Result<()> {
-    match io::stdout()
-        .write_all(text.as_bytes())
-        .and_then(|()| io::stdout().flush())
-    {
+    match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),
     }

@@ -103,7 +103,11 @@ async fn loads(session: &Session, window_seconds: u32) -> Result<Vec<(String, Lo
     };
     let endpoints = session.endpoints();
     let mut calls: FuturesUnordered<_> = endpoints.iter().cloned().enumerate().map(ask).collect();
-    let late = || Error::Broken(format!("no answer {LATER_MAX:?} after another member's"));
+    let late = || {
+        Error::Broken(format!(
+            "no answer {LATER_MAX:?} after another member's; `quorate explain` shows its state"
+        ))
+    };
     let mut loads: Vec<_> = endpoints.into_iter().map(|it| (it, Err(late()))).collect();
     let mut deadline = None;
     while let Some(call) = match deadline {
