@@ -44,8 +44,13 @@ pub(super) fn starts(store: &mut Store, flags: &Flags) -> Result<[Figure; 4]> {
     let killed = store.start()?.as_secs_f64();
     store.announce("a learner of an idle cluster");
     let began = Instant::now();
-    let _learner = store.add_learner()?;
-    let learner = began.elapsed().as_secs_f64();
+    let learner = match store.add_learner() {
+        Ok(_learner) => began.elapsed().as_secs_f64(),
+        Err(error) => {
+            store.announce(&format!("{error:#}"));
+            f64::NAN
+        }
+    };
     Ok([
         Figure::new("start after a clean stop, s", clean, Goal::Ratio(0.1)),
         Figure::new("  anonymous memory after it, MB", memory, Goal::Ratio(0.2)),

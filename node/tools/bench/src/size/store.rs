@@ -28,6 +28,9 @@ pub(super) const TXN_OPERATIONS: usize = 128;
 pub(super) const POLL: Duration = Duration::from_millis(5);
 const STEP_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// A learner that needs longer than a minute and its database at this rate is stuck, as etcd's is at times.
+const LEARNER_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
+
 pub(super) struct Store {
     pub side: Side,
     pub runtime: tokio::runtime::Runtime,
@@ -170,9 +173,16 @@ impl Store {
             member: Member::new(&name(new), program, flags, &self.options.dir),
             _dir: dir,
         };
+        let bytes = self.status()?.db_size.unsigned_abs();
+        let limit = Duration::from_secs(60 + bytes / LEARNER_BYTES_PER_SECOND_MIN);
+        let began = Instant::now();
         learner.member.start()?;
         let applied = |endpoint: &str| self.status_of(endpoint).map(|it| it.raft_applied_index);
         self.wait("the learner has caught up", || {
+            ensure!(
+                began.elapsed() < limit,
+                "the learner has not caught up within {limit:?}; run the command again, or use a faster disk with --dir"
+            );
             if !learner.member.is_ready()? {
                 return Ok(false);
             }
