@@ -155,22 +155,28 @@ impl Kubectl {
     /// The Pod does not run, or kubectl cannot forward to it.
     pub(crate) fn forward(&self, pod: &str, port: i32) -> Result<Forward> {
         let (pod, port) = (format!("pod/{pod}"), format!(":{port}"));
-        let mut child = self
-            .command(&["port-forward", "--address=127.0.0.1", &pod, &port])
+        let command = self.command(&["port-forward", "--address=127.0.0.1", &pod, &port]);
+        Forward::start(command, &pod)
+    }
+}
+
+impl Forward {
+    fn start(mut command: Command, pod: &str) -> Result<Forward> {
+        let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .context(CANNOT_RUN)?;
-        let (Some(stdout), Some(mut errors)) = (child.stdout.take(), child.stderr.take()) else {
+        let Some(stdout) = child.stdout.take() else {
             bail!("cannot read the output of `kubectl port-forward`");
         };
-        // The threads end when kubectl exits, because that closes its output.
+        // kubectl prints a line for each connection, and a closed pipe would end it. So the threads
+        // read until it exits.
+        let errors = read_all(child.stderr.take());
         let (lines, receiver) = mpsc::channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if lines.send(line).is_err() {
-                    return;
-                }
+                let _ = lines.send(line);
             }
         });
         let mut forward = Forward {
@@ -193,8 +199,8 @@ impl Kubectl {
                 )
             }
             Err(mpsc::RecvTimeoutError::Disconnected) => {
-                let mut stderr = String::new();
-                errors.read_to_string(&mut stderr).unwrap_or_default();
+                let stderr = errors.join().unwrap_or_default();
+                let stderr = String::from_utf8_lossy(&stderr).into_owned();
                 Err(KubectlError { code: 1, stderr }.into())
             }
         }
@@ -361,6 +367,17 @@ mod tests {
         let line = "Forwarding from 127.0.0.1:40123 -> 2379";
         assert_eq!(endpoint_in(line).as_deref(), Some("127.0.0.1:40123"));
         assert_eq!(endpoint_in("Handling connection for 40123"), None);
+    }
+
+    #[test]
+    fn a_forward_outlives_what_kubectl_prints_after_the_address() {
+        let script = "set -e; echo 'Forwarding from 127.0.0.1:40123 -> 2379'; read go; \
+                      seq 100000; seq 100000 >&2";
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).stdin(Stdio::piped());
+        let mut forward = Forward::start(command, "pod/a").unwrap();
+        std::io::Write::write_all(forward.child.stdin.as_mut().unwrap(), b"\n").unwrap();
+        assert!(forward.child.wait().unwrap().success());
     }
 
     #[test]
