@@ -3,13 +3,14 @@
 //! ```text
 //! applier       compact(rev)            reads below rev fail from now on
 //! other thread  hash_step, hash_step …  the hash of the records between the two compactions
-//! applier       step, step, …           one part of the index at a time: delete its old records
+//! applier       step, step, …           one part of the index at a time: collect its old records
+//!               step, step, …           delete them, the oldest first
 //!               last step               finishedCompactRev is written, the hash is stored
 //! ```
 //!
 //! A crash in between is harmless: at start, `scheduledCompactRev` is then above
-//! `finishedCompactRev`, and the compaction starts again. The records of one key are deleted oldest
-//! first, so that the records left of a deleted key always end with its tombstone.
+//! `finishedCompactRev`, and the compaction starts again. Because of the order, the records left of
+//! a deleted key always end with its tombstone.
 //!
 //! The index says which records to delete; etcd finds them by scanning all records. So the
 //! applier's work grows with the number of removed records only. Computing the hash still needs
@@ -22,8 +23,9 @@ use bytes::Bytes;
 use failpoint::failpoint;
 
 use crate::hash::{Hashing, KeyValueHash};
+use crate::obsolete::Obsolete;
 use crate::store::{FINISHED_COMPACT, SCHEDULED_COMPACT};
-use crate::{Error, Mvcc, MvccWriter, RecordKey, Revision};
+use crate::{Error, Mvcc, MvccWriter, Revision};
 
 /// Recommended `records_max` for [`MvccWriter::compact_step`]: such a step takes well below a
 /// millisecond, also on a slow machine, so that it does not noticeably delay a write.
@@ -89,7 +91,7 @@ struct Ready {
     /// The first key of the next leaf of the index; `None` after the last leaf.
     next: Option<Box<[u8]>>,
     /// Records already removed from the index, but not yet from the backend.
-    to_delete: VecDeque<RecordKey>,
+    to_delete: Obsolete,
     removed: usize,
 }
 
@@ -148,7 +150,7 @@ impl From<Job> for Ready {
             hash: job.hashing.done(),
             store_hash: job.store_hash,
             next: Some(Box::default()),
-            to_delete: VecDeque::new(),
+            to_delete: Obsolete::default(),
             removed: 0,
         }
     }
@@ -197,11 +199,11 @@ impl MvccWriter {
         Ok(work.step)
     }
 
-    /// Continues the compactions: deletes up to `records_max` records, and visits up to eight times
-    /// as many keys plus the rest of a leaf of the index. `keep_going` is called every few
-    /// deletions and after each leaf; a caller with a clock returns `false` to end the step early,
-    /// though not before it has made some progress. One operation is not divided: the index removes
-    /// all old revisions of a key at once, a memory copy of 24 bytes for each.
+    /// Continues the compactions: collects or deletes up to `records_max` records, and visits up to
+    /// eight times as many keys plus the rest of a leaf of the index. `keep_going` is called every
+    /// few deletions and after each leaf; a caller with a clock returns `false` to end the step
+    /// early, though not before it has made some progress. One operation is not divided: all old
+    /// revisions of a key are collected at once.
     ///
     /// Afterwards the caller ends an entry on the writer, so that the step can be committed. While
     /// there is more to do, it calls again after other waiting work.
@@ -230,8 +232,9 @@ impl MvccWriter {
         failpoint!("compactAfterAcquiredBatchTxLock");
         let mut keys_visited = 0;
         let mut more_time = true;
+        let mut collected = Vec::new();
         while more_time
-            && ready.to_delete.len() < records_max
+            && collected.len() < records_max
             && keys_visited < records_max.saturating_mul(KEYS_PER_RECORD)
             && let Some(from) = ready.next.take()
         {
@@ -239,22 +242,22 @@ impl MvccWriter {
                 ready.hash.revision,
                 &from,
                 records_max,
-                &mut ready.to_delete,
+                &mut collected,
             );
             ready.next = leaf.next;
             keys_visited += leaf.keys_visited;
             more_time = keep_going();
         }
+        (collected.into_iter()).for_each(|record| ready.to_delete.push(record));
         let mut deleted = 0;
-        while deleted < records_max && (more_time || deleted == 0) && !ready.to_delete.is_empty() {
-            let batch = DELETIONS_PER_CHECK
-                .min(records_max - deleted)
-                .min(ready.to_delete.len());
-            for record in ready.to_delete.drain(..batch) {
-                writer.delete(Bucket::Key, &record.to_bytes());
-            }
-            deleted += batch;
-            more_time = more_time && keep_going();
+        while ready.next.is_none()
+            && deleted < records_max
+            && (more_time || deleted < DELETIONS_PER_CHECK)
+            && let Some(record) = ready.to_delete.pop()
+        {
+            writer.delete(Bucket::Key, &record.to_bytes());
+            deleted += 1;
+            more_time = more_time && (deleted % DELETIONS_PER_CHECK != 0 || keep_going());
         }
         ready.removed += deleted;
         let work = |step| CompactWork {

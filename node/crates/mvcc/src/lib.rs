@@ -48,6 +48,7 @@ mod hash;
 mod index;
 mod indexed;
 mod listing;
+mod obsolete;
 mod operations;
 mod read;
 mod record;

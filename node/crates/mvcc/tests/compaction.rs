@@ -160,6 +160,30 @@ fn the_records_of_a_key_with_many_revisions_are_deleted_in_steps() {
     );
 }
 
+#[test]
+fn records_are_deleted_in_the_order_of_the_file() {
+    let mut store = open();
+    for number in (0..3000).chain(0..3000) {
+        let mut txn = store.mvcc_writer.txn(&mut store.writer);
+        let key = format!("{:08}", number * 7919 % 3000).into();
+        txn.put(key, "v".into(), 0).unwrap();
+        txn.end().unwrap();
+    }
+    let (writer, mvcc_writer) = (&mut store.writer, &mut store.mvcc_writer);
+    mvcc_writer.compact(writer, 6001).unwrap();
+    while store.mvcc.compaction_hash_step(10_000).unwrap() {}
+    let mut deleted = 0;
+    while deleted < 3000 {
+        let work = mvcc_writer.compact_step_while(writer, 500, &mut || true);
+        deleted += work.unwrap().deleted as i64;
+        let is_gone = |main: &i64| {
+            let key = mvcc::Revision::new(*main, 0).to_bytes();
+            writer.get(backend::Bucket::Key, &key).unwrap().is_none()
+        };
+        assert!((2..6002).filter(is_gone).eq(2..2 + deleted), "{deleted}");
+    }
+}
+
 /// Deletes a range and counts it at earlier revisions: the time must grow with the number of keys,
 /// not with its square.
 #[test]

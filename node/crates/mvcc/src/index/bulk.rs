@@ -4,7 +4,6 @@
 //! In a block, each key has: the length that it shares with the previous key and that of the rest,
 //! the rest, its entry, and if it is live and leased the ID of the lease (8 bytes, little-endian).
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -94,7 +93,7 @@ pub(crate) struct Decoder {
     builder: Builder,
     /// A compaction that has finished since the blocks were encoded.
     compaction: Option<i64>,
-    removed: VecDeque<RecordKey>,
+    removed: Vec<RecordKey>,
     leases: Vec<(Bytes, i64)>,
     last_main: i64,
 }

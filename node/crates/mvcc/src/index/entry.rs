@@ -12,8 +12,6 @@
 //! beginning of a generation that has ended, the entry can no longer derive the create revision
 //! (see [`Located::origin`]).
 
-use std::collections::VecDeque;
-
 use prost::encoding::{decode_varint, encode_varint};
 use thin_vec::ThinVec;
 
@@ -179,7 +177,7 @@ impl Entry {
 
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,
     /// oldest first. Returns whether any revision is left.
-    pub(super) fn compact(&mut self, at: i64, removed: &mut VecDeque<RecordKey>) -> bool {
+    pub(super) fn compact(&mut self, at: i64, removed: &mut Vec<RecordKey>) -> bool {
         let older = &self.older;
         let below = if self.main <= at {
             older.len() + 1

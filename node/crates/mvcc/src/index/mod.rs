@@ -18,7 +18,6 @@ mod entry;
 mod keys;
 mod tree;
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 pub(crate) use bulk::{Decoder, Encoded};
@@ -236,7 +235,7 @@ impl Index {
         at: i64,
         from: &[u8],
         removed_max: usize,
-        removed: &mut VecDeque<RecordKey>,
+        removed: &mut Vec<RecordKey>,
     ) -> CompactedLeaf {
         let mut keys_visited = 0;
         let next = self.root.retain_in_leaf(from, &mut |entry| {
@@ -279,7 +278,7 @@ impl Index {
 /// Up to this many changes are always cheaper than visiting the keys, many of which may be deleted.
 const WALK_MIN: usize = 256;
 
-fn sub_of(revision: Revision) -> u32 {
+pub(crate) fn sub_of(revision: Revision) -> u32 {
     u32::try_from(revision.sub).expect("sub-revisions are below 2^32: restore rejects larger ones")
 }
 

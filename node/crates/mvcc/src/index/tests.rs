@@ -215,7 +215,7 @@ fn run(seed: u64, rounds: u64, key_space: u64) {
             compacted = compacted.max(current - rng.below(60) as i64);
             // In steps of any size, but of at least one key.
             let piece = 1 + rng.below(40) as usize;
-            let (mut removed, mut from) = (VecDeque::new(), Some(Box::<[u8]>::default()));
+            let (mut removed, mut from) = (Vec::new(), Some(Box::<[u8]>::default()));
             while let Some(at) = from {
                 let goal = removed.len() + piece;
                 from = index.compact_leaf(compacted, &at, goal, &mut removed).next;
@@ -296,7 +296,7 @@ fn a_large_tree_keeps_its_invariants() {
             ),
             200
         );
-        let (mut removed, mut from) = (VecDeque::new(), Some(Box::<[u8]>::default()));
+        let (mut removed, mut from) = (Vec::new(), Some(Box::<[u8]>::default()));
         while let Some(at) = from {
             from = index.compact_leaf(4, &at, usize::MAX, &mut removed).next;
         }

@@ -1,0 +1,71 @@
+//! The records that a compaction has yet to delete, sorted by revision.
+//!
+//! The index finds them in the order of their keys, which is random in the file: each deletion would
+//! rewrite a leaf of its own. In the order of revisions, a commit rewrites few leaves.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use crate::index::sub_of;
+use crate::{RecordKey, Revision};
+
+/// Main revisions that differ only in this many bits share a heap, so that each heap stays small.
+const GROUP_BITS: u32 = 10;
+
+/// A priority queue with eight bytes per record.
+#[derive(Debug, Default)]
+pub(crate) struct Obsolete {
+    /// No heap is empty. From the high bits down: rest of the main revision, sub-revision, tombstone.
+    groups: BTreeMap<i64, BinaryHeap<Reverse<u64>>>,
+}
+
+impl Obsolete {
+    pub(crate) fn push(&mut self, record: RecordKey) {
+        let (main, sub) = (record.revision.main, u64::from(sub_of(record.revision)));
+        let rest = main as u64 % (1 << GROUP_BITS);
+        let group = self.groups.entry(main >> GROUP_BITS).or_default();
+        group.push(Reverse(rest << 33 | sub << 1 | u64::from(record.tombstone)));
+    }
+
+    /// Removes the oldest record.
+    pub(crate) fn pop(&mut self) -> Option<RecordKey> {
+        let mut group = self.groups.first_entry()?;
+        let Reverse(packed) = group.get_mut().pop()?;
+        let main = *group.key() << GROUP_BITS | (packed >> 33) as i64;
+        if group.get().is_empty() {
+            group.remove();
+        }
+        Some(RecordKey {
+            revision: Revision::new(main, ((packed >> 1) as u32).into()),
+            tombstone: packed & 1 == 1,
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_leave_in_the_order_of_the_file() {
+        let (mut obsolete, mut expected) = (Obsolete::default(), Vec::new());
+        for main in [i64::MAX, 1024, 1, 1 << 40, 1023, 1025] {
+            for sub in [u32::MAX.into(), 0, 7] {
+                let record = RecordKey {
+                    revision: Revision::new(main, sub),
+                    tombstone: (main ^ sub) % 2 == 0,
+                };
+                obsolete.push(record);
+                expected.push(record);
+            }
+        }
+        expected.sort_by_key(|record| record.to_bytes().to_vec());
+        let found: Vec<_> = std::iter::from_fn(|| obsolete.pop()).collect();
+        assert_eq!(found, expected);
+        assert!(obsolete.is_empty());
+    }
+}
