@@ -300,10 +300,9 @@ impl Applier {
     }
 
     fn lease_revoke(&mut self, id: LeaseId) -> Result<Response, Failure> {
-        let keys = self.lessor.keys(id).map_err(|error| lease_error(&error))?;
-        let mut txn = self.mvcc.txn(&mut self.writer);
-        txn.delete_keys(keys);
-        txn.end();
+        let txn = self.mvcc.txn(&mut self.writer);
+        let keys = self.lessor.detach_all(id);
+        txn.end_with_deletions(keys.map_err(|error| lease_error(&error))?);
         self.lessor
             .revoke(id, &mut self.writer)
             .map_err(|error| lease_error(&error))?;

@@ -716,7 +716,11 @@ fn puts_attach_keys_to_leases_and_a_revoke_deletes_them() {
             ..InternalRaftRequest::default()
         });
     }
-    let keys = |node: &Node, id| node.applier.lessor().keys(LeaseId(id)).expect("a lease");
+    let keys = |node: &Node, id| {
+        node.applier.lessor().with_keys(LeaseId(id), |keys| {
+            keys.map(Bytes::copy_from_slice).collect::<Vec<_>>()
+        })
+    };
     let with = |key: &str, lease| pb::PutRequest {
         lease,
         ..put(key, "v")
@@ -996,7 +1000,12 @@ fn the_database_of_a_snapshot_replaces_the_old_one() {
         (None, Some("1"))
     );
     assert_eq!(mvcc.revision(), sender.applier.mvcc().revision());
-    assert_eq!(lessor.keys(LeaseId(1)), Ok(vec!["a".into()]));
+    assert_eq!(
+        lessor.with_keys(LeaseId(1), |keys| keys
+            .map(Bytes::copy_from_slice)
+            .collect::<Vec<_>>()),
+        ["a"]
+    );
     assert!(receiver.applier.alarms().is_raised(AlarmType::Nospace));
     assert!(receiver.applier.cluster().get().is_removed(remove));
     assert_eq!(

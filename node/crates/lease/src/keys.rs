@@ -41,6 +41,15 @@ impl Keys {
         }
     }
 
+    /// Removes all keys, and returns them in ascending order.
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = Box<[u8]>> + use<> {
+        match std::mem::take(self) {
+            Keys::None => None.into_iter().chain(BTreeSet::new()),
+            Keys::One(key) => Some(key).into_iter().chain(BTreeSet::new()),
+            Keys::Many(keys) => None.into_iter().chain(keys),
+        }
+    }
+
     /// Iterates in ascending order.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         let (one, many) = match self {

@@ -184,16 +184,19 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// Returns the keys of a lease in ascending order. The caller deletes them in this order before
-    /// [`revoke`](Lessor::revoke): the order determines their revisions, which must be the same on
-    /// all members.
+    /// Detaches the keys of a lease, and returns them in ascending order. The caller deletes them in
+    /// this order before [`revoke`](Lessor::revoke): the order determines their revisions, which
+    /// must be the same on all members.
     ///
     /// # Errors
     /// [`Error::NotFound`].
-    pub fn keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Error> {
-        let state = self.state.read();
-        let lease = state.leases.get(&id).ok_or(Error::NotFound)?;
-        Ok(lease.keys.iter().map(Bytes::copy_from_slice).collect())
+    pub fn detach_all(
+        &self,
+        id: LeaseId,
+    ) -> Result<impl Iterator<Item = Box<[u8]>> + use<>, Error> {
+        let mut state = self.state.write();
+        let lease = state.leases.get_mut(&id).ok_or(Error::NotFound)?;
+        Ok(lease.keys.take())
     }
 
     /// Calls `read` with the keys of a lease in ascending order, without copying them. A lease that

@@ -104,7 +104,7 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
     f.lessor.revoke(LeaseId(4), &mut f.writer).expect("there");
     f.reload();
     assert_eq!(f.lessor.leases(), [LeaseId(1), LeaseId(2)]);
-    assert_eq!(f.lessor.keys(LeaseId(1)), Ok(Vec::new()));
+    assert_eq!(f.lessor.detach_all(LeaseId(1)).map(Iterator::count), Ok(0));
     // The next leader extends the second lease by the time left at its checkpoint.
     f.lessor.promote(2, seconds(1), seconds(100));
     assert_eq!(f.remaining(1, seconds(100)), Some(11));
@@ -125,7 +125,11 @@ fn the_keys_of_a_lease_are_sorted() {
     let mut f = fixture(CONFIG);
     f.grant(1, 10, seconds(0)).expect("new");
     let id = LeaseId(1);
-    let keys = |f: &Fixture| f.lessor.keys(id).expect("there");
+    let keys = |f: &Fixture| {
+        f.lessor.with_keys(id, |keys| {
+            keys.map(bytes::Bytes::copy_from_slice).collect::<Vec<_>>()
+        })
+    };
     for key in ["b", "b", "a", "c"] {
         f.lessor.attach(id, key.as_bytes()).expect("there");
     }

@@ -107,6 +107,19 @@ pub(crate) fn encode(kv: &KeyValue) -> Bytes {
     kv.encode_to_vec().into()
 }
 
+/// The result of [`encode`] for a pair that has only a key.
+pub(crate) fn tombstone(key: &[u8]) -> Bytes {
+    if key.is_empty() {
+        return Bytes::new();
+    }
+    let mut record =
+        Vec::with_capacity(key_len(KEY) + encoded_len_varint(key.len() as u64) + key.len());
+    encode_key(KEY, WireType::LengthDelimited, &mut record);
+    encode_varint(key.len() as u64, &mut record);
+    record.extend_from_slice(key);
+    record.into()
+}
+
 /// Makes key and value slices of `record`, which is the result of [`encode`] for the pair. A holder
 /// of both then keeps only one buffer in memory.
 pub(crate) fn share(kv: &mut KeyValue, record: &Bytes) {

@@ -39,6 +39,8 @@ pub struct WriteTxn<'a> {
     /// The revision of the store when the transaction began.
     begin: i64,
     changes: Vec<Change>,
+    /// The number of records so far.
+    written: i64,
     /// Not counted yet.
     operations: Cell<Operations>,
 }
@@ -92,6 +94,7 @@ impl MvccWriter {
             writer,
             begin,
             changes: Vec::new(),
+            written: 0,
             operations: Cell::default(),
         }
     }
@@ -135,6 +138,7 @@ impl WriteTxn<'_> {
         }
         self.writer
             .put(Bucket::Key, &put_key(revision).to_bytes(), record);
+        self.written += 1;
         self.changes.push(Change {
             kv,
             tombstone: false,
@@ -159,45 +163,36 @@ impl WriteTxn<'_> {
         let found = range_inside(self.state(), self.writer, self.revision(), &keys)?.kvs;
         let mut deleted = Vec::with_capacity(found.len());
         for KeyValue { key, .. } in found {
-            let prior = self.tombstone(key.clone());
-            let lease = self.lease_of(prior.expect("the range returned this key as live"))?;
+            let prior = self.tombstone(&key);
+            let prior = prior.expect("the range returned this key as live");
+            (self.changes).push(deletion(key.clone(), self.revision(), prior.modified));
+            let lease = self.lease_of(prior)?;
             deleted.push(Deleted { key, lease });
         }
         Ok(deleted)
     }
 
-    /// Deletes the keys of a lease that is being revoked. No record is read.
-    pub fn delete_keys(&mut self, keys: Vec<Bytes>) {
-        self.operations.get_mut().deletes += keys.len() as u64;
-        self.changes.reserve_exact(keys.len());
+    /// Deletes the keys of a lease that is being revoked, and ends the transaction. No record is read.
+    pub fn end_with_deletions(mut self, keys: impl Iterator<Item = Box<[u8]>>) {
+        let mut deleted = Vec::with_capacity(keys.size_hint().0);
         for key in keys {
-            self.tombstone(key);
+            self.operations.get_mut().deletes += 1;
+            deleted.extend(self.tombstone(&key).map(|prior| (key, prior.modified)));
         }
+        self.finish(deleted);
     }
 
     /// Returns the replaced record; `None` if the key is not live.
-    fn tombstone(&mut self, key: Bytes) -> Option<Prior> {
+    fn tombstone(&mut self, key: &[u8]) -> Option<Prior> {
         let revision = self.next_revision();
-        let prior = self.index().tombstone(&key, revision)?;
-        let record = KeyValue {
-            key,
-            ..KeyValue::default()
-        };
+        let prior = self.index().tombstone(key, revision)?;
         let record_key = RecordKey {
             revision,
             tombstone: true,
         };
         self.writer
-            .put(Bucket::Key, &record_key.to_bytes(), record::encode(&record));
-        self.changes.push(Change {
-            kv: KeyValue {
-                mod_revision: revision.main,
-                ..record
-            },
-            tombstone: true,
-            encoded: Bytes::new(),
-            replaced: Some(prior.modified),
-        });
+            .put(Bucket::Key, &record_key.to_bytes(), record::tombstone(key));
+        self.written += 1;
         Some(prior)
     }
 
@@ -210,16 +205,18 @@ impl WriteTxn<'_> {
     /// Ends the transaction: publishes its revision and notifies watchers. Returns `None` if
     /// nothing changed.
     pub fn end(mut self) -> Option<Changes> {
-        self.finish()
+        self.finish(Vec::new())
     }
 
-    fn finish(&mut self) -> Option<Changes> {
+    /// `deleted`: further keys and their replaced records. A [`Change`] is five times as large, so
+    /// they become changes only if a watcher needs them.
+    fn finish(&mut self, deleted: Vec<(Box<[u8]>, Revision)>) -> Option<Changes> {
         self.mvcc.operations.count(self.operations.take());
         let mut state = self.state.take()?;
-        if self.changes.is_empty() {
+        if self.written == 0 {
             return None;
         }
-        let changes = Changes {
+        let mut changes = Changes {
             revision: self.begin + 1,
             changes: std::mem::take(&mut self.changes),
         };
@@ -231,6 +228,11 @@ impl WriteTxn<'_> {
         self.mvcc.publish(&state);
         failpoint!("afterWritebackBuf");
         drop(state);
+        if !changes.changes.is_empty() || hub.needs(deleted.iter().map(|(key, _)| &**key)) {
+            let deleted = deleted.into_iter();
+            let deleted = deleted.map(|(key, prior)| deletion(key.into(), changes.revision, prior));
+            changes.changes.extend(deleted);
+        }
         hub.notify(changes.revision, &changes.changes);
         Some(changes)
     }
@@ -251,7 +253,7 @@ impl WriteTxn<'_> {
     }
 
     fn next_revision(&self) -> Revision {
-        Revision::new(self.begin + 1, self.changes.len() as i64)
+        Revision::new(self.begin + 1, self.written)
     }
 
     fn lease_of(&self, prior: Prior) -> Result<i64, Error> {
@@ -290,7 +292,7 @@ impl ReadView for WriteTxn<'_> {
 
     /// The revision of the store, plus one after the first change.
     fn revision(&self) -> i64 {
-        self.begin + i64::from(!self.changes.is_empty())
+        self.begin + i64::from(self.written > 0)
     }
 
     fn compact_revision(&self) -> i64 {
@@ -302,6 +304,19 @@ impl Drop for WriteTxn<'_> {
     /// A transaction that is abandoned (the disk failed, the member stops) still leaves index,
     /// records and revision consistent.
     fn drop(&mut self) {
-        self.finish();
+        self.finish(Vec::new());
+    }
+}
+
+fn deletion(key: Bytes, mod_revision: i64, replaced: Revision) -> Change {
+    Change {
+        kv: KeyValue {
+            key,
+            mod_revision,
+            ..KeyValue::default()
+        },
+        tombstone: true,
+        encoded: Bytes::new(),
+        replaced: Some(replaced),
     }
 }

@@ -461,6 +461,18 @@ impl WatchHub {
 }
 
 impl HubGuard<'_> {
+    /// Whether [`HubGuard::notify`] has any use for the changes of these keys.
+    pub(crate) fn needs<'k>(&self, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        self.hub.as_ref().is_some_and(|hub| {
+            !hub.unsynced.is_empty()
+                || keys.any(|key| {
+                    let mut is_watched = false;
+                    hub.synced.visit(key, &mut |_| is_watched = true);
+                    is_watched
+                })
+        })
+    }
+
     /// Pushes the events of a transaction to the synced watchers.
     pub(crate) fn notify(&mut self, revision: i64, changes: &[Change]) {
         if let Some(hub) = &mut self.hub {

@@ -49,6 +49,37 @@ fn sync(store: &Fixture) {
 }
 
 #[test]
+fn the_deletions_of_a_revoke_reach_every_kind_of_watcher() {
+    // A watcher of one of the keys, one that is behind, and one that starts after the revoke.
+    for (start, is_early) in [(0, true), (3, true), (4, false)] {
+        let mut store = Fixture::new();
+        store.put("a", "1");
+        store.put("b", "2");
+        let (stream, _) = stream(&store);
+        stream.create(&request("other", "", 0));
+        let create = || {
+            stream.create(&pb::WatchCreateRequest {
+                prev_kv: true,
+                ..request("b", "", start)
+            });
+        };
+        is_early.then(create);
+        let keys = ["a", "absent", "b"].map(|key| key.as_bytes().into());
+        (store.mvcc_writer.txn(&mut store.writer)).end_with_deletions(keys.into_iter());
+        store.writer.end_local();
+        (!is_early).then(create);
+        sync(&store);
+        let events = messages(&stream).into_iter().flat_map(|it| it.events);
+        let deletions: Vec<_> = events
+            .filter(|event| event.r#type() == EventType::Delete)
+            .map(|event| (event.kv.unwrap().mod_revision, event.prev_kv.unwrap().value))
+            .collect();
+        assert_eq!(deletions, [(4, Bytes::from("2"))], "from {start}");
+        assert_eq!(store.mvcc.keys(), 0);
+    }
+}
+
+#[test]
 fn a_watcher_is_created_before_its_events() {
     let mut store = Fixture::new();
     let (stream, wakes) = stream(&store);
