@@ -664,6 +664,10 @@ impl Running {
             self.schedule_turn(context);
         }
         if let Some(index) = compact_to {
+            while (self.wal.wal.purge(self.wal.max_wals))
+                .map_err(|error| self.violation(&error))?
+                .is_some()
+            {}
             self.check_released(released_to)?;
             context.trace.line(
                 context.now_us,

@@ -417,17 +417,19 @@ fn purge_removes_only_released_segments() {
     wal.sync().unwrap();
     let names = segments(&disk);
     assert_eq!(names.len(), 11, "{names:?}");
-    assert!(
-        wal.purge(5).unwrap().is_empty(),
-        "no segment was released yet"
-    );
+    let purge = |wal: &mut Wal| while wal.purge(5).unwrap().is_some() {};
+    purge(&mut wal);
+    assert_eq!(segments(&disk), names, "no segment was released yet");
     // The first segments begin with entries 1, 4 and 7, so the entries after 5 begin in the second.
     wal.release_to(5).unwrap();
-    assert_eq!(wal.purge(5).unwrap(), names[..1]);
+    purge(&mut wal);
+    assert_eq!(segments(&disk), names[1..]);
     wal.release_to(100).unwrap();
-    assert_eq!(wal.purge(5).unwrap(), names[1..6]);
+    assert!(wal.purge(0).unwrap().is_none(), "0 means no limit");
+    wal.purge(5).unwrap();
+    assert_eq!(segments(&disk), names[2..], "one at a time");
+    purge(&mut wal);
     assert_eq!(segments(&disk), names[6..]);
-    assert!(wal.purge(0).unwrap().is_empty(), "0 means no limit");
     let read = |from| wal.reader().entries(from, 31, 1 << 20);
     assert!(matches!(read(18), Err(Error::Unavailable { from: 18 })));
     assert_eq!(read(19).unwrap().len(), 12);

@@ -301,35 +301,36 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes the oldest unlocked segments while there are more than `segments_max`; 0 means no
-    /// limit. Returns the names of the removed segments.
-    pub fn purge(&mut self, segments_max: usize) -> Result<Vec<String>, Error> {
+    /// Removes the oldest segment if it is unlocked and there are more than `segments_max`; 0 means
+    /// no limit. Returns the open file: the thread that closes it waits until its space is freed.
+    pub fn purge(&mut self, segments_max: usize) -> Result<Option<Arc<dyn DiskFile>>, Error> {
         self.check()?;
-        let mut removed = Vec::new();
         if segments_max == 0 {
-            return Ok(removed);
+            return Ok(None);
         }
         let names = names::list(&*self.disk, &self.dir)?;
         let first_locked = self.files.front().map_or(0, |(name, _)| name.sequence);
-        let excess = names.len().saturating_sub(segments_max);
-        for name in names
-            .into_iter()
-            .take(excess)
-            .take_while(|name| name.sequence < first_locked)
-        {
-            let path = self.dir.join(name.to_string());
-            self.disk
-                .remove_file(&path)
-                .map_err(|source| Error::io("remove", &path, source))?;
-            // Sync after each removal, so that after a power failure no later segment is missing
-            // while an earlier one is still there.
-            self.disk
-                .sync_dir(&self.dir)
-                .map_err(|source| Error::io("sync", &self.dir, source))?;
-            self.index.lock().remove_before(name.sequence + 1);
-            removed.push(name.to_string());
-        }
-        Ok(removed)
+        let is_unused = |name: &&SegmentName| name.sequence < first_locked;
+        let Some(name) = names
+            .first()
+            .filter(is_unused)
+            .filter(|_| names.len() > segments_max)
+        else {
+            return Ok(None);
+        };
+        let path = self.dir.join(name.to_string());
+        let remove = || {
+            let file = self.disk.open(&path, OpenMode::Read)?;
+            self.disk.remove_file(&path).map(|()| file)
+        };
+        let file = remove().map_err(|source| Error::io("remove", &path, source))?;
+        // Sync after each removal, so that after a power failure no later segment is missing
+        // while an earlier one is still there.
+        self.disk
+            .sync_dir(&self.dir)
+            .map_err(|source| Error::io("sync", &self.dir, source))?;
+        self.index.lock().remove_before(name.sequence + 1);
+        Ok(Some(file))
     }
 
     /// Creates and preallocates the next segment, so that the cut need not wait for it. Meant to be

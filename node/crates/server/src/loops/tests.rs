@@ -788,6 +788,63 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
     wal_thread.join().expect("the WAL writer did not panic");
 }
 
+/// Freeing a segment takes milliseconds, which a write must not wait for.
+#[test]
+fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
+    let Parts {
+        disk,
+        config,
+        bootstrapped,
+        shared,
+        ..
+    } = parts();
+    let mut writer = WalWriter {
+        wal: bootstrapped.wal,
+        snapshotter: bootstrapped.snapshotter,
+        max_wals: 2,
+        max_snapshots: 5,
+        metrics: Arc::default(),
+    };
+    writer.wal.set_segment_bytes(1);
+    for index in 1..=8 {
+        let entry = raftpb::Entry {
+            index,
+            term: 1,
+            ..Default::default()
+        };
+        writer.wal.save(None, &[entry]).expect("an entry");
+    }
+    let segments = || {
+        let names = disk
+            .read_dir(&config.storage.wal_dir())
+            .expect("a directory");
+        names.iter().filter(|name| name.ends_with(".wal")).count()
+    };
+    let job = || WalJob::Snapshot {
+        snapshot: Snapshot {
+            metadata: Some(SnapshotMetadata {
+                index: 8,
+                term: 1,
+                conf_state: Some(ConfState::default()),
+            }),
+            ..Snapshot::default()
+        },
+        keep_after: 8,
+        compact_to: 0,
+    };
+    writer.turn(&mut vec![job()], |_| ()).expect("a snapshot");
+    assert!(segments() > 8, "{}", segments());
+    let inbox: Arc<WalInbox> = Arc::default();
+    inbox.push(job());
+    let thread = spawn({
+        let (inbox, shared) = (inbox.clone(), shared.clone());
+        move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, timer)
+    });
+    until("only the needed segments", || segments() <= 4);
+    inbox.stop();
+    thread.join().expect("no panic");
+}
+
 /// etcd keeps the files for the same time, and one of its tests counts them.
 #[test]
 fn old_snapshot_files_are_removed_in_intervals() {

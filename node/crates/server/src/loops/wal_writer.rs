@@ -26,6 +26,10 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// The interval between two removals of old snapshot files (etcd `purgeFileInterval`).
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The pause between two removals of old segments. A snapshot can release hundreds, and the file
+/// system delays syncs while it frees them.
+const SEGMENT_PAUSE: Duration = Duration::from_millis(50);
+
 /// Work for the WAL writer, done in order.
 pub enum WalJob {
     /// The entries, hard state and snapshot of one turn of raft.
@@ -125,7 +129,6 @@ impl WalWriter {
                     self.save_snapshot(&snapshot)?;
                     must_sync = false;
                     self.wal.release_to(keep_after)?;
-                    self.wal.purge(self.max_wals)?;
                     self.snapshotter.release_databases(index)?;
                     tracing::info!(snapshot_index = index, "saved snapshot to disk");
                     compacted(compact_to);
@@ -153,6 +156,22 @@ impl WalWriter {
     pub fn purge_snapshots(&self) -> Result<(), Error> {
         self.snapshotter.purge(self.max_snapshots)?;
         Ok(())
+    }
+
+    /// Removes a segment that a snapshot has released. Returns whether there was one.
+    fn purge_segment(&mut self) -> bool {
+        match self.wal.purge(self.max_wals) {
+            Ok(Some(file)) => {
+                // If the thread cannot start, the file is freed here.
+                let _ = std::thread::Builder::new().spawn(move || drop(file));
+                true
+            }
+            Ok(None) => false,
+            Err(error) => {
+                tracing::warn!(%error, "an old log segment cannot be removed; trying again after the next snapshot");
+                false
+            }
+        }
     }
 
     /// Writes the index of a snapshot as the commit index, since everything in a snapshot is
@@ -191,8 +210,10 @@ impl WalWriter {
     ) {
         let mut jobs = Vec::new();
         let mut purge_at = Instant::now();
+        let mut segment_at: Option<Instant> = None;
         loop {
-            inbox.wait(&mut timer, purge_at).await;
+            let until = segment_at.map_or(purge_at, |at| at.min(purge_at));
+            inbox.wait(&mut timer, until).await;
             if inbox.take(&mut jobs) && jobs.is_empty() {
                 break;
             }
@@ -202,10 +223,17 @@ impl WalWriter {
                     tracing::warn!(%error, "old snapshot files cannot be removed; trying again");
                 }
             }
+            if segment_at.is_some_and(|at| Instant::now() >= at) {
+                segment_at = self.purge_segment().then(|| Instant::now() + SEGMENT_PAUSE);
+            }
             if jobs.is_empty() {
                 continue;
             }
-            match self.turn(&mut jobs, |index| raft.compact_to(index)) {
+            let compacted = |index| {
+                raft.compact_to(index);
+                segment_at.get_or_insert_with(Instant::now);
+            };
+            match self.turn(&mut jobs, compacted) {
                 Ok(number) => {
                     if let Some(number) = number {
                         workers::run_next(|| raft.persisted(number));

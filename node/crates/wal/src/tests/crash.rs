@@ -218,9 +218,7 @@ fn make_calls(wal: &mut Wal, model: &mut Model, rng: &mut SeededRng) -> Result<(
                     wal.release_to(snapshot.index)?;
                 }
             }
-            10 => {
-                wal.purge(2)?;
-            }
+            10 => while wal.purge(2)?.is_some() {},
             _ => wal.prepare_next()?,
         }
     }
