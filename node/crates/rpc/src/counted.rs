@@ -12,7 +12,7 @@ use tls::Remote;
 use crate::config::Config;
 use crate::context::{Call, Context};
 use crate::metadata::Metadata;
-use crate::meter::Caller;
+use crate::meter::Chosen;
 use crate::stats::{self, Counters};
 use crate::{request_stats, spans};
 
@@ -23,8 +23,8 @@ pub(crate) struct Counted {
     slow: Duration,
     /// Receives the encoded message of a call that has only one, for the log and the usage.
     pub request: OnceLock<Bytes>,
-    /// Empty without `--usage`.
-    caller: OnceLock<Caller>,
+    /// Set if the call counts in the usage.
+    chosen: OnceLock<Chosen>,
     began: Instant,
     /// `None` once the call is counted, or once its stream counts it.
     call: Option<stats::Call>,
@@ -43,7 +43,7 @@ impl Counted {
             remote,
             slow: config.warning_unary_request_duration,
             request: OnceLock::new(),
-            caller: OnceLock::new(),
+            chosen: OnceLock::new(),
             began,
             call: Some(method.start(metadata.client_version(), config.extensive_metrics, began)),
         }
@@ -51,8 +51,8 @@ impl Counted {
 
     /// Sets the client for which the call counts.
     pub(crate) fn identify(&self, context: &Context, call: &Call) {
-        if let Some(caller) = Caller::of(context, call) {
-            let _ = self.caller.set(caller);
+        if let Some(chosen) = Chosen::of(context, call, self.began) {
+            let _ = self.chosen.set(chosen);
         }
     }
 
@@ -101,11 +101,11 @@ impl Counted {
     }
 
     fn count_usage(&self, method: &Counters, response_bytes: usize, took: Duration) {
-        if let Some(caller) = self.caller.get() {
+        if let Some(chosen) = self.chosen.get() {
             let request = self.request.get().map_or(&[][..], |request| request);
-            let key = || usage::wire::key_of_request(method.name, request);
+            let key = usage::wire::key_of_request(method.name, request);
             let bytes = request.len() + response_bytes;
-            caller.count(method.name, key, bytes, self.began, took);
+            chosen.count(method.name, key, bytes, took);
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use mvcc::watch::WatchStream;
 use parking_lot::Mutex;
 use tls::Remote;
-use usage::{Client, Load, Sampler, Traffic, Watchers};
+use usage::{Client, Load, Sample, Sampler, Traffic, Watchers};
 
 use crate::context::{Call, Context};
 
@@ -33,53 +33,74 @@ thread_local! {
 
 /// The sender of a call.
 #[derive(Clone)]
-pub(crate) struct Caller {
+struct Caller {
     name: Option<Arc<str>>,
     remote: Remote,
+}
+
+/// A call, or a request on a stream, that counts. Under load, most do not.
+pub(crate) struct Chosen {
+    caller: Caller,
+    sample: Sample,
 }
 
 /// Lists a watch stream until it is dropped.
 pub(crate) struct Listed(u64);
 
-impl Caller {
-    /// `None` if usage is switched off.
-    pub(crate) fn of(context: &Context, call: &Call) -> Option<Self> {
-        context.config.has_usage.then(|| Self {
-            name: context.member.name_of(&call.credentials),
-            remote: call.remote,
-        })
+impl Chosen {
+    /// `None` if usage is switched off, or if another call stands for this one.
+    #[inline]
+    pub(crate) fn of(context: &Context, call: &Call, began: Instant) -> Option<Self> {
+        if !context.config.has_usage {
+            return None;
+        }
+        let now = began.saturating_duration_since(*START);
+        let sample = SAMPLER.with_borrow_mut(|sampler| sampler.choose(now))?;
+        let caller = Caller::of(context, call);
+        Some(Self { caller, sample })
     }
 
-    /// Counts a call that has ended, or a request on a stream. Under load, few calls need their `key`.
-    pub(crate) fn count<'a>(
+    /// Counts the call, which has ended.
+    pub(crate) fn count(
         &self,
         method: &'static str,
-        key: impl FnOnce() -> Option<&'a [u8]>,
+        key: Option<&[u8]>,
         bytes: usize,
-        began: Instant,
         took: Duration,
     ) {
-        let now = (began + took).saturating_duration_since(*START);
-        let Some(sample) = SAMPLER.with_borrow_mut(|sampler| sampler.choose(now)) else {
-            return;
-        };
         let call = usage::Call {
-            client: self.client(),
+            client: self.caller.client(),
             method,
-            key: key(),
+            key,
             bytes,
             took,
         };
         // It fails only for the calls that are dropped while their thread ends.
-        let _ = TRAFFIC.try_with(|traffic| traffic.lock().add(sample, &call));
+        let _ = TRAFFIC.try_with(|traffic| traffic.lock().add(START.elapsed(), self.sample, &call));
     }
+}
 
-    /// Counts the watchers of a stream for this client.
-    pub(crate) fn list(self, stream: &Arc<WatchStream>) -> Listed {
+impl Listed {
+    /// Counts the watchers of a stream for its client. `None` if usage is switched off.
+    pub(crate) fn of(context: &Context, call: &Call, stream: &Arc<WatchStream>) -> Option<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        let id = NEXT.fetch_add(1, Ordering::Relaxed);
-        STREAMS.lock().insert(id, (self, Arc::downgrade(stream)));
-        Listed(id)
+        context.config.has_usage.then(|| {
+            let (id, caller) = (
+                NEXT.fetch_add(1, Ordering::Relaxed),
+                Caller::of(context, call),
+            );
+            STREAMS.lock().insert(id, (caller, Arc::downgrade(stream)));
+            Self(id)
+        })
+    }
+}
+
+impl Caller {
+    fn of(context: &Context, call: &Call) -> Self {
+        Self {
+            name: context.member.name_of(&call.credentials),
+            remote: call.remote,
+        }
     }
 
     fn client(&self) -> Client<'_> {

@@ -27,6 +27,9 @@ const KEY_SAMPLE: u64 = 32;
 const FLOWS_EXACT: u64 = 10_000;
 const FLOW_SAMPLE: u64 = 8;
 
+/// Beyond this many, one call in [`KEY_SAMPLE`] is enough for the flows too.
+const FLOWS_DENSE: u64 = 50_000;
+
 /// The sender of a call.
 #[derive(Clone, Copy, Debug)]
 pub enum Client<'a> {
@@ -61,16 +64,15 @@ pub struct Sampler {
     random: u64,
 }
 
-/// A chosen call: when it ended, and for how many calls it stands.
+/// A chosen call: for how many calls it stands.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
-    slot: u64,
     of_flow: u64,
     of_key: Option<u64>,
 }
 
 impl Sampler {
-    /// Decides about a call that has ended at `now`.
+    /// Decides about a call that begins at `now`.
     #[inline]
     pub fn choose(&mut self, now: Duration) -> Option<Sample> {
         let slot = now.as_secs() / SLOT_SECONDS;
@@ -80,16 +82,19 @@ impl Sampler {
         self.calls += 1;
         // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.
         self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
-        let weight = |exact: u64, sample: u64| match self.calls <= exact {
-            true => Some(1),
-            false => (self.random >> 33).is_multiple_of(sample).then_some(sample),
-        };
+        let one_in = |sample: u64| (self.random >> 33).is_multiple_of(sample).then_some(sample);
         // A call whose key counts is among those whose flow counts.
         const { assert!(KEYS_EXACT <= FLOWS_EXACT && KEY_SAMPLE.is_multiple_of(FLOW_SAMPLE)) };
         Some(Sample {
-            slot,
-            of_flow: weight(FLOWS_EXACT, FLOW_SAMPLE)?,
-            of_key: weight(KEYS_EXACT, KEY_SAMPLE),
+            of_flow: match self.calls {
+                ..=FLOWS_EXACT => 1,
+                calls if calls <= FLOWS_DENSE => one_in(FLOW_SAMPLE)?,
+                _ => one_in(KEY_SAMPLE)?,
+            },
+            of_key: match self.calls {
+                ..=KEYS_EXACT => Some(1),
+                _ => one_in(KEY_SAMPLE),
+            },
         })
     }
 }
@@ -102,9 +107,9 @@ struct Slot {
 }
 
 impl Traffic {
-    /// Counts a call that the thread's [`Sampler`] has chosen.
-    pub fn add(&mut self, sample: Sample, call: &Call<'_>) {
-        self.advance(sample.slot);
+    /// Counts a call that the thread's [`Sampler`] has chosen, and that has ended at `now`.
+    pub fn add(&mut self, now: Duration, sample: Sample, call: &Call<'_>) {
+        self.advance(now.as_secs() / SLOT_SECONDS);
         let Some(slot) = self.slots.back_mut() else {
             return;
         };
@@ -243,8 +248,9 @@ mod tests {
         let (mut traffic, mut sampler) = (Traffic::default(), Sampler::default());
         for number in 0..1_000_000_u64 {
             let client = Client::Name(if number % 8 == 0 { "rare" } else { "busy" });
-            if let Some(sample) = sampler.choose(Duration::from_micros(10 * number)) {
-                traffic.add(sample, &call(client, "k"));
+            let now = Duration::from_micros(10 * number);
+            if let Some(sample) = sampler.choose(now) {
+                traffic.add(now, sample, &call(client, "k"));
             }
         }
         let load = traffic.load(Duration::from_secs(10), 10);
@@ -259,11 +265,12 @@ mod tests {
         let (mut traffic, mut sampler) = (Traffic::default(), Sampler::default());
         let noisy = Client::Address([10, 0, 255, 7].into());
         for number in 0..400_000_u64 {
-            let sample = sampler.choose(Duration::from_millis(number)).unwrap();
+            let now = Duration::from_millis(number);
+            let sample = sampler.choose(now).unwrap();
             let name = format!("/u/{number}/k");
             match number % 4 {
-                0 => traffic.add(sample, &call(noisy, "/app/hot/k")),
-                _ => traffic.add(sample, &call(Client::Name(&name), &name)),
+                0 => traffic.add(now, sample, &call(noisy, "/app/hot/k")),
+                _ => traffic.add(now, sample, &call(Client::Name(&name), &name)),
             }
         }
         let rows = traffic.slots.iter().map(|slot| slot.flows.rows().count());

@@ -303,6 +303,46 @@ fn a_keep_alive_is_counted_once() {
 }
 
 #[test]
+fn the_live_view_restores_the_terminal_at_a_key_and_at_a_signal() {
+    let Some((_cluster, endpoint)) = one(Kind::Quorate, &[]) else {
+        return report_skipped_test("usage", MISSING);
+    };
+    fill(&endpoint);
+    for signal in [None, Some("-TERM"), Some("-INT")] {
+        // util-linux's `script` provides the terminal.
+        let line = r#"echo $$; exec "$PROGRAM" top --endpoints "$ENDPOINT""#;
+        let mut command = Command::new("timeout");
+        command.args(["30", "script", "-qec", line, "/dev/null"]);
+        command.env("SHELL", "/bin/sh").env("PROGRAM", quorate());
+        let command = command.env("ENDPOINT", &endpoint).stdin(Stdio::piped());
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut output = BufReader::new(child.stdout.take().expect("a pipe"));
+        let mut text = String::new();
+        while !text.contains("/app/big/") {
+            assert!(output.read_line(&mut text).expect("text") > 0, "{text}");
+        }
+        let mut input = child.stdin.take().expect("a pipe");
+        match (signal, text.lines().next().expect("the process ID")) {
+            (None, _) => input.write_all(b"q").expect("sent"),
+            (Some(signal), id) => {
+                let kill = ["-c", r#"kill "$0" "$1""#, signal, id.trim()];
+                assert!(
+                    Command::new("sh")
+                        .args(kill)
+                        .status()
+                        .expect("sh")
+                        .success()
+                );
+            }
+        }
+        output.read_to_string(&mut text).expect("text");
+        assert!(child.wait().expect("it ends").success(), "{text:?}");
+        assert!(text.ends_with("\x1b[?1049l"), "{signal:?}: {text:?}");
+        assert!(!text.contains("\x1b[2J"), "a key has cleared the screen");
+    }
+}
+
+#[test]
 fn a_member_that_hangs_hides_no_other() {
     let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 3)) else {
         return report_skipped_test("usage", MISSING);

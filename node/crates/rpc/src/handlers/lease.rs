@@ -10,7 +10,7 @@ use server::member::access::Credentials;
 
 use crate::admission;
 use crate::context::{Call, Context};
-use crate::meter::Caller;
+use crate::meter::Chosen;
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
@@ -157,7 +157,6 @@ async fn renew_all(
     sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
     let (member, raft_client) = (&context.member, &context.raft_client);
-    let caller = Caller::of(context, call);
     loop {
         let request = match requests.next::<pb::LeaseKeepAliveRequest>().await {
             Ok(Some(request)) => request,
@@ -197,9 +196,9 @@ async fn renew_all(
             id,
             ttl,
         };
-        if let Some(caller) = &caller {
+        if let Some(chosen) = Chosen::of(context, call, began) {
             let bytes = request.encoded_len() + renewed.encoded_len();
-            caller.count("LeaseRenew", || None, bytes, began, began.elapsed());
+            chosen.count("LeaseRenew", None, bytes, began.elapsed());
         }
         if !sender.message(&renewed).await {
             return Ok(());

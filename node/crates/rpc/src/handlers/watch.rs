@@ -23,7 +23,7 @@ use self::direct::Direct;
 use super::unconfirmed::{AuthVersion, Unconfirmed};
 use crate::context::{Call, Context};
 use crate::limits::Limit;
-use crate::meter::Caller;
+use crate::meter::{Chosen, Listed};
 use crate::spans;
 use crate::status::Status;
 use crate::stream::{Encode, Requests, Responses, Sender};
@@ -67,7 +67,7 @@ async fn serve(
     let mvcc = context.member.state.get().mvcc.clone();
     let stream = mvcc.watch_stream_with_sink(relay::wake(wake.clone()), Box::new(direct.clone()));
     let stream = Arc::new(stream);
-    let _listed = Caller::of(context, &call).map(|caller| caller.list(&stream));
+    let _listed = Listed::of(context, &call, &stream);
     let capacity = Notify::new();
     let mut stopping = context.member.lifecycle.stopping();
     let result = tokio::select! {
@@ -111,7 +111,6 @@ async fn read_requests(
     mut requests: impl Requests,
     capacity: &Notify,
 ) -> Result<(), Status> {
-    let caller = Caller::of(context, call);
     loop {
         while stream.waiting_answers() >= ANSWERS_WAITING_MAX {
             capacity.notified().await;
@@ -141,10 +140,9 @@ async fn read_requests(
                     }
                     Err(error) => stream.refuse(&error.status_text()),
                 }
-                if let Some(caller) = &caller {
-                    let key = || Some(&create.key[..]);
+                if let Some(chosen) = Chosen::of(context, call, began) {
                     let bytes = prost::Message::encoded_len(&create);
-                    caller.count("WatchCreate", key, bytes, began, began.elapsed());
+                    chosen.count("WatchCreate", Some(&create.key), bytes, began.elapsed());
                 }
             }
             Some(RequestUnion::CancelRequest(cancel)) => stream.cancel(cancel.watch_id),
