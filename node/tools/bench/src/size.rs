@@ -63,6 +63,9 @@ pub(crate) struct Flags {
     /// Where to create the data directories [default: target/bench]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Where to create the data directory of a learner, such as another disk [default: --dir]
+    #[arg(long, value_name = "DIR")]
+    learner_dir: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

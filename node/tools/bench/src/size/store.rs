@@ -140,7 +140,7 @@ impl Store {
 
     /// Starts a learner, and returns when it has applied what the leader had. It is a member until
     /// the result is dropped.
-    pub(super) fn add_learner(&self) -> Result<Learner<'_>> {
+    pub(super) fn add_learner(&self, parent: Option<&Path>) -> Result<Learner<'_>> {
         let (base, new) = (self.options.base_port, self.options.members as u16);
         let endpoint = |member: u16| format!("127.0.0.1:{}", base + 2 * member);
         let peer = |member: u16| format!("http://127.0.0.1:{}", base + 2 * member + 1);
@@ -150,7 +150,8 @@ impl Store {
         };
         let added: pb::MemberAddResponse =
             self.call("/etcdserverpb.Cluster/MemberAdd", &request)?;
-        let dir = TemporaryDir(self.options.dir.join("learner"));
+        let parent = parent.unwrap_or(&self.options.dir);
+        let dir = TemporaryDir(parent.join(format!("learner-{}", std::process::id())));
         let name = |member: u16| format!("m{}", member + 1);
         let all: Vec<_> = (0..=new)
             .map(|it| format!("{}={}", name(it), peer(it)))
