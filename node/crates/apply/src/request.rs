@@ -301,11 +301,9 @@ impl Applier {
 
     fn lease_revoke(&mut self, id: LeaseId) -> Result<Response, Failure> {
         let txn = self.mvcc.txn(&mut self.writer);
-        let keys = self.lessor.detach_all(id);
-        txn.end_with_deletions(keys.map_err(|error| lease_error(&error))?);
-        self.lessor
-            .revoke(id, &mut self.writer)
-            .map_err(|error| lease_error(&error))?;
+        let mut revoked = (self.lessor.revoke(id)).map_err(|error| lease_error(&error))?;
+        txn.end_with_deletions(revoked.take_keys());
+        revoked.finish(&mut self.writer);
         Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse {
             header: self.header(),
         }))

@@ -97,6 +97,30 @@ impl Waiters {
     }
 }
 
+/// A lease that the lessor no longer has. Its keys and its record must be deleted in the same log
+/// entry: if only one of the two changes survived a crash, there would be keys that never expire,
+/// or a lease without its keys.
+#[derive(Debug)]
+#[must_use = "the keys and the record are not deleted yet"]
+pub struct Revoked {
+    id: LeaseId,
+    lease: Lease,
+}
+
+impl Revoked {
+    /// Returns the keys in ascending order. The caller deletes them in this order: it determines
+    /// their revisions, which must be the same on all members.
+    pub fn take_keys(&mut self) -> impl Iterator<Item = Box<[u8]>> + use<> {
+        self.lease.keys.take()
+    }
+
+    /// Deletes the record, and wakes the callers that wait for the revoke.
+    pub fn finish(mut self, writer: &mut Writer) {
+        writer.delete(Bucket::Lease, &record_key(self.id));
+        self.lease.waiting.wake(WaitEnd::Revoked);
+    }
+}
+
 /// The state of a lease, for `LeaseTimeToLive`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeToLive {
@@ -184,21 +208,6 @@ impl Lessor {
         Ok(ttl)
     }
 
-    /// Detaches the keys of a lease, and returns them in ascending order. The caller deletes them in
-    /// this order before [`revoke`](Lessor::revoke): the order determines their revisions, which
-    /// must be the same on all members.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`].
-    pub fn detach_all(
-        &self,
-        id: LeaseId,
-    ) -> Result<impl Iterator<Item = Box<[u8]>> + use<>, Error> {
-        let mut state = self.state.write();
-        let lease = state.leases.get_mut(&id).ok_or(Error::NotFound)?;
-        Ok(lease.keys.take())
-    }
-
     /// Calls `read` with the keys of a lease in ascending order, without copying them. A lease that
     /// does not exist has none. `read` must not call the lessor.
     pub fn with_keys<T>(
@@ -211,22 +220,15 @@ impl Lessor {
         read(&mut lease.into_iter().flat_map(|lease| lease.keys.iter()))
     }
 
-    /// Removes a lease. Its keys must be deleted in the same log entry: if only one of the two
-    /// changes survived a crash, there would be keys that never expire, or a lease without its
-    /// keys.
+    /// Removes a lease together with its keys: without them it would pass every permission check.
     ///
     /// # Errors
     /// [`Error::NotFound`].
-    pub fn revoke(&self, id: LeaseId, writer: &mut Writer) -> Result<(), Error> {
-        let mut lease = {
-            let mut state = self.state.write();
-            let lease = state.leases.remove(&id).ok_or(Error::NotFound)?;
-            state.expiries.remove(&(lease.scheduled, id));
-            lease
-        };
-        writer.delete(Bucket::Lease, &record_key(id));
-        lease.waiting.wake(WaitEnd::Revoked);
-        Ok(())
+    pub fn revoke(&self, id: LeaseId) -> Result<Revoked, Error> {
+        let mut state = self.state.write();
+        let lease = state.leases.remove(&id).ok_or(Error::NotFound)?;
+        state.expiries.remove(&(lease.scheduled, id));
+        Ok(Revoked { id, lease })
     }
 
     /// Attaches a key to a lease.

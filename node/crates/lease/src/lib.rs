@@ -28,7 +28,7 @@ mod lessor;
 use std::fmt;
 use std::time::Duration;
 
-pub use lessor::{Lessor, Renewal, TimeToLive, Wait, WaitEnd};
+pub use lessor::{Lessor, Renewal, Revoked, TimeToLive, Wait, WaitEnd};
 
 /// The largest TTL that a client may request, in seconds. It is etcd's limit: in nanoseconds, it
 /// still fits into a signed 64-bit integer.

@@ -48,6 +48,11 @@ impl Fixture {
         self.lessor.grant(LeaseId(id), ttl, now, &mut self.writer)
     }
 
+    fn revoke(&mut self, id: i64) -> Result<(), Error> {
+        self.lessor.revoke(LeaseId(id))?.finish(&mut self.writer);
+        Ok(())
+    }
+
     fn reload(&mut self) {
         self.writer.end_local();
         self.lessor
@@ -101,10 +106,10 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
     f.lessor
         .checkpoint(LeaseId(3), 7, true, seconds(0), &mut f.writer);
     f.grant(4, 5, seconds(0)).expect("new");
-    f.lessor.revoke(LeaseId(4), &mut f.writer).expect("there");
+    f.revoke(4).expect("there");
     f.reload();
     assert_eq!(f.lessor.leases(), [LeaseId(1), LeaseId(2)]);
-    assert_eq!(f.lessor.detach_all(LeaseId(1)).map(Iterator::count), Ok(0));
+    assert_eq!(f.lessor.with_keys(LeaseId(1), |keys| keys.count()), 0);
     // The next leader extends the second lease by the time left at its checkpoint.
     f.lessor.promote(2, seconds(1), seconds(100));
     assert_eq!(f.remaining(1, seconds(100)), Some(11));
@@ -118,6 +123,19 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
         Err(Error::Damaged { .. })
     ));
     assert_eq!(f.lessor.count(), 2);
+}
+
+/// The permission to renew or list a lease follows from its keys.
+#[test]
+fn a_lease_is_not_visible_while_its_keys_are_deleted() {
+    let mut f = fixture(CONFIG);
+    f.lessor.promote(1, seconds(0), seconds(0));
+    f.grant(1, 10, seconds(0)).expect("new");
+    f.lessor.attach(LeaseId(1), b"a").expect("there");
+    let mut revoked = f.lessor.revoke(LeaseId(1)).expect("there");
+    assert_eq!(revoked.take_keys().count(), 1);
+    assert_eq!(f.lessor.leases(), []);
+    assert_eq!(f.lessor.renew(LeaseId(1), seconds(1)), Err(Error::NotFound));
 }
 
 #[test]
@@ -149,10 +167,7 @@ fn the_keys_of_a_lease_are_sorted() {
     f.lessor.detach(LeaseId(9), b"c");
     assert!(keys(&f).is_empty());
     assert_eq!(f.lessor.attach(LeaseId(9), b"c"), Err(Error::NotFound));
-    assert_eq!(
-        f.lessor.revoke(LeaseId(9), &mut f.writer),
-        Err(Error::NotFound)
-    );
+    assert_eq!(f.revoke(9), Err(Error::NotFound));
 }
 
 #[test]
@@ -225,7 +240,7 @@ fn an_expired_lease_is_returned_again_if_its_revoke_was_lost() {
     f.grant(2, 5, seconds(0)).expect("new");
     assert_eq!(f.lessor.expired(seconds(5), 1), [LeaseId(1)]);
     assert_eq!(f.lessor.expired(seconds(5), 9), [LeaseId(2)]);
-    f.lessor.revoke(LeaseId(2), &mut f.writer).expect("there");
+    f.revoke(2).expect("there");
     let retry = seconds(5) + EXPIRED_RETRY_INTERVAL;
     assert!(f.lessor.expired(retry - millis(1), 9).is_empty());
     assert_eq!(f.lessor.expired(retry, 9), [LeaseId(1)]);
@@ -267,7 +282,7 @@ fn the_renewal_of_an_expired_lease_waits_for_its_revoke() {
             demoted.load(Ordering::Relaxed),
         )
     };
-    f.lessor.revoke(LeaseId(1), &mut f.writer).expect("there");
+    f.revoke(1).expect("there");
     assert_eq!(counts(), (2, 0));
     assert_eq!(
         f.lessor.wait(LeaseId(1), Box::new(|_| {})),
@@ -396,7 +411,7 @@ fn the_lessor_matches_a_naive_model() {
                     }
                 }
                 2 => {
-                    let revoked = f.lessor.revoke(LeaseId(id), &mut f.writer);
+                    let revoked = f.revoke(id);
                     assert_eq!(revoked.is_ok(), model.remove(&id).is_some(), "{context}");
                 }
                 3..=6 => {
