@@ -174,10 +174,14 @@ impl WriteTxn<'_> {
 
     /// Deletes the keys of a lease that is being revoked, and ends the transaction. No record is read.
     pub fn end_with_deletions(mut self, keys: impl Iterator<Item = Box<[u8]>>) {
-        let mut deleted = Vec::with_capacity(keys.size_hint().0);
+        let mut deleted = Deletions::default();
+        deleted.priors.reserve_exact(keys.size_hint().0);
         for key in keys {
             self.operations.get_mut().deletes += 1;
-            deleted.extend(self.tombstone(&key).map(|prior| (key, prior.modified)));
+            if let Some(prior) = self.tombstone(&key) {
+                deleted.keys.extend_from_slice(&key);
+                deleted.priors.push((key.len(), prior.modified));
+            }
         }
         self.finish(deleted);
     }
@@ -205,12 +209,10 @@ impl WriteTxn<'_> {
     /// Ends the transaction: publishes its revision and notifies watchers. Returns `None` if
     /// nothing changed.
     pub fn end(mut self) -> Option<Changes> {
-        self.finish(Vec::new())
+        self.finish(Deletions::default())
     }
 
-    /// `deleted`: further keys and their replaced records. A [`Change`] is five times as large, so
-    /// they become changes only if a watcher needs them.
-    fn finish(&mut self, deleted: Vec<(Box<[u8]>, Revision)>) -> Option<Changes> {
+    fn finish(&mut self, deleted: Deletions) -> Option<Changes> {
         self.mvcc.operations.count(self.operations.take());
         let mut state = self.state.take()?;
         if self.written == 0 {
@@ -228,10 +230,10 @@ impl WriteTxn<'_> {
         self.mvcc.publish(&state);
         failpoint!("afterWritebackBuf");
         drop(state);
-        if !changes.changes.is_empty() || hub.needs(deleted.iter().map(|(key, _)| &**key)) {
-            let deleted = deleted.into_iter();
-            let deleted = deleted.map(|(key, prior)| deletion(key.into(), changes.revision, prior));
-            changes.changes.extend(deleted);
+        if !changes.changes.is_empty() || hub.needs(deleted.iter().map(|(key, _)| key)) {
+            let change =
+                |(key, prior)| deletion(Bytes::copy_from_slice(key), changes.revision, prior);
+            changes.changes.extend(deleted.iter().map(change));
         }
         hub.notify(changes.revision, &changes.changes);
         Some(changes)
@@ -304,7 +306,27 @@ impl Drop for WriteTxn<'_> {
     /// A transaction that is abandoned (the disk failed, the member stops) still leaves index,
     /// records and revision consistent.
     fn drop(&mut self) {
-        self.finish(Vec::new());
+        self.finish(Deletions::default());
+    }
+}
+
+/// The keys of a revoked lease. A [`Change`] is five times as large, so they become changes only if a
+/// watcher needs them.
+#[derive(Default)]
+struct Deletions {
+    /// In one buffer, so that each original is freed while it is in the processor's cache.
+    keys: Vec<u8>,
+    /// The length of each key, and its replaced record.
+    priors: Vec<(usize, Revision)>,
+}
+
+impl Deletions {
+    fn iter(&self) -> impl Iterator<Item = (&[u8], Revision)> {
+        let mut start = 0;
+        self.priors.iter().map(move |&(len, prior)| {
+            start += len;
+            (&self.keys[start - len..start], prior)
+        })
     }
 }
 
