@@ -820,7 +820,7 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
             .expect("a directory");
         names.iter().filter(|name| name.ends_with(".wal")).count()
     };
-    let job = || WalJob::Snapshot {
+    let job = WalJob::Snapshot {
         snapshot: Snapshot {
             metadata: Some(SnapshotMetadata {
                 index: 8,
@@ -832,10 +832,9 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
         keep_after: 8,
         compact_to: 0,
     };
-    writer.turn(&mut vec![job()], |_| ()).expect("a snapshot");
+    writer.turn(&mut vec![job], |_| ()).expect("a snapshot");
     assert!(segments() > 8, "{}", segments());
     let inbox: Arc<WalInbox> = Arc::default();
-    inbox.push(job());
     let thread = spawn({
         let (inbox, shared) = (inbox.clone(), shared.clone());
         move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, timer)

@@ -168,7 +168,7 @@ impl WalWriter {
             }
             Ok(None) => false,
             Err(error) => {
-                tracing::warn!(%error, "an old log segment cannot be removed; trying again after the next snapshot");
+                tracing::warn!(%error, "an old log segment cannot be removed; trying again");
                 false
             }
         }
@@ -219,6 +219,8 @@ impl WalWriter {
             }
             if Instant::now() >= purge_at {
                 purge_at = Instant::now() + PURGE_INTERVAL;
+                // A stop or an error may have left segments behind.
+                segment_at.get_or_insert_with(Instant::now);
                 if let Err(error) = self.purge_snapshots() {
                     tracing::warn!(%error, "old snapshot files cannot be removed; trying again");
                 }
