@@ -72,6 +72,10 @@ pub struct Changes {
     pub changes: Vec<Change>,
 }
 
+/// The keys of a lease are scattered over the heap. This many are read ahead, so that the processor
+/// waits for all of them at once.
+const FETCHED_KEYS: usize = 64;
+
 const HELD: &str = "the state is locked until the transaction ends";
 
 impl MvccWriter {
@@ -176,11 +180,17 @@ impl WriteTxn<'_> {
     pub fn end_with_deletions(mut self, keys: impl Iterator<Item = Box<[u8]>>) {
         let mut deleted = Deletions::default();
         deleted.priors.reserve_exact(keys.size_hint().0);
-        for key in keys {
-            self.operations.get_mut().deletes += 1;
-            if let Some(prior) = self.tombstone(&key) {
-                deleted.keys.extend_from_slice(&key);
-                deleted.priors.push((key.len(), prior.modified));
+        let (mut keys, mut next) = (keys.peekable(), Vec::new());
+        while keys.peek().is_some() {
+            next.extend(keys.by_ref().take(FETCHED_KEYS));
+            let ends = next.iter().flat_map(|key| [key.first(), key.last()]);
+            std::hint::black_box(ends.flatten().fold(0, |all, byte| all | byte));
+            for key in next.drain(..) {
+                self.operations.get_mut().deletes += 1;
+                if let Some(prior) = self.tombstone(&key) {
+                    deleted.keys.extend_from_slice(&key);
+                    deleted.priors.push((key.len(), prior.modified));
+                }
             }
         }
         self.finish(deleted);
