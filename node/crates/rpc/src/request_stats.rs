@@ -72,8 +72,7 @@ impl Ended<'_> {
         match path.strip_prefix("/etcdserverpb.KV/")? {
             "Range" => {
                 figures.content = of_range(&decode(request)?);
-                let response: RangeFigures = self.response.and_then(decode).unwrap_or_default();
-                figures.response_count = response.count;
+                figures.response_count = self.response.map_or(0, count_of_range);
             }
             "Put" => {
                 figures.content = of_put(&decode(request)?);
@@ -81,8 +80,7 @@ impl Ended<'_> {
             }
             "DeleteRange" => {
                 figures.content = of_delete(&decode(request)?);
-                let response: DeleteFigures = self.response.and_then(decode).unwrap_or_default();
-                figures.response_count = response.deleted;
+                figures.response_count = self.response.map_or(0, count_of_delete);
             }
             "Txn" => {
                 let request: pb::TxnRequest = decode(request)?;
@@ -103,8 +101,30 @@ impl Ended<'_> {
     }
 }
 
-// Responses without their key-value pairs, which the decoder skips. A response may be large, and this
-// runs on a serving thread.
+// Responses without their key-value pairs. This runs on a serving thread, where even skipping a
+// million of them would delay other requests.
+
+/// A response without key-value pairs is shorter.
+const HEAD_BYTES: usize = 128;
+
+/// With pairs, the count is not 0, and so it is the last field.
+fn count_of_range(mut response: &[u8]) -> i64 {
+    if let [before_last @ .., _] = response
+        && response.len() > HEAD_BYTES
+    {
+        // The other bytes of a varint have their top bit set, and its tag has not.
+        response = &response[before_last.iter().rposition(|it| *it < 0x80).unwrap_or(0)..];
+    }
+    decode(response).map_or(0, |figures: RangeFigures| figures.count)
+}
+
+/// The count precedes the pairs.
+fn count_of_delete(response: &[u8]) -> i64 {
+    let mut figures = DeleteFigures::default();
+    // The fields before a truncated pair are kept.
+    let _ = figures.merge(&response[..response.len().min(HEAD_BYTES)]);
+    figures.deleted
+}
 
 /// The logged part of [`pb::RangeResponse`].
 #[derive(Clone, PartialEq, Message)]
@@ -284,6 +304,37 @@ fn of_compare(compare: &pb::Compare) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_counts_of_responses_of_any_length_are_found() {
+        let header = Some(pb::ResponseHeader {
+            cluster_id: u64::MAX,
+            member_id: u64::MAX,
+            revision: i64::MAX,
+            raft_term: u64::MAX,
+        });
+        for (pairs, count) in [(0, 0), (0, 5), (1, 1), (2, 32), (9, 128), (99, 1 << 40)] {
+            for byte in [0, 0x20, 0xff] {
+                let pair = api::mvccpb::KeyValue {
+                    value: vec![byte; 40].into(),
+                    ..Default::default()
+                };
+                let range = pb::RangeResponse {
+                    header,
+                    kvs: vec![pair; pairs],
+                    more: byte == 0,
+                    count,
+                };
+                assert_eq!(count_of_range(&range.encode_to_vec()), count);
+                let delete = pb::DeleteRangeResponse {
+                    header,
+                    deleted: count,
+                    prev_kvs: range.kvs,
+                };
+                assert_eq!(count_of_delete(&delete.encode_to_vec()), count);
+            }
+        }
+    }
 
     #[test]
     fn a_transaction_is_logged_without_its_values() {
