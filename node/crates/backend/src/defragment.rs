@@ -28,8 +28,10 @@ use crate::tree::Tree;
 /// How full the pages of the copy are made, in percent; the same as in etcd.
 const FILL_PERCENT: usize = 90;
 /// Bytes copied in one step. Between steps the committer checks for batches that are due; a step
-/// takes a few milliseconds.
-const STEP_BYTES: usize = 1 << 20;
+/// takes about 200 µs, for which a request on the same core may wait.
+const STEP_BYTES: usize = 128 << 10;
+/// Under full load there is one step after each commit, which then grows with the batch, up to this.
+const STEP_BYTES_MAX: usize = 1 << 20;
 /// The copy is synced each time after this many bytes. A sync of the log on the same disk may have
 /// to wait for them.
 const SYNC_BYTES: u64 = 4 << 20;
@@ -85,7 +87,7 @@ impl Committer {
         }
     }
 
-    /// [`Committer::defragment`] in steps of a few milliseconds, between which the caller commits.
+    /// [`Committer::defragment`] in short steps, between which the caller commits.
     /// Returns `None` while there is more to copy. After a result or an error, the next call begins
     /// another defragmentation.
     pub fn defragment_step(&mut self) -> Result<Option<(Defragmented, ReplacedFile)>, Error> {
@@ -164,6 +166,7 @@ pub(crate) struct Copy {
     /// Written to the part that is not copied yet, since the last step. The next step copies as many
     /// more, so that the copy ends under any load.
     added_bytes: usize,
+    step_bytes: usize,
 }
 
 /// The name of the copy. Dropping it removes the file, unless that was renamed.
@@ -228,6 +231,7 @@ impl Copy {
             progress,
             unsynced_bytes: 0,
             added_bytes: 0,
+            step_bytes: STEP_BYTES,
         })
     }
 
@@ -248,7 +252,8 @@ impl Copy {
             .cursor(Some(&root), last.as_ref().map_or(&[], |last| last.as_ref()))
             .map_err(explain)?;
         let mut copied: Vec<(Key, Bytes)> = Vec::new();
-        let (mut bytes, bytes_max) = (0, STEP_BYTES + std::mem::take(&mut self.added_bytes));
+        let step_bytes = std::mem::replace(&mut self.step_bytes, STEP_BYTES);
+        let (mut bytes, bytes_max) = (0, step_bytes + std::mem::take(&mut self.added_bytes));
         while bytes < bytes_max
             && let Some(element) = cursor.peek().map_err(explain)?
         {
@@ -300,6 +305,7 @@ impl Copy {
 
     /// Applies a committed batch to the part that is already copied.
     pub(crate) fn follow(&mut self, batch: &Layer) -> Result<(), Error> {
+        self.step_bytes = batch.bytes().clamp(STEP_BYTES, STEP_BYTES_MAX);
         let maps = Bucket::ALL.map(|bucket| (bucket, batch.map(bucket)));
         let is_copied = |name: &[u8], key: &[u8]| match &self.progress {
             Progress::End => true,

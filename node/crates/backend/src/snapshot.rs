@@ -9,6 +9,10 @@ use crate::shared::Layers;
 use crate::tree::Tree;
 use crate::view::View;
 
+/// Copying this many bytes takes about 50 µs. A thread that wakes on the same core would otherwise wait
+/// for the rest of a time slice, which has milliseconds; see decision 49.
+const TURN_BYTES: usize = 64 << 10;
+
 /// The bytes of one committed transaction, in the format of bolt's `Tx.WriteTo`: both meta pages
 /// refer to it (the second one with the previous transaction ID), followed by all pages up to the
 /// highest. bbolt, etcd and etcdutl can open the result.
@@ -47,17 +51,22 @@ impl Snapshot {
         }))
     }
 
-    /// Fills `buffer` with the bytes from `offset` on and returns their number; 0 at the end.
+    /// Fills `buffer` with the bytes from `offset` on and returns their number; 0 at the end. Lets other
+    /// threads run in between.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, Error> {
         let pages = &self.tree.pages;
         let wanted = (self.len().saturating_sub(offset)).min(buffer.len() as u64) as usize;
         let buffer = &mut buffer[..wanted];
         let metas_end = 2 * pages.page_size as u64;
         if offset >= metas_end {
-            pages
-                .file
-                .read_exact_at(buffer, offset)
-                .map_err(|source| Error::io(&pages.path, "copy a page of", source))?;
+            for (at, part) in (offset..)
+                .step_by(TURN_BYTES)
+                .zip(buffer.chunks_mut(TURN_BYTES))
+            {
+                std::thread::yield_now();
+                (pages.file.read_exact_at(part, at))
+                    .map_err(|source| Error::io(&pages.path, "copy a page of", source))?;
+            }
             return Ok(wanted);
         }
         let metas = self.metas();

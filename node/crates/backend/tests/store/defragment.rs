@@ -190,3 +190,27 @@ impl SharedStore {
         self.writer.end_entry(self.index, 1);
     }
 }
+
+#[test]
+fn steps_are_short_unless_large_batches_are_committed_between_them() {
+    let steps = |changes: u32| {
+        let mut store = Store::open(&MemDisk::new(), 4096, Model::new()).unwrap();
+        for index in 0..8000u32 {
+            store.put(Bucket::Key, &index.to_be_bytes(), vec![0; 1000].into());
+        }
+        store.end_entry();
+        store.commit();
+        let mut steps = 0;
+        while store.committer.defragment_step().unwrap().is_none() {
+            for _ in 0..changes {
+                store.put(Bucket::Key, &[0; 4], vec![1; 1000].into());
+            }
+            store.end_entry();
+            store.commit();
+            steps += 1;
+        }
+        steps
+    };
+    let (light, full) = (steps(1), steps(1000));
+    assert!(light > 60 && full < 25, "{light} and {full} steps");
+}

@@ -271,7 +271,11 @@ fn read_and_hash(
         return Err(Status::new(api::Code::Unknown, "the database ended early"));
     }
     piece.truncate(filled);
-    digest.update(&piece);
+    for part in piece.chunks(2 * SNAPSHOT_CHUNK_BYTES) {
+        // See decision 49.
+        std::thread::yield_now();
+        digest.update(part);
+    }
     Ok((piece.into(), digest))
 }
 
