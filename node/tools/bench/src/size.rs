@@ -66,6 +66,12 @@ pub(crate) struct Flags {
     /// Where to create the data directory of a learner, such as another disk [default: --dir]
     #[arg(long, value_name = "DIR")]
     learner_dir: Option<PathBuf>,
+    /// Give the learner that joins under traffic the lowest priority, as if it had its own processor
+    #[arg(long)]
+    nice_learner: bool,
+    /// Where to create the logs of the members, such as a disk of their own [default: --dir]
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -125,7 +131,7 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
 }
 
 fn measure(flags: &Flags, side: Side, program: &Path, dir: &Path) -> Result<Vec<Figure>> {
-    let store = || Store::create(side, program, flags.members, dir);
+    let store = || Store::create(side, program, flags, dir);
     let wants = |part| flags.only.contains(&part);
     let mut figures = Vec::new();
     if wants(Part::Starts) || wants(Part::Maintenance) {

@@ -66,7 +66,8 @@ pub struct Member {
     /// Standard output and standard error of all starts, appended.
     pub log: PathBuf,
     program: PathBuf,
-    flags: Vec<String>,
+    /// Of the next start.
+    pub flags: Vec<String>,
     child: Option<Child>,
     /// Offset in the log at which this start begins.
     log_start: u64,

@@ -44,7 +44,7 @@ pub(super) fn starts(store: &mut Store, flags: &Flags) -> Result<[Figure; 4]> {
     let killed = store.start()?.as_secs_f64();
     store.announce("a learner of an idle cluster");
     let began = Instant::now();
-    let learner = match store.add_learner(flags.learner_dir.as_deref()) {
+    let learner = match store.add_learner(flags.learner_dir.as_deref(), false) {
         Ok(_learner) => began.elapsed().as_secs_f64(),
         Err(error) => {
             store.announce(&format!("{error:#}"));
@@ -97,7 +97,7 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
         run.step("restore", &[], || backup.restore())?;
     }
     run.step("learner", &[Limit::P99, Limit::Memory], || {
-        store.add_learner(flags.learner_dir.as_deref())
+        store.add_learner(flags.learner_dir.as_deref(), flags.nice_learner)
     })?;
     run.step("defragmentation", &[], || {
         store.download(

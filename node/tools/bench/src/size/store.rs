@@ -12,6 +12,7 @@ use client::{Connection, framed};
 use local::cluster::{Cluster, Member, Options, free_block};
 use prost::Message;
 
+use super::Flags;
 use crate::cases::{self, RANGE, TXN};
 use crate::compare::{Side, TemporaryDir};
 use crate::load::{self, Access, Call, Plan, Workload};
@@ -38,11 +39,14 @@ pub(super) struct Store {
     options: Options,
     /// Removed after the members have ended.
     _dir: TemporaryDir,
+    _logs: Option<TemporaryDir>,
 }
 
 impl Store {
-    pub(super) fn create(side: Side, program: &Path, members: usize, dir: &Path) -> Result<Store> {
-        let dir = TemporaryDir(dir.join(format!("size-{}-{}", side.name(), std::process::id())));
+    pub(super) fn create(side: Side, program: &Path, flags: &Flags, dir: &Path) -> Result<Store> {
+        let name = format!("size-{}-{}", side.name(), std::process::id());
+        let (dir, members) = (TemporaryDir(dir.join(&name)), flags.members);
+        let logs = (flags.wal_dir.as_ref()).map(|it| TemporaryDir(it.join(name + "-wal")));
         let options = Options {
             program: program.to_owned(),
             members,
@@ -51,12 +55,21 @@ impl Store {
             flags: vec!["--quota-backend-bytes=1099511627776".to_owned()],
             tls: false,
         };
+        let mut cluster = Cluster::prepare(&options)?;
+        if let Some(TemporaryDir(logs)) = &logs {
+            std::fs::create_dir_all(logs).with_context(|| format!("cannot create {logs:?}"))?;
+            for member in &mut cluster.members {
+                let flag = format!("--wal-dir={}", logs.join(&member.name).display());
+                member.flags.push(flag);
+            }
+        }
         let mut store = Store {
             side,
             runtime: load::runtime()?,
-            cluster: Cluster::prepare(&options)?,
+            cluster,
             options,
             _dir: dir,
+            _logs: logs,
         };
         store.start()?;
         Ok(store)
@@ -139,8 +152,8 @@ impl Store {
     }
 
     /// Starts a learner, and returns when it has applied what the leader had. It is a member until
-    /// the result is dropped.
-    pub(super) fn add_learner(&self, parent: Option<&Path>) -> Result<Learner<'_>> {
+    /// the result is dropped. With `is_nice` it gets only idle cores.
+    pub(super) fn add_learner(&self, parent: Option<&Path>, is_nice: bool) -> Result<Learner<'_>> {
         let (base, new) = (self.options.base_port, self.options.members as u16);
         let endpoint = |member: u16| format!("127.0.0.1:{}", base + 2 * member);
         let peer = |member: u16| format!("http://127.0.0.1:{}", base + 2 * member + 1);
@@ -167,7 +180,11 @@ impl Store {
             "--initial-cluster-state=existing".to_owned(),
         ];
         flags.extend_from_slice(&self.options.flags);
-        let program = self.options.program.clone();
+        let mut program = self.options.program.clone();
+        if is_nice {
+            let before = ["-n", "19", &program.to_string_lossy()].map(str::to_owned);
+            (program, flags) = ("nice".into(), [&before[..], &flags].concat());
+        }
         let mut learner = Learner {
             store: self,
             id: added.member.context("no member was added")?.id,
