@@ -1,34 +1,36 @@
 //! Reads the leaves of a file while its bytes arrive.
 //!
 //! Which pages are in the tree is known only at the end. So each page that looks like a leaf is
-//! checked, and kept in memory with shortened values. The check of the tree and a scan then use these
-//! copies, and read only the other pages from the file. A copy depends only on the bytes at its
-//! position, so those of free pages do no harm.
+//! checked, its elements go to the caller, and its outline stays in memory: a leaf with only the first
+//! and the last key. The check of the tree then uses the outlines, and reads only the other pages
+//! from the file. An outline depends only on the bytes at its position, so those of free pages do no
+//! harm.
 
 use std::borrow::Cow;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use platform::{MapSlice, Mapping};
 
-use crate::error::Error;
+use crate::bucket::Bucket;
+use crate::error::{Damage, Error};
 use crate::meta::{META_BYTES, Meta};
 use crate::page::{ELEMENT_BYTES, FLAG_LEAF, PAGE_HEADER_BYTES, Page, PageHeader};
 use crate::pages::Pages;
-use crate::tree::Tree;
+use crate::tree::{Root, Tree};
+use crate::view::{View, Visit};
 
-/// A copy is kept if it is this many times smaller than its leaf, which limits the memory of all.
-const SHORTER_MIN: usize = 8;
 /// A larger leaf is read from the file.
 const LEAF_BYTES_MAX: u64 = 16 << 20;
 
-/// Appends the short form of the value of a key. `None`: the leaf is not kept.
-pub type Shorten = fn(key: &[u8], value: &[u8], short: &mut Vec<u8>) -> Option<()>;
+/// Gets the number of a leaf, which is never 0, and one of its keys with the value. After `false` the
+/// leaf is left out, including its earlier elements.
+pub type TakeElement<'f> = dyn FnMut(usize, &[u8], &[u8]) -> bool + 'f;
 
 /// A file that is arriving.
 #[derive(Debug)]
 pub struct Arrival {
-    shorten: Shorten,
     leaves: Leaves,
     /// The number of the current page, its bytes so far, and how many are needed.
     id: u64,
@@ -36,7 +38,7 @@ pub struct Arrival {
     needed: usize,
 }
 
-/// The shortened leaves of a file. The default has none.
+/// The outlines of the leaves of a file. The default has none.
 #[derive(Debug, Default)]
 pub struct Leaves {
     meta: Option<Meta>,
@@ -44,25 +46,26 @@ pub struct Leaves {
     pages: Vec<(u64, Box<[u8]>)>,
 }
 
-impl Arrival {
-    pub fn new(shorten: Shorten) -> Arrival {
+impl Default for Arrival {
+    fn default() -> Arrival {
         Arrival {
-            shorten,
             leaves: Leaves::default(),
             id: 0,
             page: Vec::new(),
             needed: META_BYTES,
         }
     }
+}
 
+impl Arrival {
     /// Takes the next bytes. Damage is no error here: it may be in a free page.
-    pub fn push(&mut self, mut bytes: &[u8]) {
+    pub fn push(&mut self, mut bytes: &[u8], take: &mut TakeElement<'_>) {
         while !bytes.is_empty() && self.page.len() < self.needed {
             let (part, rest) = bytes.split_at(bytes.len().min(self.needed - self.page.len()));
             self.page.extend_from_slice(part);
             bytes = rest;
             if self.page.len() == self.needed {
-                self.read_page();
+                self.read_page(take);
             }
         }
     }
@@ -71,7 +74,7 @@ impl Arrival {
         Arc::new(self.leaves)
     }
 
-    fn read_page(&mut self) {
+    fn read_page(&mut self, take: &mut TakeElement<'_>) {
         let Some(meta) = self.leaves.meta else {
             // Without a valid meta page no more bytes are needed.
             self.leaves.meta = Meta::read(&self.page).ok();
@@ -80,12 +83,13 @@ impl Arrival {
         };
         let size = u64::from(meta.page_size);
         if let Some(header) = PageHeader::read(&self.page)
+            && self.id >= 2
             && (header.id, header.flags) == (self.id, FLAG_LEAF)
         {
             let len = (1 + u64::from(header.overflow)) * size;
             if len == self.page.len() as u64 {
-                let short = self.shortened().map(|short| (self.id, short));
-                self.leaves.pages.extend(short);
+                let outline = self.read_leaf(take).map(|outline| (self.id, outline));
+                self.leaves.pages.extend(outline);
             } else if len <= LEAF_BYTES_MAX {
                 self.needed = len as usize;
                 return;
@@ -96,26 +100,33 @@ impl Arrival {
         self.needed = size as usize;
     }
 
-    fn shortened(&self) -> Option<Box<[u8]>> {
+    /// Returns the outline.
+    fn read_leaf(&self, take: &mut TakeElement<'_>) -> Option<Box<[u8]>> {
         let page = Page::parse(Cow::Borrowed(&self.page), self.id).ok()?;
-        let bytes_max = self.page.len() / SHORTER_MIN;
-        let mut short = Vec::with_capacity(bytes_max.min(1 << 10));
-        short.extend_from_slice(&self.page[..PAGE_HEADER_BYTES]);
-        short.resize(PAGE_HEADER_BYTES + page.count() * ELEMENT_BYTES, 0);
+        let mut last: &[u8] = &[];
         for index in 0..page.count() {
-            let element = page.leaf_element(index).ok().filter(|it| !it.is_bucket())?;
-            let (at, start) = (PAGE_HEADER_BYTES + index * ELEMENT_BYTES, short.len());
-            short.extend_from_slice(element.key);
-            (self.shorten)(element.key, element.value, &mut short)?;
-            if short.len() > bytes_max {
-                return None;
-            }
-            let key = element.key.len();
-            let fields = [0, start - at, key, short.len() - start - key];
-            let fields = fields.map(|field| (field as u32).to_le_bytes());
-            short[at..at + ELEMENT_BYTES].copy_from_slice(fields.as_flattened());
+            let element = page.leaf_element(index).ok()?;
+            let is_sound = !element.is_bucket() && last < element.key;
+            (is_sound && take(self.id as usize, element.key, element.value)).then_some(())?;
+            last = element.key;
         }
-        Some(short.as_slice().into())
+        let keys = [(page.count() > 0).then(|| page.key(0))?.ok()?, last];
+        let keys = &keys[..page.count().min(2)];
+        let mut outline = vec![0; PAGE_HEADER_BYTES + keys.len() * ELEMENT_BYTES];
+        let count = keys.len() as u16;
+        PageHeader {
+            count,
+            ..PageHeader::read(&self.page)?
+        }
+        .write(&mut outline);
+        for (index, key) in keys.iter().enumerate() {
+            let at = PAGE_HEADER_BYTES + index * ELEMENT_BYTES;
+            let fields = [0, outline.len() - at, key.len(), 0];
+            let fields = fields.map(|field| (field as u32).to_le_bytes());
+            outline[at..at + ELEMENT_BYTES].copy_from_slice(fields.as_flattened());
+            outline.extend_from_slice(key);
+        }
+        Some(outline.as_slice().into())
     }
 }
 
@@ -123,6 +134,36 @@ impl Leaves {
     /// The number of leaves that are not read again.
     pub fn count(&self) -> usize {
         self.pages.len()
+    }
+
+    /// Scans a bucket of the committed file. Returns for each page number whether it is one of these
+    /// leaves and in the bucket; `others` gets the elements of the remaining leaves.
+    pub fn scan(
+        self: &Arc<Self>,
+        view: &View,
+        bucket: Bucket,
+        others: &mut Visit<'_>,
+    ) -> Result<Vec<bool>, Error> {
+        let outlined = self.tree(view.tree())?;
+        let tree = outlined.as_ref().unwrap_or(view.tree());
+        let mut is_used = vec![false; self.pages.last().map_or(0, |(id, _)| *id as usize + 1)];
+        let root = tree.root(bucket);
+        let has_outlines = outlined.is_some() && matches!(root, Some(Root::Page(_)));
+        let mut scan = || -> Result<(), Damage> {
+            let mut cursor = tree.cursor(root, &[])?;
+            while let Some(element) = cursor.peek()? {
+                let leaf = cursor.leaf().filter(|_| has_outlines);
+                match leaf.filter(|id| self.get(*id).is_some()) {
+                    Some(id) => is_used[id as usize] = true,
+                    None if others(element.key, element.value) == ControlFlow::Break(()) => break,
+                    None => {}
+                }
+                cursor.advance()?;
+            }
+            Ok(())
+        };
+        scan().map_err(|damage| tree.pages.explain(damage))?;
+        Ok(is_used)
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&[u8]> {
@@ -135,7 +176,7 @@ impl Leaves {
         if self.meta != Some(tree.meta) {
             return Ok(None);
         }
-        let mapping = Arc::new(Shortened {
+        let mapping = Arc::new(Outlined {
             leaves: self.clone(),
             file: tree.pages.mapping.clone(),
             page_size: tree.pages.page_size as u64,
@@ -148,22 +189,22 @@ impl Leaves {
     }
 }
 
-/// The mapping of a file, in which pages are replaced by their copies.
+/// The mapping of a file, in which pages are replaced by their outlines.
 #[derive(Debug)]
-struct Shortened {
+struct Outlined {
     leaves: Arc<Leaves>,
     file: Arc<dyn Mapping>,
     page_size: u64,
 }
 
-impl Mapping for Shortened {
+impl Mapping for Outlined {
     fn len(&self) -> u64 {
         self.file.len()
     }
 
     fn peek(&self, offset: u64, len: usize) -> io::Result<Cow<'_, [u8]>> {
         match self.leaves.get(offset / self.page_size) {
-            Some(short) => Ok(Cow::Borrowed(short)),
+            Some(outline) => Ok(Cow::Borrowed(outline)),
             None => self.file.peek(offset, len),
         }
     }

@@ -66,6 +66,11 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// The page of the current element.
+    pub(crate) fn leaf(&self) -> Option<u64> {
+        self.stack.last().map(|(page, _)| page.id())
+    }
+
     /// Whether a nested bucket was skipped.
     pub(crate) fn saw_nested(&self) -> bool {
         self.saw_nested

@@ -63,7 +63,7 @@ use std::sync::Arc;
 
 use platform::Disk;
 
-pub use arrival::{Arrival, Leaves, Shorten};
+pub use arrival::{Arrival, Leaves, TakeElement};
 pub use bucket::Bucket;
 pub use committer::Committer;
 pub use defragment::{Defragmented, ReplacedFile};

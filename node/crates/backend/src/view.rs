@@ -7,13 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::Applied;
-use crate::arrival::Leaves;
 use crate::bucket::Bucket;
 use crate::error::Error;
 use crate::layer::{Change, LayerWalk};
 use crate::page::LeafElement;
 use crate::shared::Layers;
-use crate::tree::Root;
+use crate::tree::{Root, Tree};
 
 /// Subtrees differ in size, which evens out among this many.
 const SUBTREES_PER_PART: usize = 32;
@@ -49,16 +48,8 @@ impl View {
         }))
     }
 
-    /// A view for scans, in which the values of these leaves are shortened.
-    pub fn shortened(&self, arrived: &Arc<Leaves>) -> Result<View, Error> {
-        let Some(tree) = arrived.tree(&self.layers.tree)? else {
-            return Ok(self.clone());
-        };
-        Ok(View::new(Arc::new(Layers {
-            pending: self.layers.pending.clone(),
-            frozen: self.layers.frozen.clone(),
-            tree: Arc::new(tree),
-        })))
+    pub(crate) fn tree(&self) -> &Tree {
+        &self.layers.tree
     }
 
     /// Returns a copy of the value of a key.

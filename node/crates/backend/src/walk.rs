@@ -46,7 +46,7 @@ impl PageCheck {
     ) -> Result<FreePages, Error> {
         let PageCheck(tree) = self;
         let free = match arrived.tree(&tree)? {
-            Some(short) => free_pages(&short.pages, &tree.meta, arrived, read_bytes),
+            Some(outlined) => free_pages(&outlined.pages, &tree.meta, arrived, read_bytes),
             None => free_pages(&tree.pages, &tree.meta, &Leaves::default(), read_bytes),
         };
         let pages = free.map_err(|damage| tree.pages.explain(damage))?;

@@ -8,16 +8,18 @@
 //! The caller ensures that the database continues the one of the cache, by the ID of their
 //! [`backend::Lineage`]. `docs/formats.md` specifies the file.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::ops::ControlFlow;
 use std::sync::atomic::AtomicU64;
 
-use backend::{Backend, Bucket, View};
+use backend::{Backend, Bucket, View, Visit};
+use bytes::Bytes;
 
-use crate::index::{Decoder, Encoded};
-use crate::indexed::compactions;
+use crate::index::{Decoder, Encoded, Index, Origin};
+use crate::indexed::{compactions, read_records};
 use crate::record::RecordHead;
-use crate::{Error, IndexPart, Indexed, Mvcc, Revision};
+use crate::{Error, Indexed, Mvcc, Revision};
 
 /// The first number of the header. Another format gets another one, and is rebuilt.
 const FORMAT: i64 = i64::from_le_bytes(*b"qindex01");
@@ -102,25 +104,27 @@ impl Indexed {
             decoder.block(&block).ok_or(CacheError::Damaged)?;
         }
         let (index, newest, leases) = decoder.finish();
-        let mut part = IndexPart {
+        let indexed = replay(
+            backend,
             index,
-            current: 0,
-            leases: leases.into_iter().collect(),
-        };
-        let from = Revision::new(revision, 0).to_bytes();
-        part.extend(&view, &from, None, &AtomicU64::new(0))?;
-        let leases = part.leases.into_iter().collect();
-        let indexed = Indexed::new(backend, part.index, part.current, leases)?;
+            leases,
+            &Revision::new(revision, 0).to_bytes(),
+        )?;
         match indexed.state.current >= newest.max(revision) {
             true => Ok((indexed, revision)),
             false => Err(CacheError::Newer),
         }
     }
 
-    /// Whether a cache has given another result than the records give; for tests. During a
+    /// Whether this index differs from one that gets the records one by one; for tests. During a
     /// compaction the cache still has revisions that are about to be removed, so this returns false.
     pub fn differs_from_records(&self) -> Result<bool, Error> {
-        let read = Indexed::read(self.state.backend.clone())?;
+        let read = replay(
+            self.state.backend.clone(),
+            Index::default(),
+            Vec::new(),
+            &[],
+        )?;
         let content = |indexed: &Indexed| {
             let (mut bytes, mut next) = (Vec::new(), Some(Vec::new()));
             while let Some(from) = next.filter(|_| indexed.scheduled == 0) {
@@ -136,6 +140,33 @@ impl Indexed {
         };
         Ok(content(self) != content(&read))
     }
+}
+
+/// Adds the records from `from` on to an index and its keys with a lease.
+fn replay(
+    backend: Backend,
+    mut index: Index,
+    leases: Vec<(Bytes, i64)>,
+    from: &[u8],
+) -> Result<Indexed, Error> {
+    let (view, mut leases, mut last) = (backend.view(), BTreeMap::from_iter(leases), 0);
+    let scan = |visit: &mut Visit<'_>| view.scan(Bucket::Key, from, None, visit);
+    read_records(scan, &AtomicU64::new(0), |at, head| {
+        if at.tombstone {
+            index.restore_tombstone(head.key, at.revision);
+        } else {
+            let (created, version) = (head.created, head.version);
+            let origin = Origin { created, version };
+            index.restore_put(head.key, at.revision, origin, head.lease != 0);
+        }
+        if !at.tombstone && head.lease != 0 {
+            leases.insert(Bytes::copy_from_slice(head.key), head.lease);
+        } else {
+            leases.remove(head.key);
+        }
+        last = at.revision.main;
+    })?;
+    Indexed::new(backend, index, last, leases.into_iter().collect())
 }
 
 /// The index knows only whether a key has a lease.

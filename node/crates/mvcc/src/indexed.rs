@@ -1,13 +1,12 @@
 //! Builds the index from the records, in parts that the caller may read on several threads.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use backend::{Backend, Bucket, View};
+use backend::{Backend, Bucket, View, Visit};
 use bytes::Bytes;
 
-use crate::index::{Index, Origin};
+use crate::index::{Index, Runs};
 use crate::record::RecordHead;
 use crate::store::{FINISHED_COMPACT, SCHEDULED_COMPACT, State};
 use crate::{Error, RecordKey, Restored, Revision};
@@ -28,14 +27,9 @@ pub struct Indexed {
     pub(crate) restored: Restored,
 }
 
-/// The index of a range of records.
+/// A range of records, sorted for the index.
 #[derive(Debug, Default)]
-pub struct IndexPart {
-    pub(crate) index: Index,
-    /// The revision of the last record.
-    pub(crate) current: i64,
-    pub(crate) leases: BTreeMap<Bytes, i64>,
-}
+pub struct IndexPart(Runs);
 
 impl Indexed {
     /// Reads all records on this thread.
@@ -44,16 +38,11 @@ impl Indexed {
         Indexed::of_parts(backend, vec![part])
     }
 
-    /// Combines the parts of all records, in their order.
+    /// Combines the parts of all records.
     pub fn of_parts(backend: Backend, parts: Vec<IndexPart>) -> Result<Indexed, Error> {
-        let current = parts.iter().map(|part| part.current).max().unwrap_or(0);
-        let parts = parts.into_iter().map(|part| (part.index, part.leases));
-        let (indexes, mut leases_of): (Vec<_>, Vec<_>) = parts.unzip();
-        let mut leases = Vec::new();
-        let index = Index::merge(indexes, &mut |key, part| {
-            leases.extend(leases_of[part].remove_entry(key));
-        });
-        Indexed::new(backend, index, current, leases)
+        let parts = parts.into_iter().map(|part| part.0).collect();
+        let (index, last, leases) = Runs::merge(parts, &|_| true);
+        Indexed::new(backend, index, last, leases)
     }
 
     /// `last`: the revision of the last record.
@@ -85,13 +74,6 @@ impl Indexed {
 }
 
 impl IndexPart {
-    /// Appends what the index needs of a record; see [`backend::Shorten`].
-    pub fn shorten(key: &[u8], value: &[u8], short: &mut Vec<u8>) -> Option<()> {
-        read_record(key, value)
-            .ok()
-            .map(|(_, head)| head.encode(short))
-    }
-
     /// Reads the records between two keys of [`View::split_keys`], and adds their size to
     /// `read_bytes`.
     pub fn read(
@@ -100,54 +82,32 @@ impl IndexPart {
         to: Option<&[u8]>,
         read_bytes: &AtomicU64,
     ) -> Result<IndexPart, Error> {
-        let mut part = IndexPart::default();
-        part.extend(view, from, to, read_bytes)?;
-        Ok(part)
+        let mut runs = Runs::default();
+        let scan = |visit: &mut Visit<'_>| view.scan(Bucket::Key, from, to, visit);
+        read_records(scan, read_bytes, |at, head| runs.push(at, head, 0))?;
+        Ok(IndexPart(runs))
     }
+}
 
-    pub(crate) fn extend(
-        &mut self,
-        view: &View,
-        from: &[u8],
-        to: Option<&[u8]>,
-        read_bytes: &AtomicU64,
-    ) -> Result<(), Error> {
-        let (mut result, mut unreported) = (Ok(()), 0);
-        view.scan(Bucket::Key, from, to, &mut |key, value| {
-            unreported += (key.len() + value.len()) as u64;
-            if unreported >= PROGRESS_BYTES {
-                read_bytes.fetch_add(std::mem::take(&mut unreported), Ordering::Relaxed);
-            }
-            result = self.take(key, value);
-            match result {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(_) => ControlFlow::Break(()),
-            }
-        })?;
-        result
-    }
-
-    fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let (record, head) = read_record(key, value)?;
-        if record.tombstone {
-            self.index.restore_tombstone(head.key, record.revision);
-        } else {
-            let origin = Origin {
-                created: head.created,
-                version: head.version,
-            };
-            self.index
-                .restore_put(head.key, record.revision, origin, head.lease != 0);
+/// Passes the records of a scan to `take`, and adds their size to `read_bytes`.
+pub(crate) fn read_records<T>(
+    scan: impl FnOnce(&mut Visit<'_>) -> Result<T, backend::Error>,
+    read_bytes: &AtomicU64,
+    mut take: impl FnMut(RecordKey, &RecordHead<'_>),
+) -> Result<T, Error> {
+    let (mut result, mut unreported) = (Ok(()), 0);
+    let scanned = scan(&mut |key, value| {
+        unreported += (key.len() + value.len()) as u64;
+        if unreported >= PROGRESS_BYTES {
+            read_bytes.fetch_add(std::mem::take(&mut unreported), Ordering::Relaxed);
         }
-        if !record.tombstone && head.lease != 0 {
-            self.leases
-                .insert(Bytes::copy_from_slice(head.key), head.lease);
-        } else if !self.leases.is_empty() {
-            self.leases.remove(head.key);
+        result = read_record(key, value).map(|(at, head)| take(at, &head));
+        match result {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
         }
-        self.current = record.revision.main;
-        Ok(())
-    }
+    })?;
+    result.map(|()| scanned)
 }
 
 /// The revisions of the last finished compaction, or -1, and of the last started one, or 0.
@@ -157,7 +117,10 @@ pub(crate) fn compactions(view: &View) -> Result<(i64, i64), Error> {
     Ok((finished.unwrap_or(-1), scheduled.unwrap_or(0)))
 }
 
-fn read_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(RecordKey, RecordHead<'a>), Error> {
+pub(crate) fn read_record<'a>(
+    key: &[u8],
+    value: &'a [u8],
+) -> Result<(RecordKey, RecordHead<'a>), Error> {
     let record = RecordKey::from_bytes(key)?;
     let revision = record.revision;
     if u32::try_from(revision.sub).is_err() || !(1..=REVISION_MAX).contains(&revision.main) {

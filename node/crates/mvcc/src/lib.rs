@@ -40,6 +40,7 @@
 //! malformed record is an [`Error`] that stops the member.
 #![forbid(unsafe_code)]
 
+mod arriving;
 mod cache;
 mod compaction;
 mod cursor;
@@ -64,6 +65,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use arriving::{Arrived, Arriving};
 pub use cache::CacheError;
 pub use compaction::{COMPACT_STEP_RECORDS, CompactStep, CompactWork, HASH_STEP_RECORDS};
 pub use cursor::RangeCursor;

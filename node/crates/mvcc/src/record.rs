@@ -53,20 +53,6 @@ impl<'a> RecordHead<'a> {
         Ok((head, 0))
     }
 
-    /// Appends a record with only these fields.
-    pub(crate) fn encode(&self, record: &mut Vec<u8>) {
-        encode_key(KEY, WireType::LengthDelimited, record);
-        encode_varint(self.key.len() as u64, record);
-        record.extend_from_slice(self.key);
-        for (field, number) in [
-            (CREATE_REVISION, self.created),
-            (VERSION, self.version),
-            (LEASE, self.lease),
-        ] {
-            int64::encode(field, &number, record);
-        }
-    }
-
     fn try_decode(record: &'a [u8]) -> Result<Self, prost::DecodeError> {
         let mut head = Self::default();
         let mut rest = record;

@@ -4,6 +4,7 @@ use platform::{Disk as _, OpenMode};
 
 use super::*;
 use crate::testing::{Fixture, Rng};
+use crate::{Arriving, IndexPart};
 
 const LINEAGE: u64 = 7;
 
@@ -164,5 +165,35 @@ fn parts_give_the_same_index_as_one_scan() {
         let indexed = Indexed::of_parts(store.writer.backend(), parts.collect()).unwrap();
         indexed.state.index.check();
         assert!(!indexed.differs_from_records().unwrap(), "{count} parts");
+    }
+}
+
+#[test]
+fn an_arriving_file_gives_the_index_of_its_tree_and_not_of_its_free_pages() {
+    for seed in platform::seeds(0..6) {
+        let (mut store, mut rng) = (store(), Rng::new(seed));
+        for round in 1..=6 {
+            change(&mut store, &mut rng, 700);
+            store.compact(round * 300);
+            store.commit();
+        }
+        let backend = store.writer.backend();
+        let (snapshot, mut arriving) = (backend.snapshot(), Arriving::default());
+        let (mut offset, mut chunk) = (0, [0; 10_000]);
+        while let len @ 1.. = snapshot.read_at(offset, &mut chunk).unwrap() {
+            arriving.push(&chunk[..len]);
+            offset += len as u64;
+        }
+        let arrived = arriving.finish();
+        let used = arrived
+            .leaves
+            .scan(&backend.view(), Bucket::Key, &mut |_, _| {
+                panic!("seed {seed}: a leaf is read again")
+            });
+        let used = used.unwrap().into_iter().filter(|it| *it).count();
+        assert!(used < arrived.leaves.count(), "seed {seed}: no free leaves");
+        let indexed = arrived.index(backend, &AtomicU64::new(0)).unwrap();
+        indexed.state.index.check();
+        assert!(!indexed.differs_from_records().unwrap(), "seed {seed}");
     }
 }

@@ -1,5 +1,4 @@
-//! Operations on a whole index: merges those of several threads, and converts one to and from the
-//! blocks of its cache.
+//! Converts an index to and from the blocks of its cache.
 //!
 //! In a block, each key has: the length that it shares with the previous key and that of the rest,
 //! the rest, its entry, and if it is live and leased the ID of the lease (8 bytes, little-endian).
@@ -11,7 +10,7 @@ use prost::encoding::{decode_varint, encode_varint};
 
 use super::Index;
 use super::entry::Entry;
-use super::tree::{Builder, Drain};
+use super::tree::Builder;
 use crate::{RecordKey, Revision};
 
 /// A block ends after this many bytes. Writers wait while it is encoded, for about 100 µs.
@@ -28,31 +27,6 @@ pub(crate) struct Encoded {
 }
 
 impl Index {
-    /// Merges the indexes of consecutive ranges of records. `leased` gets each live key with a
-    /// lease, and the number of the part that has its last record.
-    pub(crate) fn merge(parts: Vec<Index>, leased: &mut dyn FnMut(&[u8], usize)) -> Index {
-        let last_main = parts.iter().map(|part| part.last_main).max();
-        let mut parts: Vec<_> = parts.into_iter().map(|it| Drain::new(it.root)).collect();
-        let (mut builder, mut key) = (Builder::default(), Vec::new());
-        while let Some(smallest) = parts.iter().filter_map(Drain::key).min() {
-            smallest.clone_into(&mut key);
-            let having = parts.iter_mut().enumerate();
-            let having = having.filter(|(_, part)| part.key() == Some(&key));
-            let entries = having.filter_map(|(number, part)| Some((number, part.pop()?)));
-            let merged = entries.reduce(|(_, mut entry), (number, later)| {
-                entry.append(later);
-                (number, entry)
-            });
-            let (number, entry) = merged.expect("a part has the smallest key");
-            if is_leased(&entry) {
-                leased(&key, number);
-            }
-            let is_ascending = builder.push(&key, entry);
-            assert!(is_ascending, "the keys of each part are sorted");
-        }
-        Index::built(builder, last_main.unwrap_or(0))
-    }
-
     /// Encodes the next keys, from `from` on.
     pub(crate) fn encode_block(&self, from: &[u8]) -> Encoded {
         let (mut block, mut previous) = (Encoded::default(), &[][..]);
@@ -77,7 +51,7 @@ impl Index {
         block
     }
 
-    fn built(builder: Builder, last_main: i64) -> Index {
+    pub(super) fn built(builder: Builder, last_main: i64) -> Index {
         let mut index = Index {
             root: builder.finish(),
             ..Index::default()

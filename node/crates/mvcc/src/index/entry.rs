@@ -202,20 +202,6 @@ impl Entry {
         true
     }
 
-    /// Adds the revisions of the same key from later records. A tombstone that follows another is
-    /// skipped.
-    pub(super) fn append(&mut self, later: Entry) {
-        let skipped = usize::from(!self.is_live() && later.record(0).tombstone);
-        let Some(added) = later.older.get(skipped..) else {
-            return;
-        };
-        self.push_older();
-        let mut older = std::mem::take(&mut self.older);
-        older.reserve_exact(added.len());
-        older.extend_from_slice(added);
-        *self = Entry { older, ..later };
-    }
-
     /// Appends the form for the cache: all numbers as varints.
     pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
         // The flags are moved to the lowest bits, so that the numbers stay short.

@@ -16,12 +16,14 @@ mod bulk;
 mod changes;
 mod entry;
 mod keys;
+mod runs;
 mod tree;
 
 use std::ops::ControlFlow;
 
 pub(crate) use bulk::{Decoder, Encoded};
 pub(crate) use entry::{Located, Origin, Prior};
+pub(crate) use runs::Runs;
 
 use crate::{RecordKey, Revision};
 use changes::Changes;

@@ -15,7 +15,7 @@ mod sorted;
 
 use std::ops::ControlFlow;
 
-pub(super) use sorted::{Builder, Drain};
+pub(super) use sorted::Builder;
 
 use super::entry::Entry;
 use super::keys::KeyList;

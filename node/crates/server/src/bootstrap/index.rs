@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
 use backend::{Bucket, Committer, Leaves, View};
-use mvcc::{IndexPart, Indexed};
+use mvcc::{Arrived, IndexPart, Indexed};
 use platform::Disk;
 
 use crate::bootstrap::database::quota;
@@ -14,7 +14,7 @@ use crate::bootstrap::progress::{LARGE_BYTES, with_progress};
 use crate::config::Config;
 use crate::index_cache;
 
-/// Merging the parts compares the next keys of all of them, so more would not be faster.
+/// The parts are merged on one thread, so more would not be faster.
 const THREADS_MAX: usize = 16;
 
 /// Also returns the revision of the cache, if that was used. The pages are then checked later,
@@ -45,22 +45,27 @@ pub(super) fn load(
             ),
         }
     }
-    Ok((rebuild(committer, Arc::default())?, None))
+    Ok((rebuild(committer, Arrived::default())?, None))
 }
 
 /// Checks all pages and indexes all records. Reads only the leaves that have not `arrived`.
-pub(super) fn rebuild(committer: &mut Committer, arrived: Arc<Leaves>) -> Result<Indexed, Error> {
+pub(super) fn rebuild(committer: &mut Committer, arrived: Arrived) -> Result<Indexed, Error> {
     let backend = committer.backend();
     // First, because it reads the file in its order, which is much faster on a cold disk.
-    check_pages(committer, &arrived)?;
-    let (view, has_arrived) = (backend.view().shortened(&arrived)?, arrived.count() > 0);
-    let is_large = backend.size_bytes() >= LARGE_BYTES;
-    let parts = match is_large {
-        true => with_progress("indexing keys", &backend, |read| on_all_cores(&view, read)),
-        false => IndexPart::read(&view, &[], None, &AtomicU64::new(0)).map(|part| vec![part]),
-    };
-    drop((view, arrived));
-    let indexed = parts.and_then(|parts| Indexed::of_parts(backend, parts));
+    check_pages(committer, &arrived.leaves)?;
+    let (has_arrived, is_large) = (
+        arrived.leaves.count() > 0,
+        backend.size_bytes() >= LARGE_BYTES,
+    );
+    let indexed = with_progress("indexing keys", &backend, |read| {
+        match (has_arrived, is_large) {
+            (true, _) => arrived.index(backend.clone(), read),
+            (false, true) => {
+                Indexed::of_parts(backend.clone(), on_all_cores(&backend.view(), read)?)
+            }
+            (false, false) => Indexed::read(backend.clone()),
+        }
+    });
     let indexed = indexed.map_err(|error| apply::Fatal::Mvcc { index: 0, error })?;
     // Each snapshot in a test compares both ways.
     debug_assert!(!has_arrived || !indexed.differs_from_records().unwrap_or(false));

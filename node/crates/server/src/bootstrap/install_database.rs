@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use apply::Applier;
-use backend::{Backend, Committer, Leaves, Writer};
+use backend::{Backend, Committer, Writer};
 use membership::Membership;
-use mvcc::Indexed;
+use mvcc::{Arrived, Indexed};
 use platform::Disk;
 use raftpb::Snapshot;
 use snap::Snapshotter;
@@ -51,7 +51,7 @@ pub(super) fn adopt_received_database(
     };
     if behind {
         tracing::info!(snapshot_index = index, "Recovering from snapshot backend");
-        open_received(disk, config, &received, Arc::default(), index)?;
+        open_received(disk, config, &received, Arrived::default(), index)?;
         install_database(disk, config, &received)?;
     }
     Ok(())
@@ -75,7 +75,7 @@ pub(crate) fn check_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
-    arrived: Arc<Leaves>,
+    arrived: Arrived,
     snapshot: &Snapshot,
 ) -> Result<(CheckedDatabase, Membership), Error> {
     let database = open_received(disk, config, received, arrived, snapshot.index())?;
@@ -87,7 +87,7 @@ fn open_received(
     disk: &Arc<dyn Disk>,
     config: &Config,
     received: &Path,
-    arrived: Arc<Leaves>,
+    arrived: Arrived,
     index: u64,
 ) -> Result<CheckedDatabase, Error> {
     let unusable = unusable(received);
@@ -133,7 +133,7 @@ pub fn install_received(
     snapshot: &Snapshot,
     applier: &mut Applier,
 ) -> Result<Committer, Error> {
-    let (database, _) = check_received(disk, config, received, Arc::default(), snapshot)?;
+    let (database, _) = check_received(disk, config, received, Arrived::default(), snapshot)?;
     database.install(disk, config, received, snapshot, applier)
 }
 

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apply::Applier;
-use backend::{Arrival, Committer};
-use mvcc::IndexPart;
+use backend::Committer;
+use mvcc::Arriving;
 use parking_lot::Mutex;
 use platform::Disk;
 use raftpb::{MemberId, Snapshot};
@@ -64,7 +64,7 @@ pub enum Rejected {
 /// A database that is being received. Dropping it removes the file.
 pub struct Incoming {
     pub file: DatabaseReceiver,
-    arrival: Arrival,
+    arrival: Arriving,
 }
 
 /// The received databases of a member.
@@ -103,7 +103,7 @@ impl ReceivedDatabases {
         self.check_free_space()?;
         Ok(Incoming {
             file: self.snapshotter.receive_database(index)?,
-            arrival: Arrival::new(IndexPart::shorten),
+            arrival: Arriving::default(),
         })
     }
 
@@ -134,7 +134,7 @@ impl ReceivedDatabases {
             (snapshot.index(), incoming.file, incoming.arrival.finish());
         tracing::info!(
             index,
-            read_leaves = arrived.count(),
+            read_leaves = arrived.leaves.count(),
             "a database has arrived; indexing its keys"
         );
         // The disk writes while the processors check, and before the lock is taken, for which the

@@ -1,4 +1,4 @@
-//! Builds a tree from entries in key order, and takes one apart in that order.
+//! Builds a tree from entries in key order.
 
 use std::mem::take;
 
@@ -78,51 +78,4 @@ fn parent(built: impl Iterator<Item = Built>) -> Built {
     }));
     let live = node.live();
     (keys.swap_remove(0), Child { live, node })
-}
-
-/// The entries of a tree. Each leaf is freed when it has been read.
-pub(in crate::index) struct Drain {
-    /// The next node is the last.
-    nodes: Vec<Node>,
-    keys: KeyList,
-    entries: std::vec::IntoIter<Entry>,
-}
-
-impl Drain {
-    pub(in crate::index) fn new(root: Node) -> Drain {
-        let mut drain = Drain {
-            nodes: vec![root],
-            keys: KeyList::default(),
-            entries: Vec::new().into_iter(),
-        };
-        drain.settle();
-        drain
-    }
-
-    /// The key of the next entry.
-    pub(in crate::index) fn key(&self) -> Option<&[u8]> {
-        let left = self.entries.len();
-        (left > 0).then(|| self.keys.get(self.keys.len() - left))
-    }
-
-    pub(in crate::index) fn pop(&mut self) -> Option<Entry> {
-        let entry = self.entries.next();
-        self.settle();
-        entry
-    }
-
-    fn settle(&mut self) {
-        while self.entries.len() == 0 {
-            match self.nodes.pop() {
-                Some(Node::Leaf(leaf)) => {
-                    (self.keys, self.entries) = (leaf.keys, leaf.entries.into_iter());
-                }
-                Some(Node::Inner(inner)) => {
-                    let children = inner.children.into_iter().rev();
-                    self.nodes.extend(children.map(|child| child.node));
-                }
-                None => return,
-            }
-        }
-    }
 }
