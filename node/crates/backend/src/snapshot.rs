@@ -9,8 +9,7 @@ use crate::shared::Layers;
 use crate::tree::Tree;
 use crate::view::View;
 
-/// Copying this many bytes takes about 50 µs. A thread that wakes on the same core would otherwise wait
-/// for the rest of a time slice, which has milliseconds; see decision 49.
+/// Copying this many bytes takes about 50 µs, for which a request on the same core may wait.
 const TURN_BYTES: usize = 64 << 10;
 
 /// The bytes of one committed transaction, in the format of bolt's `Tx.WriteTo`: both meta pages
@@ -63,7 +62,7 @@ impl Snapshot {
                 .step_by(TURN_BYTES)
                 .zip(buffer.chunks_mut(TURN_BYTES))
             {
-                std::thread::yield_now();
+                platform::give_way();
                 (pages.file.read_exact_at(part, at))
                     .map_err(|source| Error::io(&pages.path, "copy a page of", source))?;
             }

@@ -36,6 +36,7 @@ mod rng;
 mod seeds;
 mod space;
 mod time_zone;
+mod turns;
 
 pub use clock::{Clock, ManualClock, RealClock};
 pub use disk::{Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, read_all};
@@ -48,3 +49,4 @@ pub use rng::{RealRng, Rng, SeededRng};
 pub use seeds::{Seeds, seeds};
 pub use space::free_bytes;
 pub use time_zone::local_offset_seconds;
+pub use turns::give_way;

@@ -42,3 +42,4 @@ mod version_hold;
 
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
+pub use platform::give_way;

@@ -25,6 +25,13 @@ const RUN_BYTES: usize = if cfg!(test) { 16 << 10 } else { 8 << 20 };
 /// A run is freed in blocks of this size while the index grows.
 const BLOCK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 10 };
 
+/// Each run has its own copy of a key. The runs are combined into one when their keys exceed twice
+/// those after the last time by this many bytes, and [`KEY_BYTES_PER_RECORD`] for each record.
+const KEY_BYTES: usize = 2 * RUN_BYTES;
+
+/// Ordinary keys share most of their bytes with the previous one, and are merged only once.
+const KEY_BYTES_PER_RECORD: usize = 32;
+
 /// A record without its key and value. The order is that of the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Record {
@@ -43,10 +50,20 @@ type Run = Vec<Box<[u8]>>;
 #[derive(Debug, Default)]
 pub(crate) struct Runs {
     sorted: Vec<Run>,
-    sorted_bytes: usize,
+    size: Size,
+    /// The bytes of keys after the runs were last combined.
+    distinct_bytes: usize,
     /// The next run, with the positions of its keys in `keys`.
     unsorted: Vec<(Range<usize>, Record)>,
     keys: Vec<u8>,
+}
+
+/// Of all sorted runs.
+#[derive(Debug, Default)]
+struct Size {
+    records: usize,
+    bytes: usize,
+    key_bytes: usize,
 }
 
 impl Runs {
@@ -66,37 +83,38 @@ impl Runs {
         self.unsorted.push((start..self.keys.len(), record));
         if self.keys.len() + size_of_val(&self.unsorted[..]) >= RUN_BYTES {
             self.end_run();
+            let records_bytes = self.size.records * KEY_BYTES_PER_RECORD;
+            if self.size.key_bytes > 2 * self.distinct_bytes + KEY_BYTES + records_bytes {
+                self.combine();
+            }
         }
     }
 
     /// The memory of all runs that have ended.
     pub(crate) fn bytes(&self) -> usize {
-        self.sorted_bytes
+        self.size.bytes
     }
 
     fn end_run(&mut self) {
         let keyed = (self.unsorted.iter()).map(|(key, record)| (&self.keys[key.clone()], record));
         let mut records: Vec<_> = keyed.collect();
         records.sort_unstable();
-        let (mut run, mut block, mut previous) = (Run::new(), Vec::new(), &[][..]);
+        let mut writer = Writer::default();
         for (key, record) in records {
-            if block.len() >= BLOCK_BYTES {
-                run.push(block.as_slice().into());
-                block.clear();
-            }
-            let shared = previous.iter().zip(key).take_while(|(a, b)| a == b).count();
-            encode_varint(shared as u64, &mut block);
-            encode_varint((key.len() - shared) as u64, &mut block);
-            block.extend_from_slice(&key[shared..]);
-            record.encode(&mut block);
-            previous = key;
+            writer.push(key, record, &mut self.size);
         }
-        run.extend((!block.is_empty()).then(|| block.into()));
-        run.reverse();
-        self.sorted_bytes += run.iter().map(|block| block.len()).sum::<usize>();
-        self.sorted.push(run);
+        self.sorted.push(writer.finish());
         self.unsorted.clear();
         self.keys.clear();
+    }
+
+    fn combine(&mut self) {
+        let (mut writer, mut size) = (Writer::default(), Size::default());
+        in_order(take(&mut self.sorted), &|_| true, |key, record| {
+            writer.push(key, record, &mut size);
+        });
+        self.sorted.push(writer.finish());
+        (self.distinct_bytes, self.size) = (size.key_bytes, size);
     }
 
     /// Returns the index of the records whose source `is_used`, the revision of the last one, and the
@@ -105,27 +123,37 @@ impl Runs {
         parts: Vec<Runs>,
         is_used: &dyn Fn(usize) -> bool,
     ) -> (Index, i64, Vec<(Bytes, i64)>) {
-        let mut readers = BinaryHeap::new();
-        for mut part in parts {
+        let runs = parts.into_iter().flat_map(|mut part| {
             part.end_run();
-            for run in part.sorted {
-                let mut reader = Box::new(Reader {
-                    run,
-                    ..Reader::default()
-                });
-                readers.extend(reader.advance(is_used).map(|()| Reverse(reader)));
-            }
-        }
+            part.sorted
+        });
         let mut merged = Merged::default();
-        while let Some(mut first) = readers.peek_mut() {
-            merged.push(&first.0.key, first.0.record);
-            if first.0.advance(is_used).is_none() {
-                PeekMut::pop(first);
-            }
-        }
+        in_order(runs, is_used, |key, record| merged.push(key, *record));
         merged.end_key();
         let index = Index::built(merged.builder, merged.last_main);
         (index, merged.last_main, merged.leases)
+    }
+}
+
+/// Visits the records of all runs, by key and then by revision.
+fn in_order(
+    runs: impl IntoIterator<Item = Run>,
+    is_used: &dyn Fn(usize) -> bool,
+    mut visit: impl FnMut(&[u8], &Record),
+) {
+    let mut readers = BinaryHeap::new();
+    for run in runs {
+        let mut reader = Box::new(Reader {
+            run,
+            ..Reader::default()
+        });
+        readers.extend(reader.advance(is_used).map(|()| Reverse(reader)));
+    }
+    while let Some(mut first) = readers.peek_mut() {
+        visit(&first.0.key, &first.0.record);
+        if first.0.advance(is_used).is_none() {
+            PeekMut::pop(first);
+        }
     }
 }
 
@@ -159,6 +187,41 @@ impl Record {
 
 fn number(bytes: &mut &[u8]) -> u64 {
     decode_varint(bytes).expect("a block has whole records")
+}
+
+#[derive(Default)]
+struct Writer {
+    blocks: Vec<Box<[u8]>>,
+    block: Vec<u8>,
+    previous: Vec<u8>,
+}
+
+impl Writer {
+    fn push(&mut self, key: &[u8], record: &Record, size: &mut Size) {
+        let block = &mut self.block;
+        if block.len() >= BLOCK_BYTES {
+            self.blocks.push(block.as_slice().into());
+            block.clear();
+        }
+        let shared = (self.previous.iter().zip(key))
+            .take_while(|(a, b)| a == b)
+            .count();
+        let (start, rest) = (block.len(), &key[shared..]);
+        encode_varint(shared as u64, block);
+        encode_varint(rest.len() as u64, block);
+        block.extend_from_slice(rest);
+        record.encode(block);
+        key.clone_into(&mut self.previous);
+        size.records += 1;
+        size.bytes += block.len() - start;
+        size.key_bytes += rest.len();
+    }
+
+    fn finish(mut self) -> Run {
+        (self.blocks).extend((!self.block.is_empty()).then(|| self.block.into()));
+        self.blocks.reverse();
+        self.blocks
+    }
 }
 
 /// Ordered by its current record.
@@ -238,5 +301,44 @@ impl Merged {
         }
         let is_ascending = self.builder.push(&self.key, entry);
         assert!(is_ascending, "each run is sorted");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_revisions_of_long_keys_do_not_each_keep_a_copy() {
+        const KEYS: i64 = 200;
+        let key = |number: i64| format!("{:03}{}", number % KEYS, "k".repeat(997));
+        let mut runs = Runs::default();
+        for main in 1..=KEYS * 50 {
+            let at = RecordKey {
+                revision: Revision::new(main, 0),
+                tombstone: false,
+            };
+            let key = key(main);
+            let head = RecordHead {
+                key: key.as_bytes(),
+                ..RecordHead::default()
+            };
+            runs.push(at, &head, main as usize);
+            let bytes: usize = runs.sorted.iter().flatten().map(|it| it.len()).sum();
+            assert_eq!(runs.bytes(), bytes);
+            assert!(
+                bytes < 3 * 200_000 + 50 * main as usize,
+                "{bytes} at {main}"
+            );
+        }
+        let (index, last, _) = Runs::merge(vec![runs], &|source| source % 7 != 0);
+        assert_eq!(last, KEYS * 50);
+        for main in 1..=last {
+            let found = index.get(key(main).as_bytes(), main);
+            assert_eq!(
+                found.is_some_and(|it| it.modified.main == main),
+                main % 7 != 0
+            );
+        }
     }
 }

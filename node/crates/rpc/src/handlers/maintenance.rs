@@ -272,8 +272,7 @@ fn read_and_hash(
     }
     piece.truncate(filled);
     for part in piece.chunks(2 * SNAPSHOT_CHUNK_BYTES) {
-        // See decision 49.
-        std::thread::yield_now();
+        server::give_way();
         digest.update(part);
     }
     Ok((piece.into(), digest))

@@ -78,7 +78,7 @@ impl<'a> Defragmentation<'a> {
             Ok(None) if self.is(Cause::Automatic) => {
                 self.next_step = Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
             }
-            Ok(None) => std::thread::yield_now(),
+            Ok(None) => platform::give_way(),
             Ok(Some((sizes, replaced))) => {
                 free_later(replaced);
                 self.finish(&Ok(sizes));
