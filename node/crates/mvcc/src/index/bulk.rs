@@ -36,10 +36,7 @@ impl Index {
                 block.next = Some(key.to_vec());
                 return ControlFlow::Break(());
             }
-            let shared = previous.iter().zip(key).take_while(|(a, b)| a == b).count();
-            encode_varint(shared as u64, bytes);
-            encode_varint((key.len() - shared) as u64, bytes);
-            bytes.extend_from_slice(&key[shared..]);
+            encode_key(previous, key, bytes);
             entry.encode(bytes);
             if is_leased(entry) {
                 block.leases.push((bytes.len(), entry.modified()));
@@ -84,10 +81,7 @@ impl Decoder {
     pub(crate) fn block(&mut self, mut bytes: &[u8]) -> Option<()> {
         let mut key = Vec::new();
         while !bytes.is_empty() {
-            let mut length = || usize::try_from(decode_varint(&mut bytes).ok()?).ok();
-            let (shared, rest) = (length()?, length()?);
-            key.truncate(shared);
-            key.extend_from_slice(bytes.split_off(..rest)?);
+            decode_key(&mut bytes, &mut key)?;
             let mut entry = Entry::decode(&mut bytes)?;
             self.last_main = self.last_main.max(entry.modified().main);
             if is_leased(&entry) {
@@ -108,6 +102,24 @@ impl Decoder {
         let index = Index::built(self.builder, self.last_main);
         (index, self.last_main, self.leases)
     }
+}
+
+/// Appends a key that follows `previous`, and returns the number of its bytes that are not shared.
+pub(super) fn encode_key(previous: &[u8], key: &[u8], bytes: &mut Vec<u8>) -> usize {
+    let shared = previous.iter().zip(key).take_while(|(a, b)| a == b).count();
+    encode_varint(shared as u64, bytes);
+    encode_varint((key.len() - shared) as u64, bytes);
+    bytes.extend_from_slice(&key[shared..]);
+    key.len() - shared
+}
+
+/// Replaces `key` by the one that follows it.
+pub(super) fn decode_key(bytes: &mut &[u8], key: &mut Vec<u8>) -> Option<()> {
+    let mut length = || usize::try_from(decode_varint(bytes).ok()?).ok();
+    let (shared, rest) = (length()?, length()?);
+    key.truncate(shared);
+    key.extend_from_slice(bytes.split_off(..rest)?);
+    Some(())
 }
 
 fn is_leased(entry: &Entry) -> bool {

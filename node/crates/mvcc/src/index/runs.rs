@@ -2,8 +2,7 @@
 //! processor's cache, and merges these. Inserting them into a large tree would miss that cache several
 //! times for each record.
 //!
-//! In a run, each record has the length that its key shares with the previous one and that of the
-//! rest, the rest, and its numbers; all as varints.
+//! In a run, each record has its key as in the cache of the index, and its numbers as varints.
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::{BinaryHeap, PeekMut};
@@ -13,6 +12,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::bulk::{decode_key, encode_key};
 use super::entry::{Entry, Origin, Put};
 use super::tree::Builder;
 use super::{Index, sub_of};
@@ -31,6 +31,8 @@ const KEY_BYTES: usize = 2 * RUN_BYTES;
 
 /// Ordinary keys share most of their bytes with the previous one, and are merged only once.
 const KEY_BYTES_PER_RECORD: usize = 32;
+
+const WHOLE: &str = "a block has whole records";
 
 /// A record without its key and value. The order is that of the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,7 +174,8 @@ impl Record {
     }
 
     fn decode(bytes: &mut &[u8]) -> Record {
-        let [main, sub, age, version, lease, source] = [(); 6].map(|()| number(bytes));
+        let [main, sub, age, version, lease, source] =
+            [(); 6].map(|()| decode_varint(bytes).expect(WHOLE));
         Record {
             main: main as i64,
             sub: (sub >> 1) as u32,
@@ -183,10 +186,6 @@ impl Record {
             source: source as usize,
         }
     }
-}
-
-fn number(bytes: &mut &[u8]) -> u64 {
-    decode_varint(bytes).expect("a block has whole records")
 }
 
 #[derive(Default)]
@@ -203,18 +202,12 @@ impl Writer {
             self.blocks.push(block.as_slice().into());
             block.clear();
         }
-        let shared = (self.previous.iter().zip(key))
-            .take_while(|(a, b)| a == b)
-            .count();
-        let (start, rest) = (block.len(), &key[shared..]);
-        encode_varint(shared as u64, block);
-        encode_varint(rest.len() as u64, block);
-        block.extend_from_slice(rest);
+        let start = block.len();
+        size.key_bytes += encode_key(&self.previous, key, block);
         record.encode(block);
         key.clone_into(&mut self.previous);
         size.records += 1;
         size.bytes += block.len() - start;
-        size.key_bytes += rest.len();
     }
 
     fn finish(mut self) -> Run {
@@ -240,10 +233,7 @@ impl Reader {
         loop {
             let block = self.run.last()?;
             let mut bytes = &block[self.offset..];
-            let [shared, rest] = [(); 2].map(|()| number(&mut bytes) as usize);
-            self.key.truncate(shared);
-            self.key.extend_from_slice(&bytes[..rest]);
-            bytes = &bytes[rest..];
+            decode_key(&mut bytes, &mut self.key).expect(WHOLE);
             self.record = Record::decode(&mut bytes);
             self.offset = block.len() - bytes.len();
             if bytes.is_empty() {
