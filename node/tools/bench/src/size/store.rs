@@ -57,7 +57,9 @@ impl Store {
         };
         let mut cluster = Cluster::prepare(&options)?;
         if let Some(TemporaryDir(logs)) = &logs {
-            std::fs::create_dir_all(logs).with_context(|| format!("cannot create {logs:?}"))?;
+            std::fs::create_dir_all(logs).with_context(|| {
+                format!("cannot create {logs:?}; give --wal-dir a directory that you may write to")
+            })?;
             for member in &mut cluster.members {
                 let flag = format!("--wal-dir={}", logs.join(&member.name).display());
                 member.flags.push(flag);
