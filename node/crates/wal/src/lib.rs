@@ -45,6 +45,7 @@ mod index;
 mod names;
 mod open;
 mod record;
+mod spare;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -53,6 +54,7 @@ pub use error::Error;
 pub use index::Reader;
 pub use open::{Recovered, Repair, read, valid_snapshots};
 pub use record::{Metadata, SnapshotRecord};
+pub use spare::Preallocation;
 pub use write::Wal;
 
 use std::path::Path;

@@ -93,7 +93,7 @@ fn is_leftover(disk: &dyn Disk, dir: &Path, name: &str) -> bool {
     matches!(number, Some(Ok(_))) && is_reserved_segment(disk, &dir.join(name)).unwrap_or(false)
 }
 
-/// Returns whether the file was left behind by [`crate::Wal::prepare_next`] or a segment cut: it
+/// Returns whether the file was left behind by [`crate::Wal::preallocation`] or a segment cut: it
 /// holds zeros, or the first records of a segment.
 fn is_reserved_segment(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
     let failed = |source| Error::io("read", path, source);

@@ -89,8 +89,8 @@ fn create_works_in_a_mount_point_and_reuses_leftovers() {
     let reserved = disk.open(&dir().join("0.tmp"), OpenMode::Create).unwrap();
     reserved.allocate(0, 4096).unwrap();
     drop(reserved);
-    let mut wal = create(&disk);
-    wal.prepare_next().unwrap();
+    let wal = create(&disk);
+    wal.preallocation().run().unwrap();
     let first = "0000000000000000-0000000000000000.wal";
     assert_eq!(
         disk.read_dir(dir()).unwrap(),
@@ -98,6 +98,30 @@ fn create_works_in_a_mount_point_and_reuses_leftovers() {
     );
     wal.discard().unwrap();
     assert_eq!(disk.read_dir(dir()).unwrap(), ["lost+found"]);
+}
+
+#[test]
+fn a_late_preallocation_serves_the_next_cut_and_leaves_a_closed_log_alone() {
+    let disk = MemDisk::new();
+    let mut wal = create(&disk);
+    wal.set_segment_bytes(1000);
+    let (late, after_close) = (wal.preallocation(), wal.preallocation());
+    let mut index = 0;
+    let mut fill = |wal: &mut Wal, count| {
+        while segments(&disk).len() < count {
+            index += 1;
+            wal.save(None, &[entry(index, 1, &[7; 300])]).unwrap();
+            wal.sync().unwrap();
+        }
+    };
+    fill(&mut wal, 2);
+    late.run().unwrap();
+    assert_eq!(disk.read_dir(dir()).unwrap().len(), 3);
+    fill(&mut wal, 3);
+    drop(wal);
+    after_close.run().unwrap();
+    assert_eq!(disk.read_dir(dir()).unwrap(), segments(&disk));
+    assert_eq!(open(&disk).unwrap().1.entries.len() as u64, index);
 }
 
 #[test]
@@ -185,8 +209,8 @@ fn a_full_segment_is_truncated_and_the_next_one_repeats_the_hard_state() {
             &[entry(index, 3, &[index as u8; 1000])],
         )
         .unwrap();
-        if wal.should_prepare_next() {
-            wal.prepare_next().unwrap();
+        if wal.should_preallocate() {
+            wal.preallocation().run().unwrap();
         }
         wal.sync().unwrap();
     }

@@ -14,6 +14,7 @@ use crate::index::{Index, Reader};
 use crate::names::{self, SegmentName};
 use crate::open::{self, Recovered};
 use crate::record::{self, Metadata, SnapshotRecord, kind};
+use crate::spare::{Preallocation, Spare, reserve_segment};
 use crate::{SEGMENT_BYTES, exists};
 
 /// Encoded bytes in memory. When the buffer reaches this size, `save` writes it (without a sync),
@@ -48,11 +49,7 @@ pub struct Wal {
     no_sync: bool,
     /// The segments that this log has locked, oldest first; the last one is the tail.
     files: VecDeque<(SegmentName, Arc<dyn DiskFile>)>,
-    /// The preallocated next segment.
-    next: Option<(PathBuf, Arc<dyn DiskFile>)>,
-    /// Number of preallocated segments so far. Their temporary names alternate, so that a new file
-    /// never has the name from which the previous one is being renamed.
-    prepared: u64,
+    spare: Arc<Mutex<Spare>>,
     /// Encoded records that are not yet written.
     buffer: Vec<u8>,
     /// Bytes written to the tail; the offset of the next write.
@@ -129,8 +126,7 @@ impl Wal {
             segment_bytes: SEGMENT_BYTES,
             no_sync: false,
             files: VecDeque::from([(name, file)]),
-            next: None,
-            prepared: 0,
+            spare: Arc::default(),
             written: buffer.len() as u64,
             total: buffer.len() as u64,
             synced: buffer.len() as u64,
@@ -169,8 +165,7 @@ impl Wal {
             segment_bytes: SEGMENT_BYTES,
             no_sync: false,
             files: open::into_files(tail.segments).collect(),
-            next: None,
-            prepared: 0,
+            spare: Arc::default(),
             buffer: Vec::new(),
             written: tail.offset,
             total: 0,
@@ -333,30 +328,29 @@ impl Wal {
         Ok(Some(file))
     }
 
-    /// Creates and preallocates the next segment, so that the cut need not wait for it. Meant to be
-    /// called when the writer is idle; otherwise the cut does it. An error here, such as a full
-    /// disk, does not stop the log.
-    pub fn prepare_next(&mut self) -> Result<(), Error> {
-        self.check()?;
-        if self.next.is_some() {
-            return Ok(());
+    /// Returns the work of creating the next segment, for any thread. If it has not run by then, the
+    /// cut does it, and writes wait meanwhile.
+    pub fn preallocation(&self) -> Preallocation {
+        Preallocation {
+            disk: self.disk.clone(),
+            dir: self.dir.clone(),
+            bytes: self.segment_bytes,
+            spare: self.spare.clone(),
         }
-        let number = self.prepared % 2;
-        let (path, file) = reserve_segment(&*self.disk, &self.dir, number, self.segment_bytes)?;
-        self.prepared += 1;
-        self.next = Some((path, file));
-        Ok(())
     }
 
-    /// Returns whether it is time to call [`Wal::prepare_next`]: the tail is half full.
-    pub fn should_prepare_next(&self) -> bool {
-        self.next.is_none() && self.written >= self.segment_bytes / 2
+    /// Returns whether it is time for a [`Wal::preallocation`]: the tail is half full, and none has
+    /// run or is running.
+    pub fn should_preallocate(&self) -> bool {
+        self.written >= self.segment_bytes / 2
+            && self.spare.try_lock().is_some_and(|it| it.is_missing())
     }
 
     /// Syncs and closes the log. Dropping it without this call loses records that were not synced.
     pub fn close(mut self) -> Result<(), Error> {
         self.sync()?;
-        if let Some((path, _)) = self.next.take() {
+        let unused = self.spare.lock().close();
+        if let Some((path, _)) = unused {
             self.disk
                 .remove_file(&path)
                 .map_err(|source| Error::io("remove", &path, source))?;
@@ -366,8 +360,8 @@ impl Wal {
 
     /// Removes the files of this log and no others, for a first start that fails after it created
     /// the log.
-    pub fn discard(mut self) -> Result<(), Error> {
-        let next = self.next.take().map(|(path, _)| path);
+    pub fn discard(self) -> Result<(), Error> {
+        let next = self.spare.lock().close().map(|(path, _)| path);
         let segments = self.files.iter();
         let segments = segments.map(|(name, _)| self.dir.join(name.to_string()));
         for path in next.into_iter().chain(segments) {
@@ -432,9 +426,8 @@ impl Wal {
         self.check_io(result, "truncate")?;
         self.sync()?;
 
-        let prepared = self.prepare_next();
-        prepared.map_err(|error| self.stop(error))?;
-        let (path, file) = self.next.take().expect("prepare_next succeeded above");
+        let next = self.preallocation().take();
+        let (path, file) = next.map_err(|error| self.stop(error))?;
         let (old, _) = self.files.back().expect("a log has a tail");
         let name = SegmentName {
             sequence: old.sequence + 1,
@@ -510,28 +503,11 @@ impl Wal {
     }
 }
 
-/// Creates `<number>.tmp`, a preallocated segment without records, and locks it. Reuses an existing
-/// file of that name.
-fn reserve_segment(
-    disk: &dyn Disk,
-    dir: &Path,
-    number: u64,
-    bytes: u64,
-) -> Result<(PathBuf, Arc<dyn DiskFile>), Error> {
-    let path = dir.join(names::temporary(number));
-    let failed = |source| Error::io("reserve space for", &path, source);
-    let file = disk.open(&path, OpenMode::Create).map_err(failed)?;
-    if !file.try_lock_exclusive().map_err(failed)? {
-        return Err(Error::Locked { file: path });
+impl Drop for Wal {
+    /// A preallocation that runs late must not touch the files of the next owner of the directory.
+    fn drop(&mut self) {
+        self.spare.lock().close();
     }
-    // An existing file may hold records.
-    let reserved = file.set_len(0).and_then(|()| file.allocate(0, bytes));
-    if let Err(source) = reserved {
-        // Best effort: frees the space that was allocated.
-        let _ = disk.remove_file(&path);
-        return Err(failed(source));
-    }
-    Ok((path, file))
 }
 
 fn sync_dir_and_parent(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {

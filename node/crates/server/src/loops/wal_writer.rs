@@ -30,6 +30,9 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// system delays syncs while it frees them.
 const SEGMENT_PAUSE: Duration = Duration::from_millis(50);
 
+/// The least time between two attempts to create the next segment.
+const PREALLOCATION_PAUSE: Duration = Duration::from_millis(100);
+
 /// Work for the WAL writer, done in order.
 pub enum WalJob {
     /// The entries, hard state and snapshot of one turn of raft.
@@ -174,6 +177,19 @@ impl WalWriter {
         }
     }
 
+    /// Creates the next segment on another thread: a busy file system may need longer for it than a
+    /// request should wait. A full disk is noticed here, before an entry needs the space.
+    fn preallocate(&self) {
+        let preallocation = self.wal.preallocation();
+        let run = move || {
+            if let Err(error) = preallocation.run() {
+                tracing::warn!(%error, "the next log segment cannot be created in advance");
+            }
+        };
+        // If the thread cannot start, the switch to the next segment creates it.
+        let _ = std::thread::Builder::new().spawn(run);
+    }
+
     /// Writes the index of a snapshot as the commit index, since everything in a snapshot is
     /// committed. A restart ignores snapshot records above the commit index in the log, and raft
     /// would write that index only with its next write or tick.
@@ -210,6 +226,7 @@ impl WalWriter {
     ) {
         let mut jobs = Vec::new();
         let mut purge_at = Instant::now();
+        let mut preallocate_at = Instant::now();
         let mut segment_at: Option<Instant> = None;
         loop {
             let until = segment_at.map_or(purge_at, |at| at.min(purge_at));
@@ -240,13 +257,9 @@ impl WalWriter {
                     if let Some(number) = number {
                         workers::run_next(|| raft.persisted(number));
                     }
-                    // Creates the next segment in advance, so that the switch to it does not wait.
-                    // A full disk is noticed here, before an entry needs the space.
-                    if self.wal.should_prepare_next() {
-                        workers::yield_now().await;
-                        if let Err(error) = self.wal.prepare_next() {
-                            tracing::warn!(%error, "the next log segment cannot be created in advance");
-                        }
+                    if self.wal.should_preallocate() && Instant::now() >= preallocate_at {
+                        preallocate_at = Instant::now() + PREALLOCATION_PAUSE;
+                        self.preallocate();
                     }
                 }
                 Err(error) => {

@@ -219,7 +219,7 @@ fn make_calls(wal: &mut Wal, model: &mut Model, rng: &mut SeededRng) -> Result<(
                 }
             }
             10 => while wal.purge(2)?.is_some() {},
-            _ => wal.prepare_next()?,
+            _ => wal.preallocation().run()?,
         }
     }
     Ok(())
