@@ -19,6 +19,11 @@ pub(crate) fn apply() {
     }
 }
 
+/// The memory of this process with its page cache, which `GOMEMLIMIT` does not limit.
+pub(crate) fn physical_bytes() -> u64 {
+    memory_bytes(Path::new("/"), None).unwrap_or(u64::MAX)
+}
+
 /// The memory that this process may use: that of the machine, of its container, or `GOMEMLIMIT`,
 /// which is how etcd is configured. The smallest counts. `root` is the root directory.
 fn memory_bytes(root: &Path, go_limit: Option<&str>) -> Option<u64> {

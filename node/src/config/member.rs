@@ -230,6 +230,7 @@ pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
             ..0 => 1,
             limit => limit as usize,
         },
+        memory_bytes: crate::process_limits::physical_bytes(),
     })
 }
 

@@ -8,7 +8,7 @@
 
 use std::borrow::Cow;
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use platform::{MapSlice, Mapping};
@@ -217,5 +217,16 @@ impl Mapping for Outlined {
         if self.leaves.get(offset / self.page_size).is_none() {
             self.file.read_ahead(offset, len);
         }
+    }
+
+    fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {
+        match self.leaves.get(bytes.start / self.page_size) {
+            Some(_) => Vec::new(),
+            None => self.file.missing(bytes),
+        }
+    }
+
+    fn evict(&self, bytes: Range<u64>) {
+        self.file.evict(bytes);
     }
 }

@@ -23,6 +23,9 @@ use crate::pages::{DEPTH_MAX, Pages};
 use crate::store::PageWriter;
 use crate::tree::{Root, RootEntry, Tree};
 
+/// A branch with this many changed children, as in a compaction, reads them ahead.
+const READ_AHEAD_CHILDREN_MIN: usize = 8;
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Change<'b> {
     pub(crate) key: &'b [u8],
@@ -38,6 +41,20 @@ pub(crate) struct BucketChanges<'b> {
     /// If given, the new sequence in the bucket's header.
     pub(crate) sequence: Option<u64>,
     pub(crate) changes: Vec<Change<'b>>,
+}
+
+/// The children of a branch that these changes belong to. Only a hint, so damage ends the list.
+fn changed_children(branch: &Page<'_>, mut changes: &[Change<'_>]) -> Vec<usize> {
+    let mut children = Vec::new();
+    while let [first, rest @ ..] = changes
+        && let Ok(index) = branch.child_for(first.key)
+    {
+        children.push(index);
+        let next = (index + 1 < branch.count()).then(|| branch.branch_element(index + 1));
+        let Some(Ok((next, _))) = next else { break };
+        changes = &rest[rest.partition_point(|change| change.key < next)..];
+    }
+    children
 }
 
 /// The rewrite of a tree by one transaction.
@@ -271,6 +288,10 @@ impl<'a, 'w> Rewrite<'a, 'w> {
     ) -> Result<Applied<'b>, Error> {
         let pages = self.pages;
         let explain = |damage| pages.explain(damage);
+        let changed = changed_children(page, changes);
+        if changed.len() >= READ_AHEAD_CHILDREN_MIN {
+            pages.read_ahead(page, changed.into_iter());
+        }
         let mut out = Vec::with_capacity(page.count() + 8);
         // The last changed child, not written yet because it may have to be joined with the next
         // one.

@@ -8,6 +8,9 @@ use crate::pages::{DEPTH_MAX, Pages};
 /// that is not in memory would be read with one request to the disk for each page.
 const SCAN_LEAVES_MIN: usize = 3;
 
+/// See [`Cursor::reading_values`].
+const LARGE_LEAF_BYTES: usize = 32 << 10;
+
 /// Points to an element, or to the end. The keys must be ascending: so if damaged pages form a
 /// cycle, the cursor returns an error instead of looping.
 #[derive(Debug)]
@@ -17,6 +20,7 @@ pub(crate) struct Cursor<'a> {
     stack: Vec<(Page<'a>, usize)>,
     saw_nested: bool,
     leaves_left: usize,
+    reads_values: bool,
 }
 
 impl<'a> Cursor<'a> {
@@ -26,6 +30,7 @@ impl<'a> Cursor<'a> {
             stack: Vec::new(),
             saw_nested: false,
             leaves_left: 0,
+            reads_values: false,
         }
     }
 
@@ -40,6 +45,7 @@ impl<'a> Cursor<'a> {
             stack: Vec::with_capacity(6),
             saw_nested: false,
             leaves_left: 0,
+            reads_values: false,
         };
         let mut page = root;
         loop {
@@ -55,6 +61,12 @@ impl<'a> Cursor<'a> {
         }
         cursor.settle()?;
         Ok(cursor)
+    }
+
+    /// For a caller that reads all bytes of the values: each further large leaf is read ahead.
+    pub(crate) fn reading_values(mut self) -> Cursor<'a> {
+        self.reads_values = true;
+        self
     }
 
     /// Returns the current element, or `None` at the end. Nested buckets are skipped; etcd has
@@ -160,6 +172,10 @@ impl<'a> Cursor<'a> {
                             left.id()
                         ),
                     ));
+                }
+                if self.reads_values && page.len_bytes() >= LARGE_LEAF_BYTES {
+                    let start = page.id() * self.pages.page_size as u64;
+                    (self.pages).read_bytes_ahead(start..start + page.len_bytes() as u64);
                 }
                 self.stack.push((page, 0));
                 return Ok(());

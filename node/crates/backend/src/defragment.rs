@@ -37,6 +37,8 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 const SYNC_BYTES: u64 = 4 << 20;
 /// The same for the freeing of the replaced file.
 const SHRINK_BYTES: u64 = 8 << 20;
+/// The kernel caches a file in aligned blocks of up to this size, and evicts only whole ones.
+const EVICT_BYTES: u64 = 2 << 20;
 
 /// The result of a defragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,6 +165,8 @@ pub(crate) struct Copy {
     tree: Arc<Tree>,
     progress: Progress,
     unsynced_bytes: u64,
+    /// This much of the start of the copy is no longer in memory. `None`: all of it will fit.
+    evicted_bytes: Option<u64>,
     /// Written to the part that is not copied yet, since the last step. The next step copies as many
     /// more, so that the copy ends under any load.
     added_bytes: usize,
@@ -230,6 +234,7 @@ impl Copy {
             tree: copy,
             progress,
             unsynced_bytes: 0,
+            evicted_bytes: (!tree.pages.passing.fits(old.sizes().1)).then_some(0),
             added_bytes: 0,
             step_bytes: STEP_BYTES,
         })
@@ -250,7 +255,8 @@ impl Copy {
         let (root, sequence) = tree.entries[at].bucket(tree.meta.root).map_err(explain)?;
         let mut cursor = tree
             .cursor(Some(&root), last.as_ref().map_or(&[], |last| last.as_ref()))
-            .map_err(explain)?;
+            .map_err(explain)?
+            .reading_values();
         let mut copied: Vec<(Key, Bytes)> = Vec::new();
         let step_bytes = std::mem::replace(&mut self.step_bytes, STEP_BYTES);
         let (mut bytes, bytes_max) = (0, step_bytes + std::mem::take(&mut self.added_bytes));
@@ -300,6 +306,7 @@ impl Copy {
             }
         }
         self.count(bytes)?;
+        self.evict();
         Ok(!matches!(self.progress, Progress::End))
     }
 
@@ -356,6 +363,17 @@ impl Copy {
             self.sync()?;
         }
         Ok(())
+    }
+
+    /// Keeps only the end of the copy in memory, where the newest revisions will be.
+    fn evict(&mut self) {
+        let pages = &self.tree.pages;
+        let kept = pages.passing.share_bytes().max(2 * SYNC_BYTES);
+        let end = pages.bytes().saturating_sub(kept) / EVICT_BYTES * EVICT_BYTES;
+        if let Some(evicted) = self.evicted_bytes.as_mut().filter(|it| **it < end) {
+            pages.mapping.evict(*evicted..*evicted + EVICT_BYTES);
+            *evicted += EVICT_BYTES;
+        }
     }
 
     fn sync(&mut self) -> Result<(), Error> {

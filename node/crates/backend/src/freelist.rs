@@ -21,6 +21,8 @@ impl Run {
 pub(crate) struct PageSet {
     words: Vec<u64>,
     count: u64,
+    /// This many words at the start are known to be 0, so that a search need not visit them.
+    empty_words: usize,
 }
 
 impl PageSet {
@@ -28,7 +30,7 @@ impl PageSet {
     pub(crate) fn with_capacity(pages: u64) -> PageSet {
         PageSet {
             words: vec![0; pages.div_ceil(64) as usize],
-            count: 0,
+            ..PageSet::default()
         }
     }
 
@@ -55,11 +57,13 @@ impl PageSet {
         for page in run.start..run.end() {
             self.words[(page / 64) as usize] |= 1 << (page % 64);
         }
+        self.empty_words = self.empty_words.min((run.start / 64) as usize);
         self.count += run.len;
         true
     }
 
     pub(crate) fn extend(&mut self, other: &PageSet) {
+        self.empty_words = 0;
         if self.words.len() < other.words.len() {
             self.words.resize(other.words.len(), 0);
         }
@@ -79,7 +83,7 @@ impl PageSet {
     /// Finds the lowest `len` consecutive pages at or above `from`.
     fn find(&self, from: u64, len: u64) -> Option<Run> {
         let end = self.words.len() as u64 * 64;
-        let mut start = from;
+        let mut start = from.max(self.empty_words as u64 * 64);
         while start < end {
             let word = self.words[(start / 64) as usize] >> (start % 64);
             if word == 0 {
@@ -124,6 +128,8 @@ pub(crate) struct Allocator<'a> {
 
 impl<'a> Allocator<'a> {
     pub(crate) fn new(free: &'a mut PageSet, high_water: u64) -> Allocator<'a> {
+        let unknown = free.words.iter().skip(free.empty_words);
+        free.empty_words += unknown.take_while(|word| **word == 0).count();
         Allocator {
             free,
             high_water,
@@ -200,6 +206,17 @@ mod tests {
         assert_eq!(high_water, 203);
         assert_eq!(taken.iter().map(|run| run.len).sum::<u64>(), 12);
         assert_eq!(free.count(), 0);
+    }
+
+    #[test]
+    fn pages_freed_below_earlier_searches_are_found() {
+        let mut free = set(&[(640, 3)]);
+        assert_eq!(Allocator::new(&mut free, 999).take(1).start, 640);
+        assert!(free.insert(Run { start: 191, len: 1 }));
+        assert_eq!(Allocator::new(&mut free, 999).take(1).start, 191);
+        assert_eq!(Allocator::new(&mut free, 999).take(1).start, 641);
+        free.extend(&set(&[(2, 1)]));
+        assert_eq!(Allocator::new(&mut free, 999).take(1).start, 2);
     }
 
     #[test]

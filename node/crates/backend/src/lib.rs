@@ -50,6 +50,7 @@ mod node;
 mod open;
 mod page;
 mod pages;
+mod passing;
 mod shared;
 mod snapshot;
 mod store;
@@ -110,6 +111,9 @@ pub struct Options {
     pub sync: bool,
     /// The pages of a file of at least this size are not read at open, see [`PageCheck`].
     pub defer_check_bytes: u64,
+    /// The memory of the process, including the page cache. If the file does not fit, scans, snapshots
+    /// and defragmentations do not keep the pages that they have read.
+    pub memory_bytes: u64,
 }
 
 impl Default for Options {
@@ -123,6 +127,7 @@ impl Default for Options {
             map_bytes: 256 << 20,
             sync: true,
             defer_check_bytes: u64::MAX,
+            memory_bytes: u64::MAX,
         }
     }
 }

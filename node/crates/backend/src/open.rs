@@ -14,6 +14,7 @@ use crate::freelist::PageSet;
 use crate::meta::{BadMeta, MAGIC, META_BYTES, Meta, NO_FREELIST, PAGE_BYTES_MAX, PAGE_BYTES_MIN};
 use crate::page::{ELEMENT_BUCKET, ELEMENT_BYTES, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader};
 use crate::pages::Pages;
+use crate::passing::Passing;
 use crate::store::{Store, StoreOptions, directory_of, map};
 use crate::tree::Tree;
 use crate::walk::{free_pages, freelist_run};
@@ -88,6 +89,7 @@ impl Store {
             path,
             file,
             mapping,
+            passing: Arc::new(Passing::new(options.memory_bytes)),
             page_size,
             high_water: meta.high_water,
         };

@@ -159,6 +159,11 @@ impl<'a> Page<'a> {
         self.count
     }
 
+    /// With its overflow pages.
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub(crate) fn into_bytes(self) -> Cow<'a, [u8]> {
         self.bytes
     }

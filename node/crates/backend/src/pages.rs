@@ -8,6 +8,7 @@ use platform::{DiskFile, Mapping};
 
 use crate::error::{Damage, Error};
 use crate::page::{Page, PageHeader};
+use crate::passing::Passing;
 
 /// Maximum depth of a tree. With two keys per branch, 64 levels have more pages than a file can; a
 /// deeper tree means that the pages form a cycle.
@@ -24,6 +25,7 @@ pub(crate) struct Pages {
     /// Kept open for snapshots, and because closing it would release the lock.
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) mapping: Arc<dyn Mapping>,
+    pub(crate) passing: Arc<Passing>,
     pub(crate) page_size: usize,
     pub(crate) high_water: u64,
 }
@@ -78,15 +80,29 @@ impl Pages {
 
     /// Asks the disk for these children of a branch, with one request for pages that are near each
     /// other.
-    pub(crate) fn read_ahead(&self, branch: &Page<'_>, children: Range<usize>) {
+    pub(crate) fn read_ahead(&self, branch: &Page<'_>, children: impl Iterator<Item = usize>) {
         let ids = children.filter_map(|index| Some(branch.branch_element(index).ok()?.1));
         let mut ids: Vec<u64> = ids.filter(|id| *id < self.high_water).collect();
         ids.sort_unstable();
         let size = self.page_size as u64;
         for run in ids.chunk_by(|id, next| (next - id) * size <= READ_AHEAD_GAP_BYTES) {
             let (first, last) = (run[0], run[run.len() - 1]);
-            (self.mapping).read_ahead(first * size, ((last - first + 1) * size) as usize);
+            self.read_bytes_ahead(first * size..(last + 1) * size);
         }
+    }
+
+    /// Asks the disk for bytes that a pass over the file will need once.
+    pub(crate) fn read_bytes_ahead(&self, bytes: Range<u64>) {
+        let bytes = bytes.start..bytes.end.min(self.bytes());
+        if !self.fits_in_memory() {
+            self.passing.read_ahead(&*self.mapping, bytes);
+        } else if !bytes.is_empty() {
+            (self.mapping).read_ahead(bytes.start, (bytes.end - bytes.start) as usize);
+        }
+    }
+
+    pub(crate) fn fits_in_memory(&self) -> bool {
+        self.passing.fits(self.bytes())
     }
 
     fn peek(&self, id: u64, count: u64) -> Result<std::borrow::Cow<'_, [u8]>, Damage> {

@@ -12,6 +12,10 @@ use crate::view::View;
 /// Copying this many bytes takes about 50 µs, for which a request on the same core may wait.
 const TURN_BYTES: usize = 64 << 10;
 
+/// A file that does not fit into memory is read this far ahead, in windows of the second size.
+const AHEAD_BYTES: u64 = 2 << 20;
+const WINDOW_BYTES: u64 = 256 << 10;
+
 /// The bytes of one committed transaction, in the format of bolt's `Tx.WriteTo`: both meta pages
 /// refer to it (the second one with the previous transaction ID), followed by all pages up to the
 /// highest. bbolt, etcd and etcdutl can open the result.
@@ -63,16 +67,28 @@ impl Snapshot {
                 .zip(buffer.chunks_mut(TURN_BYTES))
             {
                 platform::give_way();
+                self.read_ahead(at, at + part.len() as u64);
                 (pages.file.read_exact_at(part, at))
                     .map_err(|source| Error::io(&pages.path, "copy a page of", source))?;
             }
             return Ok(wanted);
+        }
+        if !pages.fits_in_memory() {
+            pages.read_bytes_ahead(0..AHEAD_BYTES + WINDOW_BYTES);
         }
         let metas = self.metas();
         let from = offset as usize;
         let count = wanted.min(metas.len() - from);
         buffer[..count].copy_from_slice(&metas[from..from + count]);
         Ok(count)
+    }
+
+    /// The kernel would read ahead by itself, but then it would be unknown which pages were in memory.
+    fn read_ahead(&self, from: u64, to: u64) {
+        let ahead = |offset| (offset / WINDOW_BYTES + 1) * WINDOW_BYTES + AHEAD_BYTES;
+        if !self.tree.pages.fits_in_memory() {
+            self.tree.pages.read_bytes_ahead(ahead(from)..ahead(to));
+        }
     }
 
     fn metas(&self) -> Vec<u8> {

@@ -76,6 +76,7 @@ pub(crate) struct Store {
 pub(crate) struct StoreOptions {
     pub(crate) growth_bytes: u64,
     pub(crate) map_bytes: u64,
+    pub(crate) memory_bytes: u64,
     pub(crate) sync: bool,
 }
 
@@ -84,6 +85,7 @@ impl From<&Options> for StoreOptions {
         StoreOptions {
             growth_bytes: options.growth_bytes,
             map_bytes: options.map_bytes,
+            memory_bytes: options.memory_bytes,
             sync: options.sync,
         }
     }

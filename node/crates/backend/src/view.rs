@@ -8,11 +8,12 @@ use bytes::Bytes;
 
 use crate::Applied;
 use crate::bucket::Bucket;
+use crate::cursor::Cursor;
 use crate::error::Error;
 use crate::layer::{Change, LayerWalk};
 use crate::page::LeafElement;
 use crate::shared::Layers;
-use crate::tree::{Root, Tree};
+use crate::tree::Tree;
 
 /// Subtrees differ in size, which evens out among this many.
 const SUBTREES_PER_PART: usize = 32;
@@ -77,13 +78,19 @@ impl View {
         to: Option<&[u8]>,
         f: &mut Visit<'_>,
     ) -> Result<(), Error> {
-        let layers = &*self.layers;
-        let pending = layers.pending.walk(bucket, from, to);
-        let frozen = layers
-            .frozen
-            .as_ref()
-            .map(|frozen| frozen.walk(bucket, from, to));
-        self.merge(pending, frozen, layers.tree.root(bucket), from, to, f)
+        self.merge(self.cursor(bucket, from)?, bucket, from, to, f)
+    }
+
+    /// [`View::scan`] for a caller that reads all bytes of the values; large ones are read ahead.
+    pub fn scan_values(
+        &self,
+        bucket: Bucket,
+        from: &[u8],
+        to: Option<&[u8]>,
+        f: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let cursor = self.cursor(bucket, from)?.reading_values();
+        self.merge(cursor, bucket, from, to, f)
     }
 
     /// Up to `parts - 1` ascending keys that divide a bucket into parts of a similar size.
@@ -109,7 +116,7 @@ impl View {
     /// copies. A bucket that does not exist is treated as empty.
     pub fn scan_named(&self, name: &[u8], f: &mut Visit<'_>) -> Result<(), Error> {
         if let Some(bucket) = Bucket::from_name(name) {
-            return self.scan(bucket, &[], None, f);
+            return self.scan_values(bucket, &[], None, f);
         }
         let tree = &*self.layers.tree;
         let Some(entry) = tree.entries.iter().find(|entry| entry.name == name) else {
@@ -140,18 +147,23 @@ impl View {
         self.layers.tree.applied
     }
 
+    fn cursor(&self, bucket: Bucket, from: &[u8]) -> Result<Cursor<'_>, Error> {
+        let tree = &*self.layers.tree;
+        (tree.cursor(tree.root(bucket), from)).map_err(|damage| tree.pages.explain(damage))
+    }
+
     fn merge(
         &self,
-        mut pending: LayerWalk<'_>,
-        mut frozen: Option<LayerWalk<'_>>,
-        root: Option<&Root>,
+        mut cursor: Cursor<'_>,
+        bucket: Bucket,
         from: &[u8],
         to: Option<&[u8]>,
         f: &mut Visit<'_>,
     ) -> Result<(), Error> {
-        let pages = &self.layers.tree.pages;
-        let explain = |damage| pages.explain(damage);
-        let mut cursor = self.layers.tree.cursor(root, from).map_err(explain)?;
+        let layers = &*self.layers;
+        let mut pending = layers.pending.walk(bucket, from, to);
+        let mut frozen = (layers.frozen.as_ref()).map(|frozen| frozen.walk(bucket, from, to));
+        let explain = |damage| layers.tree.pages.explain(damage);
         loop {
             let upper = pending.peek();
             let middle = frozen.as_ref().and_then(LayerWalk::peek);

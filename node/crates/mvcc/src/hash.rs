@@ -199,7 +199,7 @@ impl Hashing {
         let mut chunk = Chunk::default();
         let mut failed = None;
         let end = self.revision.saturating_add(1).max(0).to_be_bytes();
-        view.scan(Bucket::Key, from, Some(&end), &mut |key, value| {
+        view.scan_values(Bucket::Key, from, Some(&end), &mut |key, value| {
             if chunk.records.len() == records_max || chunk.bytes.len() >= CHUNK_BYTES {
                 self.next = Some(key.into());
                 return ControlFlow::Break(());

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,6 +141,13 @@ pub trait Mapping: Send + Sync + Debug {
     /// Begins to read these bytes of the file into memory, without waiting. Only a hint: bytes outside
     /// the mapping are ignored.
     fn read_ahead(&self, _offset: u64, _len: usize) {}
+    /// The parts of these bytes that are not in memory, in whole pages of the system.
+    fn missing(&self, _bytes: Range<u64>) -> Vec<Range<u64>> {
+        Vec::new()
+    }
+    /// Frees the memory of the pages within these bytes; a later access reads them from the disk. Only a
+    /// hint: pages stay if they are locked, or not written to the disk yet.
+    fn evict(&self, _bytes: Range<u64>) {}
     /// Reads bytes `offset..offset + len` of the file into memory, and keeps them there as long as
     /// the mapping exists (mlock). A disk in memory has nothing to do.
     fn lock(&self, _offset: u64, _len: usize) -> io::Result<()> {

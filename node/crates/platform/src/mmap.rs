@@ -8,11 +8,15 @@
 use std::ffi::c_int;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+
+/// The kernel reads only a limited part of one request ahead, which depends on the device.
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// A read-only mapping of a file; unmapped on drop.
 #[derive(Debug)]
@@ -87,6 +91,58 @@ impl MappedRegion {
         // `Mapping` forbids writes to borrowed bytes, so they do not change.
         unsafe { std::slice::from_raw_parts(self.base.add(offset), len) }
     }
+
+    /// See [`crate::Mapping::read_ahead`].
+    pub(crate) fn read_ahead(&self, bytes: Range<u64>) {
+        for part in self.pages(bytes).1.chunks(READ_AHEAD_BYTES) {
+            let address = part.as_ptr().cast_mut().cast();
+            // SAFETY: the range is mapped, and the advice does not change its content.
+            unsafe { libc::madvise(address, part.len(), libc::MADV_WILLNEED) };
+        }
+    }
+
+    /// See [`crate::Mapping::missing`].
+    pub(crate) fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {
+        let ((mut start, pages), size) = (self.pages(bytes), page_bytes());
+        // After an error all pages count as present.
+        let mut states = vec![1_u8; pages.len().div_ceil(size)];
+        let address = pages.as_ptr().cast_mut().cast();
+        // SAFETY: the range is mapped, and `states` has a byte for each of its pages.
+        unsafe { libc::mincore(address, pages.len(), states.as_mut_ptr()) };
+        let mut missing = Vec::new();
+        for run in states.chunk_by(|state, next| state & 1 == next & 1) {
+            let end = start + (run.len() * size) as u64;
+            missing.extend((run[0] & 1 == 0).then_some(start..end));
+            start = end;
+        }
+        missing
+    }
+
+    /// See [`crate::Mapping::evict`]; `file` is the mapped one.
+    pub(crate) fn evict(&self, file: &File, bytes: Range<u64>) {
+        let (start, pages) = self.pages(bytes);
+        // For fadvise, a length of 0 means the rest of the file.
+        if pages.is_empty() {
+            return;
+        }
+        let (address, len) = (pages.as_ptr().cast_mut().cast(), pages.len());
+        // SAFETY: the mapping is shared and read-only, so an access after this advice finds the same
+        // bytes in the file. It comes first because fadvise keeps pages that are mapped.
+        unsafe { libc::madvise(address, len, libc::MADV_DONTNEED) };
+        let (start, len) = (start as libc::off_t, len as libc::off_t);
+        // SAFETY: the call takes only numbers, and the descriptor is open.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), start, len, libc::POSIX_FADV_DONTNEED) };
+    }
+
+    /// The mapped part of these bytes from the start of its first page, and the offset of that.
+    fn pages(&self, bytes: Range<u64>) -> (u64, &[u8]) {
+        let end = bytes.end.min(self.len as u64) as usize;
+        if bytes.start >= end as u64 {
+            return (0, &[]);
+        }
+        let start = bytes.start as usize / page_bytes() * page_bytes();
+        (start as u64, self.bytes(start, end - start))
+    }
 }
 
 impl Drop for MappedRegion {
@@ -102,16 +158,9 @@ impl Drop for MappedRegion {
     }
 }
 
-/// Asks the kernel to read the pages of these bytes, which must begin at a page.
-pub(crate) fn read_ahead(bytes: &[u8]) {
-    // SAFETY: the range is mapped while it is borrowed, and the advice does not change its content.
-    unsafe {
-        libc::madvise(
-            bytes.as_ptr().cast_mut().cast(),
-            bytes.len(),
-            libc::MADV_WILLNEED,
-        )
-    };
+fn page_bytes() -> usize {
+    // SAFETY: the call takes and returns a number.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs() as usize
 }
 
 /// Calls sync_file_range(2) for the whole file; see [`crate::DiskFile::write_back`].

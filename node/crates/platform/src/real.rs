@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{
     DirBuilderExt, FileExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _,
 };
@@ -33,7 +34,7 @@ impl Disk for RealDisk {
         };
         let file = options.open(path)?;
         Ok(Arc::new(RealFile {
-            file,
+            file: Arc::new(file),
             path: path.to_owned(),
             writable: mode != OpenMode::Read,
         }))
@@ -98,7 +99,7 @@ impl Disk for RealDisk {
 
 #[derive(Debug)]
 struct RealFile {
-    file: File,
+    file: Arc<File>,
     /// The path when the file was opened; used only in messages.
     path: PathBuf,
     writable: bool,
@@ -179,13 +180,15 @@ impl DiskFile for RealFile {
 
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>> {
         let region = Arc::new(MappedRegion::new(&self.file, &self.path, len)?);
-        Ok(Arc::new(RealMapping { region }))
+        let file = Arc::clone(&self.file);
+        Ok(Arc::new(RealMapping { region, file }))
     }
 }
 
 #[derive(Debug)]
 struct RealMapping {
     region: Arc<MappedRegion>,
+    file: Arc<File>,
 }
 
 impl RealMapping {
@@ -214,9 +217,16 @@ impl Mapping for RealMapping {
     }
 
     fn read_ahead(&self, offset: u64, len: usize) {
-        if let Ok(offset) = self.check(offset, len) {
-            mmap::read_ahead(self.region.bytes(offset, len));
-        }
+        self.region
+            .read_ahead(offset..offset.saturating_add(len as u64));
+    }
+
+    fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {
+        self.region.missing(bytes)
+    }
+
+    fn evict(&self, bytes: Range<u64>) {
+        self.region.evict(&self.file, bytes);
     }
 
     fn lock(&self, offset: u64, len: usize) -> io::Result<()> {

@@ -127,6 +127,8 @@ pub struct Storage {
     pub backend_batch_interval: Duration,
     /// `--backend-batch-limit`
     pub backend_batch_limit: usize,
+    /// The memory of the machine or the container; no flag sets it.
+    pub memory_bytes: u64,
 }
 
 /// The limits and intervals for requests of clients.
@@ -342,6 +344,7 @@ impl Default for Storage {
             index_cache_bytes_min: Some(64 << 20),
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
+            memory_bytes: u64::MAX,
         }
     }
 }

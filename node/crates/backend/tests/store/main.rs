@@ -10,6 +10,7 @@ mod damage;
 mod defragment;
 mod etcd;
 mod fuzz;
+mod passing;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -28,6 +28,7 @@ pub(super) fn open_backend_at(
         batch_changes: config.backend_batch_limit,
         sync: !config.unsafe_no_fsync,
         defer_check_bytes: config.index_cache_bytes_min.unwrap_or(u64::MAX),
+        memory_bytes: config.memory_bytes,
         ..backend::Options::default()
     };
     let (backend, mut writer, committer) = Backend::open(disk.clone(), path, options)?;
