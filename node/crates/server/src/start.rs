@@ -150,6 +150,7 @@ pub fn start(
         received: received.clone(),
         hold: shared.log_hold.clone(),
         last: last_snapshot,
+        applied_bytes: 0,
         wanted: None,
         forced,
     };

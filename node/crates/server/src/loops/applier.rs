@@ -193,6 +193,7 @@ impl ApplierLoop {
             let ended = Instant::now();
             self.count(&outcome, ended - began);
             began = ended;
+            self.snapshots.applied_bytes += entry.data.len() as u64;
             self.follow(outcome);
         }
         Ok(Flow::Continue)

@@ -3,8 +3,8 @@
 //!
 //! Raft waits for none of them:
 //!
-//! - **Own.** After `--snapshot-count` entries the applier requests a commit of the database. When
-//!   it has finished, the WAL writer writes the `.snap` file and its record.
+//! - **Own.** After `--snapshot-count` entries, or fewer large ones, the applier requests a commit of
+//!   the database. When it has finished, the WAL writer writes the `.snap` file and its record.
 //! - **For a peer.** The committed state of the database is pinned, and sent as it is.
 //! - **Received.** Its file is complete and checked before the raft core requests the installation.
 //!   The applier takes all stores from it, and then renames it to the path of the database. See
@@ -33,6 +33,9 @@ use crate::state::{CurrentState, State};
 /// How long a database is pinned for a peer until raft sends its message. Raft does that within a
 /// heartbeat, unless the peer is down; it then requests another snapshot when the peer is back.
 const PINNED_MAX: Duration = Duration::from_secs(30);
+
+/// A start holds all entries since the last snapshot, so these may take only this part of the memory.
+const MEMORY_DIVISOR: u64 = 8;
 
 /// Returns the snapshot message for a committed database: its metadata, and etcd's v2 store in
 /// `data`.
@@ -106,6 +109,8 @@ pub struct Snapshots {
     pub(crate) hold: Arc<LogHold>,
     /// The index of the last own snapshot.
     pub last: u64,
+    /// The size of the entries that were applied since an own snapshot began.
+    pub applied_bytes: u64,
     /// The next own snapshot waits until the database has committed this index.
     pub wanted: Option<u64>,
     /// The next step starts a snapshot, even after fewer than `--snapshot-count` entries.
@@ -127,9 +132,11 @@ impl Snapshots {
     pub fn step(&mut self, applier: &apply::Applier) -> Result<(), String> {
         let (backend, applied) = (applier.backend(), applier.applied().index);
         self.hold.update(self.config.snapshot_catchup_entries);
+        let is_due = applied > self.last + self.config.snapshot_count
+            || self.applied_bytes > self.config.memory_bytes / MEMORY_DIVISOR;
         match self.wanted {
-            None if self.forced || applied > self.last + self.config.snapshot_count => {
-                self.forced = false;
+            None if self.forced || is_due => {
+                (self.forced, self.applied_bytes) = (false, 0);
                 tracing::info!(applied, last_snapshot = self.last, "triggering snapshot");
                 backend.request_commit();
                 self.wanted = Some(applied);
@@ -191,7 +198,7 @@ impl Snapshots {
         self.committer.restart(committer);
         state.replace(State::of(applier));
         state.membership_changed();
-        self.last = index;
+        (self.last, self.applied_bytes) = (index, 0);
         self.wanted = None;
         tracing::info!(index, "applied snapshot");
         Ok(index)

@@ -360,6 +360,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
             committer,
             hold,
             last: 0,
+            applied_bytes: 0,
             wanted: None,
             forced: false,
         },
@@ -588,6 +589,41 @@ fn entries(count: u64, value_bytes: usize) -> Vec<Entry> {
             ..Entry::default()
         })
         .collect()
+}
+
+#[test]
+fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
+    let runtime = runtime();
+    let parts = parts();
+    let shared = parts.shared.clone();
+    let mut applier = applier_loop(parts, &runtime);
+    applier.snapshots.config.memory_bytes = 8 * 95_000;
+    let (wal, inbox) = (
+        applier.snapshots.wal.clone(),
+        Arc::<ApplierInbox>::default(),
+    );
+    let thread = spawn({
+        let inbox = inbox.clone();
+        move |timer| applier.run(inbox, timer)
+    });
+    let mut jobs = Vec::new();
+    for entry in entries(20, 10_000) {
+        let index = entry.index;
+        (inbox.try_push(Job::Entries(vec![entry]))).expect("free capacity");
+        until("the apply", || shared.progress.applied() == index);
+        if index % 10 == 0 {
+            until("a snapshot", || {
+                wal.take(&mut jobs);
+                !jobs.is_empty()
+            });
+            let Some(WalJob::Snapshot { keep_after, .. }) = jobs.pop() else {
+                panic!("expected a snapshot");
+            };
+            assert_eq!((keep_after, jobs.len()), (index, 0));
+        }
+    }
+    inbox.stop();
+    thread.join().expect("the applier did not panic");
 }
 
 /// The applier waits for the committer, which waits for space on the disk. Stopping both must not
