@@ -186,6 +186,8 @@ struct Run {
     stored: Vec<KeyValueHash>,
     /// Compactions started since the last start, including a resumed one.
     begun: Vec<Begun>,
+    /// The last compaction was interrupted and not resumed.
+    is_abandoned: bool,
 }
 
 impl Run {
@@ -365,7 +367,8 @@ impl Run {
             assert!(matches!(result, Err(Error::Future)));
         } else {
             result.unwrap();
-            let hash_stored = self.begun.len() == self.stored.len();
+            let was_abandoned = std::mem::take(&mut self.is_abandoned);
+            let hash_stored = self.begun.len() == self.stored.len() && !was_abandoned;
             let previous = self.model.compacted;
             self.begun.push(Begun {
                 revision,
@@ -492,6 +495,11 @@ impl Run {
             self.store.disk.crash(&mut rng);
         }
         self.store = self.store.reopen();
+        // As in etcd, a compaction at revision 0 is not resumed.
+        if self.model.compacted == 0 && self.begun.len() > self.stored.len() {
+            (self.model.compacted, self.is_abandoned) = (-1, true);
+            self.begun.clear();
+        }
         let leases: Vec<_> = self
             .model
             .pairs(self.model.current())
@@ -544,6 +552,7 @@ fn the_store_matches_a_naive_model() {
             store: Fixture::new(),
             stored: Vec::new(),
             begun: Vec::new(),
+            is_abandoned: false,
         };
         for _ in 0..600 {
             match run.rng.below(40) {
