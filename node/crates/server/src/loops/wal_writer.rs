@@ -183,7 +183,7 @@ impl WalWriter {
         let preallocation = self.wal.preallocation();
         let run = move || {
             if let Err(error) = preallocation.run() {
-                tracing::warn!(%error, "the next log segment cannot be created in advance");
+                tracing::warn!(%error, "the next log segment cannot be created in advance; free disk space or repair the disk, or this member stops when the current segment is full");
             }
         };
         // If the thread cannot start, the switch to the next segment creates it.
