@@ -30,6 +30,7 @@ use raftpb::{ConfChange, ConfState, Entry, MemberId, Message, MessageType, Snaps
 use server::bootstrap::{self, Bootstrapped};
 use server::config::Config as ServerConfig;
 use server::loops::raft_loop::ticks_due;
+use server::loops::snapshot_writer::{OwnSnapshot, SnapshotWriter};
 use server::loops::snapshots;
 use server::loops::wal_writer::{WalJob, WalWriter};
 
@@ -53,6 +54,9 @@ const LEASE_TTL_SECONDS: i64 = 4;
 
 /// A new leader extends all leases by an election timeout.
 const LEASE_EXTENSION: Duration = Duration::from_secs(1);
+
+/// The longest time that the file of an own snapshot takes.
+const SNAPSHOT_WRITE_US_MAX: u64 = 500 * MILLISECOND_US;
 
 /// Entries that the applier takes at a time.
 const APPLY_BATCH: usize = 64;
@@ -87,6 +91,8 @@ pub(crate) enum Local {
     Turn,
     /// The WAL writer's batch is synced.
     WalDone,
+    /// The snapshot writer has written its file.
+    SnapshotWritten,
     /// The applier has work.
     Apply,
     /// The batch interval of the database is over.
@@ -164,6 +170,9 @@ pub(crate) struct Running {
     wal_queue: Vec<WalJob>,
     /// The jobs that the disk is writing; empty when it is idle.
     wal_batch: Vec<WalJob>,
+    snapshot_writer: SnapshotWriter,
+    /// The snapshot whose file is being written.
+    snapshot_unwritten: Option<OwnSnapshot>,
     applier: Applier,
     apply_queue: VecDeque<ApplyJob>,
     apply_due: bool,
@@ -200,11 +209,15 @@ impl Running {
             ..
         } = bootstrapped;
         wal.set_unsafe_no_fsync(context.breakage == Breakage::NoSync);
+        let snapshot_writer = SnapshotWriter {
+            snapshotter: snapshotter.clone(),
+            max_snapshots: config.storage.max_snapshots,
+            metrics: Arc::default(),
+        };
         let wal = WalWriter {
             wal,
             snapshotter,
             max_wals: config.storage.max_wals,
-            max_snapshots: config.storage.max_snapshots,
             metrics: Arc::default(),
         };
         let mirror = context
@@ -232,6 +245,8 @@ impl Running {
             wal,
             wal_queue: Vec::new(),
             wal_batch: Vec::new(),
+            snapshot_writer,
+            snapshot_unwritten: None,
             applier,
             apply_queue: VecDeque::new(),
             apply_due: false,
@@ -270,6 +285,7 @@ impl Running {
             }
             Local::Turn => self.turn(context),
             Local::WalDone => self.wal_done(context),
+            Local::SnapshotWritten => self.snapshot_written(context),
             Local::Apply => self.apply(context),
             Local::Commit => self.commit(context),
             Local::Leases => {
@@ -645,7 +661,7 @@ impl Running {
         // Only the snapshots of this batch: while a slow disk writes it, the next snapshot may be
         // queued already.
         let snapshots = self.wal_batch.iter().filter_map(|job| match job {
-            WalJob::Snapshot { snapshot, .. } => Some(snapshot.index()),
+            WalJob::Snapshot(own) => Some(own.snapshot.index()),
             WalJob::Persist(_) => None,
         });
         let released_to = snapshots.max().unwrap_or_default();
@@ -674,11 +690,6 @@ impl Running {
                 format_args!("n{} wrote a snapshot, compacts to {index}", self.id),
             );
             context.counters.snapshots_written += 1;
-            if context.rng.one_in(4) {
-                self.wal
-                    .purge_snapshots()
-                    .map_err(|error| self.violation(&error))?;
-            }
             self.inputs.compact_to = Some(index);
             self.schedule_turn(context);
         }
@@ -930,11 +941,29 @@ impl Running {
             let compact_to = self
                 .snapshot_last
                 .saturating_sub(self.config.storage.snapshot_catchup_entries);
-            self.wal_queue.push(WalJob::Snapshot {
+            self.snapshot_unwritten = Some(OwnSnapshot {
                 keep_after: snapshot.index(),
                 snapshot,
                 compact_to,
             });
+            // The disk of the database may be much slower than that of the log.
+            let delay = context.rng.below(SNAPSHOT_WRITE_US_MAX);
+            context
+                .actions
+                .push(Action::After(delay, Local::SnapshotWritten));
+        }
+        Ok(())
+    }
+
+    fn snapshot_written(&mut self, context: &mut Context<'_>) -> Checked {
+        let writer = &self.snapshot_writer;
+        if context.rng.one_in(4) {
+            (writer.snapshotter.purge(writer.max_snapshots))
+                .map_err(|error| self.violation(&error))?;
+        }
+        if let Some(own) = self.snapshot_unwritten.take() {
+            let job = writer.write(own).map_err(|error| self.violation(&error))?;
+            self.wal_queue.push(job);
             self.start_wal(context);
         }
         Ok(())
@@ -1017,7 +1046,7 @@ impl Running {
 fn entries_of(job: &WalJob) -> Vec<Entry> {
     match job {
         WalJob::Persist(persist) => persist.entries.clone(),
-        WalJob::Snapshot { .. } => Vec::new(),
+        WalJob::Snapshot(_) => Vec::new(),
     }
 }
 

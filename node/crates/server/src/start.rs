@@ -1,8 +1,10 @@
 //! Starts the loops of a member, and stops them in the reverse order.
 //!
 //! ```text
-//! start: WAL writer ▶ committer ▶ applier ▶ raft loop ▶ peer port ▶ background tasks
-//! stop:  transfer of the leadership ▶ raft loop ▶ WAL writer ▶ applier ▶ last commit ▶ index cache
+//! start: WAL writer ▶ snapshot writer ▶ committer ▶ applier ▶ raft loop ▶ peer port
+//!        ▶ background tasks
+//! stop:  transfer of the leadership ▶ raft loop ▶ snapshot writer ▶ WAL writer ▶ applier
+//!        ▶ last commit ▶ index cache
 //! ```
 //!
 //! A stop does not wait forever for a disk that is full or hangs. Everything that was acknowledged
@@ -44,6 +46,7 @@ use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::RaftLoop;
 use crate::loops::received_databases::ReceivedDatabases;
+use crate::loops::snapshot_writer::{SnapshotInbox, SnapshotWriter};
 use crate::loops::snapshots::{PinnedSnapshots, Snapshots};
 use crate::loops::wal_writer::{WalInbox, WalMetrics, WalWriter};
 use crate::member::Member;
@@ -81,16 +84,18 @@ const RAFT_KIND: Kind = match failpoint::ARE_BUILT_IN {
     false => Kind::Quick,
 };
 
-/// The WAL writer, the applier, and see [`RAFT_KIND`].
-const BLOCKING_LOOPS: usize = 2 + failpoint::ARE_BUILT_IN as usize;
+/// The WAL writer, the snapshot writer, the applier, and see [`RAFT_KIND`].
+const BLOCKING_LOOPS: usize = 3 + failpoint::ARE_BUILT_IN as usize;
 
 /// A member with its loops.
 pub struct Running {
     pub member: Arc<Member>,
     raft: Loop,
     wal: Loop,
+    snapshot_writer: Loop,
     applier: Loop,
     wal_inbox: Arc<WalInbox>,
+    snapshot_inbox: Arc<SnapshotInbox>,
     applier_inbox: Arc<ApplierInbox>,
 }
 
@@ -135,6 +140,7 @@ pub fn start(
 
     let wal_reader = wal.reader();
     let wal_loop = start_wal_writer(&config.storage, &shared, wal, snapshotter.clone())?;
+    let snapshot_writer = start_snapshot_writer(&config.storage, &shared, snapshotter.clone())?;
     let committer = start_committer(&config.storage, &shared, committer)?;
 
     let received = Arc::new(ReceivedDatabases::new(
@@ -145,7 +151,7 @@ pub fn start(
     ));
     let snapshots = Snapshots {
         config: config.storage.clone(),
-        wal: shared.wal_inbox.clone(),
+        writer: shared.snapshot_inbox.clone(),
         committer,
         received: received.clone(),
         hold: shared.log_hold.clone(),
@@ -188,8 +194,10 @@ pub fn start(
         member,
         raft: raft_loop,
         wal: wal_loop,
+        snapshot_writer,
         applier: applier_loop,
         wal_inbox: shared.wal_inbox.clone(),
+        snapshot_inbox: shared.snapshot_inbox.clone(),
         applier_inbox: shared.applier_inbox.clone(),
     })
 }
@@ -213,6 +221,7 @@ struct Shared {
     peer_api: Arc<MemberApi>,
     raft_inbox: Arc<RaftInbox>,
     wal_inbox: Arc<WalInbox>,
+    snapshot_inbox: Arc<SnapshotInbox>,
     applier_inbox: Arc<ApplierInbox>,
     committer: Arc<committer::Control>,
     peer_diagnostics: Arc<PeerDiagnostics>,
@@ -255,6 +264,7 @@ impl Shared {
             peer_api: Arc::default(),
             raft_inbox,
             wal_inbox: Arc::default(),
+            snapshot_inbox: Arc::default(),
             applier_inbox: Arc::default(),
             committer: Arc::new(committer::Control::new(config.storage.memory_mlock)),
             peer_diagnostics: Arc::default(),
@@ -339,13 +349,29 @@ fn start_wal_writer(
         wal,
         snapshotter,
         max_wals: storage.max_wals,
-        max_snapshots: storage.max_snapshots,
         metrics: shared.wal_metrics.clone(),
     };
     let (wal, raft) = (shared.wal_inbox.clone(), shared.raft_inbox.clone());
     let lifecycle = shared.lifecycle.clone();
     Loop::spawn("the WAL writer", Kind::Blocking, shared, |timer| {
         writer.run(wal, raft, lifecycle, timer)
+    })
+}
+
+fn start_snapshot_writer(
+    storage: &config::Storage,
+    shared: &Shared,
+    snapshotter: Snapshotter,
+) -> io::Result<Loop> {
+    let writer = SnapshotWriter {
+        snapshotter,
+        max_snapshots: storage.max_snapshots,
+        metrics: shared.wal_metrics.clone(),
+    };
+    let (inbox, wal) = (shared.snapshot_inbox.clone(), shared.wal_inbox.clone());
+    let lifecycle = shared.lifecycle.clone();
+    Loop::spawn("the snapshot writer", Kind::Blocking, shared, |timer| {
+        writer.run(inbox, wal, lifecycle, timer)
     })
 }
 
@@ -602,6 +628,8 @@ impl Running {
         self.member.peers.stop();
         self.member.inbox.stop();
         self.raft.join(deadline);
+        self.snapshot_inbox.stop();
+        self.snapshot_writer.join(deadline);
         self.wal_inbox.stop();
         self.wal.join(deadline);
         self.applier_inbox.stop();

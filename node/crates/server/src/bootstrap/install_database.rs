@@ -283,7 +283,6 @@ mod tests {
                     wal: bootstrapped.wal,
                     snapshotter: bootstrapped.snapshotter,
                     max_wals: 5,
-                    max_snapshots: 5,
                     metrics: Arc::default(),
                 };
                 let before = Persist {

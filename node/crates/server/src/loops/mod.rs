@@ -12,7 +12,8 @@
 //! ```
 //!
 //! Between two batches of entries the applier also runs the steps of compactions, of [`snapshots`]
-//! and of migrations of the database; `applier.rs` lists its parts.
+//! and of migrations of the database; `applier.rs` lists its parts. The files of snapshots are
+//! written by the [`snapshot_writer`].
 //!
 //! The committer has a thread. The other loops are tasks of [`workers`], where the thread that has
 //! finished a turn of one loop continues with the next loop.
@@ -30,6 +31,7 @@ pub(crate) mod raft_client;
 pub(crate) mod raft_inbox;
 pub mod raft_loop;
 pub(crate) mod received_databases;
+pub mod snapshot_writer;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;

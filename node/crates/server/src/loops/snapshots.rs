@@ -4,7 +4,8 @@
 //! Raft waits for none of them:
 //!
 //! - **Own.** After `--snapshot-count` entries, or fewer large ones, the applier requests a commit of
-//!   the database. When it has finished, the WAL writer writes the `.snap` file and its record.
+//!   the database. When it has finished, the snapshot writer writes the `.snap` file, and then the
+//!   WAL writer its record.
 //! - **For a peer.** The committed state of the database is pinned, and sent as it is.
 //! - **Received.** Its file is complete and checked before the raft core requests the installation.
 //!   The applier takes all stores from it, and then renames it to the path of the database. See
@@ -27,7 +28,7 @@ use crate::config;
 use crate::loops::committer::CommitterThread;
 use crate::loops::log_hold::LogHold;
 use crate::loops::received_databases::ReceivedDatabases;
-use crate::loops::wal_writer::{WalInbox, WalJob};
+use crate::loops::snapshot_writer::{OwnSnapshot, SnapshotInbox};
 use crate::state::{CurrentState, State};
 
 /// How long a database is pinned for a peer until raft sends its message. Raft does that within a
@@ -102,7 +103,7 @@ impl PinnedSnapshots {
 /// The applier's part: creates the own snapshots, and installs received ones.
 pub struct Snapshots {
     pub config: config::Storage,
-    pub wal: Arc<WalInbox>,
+    pub writer: Arc<SnapshotInbox>,
     /// Restarted with each received database.
     pub committer: CommitterThread,
     pub received: Arc<ReceivedDatabases>,
@@ -163,11 +164,12 @@ impl Snapshots {
             .saturating_sub(self.config.snapshot_catchup_entries)
             .min(keep_after)
             .max(1);
-        self.wal.push(WalJob::Snapshot {
+        let own = OwnSnapshot {
             snapshot,
             keep_after,
             compact_to,
-        });
+        };
+        self.writer.change(|next| *next = Some(own));
         Ok(())
     }
 

@@ -30,6 +30,7 @@ use crate::loops::raft_client::{RaftClient, RaftClients};
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::{BackgroundWork, Outbound, RaftLoop};
 use crate::loops::received_databases::ReceivedDatabases;
+use crate::loops::snapshot_writer::{OwnSnapshot, SnapshotInbox, SnapshotWriter};
 use crate::loops::snapshots::{PinnedSnapshots, Snapshots};
 use crate::loops::wal_writer::{WalInbox, WalJob, WalWriter};
 use crate::metrics::stats::Stats;
@@ -223,7 +224,6 @@ fn promise_02_raft_never_waits_for_the_applier() {
         wal: bootstrapped.wal,
         snapshotter: bootstrapped.snapshotter,
         max_wals: 5,
-        max_snapshots: 5,
         metrics: Arc::default(),
     };
     let wal_thread = spawn({
@@ -356,7 +356,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
         snapshots: Snapshots {
             received: received_databases(config.clone(), disk, bootstrapped.snapshotter),
             config: config.storage,
-            wal: Arc::default(),
+            writer: Arc::default(),
             committer,
             hold,
             last: 0,
@@ -598,28 +598,22 @@ fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
     let shared = parts.shared.clone();
     let mut applier = applier_loop(parts, &runtime);
     applier.snapshots.config.memory_bytes = 8 * 95_000;
-    let (wal, inbox) = (
-        applier.snapshots.wal.clone(),
+    let (writer, inbox) = (
+        applier.snapshots.writer.clone(),
         Arc::<ApplierInbox>::default(),
     );
     let thread = spawn({
         let inbox = inbox.clone();
         move |timer| applier.run(inbox, timer)
     });
-    let mut jobs = Vec::new();
     for entry in entries(20, 10_000) {
         let index = entry.index;
         (inbox.try_push(Job::Entries(vec![entry]))).expect("free capacity");
         until("the apply", || shared.progress.applied() == index);
         if index % 10 == 0 {
-            until("a snapshot", || {
-                wal.take(&mut jobs);
-                !jobs.is_empty()
-            });
-            let Some(WalJob::Snapshot { keep_after, .. }) = jobs.pop() else {
-                panic!("expected a snapshot");
-            };
-            assert_eq!((keep_after, jobs.len()), (index, 0));
+            until("a snapshot", || writer.quietly(|own| own.is_some()));
+            let own = writer.quietly(Option::take).expect("a snapshot");
+            assert_eq!(own.keep_after, index);
         }
     }
     inbox.stop();
@@ -746,7 +740,6 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
         wal: bootstrapped.wal,
         snapshotter: bootstrapped.snapshotter,
         max_wals: 5,
-        max_snapshots: 5,
         metrics: Arc::default(),
     };
     let wal_thread = spawn({
@@ -838,7 +831,6 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
         wal: bootstrapped.wal,
         snapshotter: bootstrapped.snapshotter,
         max_wals: 2,
-        max_snapshots: 5,
         metrics: Arc::default(),
     };
     writer.wal.set_segment_bytes(1);
@@ -856,7 +848,7 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
             .expect("a directory");
         names.iter().filter(|name| name.ends_with(".wal")).count()
     };
-    let job = WalJob::Snapshot {
+    let job = WalJob::Snapshot(OwnSnapshot {
         snapshot: Snapshot {
             metadata: Some(SnapshotMetadata {
                 index: 8,
@@ -867,7 +859,7 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
         },
         keep_after: 8,
         compact_to: 0,
-    };
+    });
     writer.turn(&mut vec![job], |_| ()).expect("a snapshot");
     assert!(segments() > 8, "{}", segments());
     let inbox: Arc<WalInbox> = Arc::default();
@@ -891,10 +883,8 @@ fn old_snapshot_files_are_removed_in_intervals() {
         shared,
         ..
     } = parts();
-    let mut writer = WalWriter {
-        wal: bootstrapped.wal,
+    let writer = SnapshotWriter {
         snapshotter: bootstrapped.snapshotter,
-        max_wals: 5,
         max_snapshots: 5,
         metrics: Arc::default(),
     };
@@ -919,23 +909,32 @@ fn old_snapshot_files_are_removed_in_intervals() {
     for term in 1..=SNAPSHOTS {
         let mut snapshot = snapshot.clone();
         snapshot.metadata.get_or_insert_default().term = term;
-        let job = WalJob::Snapshot {
+        let own = OwnSnapshot {
             keep_after: snapshot.index(),
             snapshot,
             compact_to: 0,
         };
-        writer.turn(&mut vec![job], |_| ()).expect("a snapshot");
+        writer.write(own).expect("a snapshot");
     }
     assert_eq!(files(), SNAPSHOTS as usize);
     // The first removal is at the start.
-    let inbox: Arc<WalInbox> = Arc::default();
+    let (inbox, wal) = (Arc::<SnapshotInbox>::default(), Arc::<WalInbox>::default());
     let thread = spawn({
-        let (inbox, shared) = (inbox.clone(), shared.clone());
-        move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, timer)
+        let (inbox, wal) = (inbox.clone(), wal.clone());
+        move |timer| writer.run(inbox, wal, shared.lifecycle, timer)
     });
     until("the removal", || files() == 5);
+    // A downgrade needs its snapshot, also if the member is stopped at once.
+    let last = OwnSnapshot {
+        keep_after: 1,
+        snapshot,
+        compact_to: 0,
+    };
+    inbox.quietly(|next| *next = Some(last));
     inbox.stop();
     thread.join().expect("no panic");
+    assert_eq!(files(), 6);
+    assert!(wal.quietly(|jobs| matches!(jobs[..], [WalJob::Snapshot(_)])));
 }
 
 /// A new member has an empty membership after a restart, so it knows the leader only from raft.

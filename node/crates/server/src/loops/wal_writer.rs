@@ -18,12 +18,13 @@ use workers::Timer;
 use crate::loops::inbox::Inbox;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_inbox::RaftInbox;
+use crate::loops::snapshot_writer::OwnSnapshot;
 use metrics::Histogram;
 
 /// A sync of the log that takes longer is logged (etcd `warnSyncDuration`).
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-/// The interval between two removals of old snapshot files (etcd `purgeFileInterval`).
+/// The interval between two searches for old segments (etcd `purgeFileInterval`).
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The pause between two removals of old segments. A snapshot can release hundreds, and the file
@@ -37,15 +38,8 @@ const PREALLOCATION_PAUSE: Duration = Duration::from_millis(100);
 pub enum WalJob {
     /// The entries, hard state and snapshot of one turn of raft.
     Persist(Persist),
-    /// A snapshot of this member. The database has already committed its index.
-    Snapshot {
-        /// Its metadata, and etcd's v2 store.
-        snapshot: Snapshot,
-        /// The files with the entries after this index stay. At most the index of the snapshot.
-        keep_after: u64,
-        /// Raft may drop its entries up to this index.
-        compact_to: u64,
-    },
+    /// A snapshot of this member, whose file is written.
+    Snapshot(OwnSnapshot),
 }
 
 /// The queue of the WAL writer. It needs no limit: raft limits the uncommitted bytes of a leader,
@@ -73,8 +67,6 @@ pub struct WalWriter {
     pub snapshotter: Snapshotter,
     /// `--max-wals`
     pub max_wals: usize,
-    /// `--max-snapshots`
-    pub max_snapshots: usize,
     pub metrics: Arc<WalMetrics>,
 }
 
@@ -89,6 +81,20 @@ pub struct WalMetrics {
     pub(crate) snap_save_seconds: Histogram,
     /// `etcd_disk_wal_write_bytes_total`
     pub written_bytes: AtomicU64,
+}
+
+impl WalMetrics {
+    /// Writes the file of a snapshot, and records the time that it takes.
+    pub(super) fn save_file(
+        &self,
+        snapshotter: &Snapshotter,
+        snapshot: &Snapshot,
+    ) -> Result<(), snap::Error> {
+        let began = Instant::now();
+        snapshotter.save(snapshot)?;
+        self.snap_save_seconds.observe(began.elapsed());
+        Ok(())
+    }
 }
 
 impl WalWriter {
@@ -108,7 +114,9 @@ impl WalWriter {
                 WalJob::Persist(persist) => {
                     if let Some(snapshot) = &persist.snapshot {
                         failpoint!("raftBeforeSaveSnap");
-                        self.save_snapshot(snapshot)?;
+                        // As in etcd: the file first, and then the record that makes it valid.
+                        self.metrics.save_file(&self.snapshotter, snapshot)?;
+                        self.save_record(snapshot)?;
                         // Before the entries that follow the snapshot: if a power failure kept
                         // these entries but not the hard state after them, a restart would append
                         // them to the old log.
@@ -122,19 +130,14 @@ impl WalWriter {
                     must_sync |= persist.must_sync || persist.snapshot.is_some();
                     number = Some(persist.number);
                 }
-                WalJob::Snapshot {
-                    snapshot,
-                    keep_after,
-                    compact_to,
-                } => {
-                    let index = snapshot.metadata.as_ref().map_or(0, |m| m.index);
+                WalJob::Snapshot(own) => {
+                    let index = own.snapshot.index();
                     self.save_commit(index)?;
-                    self.save_snapshot(&snapshot)?;
+                    self.save_record(&own.snapshot)?;
                     must_sync = false;
-                    self.wal.release_to(keep_after)?;
-                    self.snapshotter.release_databases(index)?;
+                    self.wal.release_to(own.keep_after)?;
                     tracing::info!(snapshot_index = index, "saved snapshot to disk");
-                    compacted(compact_to);
+                    compacted(own.compact_to);
                 }
             }
         }
@@ -151,14 +154,6 @@ impl WalWriter {
             .written_bytes
             .store(self.wal.written_bytes(), Ordering::Relaxed);
         Ok(number)
-    }
-
-    /// Removes the oldest snapshot files if there are more than `--max-snapshots`. etcd does this
-    /// in intervals and not with each snapshot; doing the same keeps the same files at the same
-    /// time.
-    pub fn purge_snapshots(&self) -> Result<(), Error> {
-        self.snapshotter.purge(self.max_snapshots)?;
-        Ok(())
     }
 
     /// Removes a segment that a snapshot has released. Returns whether there was one.
@@ -202,12 +197,8 @@ impl WalWriter {
         Ok(())
     }
 
-    /// As in etcd, writes the file first, and then the record that makes it valid.
-    fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
+    fn save_record(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         let metadata = snapshot.metadata.clone().unwrap_or_default();
-        let began = Instant::now();
-        self.snapshotter.save(snapshot)?;
-        self.metrics.snap_save_seconds.observe(began.elapsed());
         self.wal.save_snapshot(&SnapshotRecord {
             index: metadata.index,
             term: metadata.term,
@@ -238,9 +229,6 @@ impl WalWriter {
                 purge_at = Instant::now() + PURGE_INTERVAL;
                 // A stop or an error may have left segments behind.
                 segment_at.get_or_insert_with(Instant::now);
-                if let Err(error) = self.purge_snapshots() {
-                    tracing::warn!(%error, "old snapshot files cannot be removed; trying again");
-                }
             }
             if segment_at.is_some_and(|at| Instant::now() >= at) {
                 segment_at = self.purge_segment().then(|| Instant::now() + SEGMENT_PAUSE);
