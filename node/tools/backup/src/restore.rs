@@ -129,7 +129,8 @@ fn check_restored(directory: &Path, member: &Member) -> Result<String> {
             directory.display()
         )
     };
-    let database = Database::open(&directory.join("snap/db")).with_context(exists)?;
+    let file = directory.join("snap/db");
+    let database = Database::open(&file, mvcc::Arrived::default()).with_context(exists)?;
     let record = database
         .writer
         .get(Bucket::Members, member.id.to_string().as_bytes())?;

@@ -19,7 +19,7 @@ use anyhow::{Context as _, Result, ensure};
 use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use clap::Args;
 use jiff::Timestamp;
-use replica::database::{self, Database};
+use replica::database::Database;
 use replica::member::{self, Endpoints, Member};
 
 use crate::codec::{Hashing, hex};
@@ -188,11 +188,11 @@ fn receive_with_retries(
 
 fn receive(member: Member, file: &Path, progress: &Progress) -> Result<Received> {
     progress.step(format!("receiving a snapshot from {}", member.endpoint));
-    let time = member.save_snapshot(file, |done, all| progress.advance(done, all))?;
+    let (time, written) = member.save_snapshot(file, |done, all| progress.advance(done, all))?;
     progress.step("checking the database");
     Ok(Received {
-        checksum: database::remove_checksum(file)?,
-        database: Database::open(file)?,
+        checksum: written.checksum,
+        database: Database::open(file, written.arrived)?,
         member,
         time,
     })

@@ -4,7 +4,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
-use replica::database::{Database, create, remove_checksum};
+use replica::database::Database;
+use replica::snapshot_file::SnapshotFile;
 
 use crate::codec::{Hashing, hex};
 use crate::progress::Progress;
@@ -35,9 +36,10 @@ pub(crate) fn download(
     let size = object.size();
     let mut stored = Hashing::new(progress.reading(object, size));
     let decoded = store.codec.decode(&mut stored).and_then(|mut snapshot| {
-        let mut output = create(file)?;
+        let mut output = SnapshotFile::create(file)?;
         io::copy(&mut snapshot, &mut output)?;
-        Ok(output.flush()?)
+        output.flush()?;
+        Ok(output)
     });
     // A wrong checksum explains an error of the decoder, so it is reported first.
     let found = hex(stored.finish()?);
@@ -47,8 +49,7 @@ pub(crate) fn download(
             "the snapshot is damaged, truncated or another one: its SHA-256 is {found}, expected {sha256}; check the key, or use another backup"
         ))
     );
-    decoded.context("cannot unpack the snapshot")?;
+    let written = decoded.context("cannot unpack the snapshot")?.finish()?;
     progress.step("checking the database");
-    remove_checksum(file)?;
-    Database::open(file)
+    Database::open(file, written.arrived)
 }

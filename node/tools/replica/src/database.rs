@@ -1,10 +1,8 @@
-//! A snapshot in a local file: a database followed by its SHA-256, as etcd sends it.
+//! The database of a snapshot, in a local file.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,19 +10,12 @@ use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backend::{Backend, Committer, Writer};
 use mvcc::{
-    COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, Mvcc, MvccWriter, RangeOptions,
+    Arrived, COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, Mvcc, MvccWriter, RangeOptions,
     ReadView as _,
 };
 use platform::RealDisk;
-use ring::digest::{Context, SHA256};
 
 use crate::state::State;
-
-const CHECKSUM_BYTES: usize = 32;
-const WRITE_BYTES: usize = 1 << 20;
-
-/// A file is synced after this many bytes. Gigabytes at once would delay the log of a member on the same disk.
-const SYNC_BYTES: usize = 8 << 20;
 
 /// An open database. Nothing is written to its file before [`Database::commit`].
 pub struct Database {
@@ -38,9 +29,10 @@ pub struct Database {
 }
 
 impl Database {
-    /// Checks every page and every record, as a member does at its start.
-    pub fn open(file: &Path) -> Result<Self> {
-        let database = Self::open_any(file)?;
+    /// Checks every page and every record, as a member does at its start. Reads only the leaves that
+    /// have not `arrived`.
+    pub fn open(file: &Path, arrived: Arrived) -> Result<Self> {
+        let database = Self::open_any(file, arrived)?;
         ensure!(
             database.storage_version.is_some(),
             "the snapshot has no storage version, expected one of etcd 3.5 or later; restore it with etcd, upgrade that, and save a new snapshot"
@@ -49,19 +41,29 @@ impl Database {
     }
 
     /// The same, also for a database of etcd 3.4.
-    pub fn open_any(file: &Path) -> Result<Self> {
+    pub fn open_any(file: &Path, arrived: Arrived) -> Result<Self> {
         // The backend would create it.
         ensure!(file.try_exists()?, "{} does not exist", file.display());
-        let (backend, mut writer, committer) =
-            Backend::open(Arc::new(RealDisk), file, backend::Options::default())
-                .context("the snapshot is not a valid database")?;
+        const INVALID: &str = "the snapshot is not a valid database";
+        let options = backend::Options {
+            defer_check_bytes: 0,
+            ..backend::Options::default()
+        };
+        let (backend, mut writer, mut committer) =
+            Backend::open(Arc::new(RealDisk), file, options).context(INVALID)?;
+        let read_bytes = AtomicU64::new(0);
+        if let Some(check) = committer.page_check() {
+            let free = check.run_after(&arrived.leaves, &read_bytes);
+            committer.add_free(free.context(INVALID)?);
+        }
         let version = membership::store::schema_version(&backend.view())?.map(|it| it.to_string());
         membership::store::check_schema(&backend.view()).with_context(|| {
             let version = version.as_deref().unwrap_or_default();
             format!("the snapshot has the storage version {version}; use a version of Quorate that supports it")
         })?;
-        let (mvcc, keys, _) =
-            Mvcc::open(backend, &mut writer).context("the snapshot has an invalid record")?;
+        let (mvcc, keys, _) = (arrived.index(backend, &read_bytes))
+            .and_then(|indexed| Mvcc::open_indexed(indexed, &mut writer))
+            .context("the snapshot has an invalid record")?;
         Ok(Self {
             writer,
             mvcc,
@@ -143,69 +145,4 @@ impl Database {
         assert!(all, "the only writer has ended its changes");
         Ok(())
     }
-}
-
-/// Creates a file that only its owner can read.
-pub fn create(file: &Path) -> Result<impl Write + use<>> {
-    let created = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(file);
-    let created = created.with_context(|| format!("cannot create {}", file.display()))?;
-    let synced = Synced {
-        file: created,
-        unsynced_bytes: 0,
-    };
-    Ok(BufWriter::with_capacity(WRITE_BYTES, synced))
-}
-
-struct Synced {
-    file: File,
-    unsynced_bytes: usize,
-}
-
-impl Write for Synced {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.unsynced_bytes >= SYNC_BYTES {
-            self.file.sync_data()?;
-            self.unsynced_bytes = 0;
-        }
-        let written = self.file.write(bytes)?;
-        self.unsynced_bytes += written;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
-
-/// Verifies the checksum at the end of a snapshot, and cuts it off.
-pub fn remove_checksum(file: &Path) -> Result<[u8; CHECKSUM_BYTES]> {
-    let mut file = File::options().read(true).write(true).open(file)?;
-    let size = file.metadata()?.len();
-    // etcd's test: pages are multiples of 512 bytes.
-    ensure!(
-        size > 512 && size % 512 == CHECKSUM_BYTES as u64,
-        "the object is truncated or not a snapshot: its {size} bytes do not end with a checksum; expected a backup or a file of `etcdctl snapshot save`"
-    );
-    let size = size - CHECKSUM_BYTES as u64;
-    let mut content = BufReader::with_capacity(WRITE_BYTES, (&file).take(size));
-    let mut hash = Context::new(&SHA256);
-    while let read @ [_, ..] = content.fill_buf()? {
-        let length = read.len();
-        hash.update(read);
-        content.consume(length);
-    }
-    let found = hash.finish();
-    let mut checksum = [0; CHECKSUM_BYTES];
-    file.read_exact(&mut checksum)?;
-    ensure!(
-        found.as_ref() == checksum,
-        "the snapshot is damaged: the database does not match the checksum at its end; use another backup"
-    );
-    file.set_len(size)?;
-    Ok(checksum)
 }

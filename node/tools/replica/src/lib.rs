@@ -11,6 +11,7 @@
 pub mod database;
 pub mod directory;
 pub mod member;
+pub mod snapshot_file;
 pub mod state;
 pub mod watch;
 

@@ -15,8 +15,9 @@ use client::{Connection, Security};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
+use crate::snapshot_file::{SnapshotFile, Written};
 use crate::state::State;
-use crate::{database, wait};
+use crate::wait;
 
 /// Time for a connection or a small request. Then the next member is tried.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -161,13 +162,13 @@ impl Member {
         Ok(linearizable_read(&mut self.connection())?.revision)
     }
 
-    /// Writes a snapshot to a file, and returns when it was taken. `advance` gets the bytes that have
-    /// arrived, and all bytes.
+    /// Writes the database of a snapshot to a file, and returns when it was taken. `advance` gets
+    /// the bytes that have arrived, and all bytes.
     pub fn save_snapshot(
         &self,
         file: &Path,
         mut advance: impl FnMut(u64, u64),
-    ) -> Result<Timestamp> {
+    ) -> Result<(Timestamp, Written)> {
         let full = || {
             let directory = file.parent().unwrap_or(file).display();
             format!(
@@ -178,7 +179,7 @@ impl Member {
         let call = connection.exchange("/etcdserverpb.Maintenance/Snapshot");
         let mut stream = within(CALL_TIMEOUT, call)?;
         stream.send_last(&SnapshotRequest::default())?;
-        let mut output = database::create(file)?;
+        let mut output = SnapshotFile::create(file)?;
         let (mut done, mut time) = (0, None);
         while let Some(message) =
             self.while_alive(STREAM_TIMEOUT, stream.next::<SnapshotResponse>())?
@@ -189,7 +190,8 @@ impl Member {
             advance(done, done.saturating_add(message.remaining_bytes));
         }
         output.flush().with_context(full)?;
-        time.context("the member sent no snapshot")
+        let time = time.context("the member sent no snapshot")?;
+        Ok((time, output.finish()?))
     }
 
     /// Reads all keys at a revision that this member has applied; `None` if it is compacted.

@@ -9,7 +9,7 @@ use api::leasepb::Lease;
 use api::mvccpb::Event;
 use backend::Bucket;
 use prost::Message as _;
-use replica::database::{self, Database};
+use replica::database::Database;
 use replica::directory::NewDirectory;
 use replica::member::{Member, STREAM_TIMEOUT};
 use replica::watch::Watch;
@@ -86,13 +86,12 @@ impl Copy {
             "receiving a snapshot from {}",
             member.endpoint
         ));
-        member.save_snapshot(&file, |_, _| ())?;
-        database::remove_checksum(&file)?;
+        let (_, written) = member.save_snapshot(&file, |_, _| ())?;
         // Otherwise the switch would wait for these writes.
         std::fs::File::open(&file)
             .and_then(|file| file.sync_all())
             .map_err(fatal)?;
-        let database = Database::open_any(&file).map_err(fatal)?;
+        let database = Database::open_any(&file, written.arrived).map_err(fatal)?;
         let mut leases = BTreeSet::new();
         let scanned = database
             .writer
