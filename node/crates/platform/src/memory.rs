@@ -4,8 +4,8 @@
 //! would therefore keep its peak memory use permanently. To prevent this, the committer's thread
 //! returns free pages to the system every few seconds.
 
-/// Returns freed memory to the system if the allocator supports it. Takes at most a few
-/// milliseconds.
+/// Returns freed memory to the system if the allocator supports it. With a heap of gigabytes this
+/// takes tens of milliseconds, for a part of which other threads may wait to allocate.
 pub fn release_unused_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     {

@@ -860,7 +860,11 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
         keep_after: 8,
         compact_to: 0,
     });
+    // Writes would wait for the file system of the database.
+    let files = || disk.read_dir(&config.storage.snap_dir()).expect("files");
+    let before = files();
     writer.turn(&mut vec![job], |_| ()).expect("a snapshot");
+    assert_eq!(files(), before);
     assert!(segments() > 8, "{}", segments());
     let inbox: Arc<WalInbox> = Arc::default();
     let thread = spawn({
