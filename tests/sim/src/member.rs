@@ -701,6 +701,11 @@ impl Running {
     fn check_released(&self, released_to: u64) -> Checked {
         let valid = wal::valid_snapshots(&self.disk, &self.config.storage.wal_dir())
             .map_err(|error| self.violation(&error))?;
+        if !valid.is_sorted_by_key(|record| record.index) {
+            return Err(self.violation(&format!(
+                "etcd starts from the last snapshot record, which is not the newest: {valid:?}"
+            )));
+        }
         let newest = valid.last().map_or(0, |record| record.index);
         if newest < released_to {
             return Err(self.violation(&format!(

@@ -47,7 +47,7 @@ use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::raft_loop::RaftLoop;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::snapshot_writer::{SnapshotInbox, SnapshotWriter};
-use crate::loops::snapshots::{PinnedSnapshots, Snapshots};
+use crate::loops::snapshots::{self, PinnedSnapshots, Snapshots};
 use crate::loops::wal_writer::{WalInbox, WalMetrics, WalWriter};
 use crate::member::Member;
 use crate::member::access::{PasswordHashing, VerifiedTokens};
@@ -131,6 +131,7 @@ pub fn start(
     warn_of_request_size(&config.requests);
     let was_removed = recovered.removed;
     let last_snapshot = recovered.snapshot_index;
+    let applied_bytes = snapshots::applied_bytes(&recovered);
     // The previous process may have ended before the snapshot that a downgrade needs.
     let forced = applier.cluster().get().downgrade().enabled && recovered.applied > last_snapshot;
 
@@ -156,7 +157,7 @@ pub fn start(
         received: received.clone(),
         hold: shared.log_hold.clone(),
         last: last_snapshot,
-        applied_bytes: 0,
+        applied_bytes,
         wanted: None,
         forced,
     };

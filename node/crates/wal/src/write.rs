@@ -66,6 +66,8 @@ pub struct Wal {
     state: HardState,
     /// Index of the last entry saved, or of a later snapshot.
     last_index: u64,
+    /// Index of the newest snapshot that was saved since the log was opened.
+    snapshot_index: u64,
     index: Arc<Mutex<Index>>,
     stopped: Option<String>,
 }
@@ -135,6 +137,7 @@ impl Wal {
             crc,
             state: HardState::default(),
             last_index: 0,
+            snapshot_index: 0,
             index: Arc::new(Mutex::new(index)),
             stopped: None,
         })
@@ -174,6 +177,7 @@ impl Wal {
             crc: tail.crc,
             state: recovered.hard_state,
             last_index: tail.last_index,
+            snapshot_index: 0,
             index: Arc::new(Mutex::new(index)),
             stopped: None,
         };
@@ -280,7 +284,13 @@ impl Wal {
         snapshot.encode(&mut self.buffer, &mut self.crc);
         self.unsynced = true;
         self.last_index = self.last_index.max(snapshot.index);
+        self.snapshot_index = self.snapshot_index.max(snapshot.index);
         self.sync()
+    }
+
+    /// Whether a snapshot above this index was saved since the log was opened.
+    pub fn has_snapshot_after(&self, index: u64) -> bool {
+        self.snapshot_index > index
     }
 
     /// Unlocks the segments that are not needed after a snapshot at `index`, so that [`Wal::purge`]

@@ -25,8 +25,8 @@ pub(super) fn restart(
     may_be_removed: bool,
 ) -> Result<Bootstrapped, Error> {
     let records = wal::valid_snapshots(disk.as_ref(), &config.storage.wal_dir())?;
-    // The newest is not always the last one: a member may write its own snapshot after it has
-    // received a newer one.
+    // The newest is not always the last one: etcd and earlier versions may write their own snapshot
+    // after they have received a newer one.
     let last = records
         .into_iter()
         .max_by_key(|record| record.index)

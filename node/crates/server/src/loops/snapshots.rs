@@ -38,6 +38,13 @@ const PINNED_MAX: Duration = Duration::from_secs(30);
 /// A start holds all entries since the last snapshot, so these may take only this part of the memory.
 const MEMORY_DIVISOR: u64 = 8;
 
+/// The size of the entries that the database contains, but that a start still reads.
+pub(crate) fn applied_bytes(recovered: &raftnode::Recovered) -> u64 {
+    let entries = recovered.entries.iter();
+    let applied = entries.filter(|entry| entry.index <= recovered.applied);
+    applied.map(|entry| entry.data.len() as u64).sum()
+}
+
 /// Returns the snapshot message for a committed database: its metadata, and etcd's v2 store in
 /// `data`.
 pub fn of_committed(

@@ -592,6 +592,15 @@ fn entries(count: u64, value_bytes: usize) -> Vec<Entry> {
 }
 
 #[test]
+fn the_entries_of_earlier_processes_count_for_a_snapshot() {
+    let mut recovered = parts().bootstrapped.recovered;
+    (recovered.entries, recovered.applied) = (entries(5, 10_000), 3);
+    // The applier counts the other two.
+    let bytes = 3 * recovered.entries[0].data.len() as u64;
+    assert_eq!(crate::loops::snapshots::applied_bytes(&recovered), bytes);
+}
+
+#[test]
 fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
     let runtime = runtime();
     let parts = parts();
@@ -874,6 +883,46 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
     until("only the needed segments", || segments() <= 4);
     inbox.stop();
     thread.join().expect("no panic");
+}
+
+/// etcd starts from the last record, and would find a gap in the entries after it.
+#[test]
+fn an_own_snapshot_is_not_recorded_after_a_newer_one() {
+    let parts = parts();
+    let mut writer = WalWriter {
+        wal: parts.bootstrapped.wal,
+        snapshotter: parts.bootstrapped.snapshotter,
+        max_wals: 5,
+        metrics: Arc::default(),
+    };
+    let snapshot = |index| Snapshot {
+        metadata: Some(SnapshotMetadata {
+            index,
+            term: 1,
+            conf_state: Some(ConfState::default()),
+        }),
+        ..Snapshot::default()
+    };
+    let own = |index| {
+        WalJob::Snapshot(OwnSnapshot {
+            snapshot: snapshot(index),
+            keep_after: index,
+            compact_to: index,
+        })
+    };
+    let received = WalJob::Persist(raftnode::Persist {
+        number: 1,
+        snapshot: Some(snapshot(200)),
+        hard_state: None,
+        entries: Vec::new(),
+        must_sync: true,
+    });
+    let mut compacted = Vec::new();
+    let mut jobs = vec![received, own(68), own(200)];
+    (writer.turn(&mut jobs, |index| compacted.push(index))).expect("a write");
+    let records = wal::valid_snapshots(&*parts.disk, &parts.config.storage.wal_dir());
+    let indexes: Vec<_> = records.expect("a log").iter().map(|it| it.index).collect();
+    assert_eq!((indexes, compacted), (vec![0, 200, 200], vec![200]));
 }
 
 /// etcd keeps the files for the same time, and one of its tests counts them.

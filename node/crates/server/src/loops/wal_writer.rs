@@ -130,6 +130,8 @@ impl WalWriter {
                     must_sync |= persist.must_sync || persist.snapshot.is_some();
                     number = Some(persist.number);
                 }
+                // A received snapshot has overtaken it, and etcd starts from the last record.
+                WalJob::Snapshot(own) if self.wal.has_snapshot_after(own.snapshot.index()) => {}
                 WalJob::Snapshot(own) => {
                     let index = own.snapshot.index();
                     self.save_commit(index)?;
