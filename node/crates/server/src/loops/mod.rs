@@ -12,8 +12,8 @@
 //! ```
 //!
 //! Between two batches of entries the applier also runs the steps of compactions, of [`snapshots`]
-//! and of migrations of the database; `applier.rs` lists its parts. The files of snapshots are
-//! written by the [`snapshot_writer`].
+//! and of migrations of the database; `applier.rs` lists its parts. The files of own snapshots
+//! are written by the [`snapshot_writer`].
 //!
 //! The committer has a thread. The other loops are tasks of [`workers`], where the thread that has
 //! finished a turn of one loop continues with the next loop.

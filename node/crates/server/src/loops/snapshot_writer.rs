@@ -5,7 +5,7 @@
 //! is not. So this is not work for the WAL writer, for which all writes wait.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use raftpb::Snapshot;
 use snap::Snapshotter;
@@ -13,10 +13,7 @@ use workers::Timer;
 
 use crate::loops::inbox::Inbox;
 use crate::loops::lifecycle::Lifecycle;
-use crate::loops::wal_writer::{WalInbox, WalJob, WalMetrics};
-
-/// The interval between two removals of old snapshot files (etcd `purgeFileInterval`).
-const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+use crate::loops::wal_writer::{PURGE_INTERVAL, WalInbox, WalJob, WalMetrics};
 
 /// A snapshot of this member. The database has already committed its index.
 pub struct OwnSnapshot {

@@ -24,8 +24,8 @@ use metrics::Histogram;
 /// A sync of the log that takes longer is logged (etcd `warnSyncDuration`).
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-/// The interval between two searches for old segments (etcd `purgeFileInterval`).
-const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval between two searches for old segments or snapshot files (etcd `purgeFileInterval`).
+pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The pause between two removals of old segments. A snapshot can release hundreds, and the file
 /// system delays syncs while it frees them.
