@@ -617,6 +617,8 @@ fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
     });
     for entry in entries(20, 10_000) {
         let index = entry.index;
+        // A later snapshot would replace one that came too early.
+        assert!(writer.quietly(|own| own.is_none()), "before {index}");
         (inbox.try_push(Job::Entries(vec![entry]))).expect("free capacity");
         until("the apply", || shared.progress.applied() == index);
         if index % 10 == 0 {
