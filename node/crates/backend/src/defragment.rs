@@ -6,6 +6,7 @@
 //! content, and one rename replaces the old one. Readers of the old file keep it until they are
 //! dropped.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
@@ -39,6 +40,8 @@ const SYNC_BYTES: u64 = 4 << 20;
 const SHRINK_BYTES: u64 = 8 << 20;
 /// The kernel caches a file in aligned blocks of up to this size, and evicts only whole ones.
 const EVICT_BYTES: u64 = 2 << 20;
+/// One step searches this much of the copy for pages that are not in memory.
+const SEARCH_BYTES: u64 = 32 << 20;
 
 /// The result of a defragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +98,7 @@ impl Committer {
     pub fn defragment_step(&mut self) -> Result<Option<(Defragmented, ReplacedFile)>, Error> {
         let mut copy = self.copy.take().unwrap_or_else(|| self.begin_copy())?;
         let tree = Arc::clone(&self.shared.layers().tree);
-        if copy.step(&tree)? {
+        if copy.step(&tree)? || copy.read_back()? {
             self.copy = Some(Ok(copy));
             return Ok(None);
         }
@@ -167,6 +170,8 @@ pub(crate) struct Copy {
     unsynced_bytes: u64,
     /// This much of the start of the copy is no longer in memory. `None`: all of it will fit.
     evicted_bytes: Option<u64>,
+    /// What [`Copy::read_back`] has yet to search, once everything is copied.
+    unsearched: Option<Range<u64>>,
     /// Written to the part that is not copied yet, since the last step. The next step copies as many
     /// more, so that the copy ends under any load.
     added_bytes: usize,
@@ -235,6 +240,7 @@ impl Copy {
             progress,
             unsynced_bytes: 0,
             evicted_bytes: (!tree.pages.passing.fits(old.sizes().1)).then_some(0),
+            unsearched: None,
             added_bytes: 0,
             step_bytes: STEP_BYTES,
         })
@@ -365,15 +371,40 @@ impl Copy {
         Ok(())
     }
 
-    /// Keeps only the end of the copy in memory, where the newest revisions will be.
-    fn evict(&mut self) {
+    /// The part of the copy that should stay in memory: all of it if it fits, and otherwise its end,
+    /// where the newest revisions will be.
+    fn kept(&self) -> Range<u64> {
         let pages = &self.tree.pages;
-        let kept = pages.passing.share_bytes().max(2 * SYNC_BYTES);
-        let end = pages.bytes().saturating_sub(kept) / EVICT_BYTES * EVICT_BYTES;
+        let len = match self.evicted_bytes {
+            Some(_) => pages.passing.share_bytes().max(2 * SYNC_BYTES),
+            None => u64::MAX,
+        };
+        pages.bytes().saturating_sub(len) / EVICT_BYTES * EVICT_BYTES..pages.bytes()
+    }
+
+    fn evict(&mut self) {
+        let (pages, end) = (&self.tree.pages, self.kept().start);
         if let Some(evicted) = self.evicted_bytes.as_mut().filter(|it| **it < end) {
             pages.mapping.evict(*evicted..*evicted + EVICT_BYTES);
             *evicted += EVICT_BYTES;
         }
+    }
+
+    /// Reads the next part of the copy that should be in memory, but that the kernel has evicted since
+    /// nobody uses it yet. Otherwise requests would wait for it, behind the freeing of the old file.
+    /// Returns false when there is no more.
+    fn read_back(&mut self) -> Result<bool, Error> {
+        let (pages, kept) = (&self.tree.pages, self.kept());
+        let left = self.unsearched.get_or_insert(kept);
+        let searched = left.start..left.end.min(left.start + SEARCH_BYTES);
+        left.start = searched.end;
+        if let Some(first) = pages.mapping.missing(searched).first() {
+            left.start = left.end.min(first.start + STEP_BYTES_MAX as u64);
+            let mut buffer = vec![0; (left.start - first.start) as usize];
+            let read = pages.file.read_at(&mut buffer, first.start);
+            read.map_err(|source| Error::io(&self.temporary.path, "read", source))?;
+        }
+        Ok(!left.is_empty())
     }
 
     fn sync(&mut self) -> Result<(), Error> {

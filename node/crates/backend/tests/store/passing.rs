@@ -194,6 +194,32 @@ fn a_copy_that_fits_stays_in_memory_although_its_original_does_not() {
 }
 
 #[test]
+fn a_copy_that_the_kernel_has_evicted_is_read_before_it_is_used() {
+    in_one_of_three(|| {
+        let Some(mut cold) = Cold::new(4 * SMALL_MEMORY, 1000) else {
+            return;
+        };
+        for _ in 0..300 {
+            assert!(cold.committer.defragment_step().unwrap().is_none());
+        }
+        let directory = cold.path.parent().unwrap();
+        let names = RealDisk.read_dir(directory).unwrap();
+        let name = names.iter().find(|name| name.starts_with("db.tmp."));
+        let copy = RealDisk.open(&directory.join(name.unwrap()), OpenMode::ReadWrite);
+        let copy = copy.unwrap();
+        copy.sync_data().unwrap();
+        let mapping = copy.map(32 * MIB).unwrap();
+        mapping.evict(0..32 * MIB);
+        let missing = mapping.missing(0..32 * MIB);
+        assert!(missing.iter().map(|it| it.end - it.start).sum::<u64>() > 16 * MIB);
+
+        cold.committer.defragment().unwrap();
+        assert!(cold.cached_percent() > 90, "{}", cold.cached_percent());
+        cold.scan();
+    });
+}
+
+#[test]
 fn a_scan_of_keys_does_not_read_large_values() {
     let Some(cold) = Cold::new(u64::MAX, MIB) else {
         return;
