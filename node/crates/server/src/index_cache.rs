@@ -31,7 +31,7 @@ const LAG_MIN: u64 = 100_000;
 
 /// The cache is written again after one change for this many keys. Replaying a record takes about
 /// as long as loading that many.
-const KEYS_PER_CHANGE: u64 = 8;
+const KEYS_PER_CHANGE: u64 = 20;
 
 /// Writes the cache of a running member.
 pub(crate) struct IndexCache {
