@@ -1,7 +1,7 @@
 //! The revisions of one key of the index.
 //!
 //! The last revision is stored in the entry itself, together with the create revision and version,
-//! which the next put needs. The older ones are in a list, with 16 bytes each:
+//! which the next put needs. The older ones are in its [`History`]:
 //!
 //! ```text
 //! older: [put 3 v1] [put 5 v2] [tombstone 9] [put 12 v1]    last: put 20 v2, created 12
@@ -13,8 +13,8 @@
 //! (see [`Located::origin`]).
 
 use prost::encoding::{decode_varint, encode_varint};
-use thin_vec::ThinVec;
 
+use super::history::{History, Older};
 use crate::{RecordKey, Revision};
 
 /// The position of the record that holds a key's value at some revision.
@@ -50,7 +50,7 @@ const VERSION_MASK: u64 = (1 << 62) - 1;
 const LEASED: u64 = 1 << 62;
 const TOMBSTONE: u64 = 1 << 63;
 
-/// The largest version stored for an older revision; above it, the record must be read.
+/// The largest version stored in the state of an older revision; above it, the record must be read.
 const OLDER_VERSION_MAX: u32 = u32::MAX >> 1;
 const OLDER_TOMBSTONE: u32 = 1 << 31;
 
@@ -58,24 +58,14 @@ const OLDER_TOMBSTONE: u32 = 1 << 31;
 /// a key takes less than 62 bytes in addition to its own (tested).
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// Older revisions in ascending order. Most keys have none, and then no allocation.
-    older: ThinVec<Older>,
+    /// Also has the sub-revision of the last revision. That numbers the changes of one transaction,
+    /// which are in memory together: 32 bits are enough. Larger ones are rejected at start.
+    history: History,
     main: i64,
     /// Create revision of the last revision; 0 for a tombstone.
     created: i64,
     /// Version (0 for a tombstone), whether leased, whether a tombstone.
     state: u64,
-    /// A sub-revision numbers the changes of one transaction, which are in memory together: 32 bits
-    /// are enough. Larger ones are rejected at start.
-    sub: u32,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Older {
-    main: i64,
-    sub: u32,
-    /// The top bit marks a tombstone; the rest is the version, capped at `OLDER_VERSION_MAX`.
-    state: u32,
 }
 
 /// The part of a put that the index stores.
@@ -108,11 +98,10 @@ impl Entry {
     /// A key that has this tombstone as its first record.
     pub(super) fn restore_tombstone(main: i64, sub: u32) -> Self {
         Self {
-            older: ThinVec::new(),
+            history: History::with_capacity(0, sub),
             main,
             created: 0,
             state: TOMBSTONE,
-            sub,
         }
     }
 
@@ -150,7 +139,8 @@ impl Entry {
 
     pub(super) fn tombstone(&mut self, main: i64, sub: u32) {
         self.push_older();
-        (self.main, self.sub, self.created, self.state) = (main, sub, 0, TOMBSTONE);
+        (self.main, self.created, self.state) = (main, 0, TOMBSTONE);
+        self.history.set_last_sub(sub);
     }
 
     /// Finds the record of the key's value at revision `at`.
@@ -164,7 +154,7 @@ impl Entry {
                 }),
             });
         }
-        let older = &self.older;
+        let older = self.history.revisions();
         let place = older
             .partition_point(|revision| revision.main <= at)
             .checked_sub(1)?;
@@ -178,7 +168,7 @@ impl Entry {
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,
     /// oldest first. Returns whether any revision is left.
     pub(super) fn compact(&mut self, at: i64, removed: &mut Vec<RecordKey>) -> bool {
-        let older = &self.older;
+        let older = self.history.revisions();
         let below = if self.main <= at {
             older.len() + 1
         } else {
@@ -195,10 +185,7 @@ impl Entry {
         if cut == older.len() + 1 {
             return false;
         }
-        if cut > 0 {
-            self.older.drain(..cut);
-            self.older.shrink_to_fit();
-        }
+        self.history.remove_first(cut);
         true
     }
 
@@ -207,11 +194,11 @@ impl Entry {
         // The flags are moved to the lowest bits, so that the numbers stay short.
         let state = self.state.rotate_left(2);
         let (main, created) = (self.main as u64, self.created as u64);
-        let older_len = self.older.len() as u64;
-        for number in [main, self.sub.into(), created, state, older_len] {
+        let (older, sub) = (self.history.revisions(), self.history.last_sub());
+        for number in [main, sub.into(), created, state, older.len() as u64] {
             encode_varint(number, bytes);
         }
-        for older in &self.older {
+        for older in older.iter() {
             let state = older.state.rotate_left(1);
             for number in [older.main as u64, older.sub.into(), state.into()] {
                 encode_varint(number, bytes);
@@ -226,37 +213,34 @@ impl Entry {
         let (main, sub, created) = (number()? as i64, number()? as u32, number()? as i64);
         let state = number()?.rotate_right(2);
         let older_len = u32::try_from(number().filter(|len| *len <= bytes_max)?).ok()?;
-        let mut older = ThinVec::with_capacity(older_len as usize);
+        let mut history = History::with_capacity(older_len as usize, sub);
         for _ in 0..older_len {
-            older.push(Older {
+            history.push(Older {
                 main: number()? as i64,
                 sub: number()? as u32,
                 state: (number()? as u32).rotate_right(1),
             });
         }
+        let older = history.revisions();
         let mains = older.iter().map(|older| older.main).chain([main]);
-        [1].into_iter().chain(mains).is_sorted().then(|| Entry {
-            older,
+        let is_sorted = [1].into_iter().chain(mains).is_sorted();
+        is_sorted.then_some(Entry {
+            history,
             main,
             created,
             state,
-            sub,
         })
     }
 
     #[cfg(test)]
     pub(super) fn older_bytes(&self) -> usize {
-        match self.older.capacity() {
-            0 => 0,
-            // The allocation begins with the length and the capacity.
-            capacity => 2 * size_of::<usize>() + capacity * size_of::<Older>(),
-        }
+        self.history.heap_bytes()
     }
 
     pub(super) fn modified(&self) -> Revision {
         Revision {
             main: self.main,
-            sub: i64::from(self.sub),
+            sub: i64::from(self.history.last_sub()),
         }
     }
 
@@ -266,7 +250,7 @@ impl Entry {
 
     /// The record at `place`; the last revision follows the older ones.
     fn record(&self, place: usize) -> RecordKey {
-        match self.older.get(place) {
+        match self.history.revisions().get(place) {
             Some(older) => RecordKey {
                 revision: older.revision(),
                 tombstone: older.is_tombstone(),
@@ -281,27 +265,25 @@ impl Entry {
     fn set_last(&mut self, put: Put, origin: Origin) {
         let leased = if put.leased { LEASED } else { 0 };
         self.state = (origin.version as u64 & VERSION_MASK) | leased;
-        (self.main, self.sub, self.created) = (put.main, put.sub, origin.created);
+        (self.main, self.created) = (put.main, origin.created);
+        self.history.set_last_sub(put.sub);
     }
 
     fn push_older(&mut self) {
         let last = Older {
             main: self.main,
-            sub: self.sub,
+            sub: self.history.last_sub(),
             state: match self.is_live() {
                 true => (self.version() as u64).min(u64::from(OLDER_VERSION_MAX)) as u32,
                 false => OLDER_TOMBSTONE,
             },
         };
-        if self.older.len() == self.older.capacity() {
-            // Grow by an eighth: a revision takes at most 18 bytes, and copies are rare.
-            self.older.reserve_exact(1 + self.older.len() / 8);
-        }
-        self.older.push(last);
+        self.history.push(last);
     }
 
     fn origin_of(&self, place: usize) -> Option<Origin> {
-        let version = self.older[place].state;
+        let older = self.history.revisions();
+        let version = older[place].state;
         // No put has version 0, except in a damaged file.
         if version == 0 || version == OLDER_VERSION_MAX {
             return None;
@@ -313,13 +295,13 @@ impl Entry {
             .filter(|start| *start >= 0)
         {
             return Some(Origin {
-                created: self.older[start as usize].main,
+                created: older[start as usize].main,
                 version,
             });
         }
         // Otherwise take it from the last revision, if that belongs to the same generation. It does
         // exactly if the version grew by one with every revision in between.
-        let distance = (self.older.len() - place) as i64;
+        let distance = (older.len() - place) as i64;
         (self.is_live() && self.version() - version == distance).then_some(Origin {
             created: self.created,
             version,

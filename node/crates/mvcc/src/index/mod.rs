@@ -15,6 +15,7 @@
 mod bulk;
 mod changes;
 mod entry;
+mod history;
 mod keys;
 mod runs;
 mod tree;

@@ -337,8 +337,8 @@ fn count(index: &Index, keys: Keys<'_>, at: i64) -> usize {
     })
 }
 
-/// At most 62 bytes per key in addition to the key itself, 18 for a list of older revisions, and 24
-/// for each of them, in any insertion order.
+/// At most 62 bytes per key in addition to the key itself, also with one older revision. With more, 18
+/// for their list and 24 for each of them. In any insertion order.
 #[test]
 fn the_index_stays_within_its_memory_budget() {
     let keys = 20_000u64;
@@ -359,7 +359,7 @@ fn the_index_stays_within_its_memory_budget() {
                     );
                 }
                 let overhead = index.root.heap_bytes() as u64 - keys * key_len as u64;
-                let budget = keys * (if revision == 0 { 62 } else { 80 } + 24 * revision);
+                let budget = keys * if revision < 2 { 62 } else { 80 + 24 * revision };
                 assert!(
                     overhead <= budget,
                     "{} bytes per key with {revision} older revisions",
