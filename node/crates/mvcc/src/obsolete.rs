@@ -12,6 +12,10 @@ use crate::{RecordKey, Revision};
 /// Main revisions that differ only in this many bits share a heap, so that each heap stays small.
 const GROUP_BITS: u32 = 10;
 
+/// Heaps grow by this many different factors. If all doubled, those that fill at the same rate would be
+/// copied in the same step of a compaction.
+const GROWTH_FACTORS: usize = 251;
+
 /// A priority queue with eight bytes per record.
 #[derive(Debug, Default)]
 pub(crate) struct Obsolete {
@@ -24,6 +28,10 @@ impl Obsolete {
         let (main, sub) = (record.revision.main, u64::from(sub_of(record.revision)));
         let rest = main as u64 % (1 << GROUP_BITS);
         let group = self.groups.entry(main >> GROUP_BITS).or_default();
+        if group.len() == group.capacity() {
+            let extra = group.len() * ((main >> GROUP_BITS) as usize % GROWTH_FACTORS);
+            group.reserve_exact(4 + (group.len() + extra / GROWTH_FACTORS) / 2);
+        }
         group.push(Reverse(rest << 33 | sub << 1 | u64::from(record.tombstone)));
     }
 
@@ -67,5 +75,23 @@ mod tests {
         let found: Vec<_> = std::iter::from_fn(|| obsolete.pop()).collect();
         assert_eq!(found, expected);
         assert!(obsolete.is_empty());
+    }
+
+    #[test]
+    fn heaps_that_fill_at_the_same_rate_grow_at_different_times() {
+        let (mut obsolete, groups, rounds) = (Obsolete::default(), 200, 5000);
+        let mut copied_max = 0;
+        for sub in 0..rounds {
+            let heaps = obsolete.groups.values();
+            let full = heaps.filter(|heap| heap.len() == heap.capacity());
+            copied_max = copied_max.max(full.map(BinaryHeap::len).sum());
+            for group in 0..groups {
+                obsolete.push(RecordKey {
+                    revision: Revision::new(1 + (group << GROUP_BITS), sub),
+                    tombstone: false,
+                });
+            }
+        }
+        assert!(copied_max < (groups * rounds / 50) as usize, "{copied_max}");
     }
 }
