@@ -96,8 +96,7 @@ fn a_damaged_wal_record_is_reported_with_file_and_offset() {
         return;
     };
     let first = segments(&cluster.members[0]).remove(0);
-    let offset = end_of_records(&first) / 2;
-    flip(&first, offset);
+    flip(&first, last_byte_of_middle_record(&first));
     let log = log_of_failed_start(&mut cluster.members[0]);
     let name = first
         .file_name()
@@ -108,6 +107,18 @@ fn a_damaged_wal_record_is_reported_with_file_and_offset() {
         log.contains(&name) && log.contains("damaged at offset"),
         "{log}"
     );
+}
+
+/// The checksum covers this byte, but not the length before a record or the padding after it.
+fn last_byte_of_middle_record(path: &PathBuf) -> u64 {
+    let bytes = std::fs::read(path).expect("the WAL segment exists");
+    let (mut end, middle) = (0_usize, end_of_records(path) as usize / 2);
+    while end < middle {
+        let frame = end.next_multiple_of(8);
+        let len = bytes[frame..].first_chunk().expect("a frame");
+        end = frame + 8 + u32::from_le_bytes(*len) as usize;
+    }
+    end as u64 - 1
 }
 
 fn flip(path: &PathBuf, offset: u64) {
