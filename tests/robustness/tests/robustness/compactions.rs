@@ -119,19 +119,27 @@ async fn write_static_keys(client: &mut KvClient<Channel>) {
 
 /// Compacts at the current revision until `stop`.
 async fn compact(mut client: KvClient<Channel>, stop: Arc<AtomicBool>) -> Result<[u64; 3], String> {
-    let mut count = 0;
+    let (mut count, mut compacted) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
         let range = pb::RangeRequest {
             key: key_name(0).into(),
             ..Default::default()
         };
-        let response = client.range(range).await.map_err(|e| e.to_string())?;
+        let response = client.range(range).await;
+        let response = response.map_err(|e| format!("a read of the current revision: {e}"))?;
         let revision = response.into_inner().header.unwrap_or_default().revision;
+        // No write was committed since the last compaction, and a second one would be refused.
+        if revision == compacted {
+            continue;
+        }
         let request = pb::CompactionRequest {
             revision,
             ..Default::default()
         };
-        client.compact(request).await.map_err(|e| e.to_string())?;
+        let response = client.compact(request).await;
+        response
+            .map_err(|e| format!("a compaction at {revision} after one at {compacted}: {e}"))?;
+        compacted = revision;
         count += 1;
         // Leaves some earlier revisions readable for a moment.
         tokio::time::sleep(Duration::from_millis(count % 8)).await;
