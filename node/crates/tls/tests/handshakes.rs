@@ -2,16 +2,16 @@
 
 mod go;
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream as StdStream};
 use std::path::Path;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use testkit::pki::{Authority, Files, Request};
 use tls::{
-    Acceptor, Address, AllowedNames, Connector, Endpoint, KeyPairFiles, Port, Protocols, Settings,
-    Socket, Version, Versions,
+    Aborted, Acceptor, Address, AllowedNames, Connector, Endpoint, KeyPairFiles, Port, Protocols,
+    Settings, Socket, Version, Versions,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -38,6 +38,9 @@ struct Server {
 
 fn serve(port: Port) -> Server {
     let std = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    // With std's backlog of 128, the kernel drops connections of a burst, each for a second.
+    let backlog = socket2::SockRef::from(&std).listen(i32::MAX);
+    backlog.expect("a longer backlog");
     let address = std.local_addr().expect("a bound socket");
     let (report, seen) = mpsc::channel();
     std::thread::spawn(move || {
@@ -378,19 +381,22 @@ fn unfinished_handshakes_do_not_keep_clients_out() {
         sent.expect("the bytes are sent");
         socket
     };
-    let began = Instant::now();
     let held: Vec<StdStream> = (0..MORE_THAN_THE_LIMIT).map(half).collect();
     let client = all.client(&all.issue("alice", 2));
     assert_eq!(echo(server.address, &client), Ok(()));
-    // The first ones were closed before their timeout.
+    // The first one was closed, and not for its timeout.
     let mut first = &held[0];
     let timeout = Duration::from_secs(5);
     first.set_read_timeout(Some(timeout)).expect("a timeout");
-    assert!(matches!(first.read(&mut [0]), Ok(0) | Err(_)));
+    let read = first.read(&mut [0]).map_err(|error| error.kind());
     assert!(
-        began.elapsed() < Duration::from_secs(9),
-        "{:?}",
-        began.elapsed()
+        matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),
+        "{read:?}"
+    );
+    let displaced = tls::aborted_handshakes(Endpoint::Client, Aborted::Limit);
+    assert!(
+        displaced >= (MORE_THAN_THE_LIMIT - tls::sockets_max()) as u64,
+        "{displaced}"
     );
 }
 
