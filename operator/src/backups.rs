@@ -175,7 +175,8 @@ async fn control<K: Kind>(
                 .await
             {
                 Ok(Ok(after)) => {
-                    return after.map_or_else(Action::await_change, Action::requeue);
+                    let poll = |after| Action::poll(after, K::POLL_MAX);
+                    return after.map_or_else(Action::await_change, poll);
                 }
                 // The cache was stale.
                 Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {

@@ -2,6 +2,7 @@
 
 pub(crate) mod auth_cache;
 pub(crate) mod certificate_cache;
+mod turns;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::auth_cache::{AuthCache, LoginCache};
 use self::certificate_cache::Certificates;
+use self::turns::{Turn, Turns};
 use crate::cluster::memory::Memory;
 use crate::cluster::objects::Nodes;
 use crate::error::NetworkPolicyFailure;
@@ -42,6 +44,7 @@ pub(crate) struct Context {
     cluster_caches: Mutex<HashMap<ObjectRef<QuorateCluster>, Arc<Mutex<ClusterCache>>>>,
     pub(crate) isolation: Isolation,
     pub(crate) limits: NamespaceLimits,
+    turns: Turns,
     pub(crate) own_operators: Option<OwnOperators>,
 }
 
@@ -66,6 +69,7 @@ impl Context {
             cluster_caches: Mutex::new(HashMap::new()),
             isolation: Isolation::default(),
             limits: NamespaceLimits::new(concurrency.into()),
+            turns: Turns::default(),
         }
     }
 
@@ -106,6 +110,15 @@ impl Scope<'_> {
         self.context.with_cache(&self.key, change)
     }
 
+    /// Whether it is this cluster's turn to write a status in which only time has passed.
+    pub(crate) fn take_turn(&self) -> bool {
+        self.with_cache(|cache| {
+            self.context
+                .turns
+                .take(&mut cache.status_turn, Instant::now())
+        })
+    }
+
     /// The client for the members, with the operator's certificate and login if the cluster needs them.
     pub(crate) fn members(&self) -> Members {
         self.with_cache(|cache| {
@@ -122,6 +135,7 @@ pub(crate) struct ClusterCache {
     pub memory: Memory,
     pub(crate) errors_in_a_row: u32,
     pub(crate) status_written: Option<Instant>,
+    status_turn: Turn,
     /// the Services' manifests, and the resource versions of the applied objects
     pub services: Option<(String, Vec<Option<String>>)>,
     /// whether the NetworkPolicy is enabled, its manifest, and when it is applied again

@@ -74,7 +74,7 @@ pub(crate) async fn execute(
         // With short lifetimes, a step in the change of an authority could miss the expiry.
         let renewal = read_interval(&current.objects.cluster, 0);
         let at_rest = renewal.clamp(WAITING, AT_REST);
-        return Ok(Action::requeue(if idle { at_rest } else { WAITING }));
+        return Ok(Action::poll(if idle { at_rest } else { WAITING }, at_rest));
     };
     if let Some(version) = recorded {
         tracing::info!(cluster = %scope.key, act = %action, "recorded");

@@ -28,7 +28,7 @@ use crate::ensure::network_policy::ensure_network_policy;
 use crate::ensure::services::{ensure_services, has_services};
 use crate::error::{Error, within};
 use crate::execute::{execute, record_action};
-use crate::intervals::{AFTER_ACTION, DETAILS_MAX_AGE, WAITING};
+use crate::intervals::{AFTER_ACTION, AT_REST, DETAILS_MAX_AGE, WAITING};
 use crate::kubernetes::queue::Action;
 use crate::observe::migration::objects::read_migration;
 use crate::observe::objects::read_again;
@@ -137,10 +137,10 @@ pub(crate) async fn report_and_execute(
 
     let next = match stopped {
         None => execute(scope, current, recorded.then_some(&version)).await,
-        Some(Error::DeletedCluster) => Ok(Action::requeue(WAITING)),
+        Some(Error::DeletedCluster) => Ok(Action::poll(WAITING, AT_REST)),
         // A user or cert-manager is about to create it.
         Some(Error::Certificates(_) | Error::CertificatesPending(_)) => {
-            Ok(Action::requeue(CERTIFICATES_AGAIN))
+            Ok(Action::poll(CERTIFICATES_AGAIN, AT_REST))
         }
         Some(error) => Err(error),
     };
@@ -164,7 +164,6 @@ mod tests {
     use super::*;
     use crate::clock::now_ms;
     use crate::fixtures::{Fixture, api_server, context, grpc_server, scope};
-    use crate::intervals::AT_REST;
 
     #[tokio::test]
     async fn a_settled_cluster_causes_no_requests() {

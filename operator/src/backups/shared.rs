@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use super::silences::Silences;
 use super::state::State;
 use crate::context::Context;
+use crate::intervals::AT_REST;
 use crate::kubernetes::by_cluster::ByCluster;
 use crate::kubernetes::requests::posting;
 use crate::observe::objects::cached_objects;
@@ -36,10 +37,18 @@ pub(super) trait Kind:
     + Sync
     + 'static
 {
+    /// The longest time between two polls if many objects are stuck.
+    const POLL_MAX: Duration;
 }
 
-impl Kind for QuorateBackup {}
-impl Kind for QuorateBackupSchedule {}
+impl Kind for QuorateBackup {
+    const POLL_MAX: Duration = AT_REST;
+}
+
+impl Kind for QuorateBackupSchedule {
+    // Its wait may end at the time of the next backup, and is never longer.
+    const POLL_MAX: Duration = Duration::ZERO;
+}
 
 /// The state that both controllers share.
 pub(super) struct Backups {

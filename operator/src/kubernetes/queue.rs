@@ -14,22 +14,63 @@ use futures::{Stream, StreamExt as _};
 use kube::Resource;
 use kube::runtime::reflector::{ObjectRef, Store};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use super::caches::filled;
 
+/// An object that has only polled for this long is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+/// The time between two polls of a stuck object is this for each such object of its kind.
+const POLL_SPACING: Duration = Duration::from_millis(50);
+
 /// When an object is reconciled again. A trigger ends the wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Action(Duration);
+pub(crate) struct Action {
+    after: Duration,
+    /// The limit if many objects are stuck.
+    at_most: Duration,
+}
 
 impl Action {
     pub(crate) const fn requeue(after: Duration) -> Self {
-        Self(after)
+        Self::poll(after, after)
+    }
+
+    /// For an object that waits. If many have done so for long, as in a wide outage, they share
+    /// one poll per [`POLL_SPACING`], to spare the API server and the objects that make progress.
+    pub(crate) const fn poll(after: Duration, at_most: Duration) -> Self {
+        Self { after, at_most }
     }
 
     /// It waits for an hour at most, because a deletion during a gap in the watch has no event.
     pub(crate) const fn await_change() -> Self {
-        Self(Duration::from_secs(3600))
+        Self::requeue(Duration::from_secs(3600))
+    }
+}
+
+/// Whether one object is stuck.
+#[derive(Default)]
+struct Polls {
+    since: Option<Instant>,
+    /// A reference to `all_stuck`, whose count is the number of stuck objects plus one.
+    stuck: Option<Arc<()>>,
+}
+
+impl Polls {
+    /// The time until the next reconcile.
+    fn wait(&mut self, action: Action, all_stuck: &Arc<()>, now: Instant) -> Duration {
+        if action.at_most <= action.after {
+            *self = Self::default();
+            return action.after;
+        }
+        if now - *self.since.get_or_insert(now) < STUCK_AFTER {
+            return action.after;
+        }
+        self.stuck = Some(Arc::clone(all_stuck));
+        let count = u32::try_from(Arc::strong_count(all_stuck) - 1).unwrap_or(u32::MAX);
+        (POLL_SPACING * count).clamp(action.after, action.at_most)
     }
 }
 
@@ -45,8 +86,9 @@ pub(crate) async fn run<K, F>(
     K: Resource<DynamicType = ()> + Clone + 'static,
     F: Future<Output = Action>,
 {
-    let reconcile = &reconcile;
+    let (reconcile, all_stuck) = (&reconcile, &Arc::new(()));
     let follow = |key: ObjectRef<K>, triggered: Arc<Notify>| async move {
+        let mut polls = Polls::default();
         loop {
             tokio::time::sleep(debounce).await;
             // This reconcile sees the changes of all triggers so far.
@@ -56,7 +98,8 @@ pub(crate) async fn run<K, F>(
             };
             let span = tracing::info_span!("reconciling object", "object.ref" = %key);
             // Boxed, so that an object at rest does not keep the memory of a reconcile.
-            let Action(wait) = Box::pin(span.in_scope(|| reconcile(object)).instrument(span)).await;
+            let action = Box::pin(span.in_scope(|| reconcile(object)).instrument(span)).await;
+            let wait = polls.wait(action, all_stuck, Instant::now());
             let _ = tokio::time::timeout(wait, triggered.notified()).await;
         }
     };
@@ -150,6 +193,32 @@ mod tests {
             assert!(next().await.is_some());
         })
         .await;
+    }
+
+    #[test]
+    fn objects_are_polled_less_often_only_if_many_are_stuck() {
+        let seconds = Duration::from_secs;
+        let poll = Action::poll(seconds(1), seconds(15));
+        for (count, expected_s) in [(1, 1), (20, 1), (100, 5), (1000, 15)] {
+            let (all_stuck, start) = (Arc::new(()), Instant::now());
+            let mut all: Vec<Polls> = (0..count).map(|_| Polls::default()).collect();
+            let last_wait = |all: &mut [Polls], action, at_s| {
+                let wait = |one: &mut Polls| one.wait(action, &all_stuck, start + seconds(at_s));
+                all.iter_mut()
+                    .map(wait)
+                    .fold(Duration::ZERO, |_, last| last)
+            };
+            assert_eq!(last_wait(&mut all, poll, 0), seconds(1));
+            assert_eq!(last_wait(&mut all, poll, 59), seconds(1));
+            assert_eq!(last_wait(&mut all, poll, 60), seconds(expected_s));
+            // An action ends the wait of its object.
+            let (one, others) = all.split_at_mut(1);
+            assert_eq!(last_wait(one, Action::requeue(seconds(0)), 61), seconds(0));
+            assert_eq!(last_wait(one, poll, 62), seconds(1));
+            // Objects at rest do not count.
+            last_wait(others, Action::poll(seconds(15), seconds(15)), 63);
+            assert_eq!(last_wait(one, poll, 200), seconds(1));
+        }
     }
 
     #[tokio::test]

@@ -11,7 +11,7 @@ use super::cluster::{stopped, stopped_patch};
 use super::events::{new_events, publish};
 use super::gauges::update_metrics;
 use super::member::member_status;
-use super::messages::same_but_numbers;
+use super::messages::{same_but_durations, same_but_numbers};
 use super::waiting::Refused;
 use crate::clock::now_ms;
 use crate::cluster::objects::ClusterObjects;
@@ -20,7 +20,8 @@ use crate::context::Scope;
 use crate::error::{Error, api_error, within};
 use crate::kubernetes::requests::{merging, posting};
 
-/// A status that differs only in the numbers of its messages is written again after this.
+/// A status that differs only in the numbers of its messages is written again after this. If
+/// these are all durations, the cluster also waits for its turn.
 const NUMBERS_MIN_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Writes why the operator takes no action; the rest of the status stays as it is.
@@ -73,7 +74,8 @@ pub(crate) async fn write_status(
             .status_written
             .is_some_and(|at| at.elapsed() < NUMBERS_MIN_INTERVAL)
     });
-    if !must && recently && same_but_numbers(old, new) {
+    let is_postponed = || recently || same_but_durations(old, new) && !scope.take_turn();
+    if !must && same_but_numbers(old, new) && is_postponed() {
         return unchanged;
     }
     let mut cluster = objects.cluster.as_ref().clone();
@@ -122,4 +124,46 @@ pub(crate) async fn write_member_statuses(
         }
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use crd::Waiting;
+    use kube::runtime::reflector::ObjectRef;
+
+    use super::*;
+    use crate::fixtures::{Fixture, api_server, context};
+
+    /// The number of requests if the message in each status of 100 clusters changes to `new`.
+    async fn writes(new: &str, must: bool) -> usize {
+        let (client, requests) = api_server(|_| None);
+        let (context, objects) = (&context(client), Fixture::settled().objects);
+        let [old, new] =
+            ["a-0 has not been healthy for 5s", new].map(|message| QuorateClusterStatus {
+                waiting: vec![Waiting {
+                    message: message.to_owned(),
+                    ..Waiting::default()
+                }],
+                ..QuorateClusterStatus::default()
+            });
+        for number in 0..100 {
+            let key = ObjectRef::new(&format!("c{number}")).within("n");
+            let written = write_status(&Scope { context, key }, &objects, &old, &new, must).await;
+            written.expect("no error");
+        }
+        requests.take().len()
+    }
+
+    #[tokio::test]
+    async fn only_new_durations_wait_for_their_turn() {
+        let later = "a-0 has not been healthy for 1m5s";
+        let start = Instant::now();
+        let count = writes(later, false).await;
+        let allowed = 1.0 + 5.0 * start.elapsed().as_secs_f64();
+        assert!(count >= 1 && count as f64 <= allowed, "{count}");
+        assert_eq!(writes(later, true).await, 100);
+        for other in ["a-0 cannot start", "a-1 has not been healthy for 5s"] {
+            assert_eq!(writes(other, false).await, 100, "{other}");
+        }
+    }
 }

@@ -1,8 +1,6 @@
 //! The measurements of a run, as a table.
 
 use std::fmt::Write as _;
-use std::fs::OpenOptions;
-use std::io::Write as _;
 
 use serde_json::Value;
 
@@ -176,17 +174,4 @@ fn table(cache: Cache, runs: &[(&str, &Figures)]) -> String {
 
 fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(f64::NAN)
-}
-
-/// Prints a table, and appends it to the file that `QUORATE_FIGURES` names, which xtask prints.
-pub(crate) fn publish(text: &str) {
-    eprintln!("{text}");
-    if let Some(path) = std::env::var_os("QUORATE_FIGURES") {
-        OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(path)
-            .and_then(|mut file| file.write_all(text.as_bytes()))
-            .expect("the file of QUORATE_FIGURES is writable");
-    }
 }

@@ -17,7 +17,7 @@ use serde_json::Value;
 use testkit::{Kind, eventually, ports};
 
 use crate::control::{self, Control};
-use crate::figures;
+
 use crate::static_pod::Node;
 use crate::writer::Writer;
 
@@ -92,7 +92,7 @@ pub(crate) fn run(kind: Kind) {
     renew_and_restart(&mut nodes, &mut writer);
     let result = writer.finish();
     control.assert_running();
-    figures::publish(&format!(
+    kubetest::figures::publish(&format!(
         "{kind:?} under kubeadm: {} writes, {} failed {}, at most {} ms without a write\n",
         result["acknowledged"], result["failed"], result["failures"], result["gap_ms"]
     ));

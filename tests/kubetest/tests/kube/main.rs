@@ -90,9 +90,9 @@ fn test(name: &str, cache: Cache) {
         let size = Size::WHOLE;
         let quorate = run::run(Kind::Quorate, cache, size);
         let etcd = run::run(Kind::Etcd, cache, size);
-        figures::publish(&figures::side_by_side(cache, &quorate, &etcd));
+        kubetest::figures::publish(&figures::side_by_side(cache, &quorate, &etcd));
     } else {
         let quorate = run::run(Kind::Quorate, cache, Size::SLICE);
-        figures::publish(&figures::single(cache, &quorate));
+        kubetest::figures::publish(&figures::single(cache, &quorate));
     }
 }

@@ -395,16 +395,16 @@ fn until_rolled(cluster: &Cluster, before: &BTreeMap<String, String>) {
 
 /// Requests of an operator by purpose.
 #[derive(Debug, Default)]
-struct RequestCounts {
+pub(crate) struct RequestCounts {
     watches: usize,
     leases: usize,
-    others: usize,
+    pub others: usize,
     /// Other requests by method and resource.
-    kinds: BTreeMap<String, usize>,
+    pub kinds: BTreeMap<String, usize>,
 }
 
 impl RequestCounts {
-    fn of(seen: &[ProxiedRequest]) -> Self {
+    pub(crate) fn of(seen: &[ProxiedRequest]) -> Self {
         let mut counted = Self::default();
         for one in seen.iter().filter(|one| one.is_to_the_api_server()) {
             if one.is_watch {

@@ -2,12 +2,12 @@
 //!
 //! Their Pods are not scheduled: a thousand members would reserve 64 GB for their logs.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use kubetest::process;
+use kubetest::{figures, process};
 use testkit::eventually;
 
-use crate::bench::create;
+use crate::bench::{RequestCounts, create};
 use crate::cluster::{Cluster, spec};
 use crate::operator::{Operator, Options};
 use crate::world::world;
@@ -16,6 +16,9 @@ const PATIENCE: Duration = Duration::from_secs(900);
 
 /// Clusters that wait are reconciled again and again; this many times are measured.
 const RECONCILES: u64 = 2000;
+
+/// Those clusters share five writes of their status per second, which a short measurement sees unevenly.
+const REQUESTS_PER_S_MAX: f64 = 7.0;
 
 #[test]
 fn a_reconcile_costs_as_much_with_a_thousand_clusters_as_with_a_hundred() {
@@ -42,21 +45,27 @@ fn a_reconcile_costs_as_much_with_a_thousand_clusters_as_with_a_hundred() {
         until("a Pod of each cluster", &|| {
             pods().lines().count() == numbers.end
         });
-        let settled = operator.reconciles() + 2 * numbers.end as u64;
-        until("the status of each cluster", &|| {
-            operator.reconciles() >= settled
+        // The measurement is repeated until the clusters only wait.
+        let (cpu_ms, requests_per_s) = eventually("the end of the actions", PATIENCE, || {
+            let (start, sent) = (Instant::now(), operator.proxy.seen().len());
+            let (before, cpu) = (operator.reconciles(), process::cpu(operator.pid()));
+            until("the reconciles", &|| {
+                operator.reconciles() >= before + RECONCILES
+            });
+            let cpu_ms =
+                (process::cpu(operator.pid()) - cpu) * 1e3 / (operator.reconciles() - before) as f64;
+            let requests = RequestCounts::of(&operator.proxy.seen().split_off(sent));
+            let per_s = requests.others as f64 / start.elapsed().as_secs_f64();
+            if per_s <= REQUESTS_PER_S_MAX && operator.changes_since(start).is_empty() {
+                return Ok((cpu_ms, per_s));
+            }
+            Err(format!("{per_s:.1} requests per second: {:?}", requests.kinds))
         });
-        let (before, cpu) = (operator.reconciles(), process::cpu(operator.pid()));
-        until("the reconciles", &|| {
-            operator.reconciles() >= before + RECONCILES
-        });
-        let cpu_ms =
-            (process::cpu(operator.pid()) - cpu) * 1e3 / (operator.reconciles() - before) as f64;
         let (resident_kib, _) = process::memory(operator.pid());
-        eprintln!(
-            "{} clusters: {cpu_ms:.2} ms per reconcile, {resident_kib} KiB",
+        figures::publish(&format!(
+            "{} clusters: {cpu_ms:.2} ms per reconcile, {requests_per_s:.1} requests per second, {resident_kib} KiB\n",
             numbers.end
-        );
+        ));
         cpu_ms
     });
     assert!(many_ms < 1.5 * few_ms, "{few_ms} ms, then {many_ms} ms");
