@@ -33,7 +33,7 @@ fn a_reconcile_costs_as_much_with_a_thousand_clusters_as_with_a_hundred() {
     let until = |what: &str, is_done: &dyn Fn() -> bool| {
         eventually(what, PATIENCE, || {
             // Each poll costs the operator or the API server time.
-            std::thread::sleep(Duration::from_secs(2));
+            std::thread::sleep(Duration::from_secs(10));
             is_done().then_some(()).ok_or_else(String::new)
         });
     };
@@ -41,11 +41,14 @@ fn a_reconcile_costs_as_much_with_a_thousand_clusters_as_with_a_hundred() {
         for number in numbers.clone() {
             create(world, namespace, &format!("c{number:03}"), &spec(1));
         }
-        let pods = || world.kubectl(&["get", "pods", "--output=name", "--namespace", namespace]);
-        until("a Pod of each cluster", &|| {
-            pods().lines().count() == numbers.end
+        // After a minute a status says for how long its cluster is stuck, and so keeps changing.
+        let messages = r#"--output=jsonpath={range .items[*]}{.status.waiting[*].message}{"\n"}{end}"#;
+        until("each cluster to be stuck", &|| {
+            let all = world.kubectl(&["get", "quorateclusters", messages, "--namespace", namespace]);
+            let is_stuck = |line: &&str| line.contains("has not been healthy for");
+            all.lines().filter(is_stuck).count() == numbers.end
         });
-        // The measurement is repeated until the clusters only wait.
+        // The measurement is repeated if it includes a late action.
         let (cpu_ms, requests_per_s) = eventually("the end of the actions", PATIENCE, || {
             let (start, sent) = (Instant::now(), operator.proxy.seen().len());
             let (before, cpu) = (operator.reconciles(), process::cpu(operator.pid()));
