@@ -75,7 +75,10 @@ impl Target {
                 false => clean,
             }));
         }
-        let route = ROUTES.get(percent_decode(rest?).as_str());
+        let decoded = percent_decode(path);
+        // etcd looks for the old prefix in the decoded path.
+        let rest = decoded.strip_prefix("/v3beta/");
+        let route = ROUTES.get(rest.or_else(|| after_prefix(path).and(after_prefix(&decoded)))?);
         Some(route.map_or(Self::Unknown, Self::Method))
     }
 }
@@ -141,6 +144,7 @@ mod tests {
         for (path, expected) in [
             ("/v3/kv/range", "Range"),
             ("/v3beta/kv/put", "Put"),
+            ("/v3beta%2Fwatch", "Watch"),
             ("/v3/kv/%72ange", "Range"),
             ("/v3/kv/lease/revoke", "LeaseRevoke"),
             ("/v3/kv/range/", "unknown"),
