@@ -228,8 +228,13 @@ impl Running {
         let mut raft_config = Config::new(id, Box::new(SeededRng::new(seed)));
         raft_config.log_bytes_max = LOG_BYTES_MAX;
         let election_ticks = raft_config.election_ticks;
+        let last_change_but_one = conf_changes(&recovered.entries).rev().nth(1);
         let raft = RaftNode::new(raft_config, recovered)
             .map_err(|error| Violation::new("restart", format!("{id}: {error}")))?;
+        if last_change_but_one.is_some_and(|index| index > raft.status().committed) {
+            let what = format!("{id} could campaign with voters that are two changes old");
+            return Err(Violation::new("restart", what));
+        }
         let term = raft.status().term;
         let mut member = Running {
             id,
@@ -277,7 +282,8 @@ impl Running {
         match local {
             Local::Tick => {
                 let late = Duration::from_micros(context.now_us - self.next_tick_us);
-                self.inputs.ticks += ticks_due(late, TICK, self.election_ticks);
+                let due = ticks_due(late, TICK, self.election_ticks);
+                self.inputs.add_due_ticks(due);
                 self.inputs.proposals.append(&mut self.retries);
                 self.schedule_tick(context);
                 self.schedule_turn(context);
@@ -456,6 +462,27 @@ impl Running {
 
     pub(crate) fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    /// If the current write has two conf changes, writes its entries without the hard state that
+    /// follows them, and returns true. The caller then cuts the power. Chance alone would almost never
+    /// tear a write at this byte.
+    pub(crate) fn tear_write_of_two_changes(&mut self) -> bool {
+        let has_two_changes = |job: &WalJob| match job {
+            WalJob::Persist(persist) => {
+                persist.snapshot.is_none() && conf_changes(&persist.entries).count() >= 2
+            }
+            WalJob::Snapshot(_) => false,
+        };
+        let Some(position) = self.wal_batch.iter().position(has_two_changes) else {
+            return false;
+        };
+        self.wal_batch.truncate(position + 1);
+        if let WalJob::Persist(persist) = &mut self.wal_batch[position] {
+            persist.hard_state = None;
+        }
+        let _ = self.wal.turn(&mut self.wal_batch, |_| ());
+        true
     }
 
     /// Simulates a power failure during writes: the current writes are incomplete and not synced.
@@ -1046,6 +1073,15 @@ impl Running {
             .push(Action::SendSnapshot(message, bytes.into()));
         Ok(())
     }
+}
+
+/// The indexes of the conf changes that leaders have appended, unlike those of the bootstrap.
+fn conf_changes(entries: &[Entry]) -> impl DoubleEndedIterator<Item = u64> {
+    let conf_change = i32::from(raftpb::EntryType::EntryConfChange);
+    entries
+        .iter()
+        .filter(move |entry| entry.entry_type == conf_change && entry.term > 1)
+        .map(|entry| entry.index)
 }
 
 fn entries_of(job: &WalJob) -> Vec<Entry> {

@@ -515,6 +515,16 @@ impl World {
             self.after(delay, Event::Local(id, boot, local));
             return Ok(());
         }
+        let running = machine.running.as_mut();
+        if matches!(local, Local::WalDone)
+            && now_us < FAULTS_TO_US
+            && running.is_some_and(Running::tear_write_of_two_changes)
+        {
+            *self.counters.faults.entry("torn changes").or_default() += 1;
+            self.line(format_args!("fault: n{id} tears two conf changes"));
+            self.end(id, true, 50 * MILLISECOND_US);
+            return Ok(());
+        }
         self.with(id, |member, context| member.handle(local, context))
     }
 

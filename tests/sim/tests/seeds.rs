@@ -66,6 +66,9 @@ fn seeds_hold_all_properties() {
     let fetches: u64 = reports(&runs).map(|r| r.counters.fetches).sum();
     let seeds = seeds.len() as u64;
     if seeds >= SEEDS {
+        let has_torn_changes = happened.contains_key("torn changes");
+        // It is rare, so only the usual seeds are known to have it.
+        assert!(has_torn_changes || first != 0, "{happened:?}");
         assert!(installed > 0, "no snapshot was installed");
         assert!(inside > 0, "no snapshot replaced uncommitted entries");
         assert!(fetches > 0, "no entries were read from the WAL for a peer");

@@ -35,6 +35,7 @@ pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error>
     // After a crash the database may be ahead of the last commit index that was synced. All applied
     // entries were committed.
     hard_state.commit = hard_state.commit.max(recovered.applied);
+    hard_state.commit = hard_state.commit.max(implied_commit(&recovered.entries));
     if hard_state.commit > index {
         return Err(Error::LogEndsEarly {
             last_index: index,
@@ -49,6 +50,24 @@ pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error>
         hard_state.vote = 0;
     }
     Ok(hard_state)
+}
+
+/// Returns the index of the last conf change but one, or 0. It is committed, because a leader appends
+/// a conf change only after it has applied the previous one.
+///
+/// A torn write can keep two conf changes and lose the commit index that followed them. raft-rs
+/// applies only committed changes before it campaigns, and a majority of voters that are two changes
+/// old need not share a member with a majority of the current ones.
+fn implied_commit(entries: &[Entry]) -> u64 {
+    let mut changes = entries
+        .iter()
+        .rev()
+        .filter(|entry| entry.entry_type != i32::from(EntryType::EntryNormal));
+    match (changes.next(), changes.next()) {
+        // No leader has appended the entries of a bootstrap, and a part of them is no configuration.
+        (Some(last), Some(previous)) if last.term > BOOTSTRAP_TERM => previous.index,
+        _ => 0,
+    }
 }
 
 /// Returns the voters that the bootstrap wrote at the beginning of the log. raft-rs needs them

@@ -219,6 +219,7 @@ impl RaftNode {
             self.reads
                 .add_own(tag, self.removed.is_some(), self.now, effects);
         }
+        self.now += u64::from(inputs.missed_ticks);
         for _ in 0..inputs.ticks {
             self.tick(effects);
         }

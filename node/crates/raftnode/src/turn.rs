@@ -160,9 +160,22 @@ pub struct Inputs {
     pub compact_to: Option<u64>,
     /// Number of ticks since the last turn.
     pub ticks: u32,
+    /// Further ticks during which this member did not run, see [`Inputs::add_due_ticks`].
+    pub missed_ticks: u32,
 }
 
 impl Inputs {
+    /// Adds the ticks that are due. After a pause, most of them age contacts and waiting requests, but
+    /// not raft's timers: the leader may have been paused too, and its heartbeats had no chance to
+    /// arrive. Go's ticker also drops them.
+    pub fn add_due_ticks(&mut self, due: u32) {
+        /// An idle follower sleeps through one tick.
+        const TICKS_AT_ONCE_MAX: u32 = 2;
+        let ticks = due.min(TICKS_AT_ONCE_MAX);
+        self.ticks += ticks;
+        self.missed_ticks += due - ticks;
+    }
+
     /// Empties all lists and keeps their memory.
     pub fn clear(&mut self) {
         self.persisted = None;
@@ -181,6 +194,7 @@ impl Inputs {
         self.reads.clear();
         self.compact_to = None;
         self.ticks = 0;
+        self.missed_ticks = 0;
     }
 }
 

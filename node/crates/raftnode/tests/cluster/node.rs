@@ -1431,3 +1431,67 @@ fn a_member_that_follows_a_leader_ignores_senders_that_are_no_members() {
     cluster.settle();
     assert_eq!(cluster.node(2).raft.status().term, term + 5);
 }
+
+/// Three voters become five while n3 is down. It then receives both changes, and a power failure
+/// keeps them without the commit index. Its log is as long as that of n2, which would vote for it.
+#[test]
+fn a_torn_write_does_not_let_two_of_five_voters_elect_a_leader() {
+    let mut cluster = three();
+    for id in [4, 5] {
+        cluster.join(id);
+        cluster.change(1, &learner(id));
+    }
+    cluster.tick_all(2);
+    cluster.crash(3);
+    cluster.change(1, &Change::Promote(MemberId(4)));
+    cluster.change(1, &Change::Promote(MemberId(5)));
+    assert_eq!(cluster.node(1).raft.conf_state().voters, [1, 2, 3, 4, 5]);
+    let log = cluster.node(1).disk.entries.clone();
+    let (torn, _) = cluster.down.get_mut(&3).expect("n3 is down");
+    torn.entries = log;
+    cluster.partition(&[2, 3]);
+    cluster.put(1, "acknowledged=1");
+
+    cluster.crash(2);
+    cluster.restart(2);
+    cluster.restart(3);
+    for _ in 0..10 * ELECTION_TICKS {
+        cluster.tick(3, 1);
+        assert_ne!(cluster.node(3).raft.status().role, Role::Leader);
+    }
+    cluster.cut.clear();
+    cluster.tick_all(3 * ELECTION_TICKS);
+    assert!(cluster.node(3).machine.keys.contains_key("acknowledged"));
+}
+
+#[test]
+fn a_part_of_the_bootstrap_entries_does_not_make_a_cluster_of_one() {
+    let mut disk = Cluster::new(&[1, 2, 3], 1).node(1).disk.clone();
+    disk.entries.remove(&3);
+    disk.hard_state = HardState::default();
+    let status = Node::start(1, 1, disk).raft.status();
+    assert_eq!(status.committed, 0);
+    assert!(status.members.is_empty(), "{status:?}");
+}
+
+#[test]
+fn a_pause_of_all_members_causes_no_election_but_ages_their_contacts() {
+    let mut cluster = three();
+    cluster.tick_all(1);
+    let term = cluster.node(1).raft.status().term;
+    for pause in 1..3 * ELECTION_TICKS {
+        // The followers resume first.
+        for id in [2, 3, 1] {
+            let inputs = &mut cluster.node(id).inputs;
+            inputs.add_due_ticks(pause);
+            cluster.turn(id);
+            let status = cluster.node(id).raft.status();
+            assert_eq!(status.leader, Some(MemberId(1)), "n{id} after {pause}");
+            let other = status.members.iter().find(|member| member.id.0 != id);
+            let silence = other.and_then(|member| member.last_contact_ticks);
+            assert!(silence >= Some(u64::from(pause)), "{status:?}");
+        }
+        cluster.settle();
+    }
+    assert_eq!(cluster.node(1).raft.status().term, term);
+}

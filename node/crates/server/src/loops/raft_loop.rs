@@ -187,7 +187,7 @@ impl RaftLoop {
 
     /// Adds ticks to the inputs, and does what is due once per tick.
     fn tick(&self, ticks: u32, inputs: &mut Inputs, kept: &mut Kept) {
-        inputs.ticks += ticks;
+        inputs.add_due_ticks(ticks);
         self.progress.ticked();
         self.pinned.drop_expired();
         inputs.database_writable = Some(self.committer.is_writable());
