@@ -42,6 +42,16 @@ pub enum Error {
     Unreadable { url: String, reason: String },
     #[error("{url} sent a response of more than {limit} bytes")]
     TooLarge { url: String, limit: usize },
+    /// The response lacks this cluster's ID.
+    #[error(
+        "{url} responded with status {status} ({body:?}), but without the ID of this cluster; \
+         expected a member there: check the peer URL, and any proxy in front of it"
+    )]
+    Foreign {
+        url: String,
+        status: u16,
+        body: String,
+    },
     /// The peer's cluster ID differs from this member's.
     #[error(
         "{url} belongs to another cluster ({theirs}, expected {ours}); check the peer URLs \

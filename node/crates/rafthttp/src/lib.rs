@@ -53,6 +53,7 @@ mod member_api;
 mod message_size;
 mod peer;
 mod peer_client;
+mod peer_status;
 mod pipeline;
 mod probe;
 mod raft_intake;

@@ -17,6 +17,7 @@ use crate::client::{Client, Resend, Whole};
 use crate::config::{ClusterId, Config, Limits, Timeouts};
 use crate::error::Error;
 use crate::leases;
+use crate::peer_status::is_from_cluster;
 use crate::probe;
 use crate::traits::{HashKv, LeaseTimeToLive};
 use crate::url::PeerUrl;
@@ -135,7 +136,8 @@ impl PeerClient {
             request.headers_mut().insert(name, value);
         }
         let answer = self.once(&peer, PATH, request).await?;
-        Ok(answer.status == http::StatusCode::NO_CONTENT)
+        Ok(answer.status == http::StatusCode::NO_CONTENT
+            && is_from_cluster(&answer.headers, cluster))
     }
 
     /// Returns by how many milliseconds a member's clock is ahead of this one's (negative: behind),

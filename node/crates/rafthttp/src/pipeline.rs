@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
+use http::Request;
 use http_body_util::Full;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -17,16 +17,13 @@ use raftpb::Message;
 use crate::client::Resend;
 use crate::error::Error;
 use crate::peer::Peer;
+use crate::peer_status::check_post;
 use crate::stream_writer::weight;
 use crate::transport::Shared;
 use crate::url::PeerUrl;
-use crate::version::{CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, header};
 
 /// Answers to POSTs are empty or one line.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-
-/// The text of a 403 which does not mean that this member was removed.
-const MISMATCH: &str = "mismatch member";
 
 /// The messages queued for one peer.
 pub(crate) struct Pipeline {
@@ -146,15 +143,11 @@ async fn post(shared: &Shared, url: &PeerUrl, body: Bytes) -> Result<(), Error> 
             url: url.with("/raft"),
             waited: within,
         })??;
-    let theirs = answer
-        .headers
-        .get(header::CLUSTER_ID)
-        .and_then(|value| value.to_str().ok());
     check_post(
-        shared,
+        &shared.config,
         url.with("/raft"),
         answer.status,
-        theirs,
+        &answer.headers,
         &answer.body,
     )
 }
@@ -177,56 +170,4 @@ pub(crate) fn post_request<B>(
         http::HeaderValue::from_static(content_type),
     );
     request
-}
-
-/// Only 204 is a success: another status may come from a proxy or another program.
-pub(crate) fn check_post(
-    shared: &Shared,
-    url: String,
-    status: StatusCode,
-    theirs: Option<&str>,
-    body: &[u8],
-) -> Result<(), Error> {
-    let text = String::from_utf8_lossy(body);
-    let text = text.trim_end_matches('\n');
-    match status {
-        StatusCode::NO_CONTENT => Ok(()),
-        // An etcd member stops at any 403. But etcd also answers 403 to a message for another
-        // member, and to stop because of a mistyped URL would lose a voter.
-        StatusCode::FORBIDDEN if !text.contains(MISMATCH) => Err(Error::Removed {
-            url,
-            reason: text.to_owned(),
-        }),
-        StatusCode::PRECONDITION_FAILED => Err(precondition(shared, url, theirs, text)),
-        other => Err(Error::Status {
-            url,
-            status: other.as_u16(),
-            body: text.to_owned(),
-        }),
-    }
-}
-
-/// Converts a response with status 412 to an error.
-pub(crate) fn precondition(
-    shared: &Shared,
-    url: String,
-    theirs: Option<&str>,
-    text: &str,
-) -> Error {
-    match text {
-        INCOMPATIBLE_VERSION => Error::IncompatibleVersion {
-            url,
-            ours: shared.config.server_version.to_string(),
-        },
-        CLUSTER_ID_MISMATCH => Error::ClusterIdMismatch {
-            url,
-            theirs: theirs.unwrap_or("unknown").to_owned(),
-            ours: shared.config.cluster_id.to_string(),
-        },
-        other => Error::Status {
-            url,
-            status: 412,
-            body: other.to_owned(),
-        },
-    }
 }

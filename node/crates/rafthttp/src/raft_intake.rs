@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::codec::{self, StreamKind};
 use crate::duplicate_member::{self, Found, Process};
 use crate::message_size;
+use crate::peer_status::{OLDER_PROCESS, REMOVED_MEMBER};
 use crate::request::{Unread, allow, number_in, read_body};
 use crate::response::{
     Answer, PeerBody, Refused, empty, put, refuse, text, whole, with_cluster_id,
@@ -287,8 +288,8 @@ fn open_stream(
         let when = shared.raft.removal(from);
         tracing::warn!(%from, when, "rejected a stream to a member that was removed");
         // etcd's text, with the time of the removal for the log of the removed member.
-        let text = when.map_or("removed member".to_owned(), |when| {
-            format!("removed member: {when}")
+        let text = when.map_or(REMOVED_MEMBER.to_owned(), |when| {
+            format!("{REMOVED_MEMBER}: {when}")
         });
         return Err(refuse(StatusCode::GONE, &text));
     }
@@ -333,10 +334,7 @@ fn refuse_duplicate(
             shared.spawn(duplicate_member::check(shared.clone(), from, both));
             Ok(())
         }
-        Found::Rejected => Err(refuse(
-            StatusCode::CONFLICT,
-            "an older process is still connected",
-        )),
+        Found::Rejected => Err(refuse(StatusCode::CONFLICT, OLDER_PROCESS)),
     }
 }
 

@@ -22,12 +22,12 @@ use crate::client::{data_frame, read_whole};
 use crate::codec::{Decoder, StreamKind, put_sized};
 use crate::error::{Error, chain};
 use crate::peer::Peer;
-use crate::pipeline::{check_post, post_request};
+use crate::peer_status::check_post;
+use crate::pipeline::post_request;
 use crate::sender::{OTHER_MEMBER, Sender};
 use crate::traits::{BoxFuture, Raft, SnapshotSource};
 use crate::transport::Shared;
 use crate::url::PeerUrl;
-use crate::version::header;
 
 const PATH: &str = "/raft/snapshot";
 
@@ -171,10 +171,14 @@ async fn post(
     let exchange = async {
         let answer = shared.snapshot_client.send_once(url, request).await?;
         let (head, body) = answer.into_parts();
-        let theirs = head.headers.get(header::CLUSTER_ID);
-        let theirs = theirs.and_then(|value| value.to_str().ok());
         let text = read_whole(body, ANSWER_BYTES_MAX, url, PATH).await?;
-        check_post(shared, url.with(PATH), head.status, theirs, &text)
+        check_post(
+            &shared.config,
+            url.with(PATH),
+            head.status,
+            &head.headers,
+            &text,
+        )
     };
     let outcome = tokio::select! {
         outcome = exchange => outcome,

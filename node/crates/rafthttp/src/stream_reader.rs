@@ -23,7 +23,7 @@ use crate::codec::{Decoder, StreamKind, is_link_heartbeat};
 use crate::deadline::next_multiple;
 use crate::error::{Error, chain};
 use crate::peer::Peer;
-use crate::pipeline::precondition;
+use crate::peer_status::{is_from_cluster, refusal};
 use crate::sender::may_be_forwarded;
 use crate::stream_writer::weight;
 use crate::transport::Shared;
@@ -119,26 +119,17 @@ async fn dial(
         .open_stream(url, request, config.timeouts.read)
         .await?;
     let status = head.status();
-    if status == StatusCode::OK {
+    if status == StatusCode::OK && is_from_cluster(head.headers(), config.cluster_id) {
         return Ok(body);
     }
     let text = body.text(REFUSAL_BYTES_MAX, config.timeouts.read).await;
-    let url = url.with(&path);
-    let theirs = head
-        .headers()
-        .get(header::CLUSTER_ID)
-        .and_then(|value| value.to_str().ok());
-    Err(match status {
-        StatusCode::GONE => Error::Removed { url, reason: text },
-        StatusCode::CONFLICT => Error::Duplicate { url, reason: text },
-        StatusCode::NOT_FOUND => Error::Unknown { url },
-        StatusCode::PRECONDITION_FAILED => precondition(shared, url, theirs, &text),
-        other => Error::Status {
-            url,
-            status: other.as_u16(),
-            body: text,
-        },
-    })
+    Err(refusal(
+        config,
+        url.with(&path),
+        status,
+        head.headers(),
+        text,
+    ))
 }
 
 /// Returns the result of [`read`], and the time of the last messages.

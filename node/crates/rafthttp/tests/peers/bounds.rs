@@ -87,7 +87,7 @@ fn broken_peer(bytes: &'static [u8]) -> (TcpListener, Arc<AtomicUsize>) {
             std::thread::spawn(move || {
                 let mut request = [0; 2048];
                 let _ = tcp.read(&mut request);
-                let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+                let head = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: c1\r\nTransfer-Encoding: chunked\r\n\r\n";
                 let _ = tcp.write_all(head.as_bytes());
                 let _ = tcp.write_all(format!("{:x}\r\n", bytes.len()).as_bytes());
                 let _ = tcp.write_all(bytes);
@@ -290,4 +290,27 @@ fn random_requests_do_not_stop_the_listener() {
     assert!(b.record.databases.lock().is_empty());
     let alive = raw(b.address, b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(parts(&alive).0, 200);
+}
+
+#[test]
+fn another_program_at_a_peer_url_is_no_peer_and_cannot_report_a_removal() {
+    for status in ["200 OK", "403 Forbidden", "409 Conflict", "410 Gone"] {
+        let listener = listen();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let a = Member::start(1);
+        a.transport.add_peer(MemberId(2), &[url]).unwrap();
+        // Each of the two streams is dialled again only after its response was judged.
+        let mut dials = 0;
+        while dials < 6 {
+            let (mut tcp, _) = listener.accept().unwrap();
+            let mut request = [0; 2048];
+            let _ = tcp.read(&mut request);
+            dials += usize::from(request.starts_with(b"GET /raft/stream/"));
+            let response = format!("HTTP/1.1 {status}\r\nContent-Length: 14\r\n\r\nremoved member");
+            let _ = tcp.write_all(response.as_bytes());
+            assert_eq!(a.transport.active_since(MemberId(2)), None, "{status}");
+        }
+        let reports = a.record.removal_reports.load(Ordering::Relaxed);
+        assert_eq!(reports, 0, "{status}");
+    }
 }

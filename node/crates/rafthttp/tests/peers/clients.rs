@@ -60,7 +60,7 @@ fn serve(tcp: &TcpStream, number: usize, seen: &Requests, answers_max: usize) ->
             return None;
         }
         let answer: &[u8] = if first.starts_with("POST") {
-            b"HTTP/1.1 204 No Content\r\n\r\n"
+            b"HTTP/1.1 204 No Content\r\nX-Etcd-Cluster-ID: c1\r\n\r\n"
         } else {
             b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
         };

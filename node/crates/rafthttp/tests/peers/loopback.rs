@@ -248,8 +248,10 @@ fn a_restart_is_an_interruption_even_if_the_peer_connects_before_its_old_streams
         let lines = BufReader::new(&tcp).lines().map(Result::unwrap);
         let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
         if head[0].starts_with("GET /raft/stream/") {
-            tcp.write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
-                .unwrap();
+            tcp.write_all(
+                b"HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: c1\r\nTransfer-Encoding: chunked\r\n\r\n",
+            )
+            .unwrap();
             streams.push(tcp);
         }
     }

@@ -190,9 +190,10 @@ fn answers_snapshots_with(status: &'static str) -> std::net::TcpListener {
 #[test]
 fn promise_08_a_snapshot_is_received_with_204_and_with_no_other_success() {
     for (status, is_received) in [
-        ("204 No Content", true),
-        ("200 OK", false),
-        ("202 Accepted", false),
+        ("204 No Content\r\nX-Etcd-Cluster-ID: c1", true),
+        ("204 No Content", false),
+        ("200 OK\r\nX-Etcd-Cluster-ID: c1", false),
+        ("202 Accepted\r\nX-Etcd-Cluster-ID: c1", false),
     ] {
         let a = Member::start(1);
         let listener = answers_snapshots_with(status);

@@ -46,7 +46,7 @@ impl MemberApi {
         let starting = || {
             Refusal::text(
                 http::StatusCode::SERVICE_UNAVAILABLE,
-                "the member is starting or stopping",
+                crate::peers::STARTING_OR_STOPPING,
             )
         };
         let (member, raft_client) = self.member.get().ok_or_else(starting)?;

@@ -229,7 +229,7 @@ impl Peers {
             match response.await {
                 Ok(response) => return Ok(response),
                 Err(rafthttp::Error::Unreachable { .. } | rafthttp::Error::BadUrl { .. }) => {}
-                Err(error @ rafthttp::Error::Status { .. }) => {
+                Err(error) if was_not_processed(&error) => {
                     tracing::warn!(%error, %leader, "the leader does not accept membership requests");
                     return Err(api::Error::NotLeader);
                 }
@@ -258,12 +258,14 @@ impl Peers {
                     return json::decode_member_list(&body)
                         .map_err(|error| api::Error::Other(error.to_string().into()));
                 }
-                Err(rafthttp::Error::Status { status: 404, .. }) => {
+                Err(rafthttp::Error::Status {
+                    status: 404, body, ..
+                }) if body.contains("ID not found") => {
                     return Err(api::Error::MemberNotFound);
                 }
                 Err(rafthttp::Error::Status {
                     status: 412, body, ..
-                }) => {
+                }) if body.contains("learner") => {
                     // etcd members distinguish the two errors by the same text.
                     return Err(if body.contains("in sync with leader") {
                         api::Error::LearnerNotReady
@@ -344,9 +346,21 @@ fn with_deadlines(urls: &[String], now: Instant, deadline: Instant) -> Vec<(Stri
         .collect()
 }
 
+/// The text of the 503 with which a member rejects the requests of its peers.
+pub(crate) const STARTING_OR_STOPPING: &str = "the member is starting or stopping";
+
+/// A proxy responds with 5xx also after the peer has received the request.
+fn was_not_processed(error: &rafthttp::Error) -> bool {
+    matches!(error, rafthttp::Error::Status { status, body, .. }
+        if *status < 500 || body.contains(STARTING_OR_STOPPING))
+}
+
 fn lease_error(error: &rafthttp::Error) -> api::Error {
     match error {
-        rafthttp::Error::Status { status: 404, .. } => api::Error::LeaseNotFound,
+        // A client gives its lease up after this error, so a proxy's 404 must not cause it.
+        rafthttp::Error::Status {
+            status: 404, body, ..
+        } if body.contains("lease not found") => api::Error::LeaseNotFound,
         rafthttp::Error::Timeout { .. } => api::Error::Timeout,
         other => api::Error::Other(other.to_string().into()),
     }
@@ -369,5 +383,18 @@ mod tests {
         assert!(deadlines(0).is_empty());
         assert_eq!(deadlines(1), [after(6)]);
         assert_eq!(deadlines(3), [after(2), after(4), after(6)]);
+    }
+
+    #[test]
+    fn only_the_404_of_a_leader_ends_a_lease() {
+        let after = |body: &str| {
+            lease_error(&rafthttp::Error::Status {
+                url: "http://leader:2380/leases".to_owned(),
+                status: 404,
+                body: body.to_owned(),
+            })
+        };
+        assert_eq!(after("lease not found"), api::Error::LeaseNotFound);
+        assert_ne!(after("404 page not found"), api::Error::LeaseNotFound);
     }
 }
