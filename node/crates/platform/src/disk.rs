@@ -119,6 +119,11 @@ pub trait DiskFile: Send + Sync + Debug {
     fn is_unlinked(&self) -> bool {
         false
     }
+    /// Whether another process or handle may have the file open. Call it only for a file without a
+    /// name: it could delay an `open`.
+    fn may_be_open_elsewhere(&self) -> bool {
+        false
+    }
     /// Returns a read-only, shared mapping of the first `len` bytes. It may be longer than the
     /// file, which may grow into it, but callers must not read beyond the end of the file.
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>>;
@@ -239,10 +244,55 @@ pub fn read_all(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<
     Ok(content)
 }
 
+/// Creates a directory and its parents, and makes their names durable. By POSIX, a name is durable
+/// only after a sync of the directory that contains it.
+pub fn create_durable_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    let mut parents = Vec::new();
+    for (dir, parent) in path.ancestors().zip(path.ancestors().skip(1)) {
+        if disk.exists(dir)? {
+            break;
+        }
+        let is_working_directory = parent.as_os_str().is_empty();
+        parents.push(if is_working_directory {
+            Path::new(".")
+        } else {
+            parent
+        });
+    }
+    disk.create_dir_all(path)?;
+    for parent in parents {
+        match disk.sync_dir(parent) {
+            // A directory that is writable but not readable cannot be opened for a sync.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
+}
+
 /// Returns the error for a slice outside a mapping.
 pub(crate) fn outside_mapping(offset: u64, len: usize, mapped: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidInput,
         format!("bytes {offset}+{len} lie outside the mapping of {mapped} bytes"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{MemDisk, SeededRng};
+
+    #[test]
+    fn the_parent_of_each_created_directory_is_synced() {
+        let disk = MemDisk::new();
+        let path = Path::new("/var/lib/etcd/member");
+        create_durable_dir(&disk, Path::new("/var")).expect("a directory");
+        create_durable_dir(&disk, path).expect("directories");
+        assert_eq!(disk.stats().dir_syncs, 1 + 3);
+        for seed in 0..20 {
+            let crashed = disk.crashed(&mut SeededRng::new(seed));
+            assert!(crashed.exists(path).expect("a look"), "seed {seed}");
+        }
+    }
 }

@@ -27,7 +27,7 @@ mod memdisk;
 mod memory;
 #[expect(
     unsafe_code,
-    reason = "system calls that std does not offer: mmap, mlock, fallocate, OFD locks, sigaction, getrandom"
+    reason = "system calls that std does not offer: mmap, mlock, fallocate, OFD locks, leases, sigaction, getrandom"
 )]
 mod mmap;
 mod open_files;
@@ -39,7 +39,9 @@ mod time_zone;
 mod turns;
 
 pub use clock::{Clock, ManualClock, RealClock};
-pub use disk::{Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, read_all};
+pub use disk::{
+    Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, create_durable_dir, read_all,
+};
 pub use memdisk::{Fault, FaultOperation, MemDisk, MemDiskStats};
 pub use memory::release_unused_memory;
 pub use mmap::install_fault_handler;

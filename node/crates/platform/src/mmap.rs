@@ -357,6 +357,22 @@ pub(crate) fn try_lock_description(file: &File) -> io::Result<bool> {
     }
 }
 
+/// Whether the kernel confirms that no other open file refers to this one: only then does it grant a
+/// write lease. False also on a file system without leases, and for another user's file.
+pub(crate) fn is_only_open_file(file: &File) -> bool {
+    /// From `asm-generic/fcntl.h`; the crate libc lacks it.
+    const F_SETSIG: libc::c_int = 10;
+    let control = |command: libc::c_int, argument: libc::c_int| {
+        // SAFETY: these commands take an integer, and the descriptor is open while `file` is borrowed.
+        unsafe { libc::fcntl(file.as_raw_fd(), command, argument) == 0 }
+    };
+    // An `open` during the lease, through /proc, sends a signal. SIGIO would end this process, and
+    // SIGURG is ignored.
+    control(F_SETSIG, libc::SIGURG)
+        && control(libc::F_SETLEASE, libc::F_WRLCK)
+        && control(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
 /// Fills `buffer` (at most 256 bytes) from the kernel's random number generator.
 pub(crate) fn random_bytes(buffer: &mut [u8]) {
     assert!(

@@ -178,6 +178,10 @@ impl DiskFile for RealFile {
         self.file.metadata().is_ok_and(|it| it.nlink() == 0)
     }
 
+    fn may_be_open_elsewhere(&self) -> bool {
+        !mmap::is_only_open_file(&self.file)
+    }
+
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>> {
         let region = Arc::new(MappedRegion::new(&self.file, &self.path, len)?);
         let file = Arc::clone(&self.file);

@@ -80,7 +80,7 @@ impl Wal {
     /// a complete log or none. No other file is changed or removed, and the directory itself is
     /// never replaced, because it may be a mount point.
     pub fn create(disk: Arc<dyn Disk>, dir: &Path, metadata: Metadata) -> Result<Wal, Error> {
-        disk.create_dir_all(dir)
+        platform::create_durable_dir(&*disk, dir)
             .map_err(|source| Error::io("create", dir, source))?;
         names::reject_foreign_files(&*disk, dir)?;
         let (temporary, file) = reserve_segment(&*disk, dir, 0, SEGMENT_BYTES)?;

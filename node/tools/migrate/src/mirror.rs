@@ -98,7 +98,8 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         !flags.data_dir.join("member").try_exists()?,
         "{shown} has the data of a member; use an empty data directory"
     );
-    std::fs::create_dir_all(&flags.data_dir).with_context(|| format!("cannot create {shown}"))?;
+    platform::create_durable_dir(&platform::RealDisk, &flags.data_dir)
+        .with_context(|| format!("cannot create {shown}"))?;
     let lock = std::fs::File::open(&flags.data_dir)?;
     ensure!(
         lock.try_lock().is_ok(),

@@ -151,8 +151,7 @@ impl Copy {
         let disk = &*self.disk;
         for folder in &self.folders {
             let folder = to.join(folder);
-            disk.create_dir_all(&folder)
-                .map_err(failed("create", &folder))?;
+            platform::create_durable_dir(disk, &folder).map_err(failed("create", &folder))?;
         }
         for (from, below) in &self.files {
             copy_file(disk, from, &to.join(below))?;

@@ -7,9 +7,8 @@
 //! The directory is built under another name and then renamed, so a member never starts on a part
 //! of it.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::ops::ControlFlow;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -60,11 +59,7 @@ impl NewDirectory {
             if unfinished.try_exists()? {
                 fs::remove_dir_all(&unfinished)?;
             }
-            let mut builder = DirBuilder::new();
-            builder
-                .recursive(true)
-                .mode(0o700)
-                .create(unfinished.join("snap"))
+            platform::create_durable_dir(&RealDisk, &unfinished.join("snap"))
         };
         prepare().with_context(|| format!("cannot create {}", unfinished.display()))?;
         Ok(unfinished.join("snap/db"))

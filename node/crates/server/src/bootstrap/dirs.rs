@@ -107,8 +107,7 @@ impl<'a> CreatedDirs<'a> {
             let missing = missing_dirs(disk, &dir)?;
             // Added first, because only some of them may exist if the disk fails.
             created.dirs.extend(missing);
-            disk.create_dir_all(&dir)
-                .map_err(Error::io("create", &dir))?;
+            platform::create_durable_dir(disk, &dir).map_err(Error::io("create", &dir))?;
         }
         Ok(created)
     }

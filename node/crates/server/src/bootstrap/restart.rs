@@ -37,7 +37,7 @@ pub(super) fn restart(
         snapshotter.clean_up()?;
     } else if last.index == 0 {
         tracing::warn!(dir = %snap_dir.display(), "the directory of the database is missing; rebuilding the database from the log");
-        disk.create_dir_all(&snap_dir)
+        platform::create_durable_dir(disk.as_ref(), &snap_dir)
             .map_err(Error::io("create", &snap_dir))?;
     }
     adopt_received_database(disk, config, &snapshotter, last.index)?;
