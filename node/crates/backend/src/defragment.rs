@@ -9,7 +9,6 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, fence};
 
 use bytes::Bytes;
 use failpoint::failpoint;
@@ -23,11 +22,15 @@ use crate::key::Key;
 use crate::layer::Layer;
 use crate::meta::Meta;
 use crate::pages::Pages;
+use crate::replaced::ReplacedFile;
 use crate::store::{Store, StoreOptions};
 use crate::tree::Tree;
 
 /// How full the pages of the copy are made, in percent; the same as in etcd.
 const FILL_PERCENT: usize = 90;
+/// The same for the revisions in a copy that nobody has requested. They are only appended, and with
+/// room to spare the copy could have more pages in use than the file.
+const RECLAIM_FILL_PERCENT: usize = 100;
 /// Bytes copied in one step. Between steps the committer checks for batches that are due; a step
 /// takes about 200 µs, for which a request on the same core may wait.
 const STEP_BYTES: usize = 128 << 10;
@@ -36,8 +39,6 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 /// The copy is synced each time after this many bytes. A sync of the log on the same disk may have
 /// to wait for them.
 const SYNC_BYTES: u64 = 4 << 20;
-/// The same for the freeing of the replaced file.
-const SHRINK_BYTES: u64 = 8 << 20;
 /// The kernel caches a file in aligned blocks of up to this size, and evicts only whole ones.
 const EVICT_BYTES: u64 = 2 << 20;
 /// One step searches this much of the copy for pages that are not in memory.
@@ -52,29 +53,6 @@ pub struct Defragmented {
     /// See `Backend::size_in_use_bytes`.
     pub(crate) size_in_use_bytes_before: u64,
     pub(crate) size_in_use_bytes_after: u64,
-}
-
-/// The file that a defragmentation has replaced. The thread that drops its last user waits until
-/// the file system has freed it, which can take seconds.
-#[derive(Debug)]
-pub struct ReplacedFile(Pages);
-
-impl ReplacedFile {
-    /// Frees the end of the file, if it has no other user or name. Returns whether it has.
-    pub fn shrink(&self) -> bool {
-        let ReplacedFile(Pages { file, .. }) = self;
-        // bbolt would take an empty file for a new database.
-        let kept = file
-            .len()
-            .ok()
-            .and_then(|len| len.checked_sub(SHRINK_BYTES));
-        let is_unused = Arc::strong_count(file) == 1 && file.is_unlinked();
-        // As in `Store::release`: the reads of the last reader come first.
-        fence(Ordering::Acquire);
-        // Without the sync, the next one of the log would pay for all steps since the last.
-        let free = |kept| file.set_len(kept).and_then(|()| file.sync_all());
-        kept.is_some_and(|kept| is_unused && kept >= SHRINK_BYTES && free(kept).is_ok())
-    }
 }
 
 impl Committer {
@@ -96,9 +74,31 @@ impl Committer {
     /// Returns `None` while there is more to copy. After a result or an error, the next call begins
     /// another defragmentation.
     pub fn defragment_step(&mut self) -> Result<Option<(Defragmented, ReplacedFile)>, Error> {
+        self.step(None)
+    }
+
+    /// Like [`Committer::defragment_step`], for a defragmentation that nobody has requested and that
+    /// must therefore do no harm. It ends with [`Error::CopyTooLarge`] unless the copy is smaller than
+    /// the file, and has no more in use than the file or `in_use_bytes_max`.
+    pub fn reclaim_step(
+        &mut self,
+        in_use_bytes_max: u64,
+    ) -> Result<Option<(Defragmented, ReplacedFile)>, Error> {
+        self.step(Some(in_use_bytes_max))
+    }
+
+    fn step(
+        &mut self,
+        in_use_bytes_max: Option<u64>,
+    ) -> Result<Option<(Defragmented, ReplacedFile)>, Error> {
         let mut copy = self.copy.take().unwrap_or_else(|| self.begin_copy())?;
         let tree = Arc::clone(&self.shared.layers().tree);
-        if copy.step(&tree)? || copy.read_back()? {
+        let key_fill_percent = in_use_bytes_max.map_or(FILL_PERCENT, |_| RECLAIM_FILL_PERCENT);
+        let has_more = copy.step(&tree, key_fill_percent)? || copy.read_back()?;
+        if let Some(in_use_bytes_max) = in_use_bytes_max {
+            self.check_gain(&copy, in_use_bytes_max)?;
+        }
+        if has_more {
             self.copy = Some(Ok(copy));
             return Ok(None);
         }
@@ -111,12 +111,26 @@ impl Committer {
             size_in_use_bytes_before,
             size_in_use_bytes_after,
         };
-        Ok(Some((sizes, ReplacedFile(tree.pages.clone()))))
+        Ok(Some((sizes, ReplacedFile::new(tree.pages.clone()))))
     }
 
     /// Ends a defragmentation, and removes its copy.
     pub fn cancel_defragment(&mut self) {
         self.copy = None;
+    }
+
+    fn check_gain(&self, copy: &Copy, in_use_bytes_max: u64) -> Result<(), Error> {
+        let (size_bytes, in_use_bytes) = self.store.sizes();
+        let (copy_size_bytes, copy_in_use_bytes) = copy.store.sizes();
+        if copy_size_bytes < size_bytes && copy_in_use_bytes <= in_use_bytes.max(in_use_bytes_max) {
+            return Ok(());
+        }
+        Err(Error::CopyTooLarge {
+            size_bytes,
+            in_use_bytes,
+            copy_size_bytes,
+            copy_in_use_bytes,
+        })
     }
 
     fn begin_copy(&self) -> Result<Copy, Error> {
@@ -154,9 +168,7 @@ impl Committer {
             self.shared.replace_tree(&mut handover, tree);
         }
         self.shared.report_sizes(&self.store);
-        self.store.sync_directory()?;
-        old.pages.invalidate_replaced();
-        Ok(())
+        self.store.sync_directory()
     }
 }
 
@@ -248,7 +260,7 @@ impl Copy {
 
     /// Copies the next part of `tree`, the last committed one. Returns false when everything is
     /// copied.
-    fn step(&mut self, tree: &Tree) -> Result<bool, Error> {
+    fn step(&mut self, tree: &Tree, key_fill_percent: usize) -> Result<bool, Error> {
         let Progress::In { bucket, last } = &mut self.progress else {
             return Ok(false);
         };
@@ -285,9 +297,14 @@ impl Copy {
                 what,
             });
         }
+        let fill_percent = if bucket == Bucket::Key.name() {
+            key_fill_percent
+        } else {
+            FILL_PERCENT
+        };
         let changes = BucketChanges {
             name: bucket,
-            fill_percent: FILL_PERCENT,
+            fill_percent,
             sequence: Some(sequence),
             changes: copied
                 .iter()

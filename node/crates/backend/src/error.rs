@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// An error of the database file. After any other than [`Error::Locked`] and [`Error::Full`], the
-/// member must stop.
+/// An error of the database file. After any other than [`Error::Locked`], [`Error::Full`] and
+/// [`Error::CopyTooLarge`], the member must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The file is locked by another process, or through another handle of this one.
@@ -72,6 +72,16 @@ pub enum Error {
         /// The attempted operation.
         action: &'static str,
         source: io::Error,
+    },
+    /// A defragmentation that nobody has requested was given up. The database is unchanged.
+    #[error(
+        "the copy has reached {copy_size_bytes} bytes with {copy_in_use_bytes} in use, expected less than the {size_bytes} bytes of the file with {in_use_bytes} in use; to get more room, delete keys and compact, or raise --quota-backend-bytes"
+    )]
+    CopyTooLarge {
+        size_bytes: u64,
+        in_use_bytes: u64,
+        copy_size_bytes: u64,
+        copy_in_use_bytes: u64,
     },
     /// Any other I/O error.
     #[error("cannot {action} database {path}: {source}")]

@@ -119,14 +119,6 @@ impl Pages {
         explain(&self.path, self.page_size, damage)
     }
 
-    /// See [`Backend::invalidate_replaced`](crate::Backend::invalidate_replaced).
-    pub(crate) fn invalidate_replaced(&self) {
-        if self.file.is_unlinked() {
-            // Readers of this process have their meta page in memory.
-            let _ = self.file.write_all_at(&vec![0; 2 * self.page_size], 0);
-        }
-    }
-
     pub(crate) fn bytes(&self) -> u64 {
         self.high_water * self.page_size as u64
     }

@@ -61,11 +61,9 @@ impl Backend {
         self.shared.layers().tree.applied
     }
 
-    /// Makes the file unusable, after another one has durably taken its name. A tool that has opened
-    /// it and waits for its lock would get that, and `etcdutl defrag` would then put these outdated
-    /// data in place of the database.
-    pub fn invalidate_replaced(&self) {
-        self.shared.layers().tree.pages.invalidate_replaced();
+    /// Returns the file, after another one has durably taken its name.
+    pub fn into_replaced(self) -> crate::ReplacedFile {
+        crate::ReplacedFile::new(self.shared.layers().tree.pages.clone())
     }
 
     /// Number of commits since open.

@@ -160,6 +160,7 @@ pub fn start(
         applied_bytes,
         wanted: None,
         forced,
+        holds_segments: false,
     };
     let (applier_loop, no_space) = start_applier(
         &config.raft,
@@ -267,7 +268,7 @@ impl Shared {
             wal_inbox: Arc::default(),
             snapshot_inbox: Arc::default(),
             applier_inbox: Arc::default(),
-            committer: Arc::new(committer::Control::new(config.storage.memory_mlock)),
+            committer: Arc::new(committer::Control::new(&config.storage)),
             peer_diagnostics: Arc::default(),
             stats: Arc::default(),
             wal_metrics,

@@ -88,10 +88,10 @@ fn free_pages_raise_no_alarm_and_are_given_back_unless_that_is_switched_off() {
     }
 }
 
-/// etcdutl opens the file, and then waits for its lock.
+/// `cp` reads the file without a lock. etcdutl opens it, and then waits for its lock.
 #[test]
-fn a_tool_that_has_opened_a_replaced_file_cannot_use_it() {
-    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+fn a_replaced_file_can_be_copied_but_not_used_by_a_tool_that_waits_for_its_lock() {
+    let Some(mut cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("replaced_file", MISSING);
     };
     let (path, etcdctl) = (cluster.members[0].database(), cluster.etcdctl());
@@ -100,9 +100,19 @@ fn a_tool_that_has_opened_a_replaced_file_cannot_use_it() {
         file.read_exact(&mut metas).expect("two pages");
         metas == [0; 8192]
     };
-    let opened = fs::File::open(&path).expect("the database");
+    let [mut copied, waiting] = [(); 2].map(|()| fs::File::open(&path).expect("the database"));
     etcdctl.ok(&["defrag"]);
-    assert!(is_zeroed(opened));
+    let mut copy = Vec::new();
+    copied.read_to_end(&mut copy).expect("the replaced file");
+    let copy_path = cluster.dir().join("copy");
+    fs::write(&copy_path, copy).expect("a copy");
+    let mut check = Command::new(tool("bbolt").expect("bbolt is built with etcd"));
+    let checked = check.arg("check").arg(copy_path).output();
+    assert!(checked.expect("bbolt starts").status.success());
+    assert!(waiting.try_lock().is_err());
+    cluster.members[0].terminate();
+    assert!(is_zeroed(waiting));
+    cluster.members[0].start();
 
     let backup = cluster.dir().join("backup");
     fs::hard_link(&path, &backup).expect("a link");

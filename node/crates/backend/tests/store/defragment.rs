@@ -214,3 +214,91 @@ fn steps_are_short_unless_large_batches_are_committed_between_them() {
     let (light, full) = (steps(1), steps(1000));
     assert!(light > 60 && full < 25, "{light} and {full} steps");
 }
+
+/// A database in which three values fill a page, with one free page for every `free_one_in`.
+fn densely_filled(disk: &MemDisk, bucket: Bucket, free_one_in: u32) -> Store {
+    let mut store = Store::open(disk, 4096, Model::new()).unwrap();
+    // A node that fits into one page is not split, so each page gets its third value afterwards.
+    for remainders in [0..2, 2..3] {
+        for index in (0..900u32).filter(|index| remainders.contains(&(index % 3))) {
+            store.put(bucket, &index.to_be_bytes(), vec![1; 1230].into());
+        }
+        store.end_entry();
+        store.commit();
+    }
+    store.put(
+        Bucket::Lease,
+        b"large",
+        vec![1; 4096 * 300 / free_one_in as usize].into(),
+    );
+    store.end_entry();
+    store.commit();
+    store.delete(Bucket::Lease, b"large");
+    store.end_entry();
+    store.commit();
+    store
+}
+
+fn reclaim(store: &mut Store, in_use_bytes_max: u64) -> Result<(), Error> {
+    while store.committer.reclaim_step(in_use_bytes_max)?.is_none() {}
+    Ok(())
+}
+
+#[test]
+fn an_automatic_defragmentation_does_not_spread_revisions_over_more_pages() {
+    let disk = MemDisk::new();
+    let mut store = densely_filled(&disk, Bucket::Key, 5);
+    let in_use_bytes = store.backend.size_in_use_bytes();
+    reclaim(&mut store, u64::MAX).unwrap();
+    // With etcd's fill it would be half as much again.
+    assert!(store.backend.size_bytes() <= in_use_bytes + in_use_bytes / 50);
+}
+
+#[test]
+fn an_automatic_defragmentation_is_given_up_if_it_would_take_the_room_for_writes() {
+    let disk = MemDisk::new();
+    let mut store = densely_filled(&disk, Bucket::AuthRoles, 1);
+    let sizes = |store: &Store| {
+        (
+            store.backend.size_bytes(),
+            store.backend.size_in_use_bytes(),
+        )
+    };
+    let before = sizes(&store);
+    let reclaimed = reclaim(&mut store, before.1 + 10 * 4096);
+    assert!(
+        matches!(reclaimed, Err(Error::CopyTooLarge { .. })),
+        "{reclaimed:?}"
+    );
+    assert_eq!(sizes(&store), before);
+    assert_eq!(disk.read_dir(Path::new(".")).unwrap(), ["db"]);
+
+    reclaim(&mut store, u64::MAX).unwrap();
+    assert!(store.backend.size_bytes() < before.0);
+    let again = reclaim(&mut store, u64::MAX);
+    assert!(
+        matches!(again, Err(Error::CopyTooLarge { .. })),
+        "{again:?}"
+    );
+}
+
+#[test]
+fn a_replaced_file_is_not_shortened_while_another_program_has_it_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let (_backend, mut writer, mut committer) = open_real(&path, options(4096));
+    writer.put(Bucket::Key, b"large", vec![1; 20 << 20].into());
+    writer.end_local();
+    committer.commit().unwrap();
+    let reader = std::fs::File::open(&path).unwrap();
+    let replaced = loop {
+        if let Some((_, file)) = committer.defragment_step().unwrap() {
+            break file;
+        }
+    };
+    assert!(!replaced.is_in_use());
+    assert!(replaced.may_have_other_readers() && !replaced.shrink());
+    drop(reader);
+    // A file system without leases, such as NFS, cannot show that the reader is gone.
+    assert_eq!(replaced.shrink(), !replaced.may_have_other_readers());
+}

@@ -155,10 +155,8 @@ impl CheckedDatabase {
             members::of_received(&view, &stored, snapshot).map_err(unusable(received))?;
         drop(view);
         members::store(&reconciled, &mut self.writer)?;
-        let previous = applier.backend().clone();
         applier.replace(self.indexed, self.writer)?;
         install_database(disk, config, received)?;
-        previous.invalidate_replaced();
         self.committer.renamed(&config.storage.database_path());
         Ok(self.committer)
     }

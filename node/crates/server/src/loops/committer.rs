@@ -6,6 +6,7 @@
 //! leadership.
 
 mod defragmentation;
+mod replaced_files;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +14,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Committer};
+use backend::{Backend, Committer, ReplacedFile};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -21,6 +22,8 @@ use metrics::Histogram;
 
 pub(crate) use self::defragmentation::Cause;
 use self::defragmentation::{Defragmentation, Request};
+use self::replaced_files::ReplacedFiles;
+use crate::config;
 
 /// The pause before a failed commit is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -46,6 +49,9 @@ pub struct Control {
     stop: AtomicBool,
     /// `--memory-mlock`
     locks_memory: bool,
+    /// An automatic defragmentation may increase the part in use up to this.
+    reclaimed_bytes_max: u64,
+    replaced: ReplacedFiles,
     defragment: Waiters<Request>,
     committed: Waiters<oneshot::Sender<()>>,
     progress: Mutex<Progress>,
@@ -64,6 +70,8 @@ impl Default for Control {
         Self {
             stop: AtomicBool::default(),
             locks_memory: false,
+            reclaimed_bytes_max: u64::MAX,
+            replaced: ReplacedFiles::default(),
             defragment: Waiters::default(),
             committed: Waiters::default(),
             progress: Mutex::default(),
@@ -85,10 +93,11 @@ struct Progress {
 }
 
 impl Control {
-    /// With `locks_memory`, the thread keeps the database in memory.
-    pub(crate) fn new(locks_memory: bool) -> Control {
+    pub(crate) fn new(config: &config::Storage) -> Control {
         Control {
-            locks_memory,
+            locks_memory: config.memory_mlock,
+            // Nearer to the quota, the room for writes must not shrink.
+            reclaimed_bytes_max: config.quota_bytes.map_or(u64::MAX, |quota| quota / 5 * 4),
             ..Control::default()
         }
     }
@@ -265,6 +274,11 @@ impl CommitterThread {
         }
     }
 
+    /// Frees the file that a received database has replaced.
+    pub(crate) fn free_later(&self, file: ReplacedFile) {
+        self.control.replaced.free_later(file);
+    }
+
     /// Stops the thread after a last commit. If that fails, its entries are still in the log, and
     /// the next start applies them again.
     pub fn stop(&mut self) {
@@ -284,6 +298,7 @@ impl Drop for CommitterThread {
     fn drop(&mut self) {
         self.stop();
         self.control.close();
+        self.control.replaced.invalidate();
     }
 }
 

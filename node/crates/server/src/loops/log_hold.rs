@@ -4,9 +4,11 @@
 //! follower would need the next snapshot as soon as it has installed one.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raftnode::{Role, Status};
@@ -22,13 +24,18 @@ const BYTES_ALLOWED_MIN: u64 = 1 << 30;
 /// The hold ends if the disk of the log has less free space.
 const LOG_DISK_FREE_BYTES_MIN: u64 = 512 << 20;
 
-/// And if the follower is silent for longer. etcd does not respond while it installs a snapshot.
+/// That is checked this often during a hold. No disk writes the space above in this time.
+const LOG_DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The hold also ends if the follower is silent for longer. etcd does not respond while it installs a snapshot.
 const SILENT_TICKS_MAX: u64 = 600;
 
 pub(crate) struct LogHold {
     progress: Arc<RaftProgress>,
     wal_metrics: Arc<WalMetrics>,
     wal_dir: PathBuf,
+    free_bytes: fn(&Path) -> io::Result<u64>,
+    next_disk_check: Mutex<Instant>,
     followers: Mutex<BTreeMap<MemberId, Follower>>,
 }
 
@@ -51,6 +58,8 @@ impl LogHold {
             progress,
             wal_metrics,
             wal_dir,
+            free_bytes: platform::free_bytes,
+            next_disk_check: Mutex::new(Instant::now()),
             followers: Mutex::default(),
         }
     }
@@ -72,20 +81,38 @@ impl LogHold {
             follower.earlier.ptr_eq(&Arc::downgrade(&status))
                 || follower.advance(*peer, &status, usual_entries, self.written_bytes())
         });
+        if self.needed_after().is_some() {
+            self.check_disk();
+        }
     }
 
     /// The log after this index is needed.
     pub(crate) fn needed_after(&self) -> Option<u64> {
-        let index = self.followers.lock().values().map(|it| it.has).min()?;
-        if let Ok(free_bytes @ ..LOG_DISK_FREE_BYTES_MIN) = platform::free_bytes(&self.wal_dir) {
+        let followers = self.followers.lock();
+        followers.values().map(|follower| follower.has).min()
+    }
+
+    /// Ends all holds if the disk is too full.
+    fn check_disk(&self) {
+        let now = Instant::now();
+        let mut next_check = self.next_disk_check.lock();
+        if now < *next_check {
+            return;
+        }
+        *next_check = now + LOG_DISK_CHECK_INTERVAL;
+        if let Ok(free_bytes @ ..LOG_DISK_FREE_BYTES_MIN) = (self.free_bytes)(&self.wal_dir) {
             tracing::warn!(
                 free_bytes,
                 "the disk is too full to keep the log for a follower, which may need another snapshot"
             );
             self.followers.lock().clear();
-            return None;
         }
-        Some(index)
+    }
+
+    /// For tests of the loops.
+    #[cfg(test)]
+    pub(crate) fn with_free_bytes(self, free_bytes: fn(&Path) -> io::Result<u64>) -> LogHold {
+        LogHold { free_bytes, ..self }
     }
 
     fn written_bytes(&self) -> u64 {

@@ -123,6 +123,8 @@ pub struct Snapshots {
     pub wanted: Option<u64>,
     /// The next step starts a snapshot, even after fewer than `--snapshot-count` entries.
     pub forced: bool,
+    /// The last own snapshot has left segments for a follower, which only the next one releases.
+    pub holds_segments: bool,
 }
 
 impl Snapshots {
@@ -140,7 +142,9 @@ impl Snapshots {
     pub fn step(&mut self, applier: &apply::Applier) -> Result<(), String> {
         let (backend, applied) = (applier.backend(), applier.applied().index);
         self.hold.update(self.config.snapshot_catchup_entries);
+        let has_hold_ended = self.holds_segments && self.hold.needed_after().is_none();
         let is_due = applied > self.last + self.config.snapshot_count
+            || has_hold_ended && applied > self.last
             || self.applied_bytes > self.config.memory_bytes / MEMORY_DIVISOR;
         match self.wanted {
             None if self.forced || is_due => {
@@ -164,6 +168,7 @@ impl Snapshots {
             .map_err(|error| format!("making a snapshot failed: {error}"))?;
         self.last = database.applied().index;
         let keep_after = self.hold.needed_after().unwrap_or(u64::MAX).min(self.last);
+        self.holds_segments = keep_after < self.last;
         // As in etcd, at least the first entry is dropped, so that a new member gets a snapshot.
         // After a downgrade it could not apply the entries before it.
         let compact_to = self
@@ -199,11 +204,13 @@ impl Snapshots {
         failpoint!("raftAfterWALRelease");
         self.committer.stop();
         failpoint!("applyBeforeOpenSnapshot");
+        let previous = applier.backend().clone();
         let committer = self.received.install(snapshot, applier).map_err(|error| {
             format!("applying snapshot {index} failed: {error}. The previous database is unchanged")
         })?;
         tracing::info!("applySnapshot: opened snapshot backend");
         failpoint!("applyAfterOpenSnapshot");
+        self.committer.free_later(previous.into_replaced());
         self.committer.restart(committer);
         state.replace(State::of(applier));
         state.membership_changed();

@@ -363,6 +363,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
             applied_bytes: 0,
             wanted: None,
             forced: false,
+            holds_segments: false,
         },
         clock: Arc::new(ManualClock::new(Duration::ZERO)),
         warning: Duration::from_secs(60),
@@ -627,6 +628,47 @@ fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
             assert_eq!(own.keep_after, index);
         }
     }
+    inbox.stop();
+    thread.join().expect("the applier did not panic");
+}
+
+#[test]
+fn the_log_that_is_held_for_a_follower_is_released_when_the_disk_fills() {
+    static FREE_BYTES: AtomicUsize = AtomicUsize::new(usize::MAX);
+    let runtime = runtime();
+    let parts = parts();
+    let shared = parts.shared.clone();
+    let mut applier = applier_loop(parts, &runtime);
+    let hold = LogHold::new(shared.progress.clone(), Arc::default(), "wal".into())
+        .with_free_bytes(|_| Ok(FREE_BYTES.load(Ordering::Relaxed) as u64));
+    hold.begin(MemberId(7), 1, 0);
+    applier.snapshots.hold = Arc::new(hold);
+    applier.snapshots.force();
+    let writer = applier.snapshots.writer.clone();
+    let inbox = Arc::<ApplierInbox>::default();
+    let mut entries = entries(6, 10).into_iter();
+    let first = Job::Entries(entries.by_ref().take(5).collect());
+    inbox.try_push(first).expect("free capacity");
+    let thread = spawn({
+        let inbox = inbox.clone();
+        move |timer| applier.run(inbox, timer)
+    });
+    let next_snapshot = || {
+        until("a snapshot", || {
+            // Each job causes a step.
+            let _ = inbox.try_push(Job::Entries(Vec::new()));
+            writer.quietly(|own| own.is_some())
+        });
+        writer.quietly(Option::take).expect("a snapshot")
+    };
+    assert_eq!(next_snapshot().keep_after, 1);
+    let last: Vec<_> = entries.collect();
+    until("free capacity", || {
+        inbox.try_push(Job::Entries(last.clone())).is_ok()
+    });
+    FREE_BYTES.store(500 << 20, Ordering::Relaxed);
+    let own = next_snapshot();
+    assert_eq!(own.keep_after, own.snapshot.index());
     inbox.stop();
     thread.join().expect("the applier did not panic");
 }

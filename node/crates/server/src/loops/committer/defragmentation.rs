@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use backend::{Committer, Defragmented, ReplacedFile};
+use backend::{Committer, Defragmented};
 use tokio::sync::oneshot;
 
 use super::Control;
@@ -14,12 +14,6 @@ const PAUSE_FACTOR: u32 = 4;
 
 /// A step also copies what was written during the pause, so longer pauses could grow without end.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-
-/// By this time, requests have finished reading the replaced file.
-const READERS_TIME: Duration = Duration::from_secs(1);
-
-/// Between two steps that free it, the log can be synced.
-const SHRINK_PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -74,13 +68,18 @@ impl<'a> Defragmentation<'a> {
             return;
         }
         let began = Instant::now();
-        match committer.defragment_step() {
+        let stepped = if self.is(Cause::Automatic) {
+            committer.reclaim_step(self.control.reclaimed_bytes_max)
+        } else {
+            committer.defragment_step()
+        };
+        match stepped {
             Ok(None) if self.is(Cause::Automatic) => {
                 self.next_step = Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
             }
             Ok(None) => platform::give_way(),
             Ok(Some((sizes, replaced))) => {
-                free_later(replaced);
+                self.control.replaced.free_later(replaced);
                 self.finish(&Ok(sizes));
             }
             Err(error) => self.finish(&Err(error.to_string())),
@@ -123,17 +122,4 @@ impl Drop for Defragmentation<'_> {
         let requests = self.replace(Vec::new()).into_iter();
         (self.control.defragment).extend(requests.filter(|it| it.cause == Cause::Requested));
     }
-}
-
-/// Neither a request nor a commit should wait while the file system frees the file.
-fn free_later(replaced: ReplacedFile) {
-    // If the thread cannot start, the file is freed here.
-    let _ = std::thread::Builder::new().spawn(move || {
-        std::thread::sleep(READERS_TIME);
-        let mut began = Instant::now();
-        while replaced.shrink() {
-            std::thread::sleep(began.elapsed().max(SHRINK_PAUSE));
-            began = Instant::now();
-        }
-    });
 }
