@@ -26,6 +26,8 @@ const TOOLS: &[(&str, Install)] = &[
     ("go-clients", go_clients),
     ("node-clients", install::npm),
     ("grpcio", install::python),
+    // Has the Erlang client eetcd.
+    ("rabbitmq", rabbitmq),
     // Has etcd's Go client 3.5.0.
     ("coredns-1.8.4", install::conda),
     // The newest version that cannot run next to Quorate.
@@ -46,6 +48,7 @@ pub(crate) const APPLICATIONS: &[&str] = &[
     "go-clients",
     "node-clients",
     "grpcio",
+    "rabbitmq",
     "coredns-1.8.4",
     "etcd-3.4.16",
     "h2spec",
@@ -87,6 +90,18 @@ export XDG_DATA_HOME="$root/usr/share"
 exec "$root/usr/lib/chromium/chromium" "$@"
 "#;
 
+/// Starts an unpacked Erlang with RabbitMQ's libraries. It replaces a script with fixed paths. The
+/// machine may have some of Erlang's packages, which are then not unpacked.
+const ERL: &str = r#"#!/bin/sh
+ROOTDIR=$(dirname "$(dirname "$(readlink -f "$0")")")
+BINDIR=$(echo "$ROOTDIR"/erts-*/bin)
+RABBITMQ_HOME=$(echo "$ROOTDIR"/../rabbitmq/lib/rabbitmq_server-*)
+export ROOTDIR BINDIR RABBITMQ_HOME EMU=beam PROGNAME=erl
+export RABBITMQ_PLUGINS_DIR="$RABBITMQ_HOME/plugins"
+export ERL_LIBS="$RABBITMQ_PLUGINS_DIR:/usr/lib/erlang/lib"
+exec "$BINDIR/erlexec" "$@"
+"#;
+
 const CARGO_BUILD: &str = r#"
 "${CARGO:-cargo}" build --locked --manifest-path "$2/Cargo.toml" --target-dir "$1"
 "#;
@@ -112,7 +127,19 @@ fn chromium(name: &str) -> Result<PathBuf> {
     }
     let packages = [name, "chromium-common", "fonts-dejavu-core"];
     let script = install::debian_root(name, &packages, name)?.join("start");
-    fs::write(&script, CHROMIUM)
+    write_script(script, CHROMIUM)
+}
+
+/// The program `erl` of Debian's packages, unpacked.
+fn rabbitmq(name: &str) -> Result<PathBuf> {
+    let packages = ["rabbitmq-server", "erlang-base"];
+    let root = install::debian_root(name, &packages, "RabbitMQ")?;
+    let script = root.join("usr/lib/erlang/bin/erl");
+    write_script(script, ERL)
+}
+
+fn write_script(script: PathBuf, text: &str) -> Result<PathBuf> {
+    fs::write(&script, text)
         .and_then(|()| fs::set_permissions(&script, fs::Permissions::from_mode(0o755)))
         .map_err(|error| format!("cannot write {}: {error}", script.display()))?;
     Ok(script)

@@ -9,6 +9,7 @@ mod console;
 mod h2spec;
 mod patroni;
 mod proxies;
+mod rabbitmq;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

@@ -70,6 +70,16 @@ fn etcd3_of_node_uses_keys_watches_and_leases() {
 }
 
 #[test]
+fn etcd3_of_node_gets_every_event_once_although_its_connection_breaks() {
+    run_on_all_members(installed("node-clients").map(|packages| {
+        let mut node = Command::new("node");
+        node.env("NODE_PATH", packages.join("node_modules"))
+            .arg(source("node-clients/resume_etcd3.js"));
+        node
+    }));
+}
+
+#[test]
 fn grpcio_of_python_uses_keys_watches_and_leases() {
     run_with_and_without_tls(installed("grpcio").map(|environment| {
         let mut python = Command::new(environment.join("bin/python"));
