@@ -11,7 +11,7 @@ use std::process::Command;
 use crate::{Result, paths, steps, tools};
 
 /// The names of the releases as toolsets, oldest first.
-pub(crate) const NAMES: [&str; 2] = ["release-5da4480", "release-6400519"];
+pub(crate) const NAMES: [&str; 3] = ["release-5da4480", "release-6400519", "release-b1b9fe91"];
 
 /// The first release lacks the last one.
 const PROGRAMS: [&str; 3] = ["quorate", "quorate-operator", "quorate-backup"];

@@ -16,8 +16,10 @@ pub struct Release(pub &'static str);
 impl Release {
     /// Has neither TLS, nor auth, nor backups.
     pub const FIRST: Self = Self("5da4480");
-    pub const LATEST: Self = Self("6400519");
-    pub const ALL: [Self; 2] = [Self::FIRST, Self::LATEST];
+    /// Has neither an index cache nor migrations.
+    pub const SECOND: Self = Self("6400519");
+    pub const LATEST: Self = Self("b1b9fe91");
+    pub const ALL: [Self; 3] = [Self::FIRST, Self::SECOND, Self::LATEST];
 
     /// Whether tests write the fixtures of this release before they read them.
     pub fn is_recorded_now(self) -> bool {

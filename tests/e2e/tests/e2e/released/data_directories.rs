@@ -1,5 +1,5 @@
 //! The data directories of three members: one was stopped, one was killed, and one has joined later
-//! and received a snapshot.
+//! and received a snapshot. Since b1b9fe91 they have index caches.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use testkit::{Etcdctl, Kind, Member, Release, eventually, ports, report_skipped_
 use super::{keys, write_history};
 
 const FIXTURE: &str = "data";
+const CACHE_FLAG: &str = "--index-cache-min-bytes=0";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
@@ -25,6 +26,11 @@ fn the_data_directories_of_every_release_open_whole() {
         let (dir, expected) = (tempfile::tempdir().unwrap(), release.description(FIXTURE));
         release.unpack(FIXTURE, dir.path());
         let mut members = [0, 1, 2].map(|number| member(number, 3, dir.path()));
+        if has_index_cache(release) {
+            for member in &mut members {
+                member.flags.push(CACHE_FLAG.to_owned());
+            }
+        }
         members.iter_mut().for_each(Member::spawn);
         members.iter_mut().for_each(Member::wait_ready);
         for member in &members {
@@ -35,8 +41,15 @@ fn the_data_directories_of_every_release_open_whole() {
             );
             assert_eq!(found, expected, "{} of {release:?}", member.name);
         }
+        let log = members[0].log_text();
+        let has_used_cache = log.contains("loaded the key index from its cache");
+        assert_eq!(has_used_cache, has_index_cache(release), "{log}");
         etcdctl(release, &members[2]).ok(&["put", "new", "value"]);
     }
+}
+
+fn has_index_cache(release: Release) -> bool {
+    ![Release::FIRST, Release::SECOND].contains(&release)
 }
 
 fn peer_url(number: usize) -> String {
@@ -109,6 +122,9 @@ fn record(release: Release) {
         member.launcher = release.launcher();
         if release != Release::FIRST {
             member.flags.push("--bcrypt-cost=4".to_owned());
+        }
+        if has_index_cache(release) {
+            member.flags.push(CACHE_FLAG.to_owned());
         }
     }
     members[..2].iter_mut().for_each(Member::spawn);
