@@ -20,6 +20,7 @@ use domain::rdata::{Ptr, Srv};
 use resolv_conf::Config;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -45,7 +46,7 @@ pub struct Target {
 /// # Errors
 /// The text names the server and what it has responded.
 pub async fn lookup_srv(name: &str) -> Result<Vec<Target>, String> {
-    let config = read_config()?;
+    let config = read_config().await?;
     let mut first_error = None;
     for name in candidates(&config, name) {
         match lookup_at(&config, &name, Rtype::SRV, targets).await {
@@ -64,14 +65,20 @@ pub async fn lookup_srv(name: &str) -> Result<Vec<Target>, String> {
 /// # Errors
 /// The text names the server and what it has responded.
 pub async fn lookup_names(address: IpAddr) -> Result<Vec<String>, String> {
-    let hosts = std::fs::read(HOSTS).unwrap_or_default();
+    let hosts = read_file(HOSTS).await.unwrap_or_default();
     let names = names_in_hosts(&String::from_utf8_lossy(&hosts), address);
     if !names.is_empty() {
         return Ok(names);
     }
     let name = Name::<Vec<u8>>::reverse_from_addr(address)
         .map_err(|error| format!("{address} has no name for a query: {error}"))?;
-    lookup_at(&read_config()?, &name.to_string(), Rtype::PTR, names_in).await
+    lookup_at(
+        &read_config().await?,
+        &name.to_string(),
+        Rtype::PTR,
+        names_in,
+    )
+    .await
 }
 
 fn names_in_hosts(text: &str, address: IpAddr) -> Vec<String> {
@@ -87,8 +94,20 @@ fn names_in_hosts(text: &str, address: IpAddr) -> Vec<String> {
         .collect()
 }
 
-fn read_config() -> Result<Config, String> {
-    match std::fs::read(RESOLV_CONF) {
+/// Reads on another thread, because the caller also serves peers. A file system that hangs occupies
+/// only one thread of the pool: the permit is returned when the read has ended.
+async fn read_file(path: &'static str) -> std::io::Result<Vec<u8>> {
+    static READS: Semaphore = Semaphore::const_new(1);
+    let permit = READS.acquire().await;
+    let read = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        std::fs::read(path)
+    });
+    read.await?
+}
+
+async fn read_config() -> Result<Config, String> {
+    match read_file(RESOLV_CONF).await {
         // As in the C library, invalid lines are ignored.
         Ok(text) => Ok(Config::parse_with_errors(&text).0),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Config::new()),

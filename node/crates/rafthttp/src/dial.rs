@@ -13,6 +13,7 @@ use tls::Socket;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::task::JoinSet;
 
+use crate::resolver::resolve;
 use crate::url::{Destination, PeerUrl};
 
 /// How long an attempt may take before the next address is tried too. Go uses the same time, and
@@ -25,7 +26,7 @@ pub(crate) async fn dial(url: &PeerUrl, local: Option<IpAddr>) -> io::Result<Soc
         Destination::Port(port) => *port,
         Destination::Unix(path) => return UnixStream::connect(path).await.map(Socket::Unix),
     };
-    let addresses = tokio::net::lookup_host((url.host(), port)).await?.collect();
+    let addresses = resolve(url.host(), port).await?;
     let connected = connect_first(alternate_families(addresses), local).await;
     connected.map(Socket::Tcp)
 }

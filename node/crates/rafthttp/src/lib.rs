@@ -59,6 +59,7 @@ mod probe;
 mod raft_intake;
 mod read_buffer;
 mod request;
+mod resolver;
 mod response;
 mod sender;
 mod server;

@@ -119,7 +119,8 @@ impl Acceptor {
         paths.extend(&settings.crl_file);
         let paths = paths.into_iter().cloned().collect();
         let loaded = settings.clone();
-        let config = Reloaded::new(paths, move || server_config(&loaded, protocols))?;
+        let config = Reloaded::new(paths, move || server_config(&loaded, protocols));
+        config.read_now()?;
         Ok(Acceptor {
             inner: Arc::new(Inner {
                 settings: settings.clone(),
@@ -194,7 +195,7 @@ impl Acceptor {
         if let Some(name) = hello.client_hello().server_name() {
             name.clone_into(server_name);
         }
-        let config = self.inner.config.get();
+        let config = self.inner.config.get().await?;
         let stream = hello.into_stream(config).await?;
         let settings = &self.inner.settings;
         let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() else {

@@ -5,7 +5,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -31,8 +30,7 @@ pub struct Connector {
 struct Inner {
     settings: Settings,
     protocols: Protocols,
-    /// `None` until the first connection.
-    config: Mutex<Option<Reloaded<Arc<Config>>>>,
+    config: Reloaded<Arc<Config>>,
 }
 
 /// Each connection gets a copy of `tls` with a verifier for its host.
@@ -57,11 +55,16 @@ impl Default for Connector {
 impl Connector {
     /// A connector with these settings. The files are not read yet.
     pub fn new(settings: Settings, protocols: Protocols) -> Connector {
+        let separate = settings.client_certificate.as_ref();
+        let certificate = separate.or(settings.certificate.as_ref()).into_iter();
+        let paths = certificate.flat_map(|files| [&files.cert, &files.key]);
+        let paths = paths.chain(&settings.trusted_ca_file).cloned().collect();
+        let loaded = settings.clone();
         Connector {
             inner: Arc::new(Inner {
                 settings,
                 protocols,
-                config: Mutex::new(None),
+                config: Reloaded::new(paths, move || client_config(&loaded, protocols)),
             }),
         }
     }
@@ -88,7 +91,7 @@ impl Connector {
     pub fn check(&self) -> Result<(), Error> {
         let settings = &self.inner.settings;
         if settings.trusted_ca_file.is_some() {
-            return self.config().map(drop);
+            return self.inner.config.read_now();
         }
         let certificates = settings
             .certificate
@@ -98,25 +101,6 @@ impl Connector {
             certified_key(files)?;
         }
         Ok(())
-    }
-
-    fn config(&self) -> Result<Arc<Config>, Error> {
-        let mut config = self.inner.config.lock();
-        if let Some(reloaded) = &*config {
-            return Ok(reloaded.get());
-        }
-        let settings = self.inner.settings.clone();
-        let certificate = settings
-            .client_certificate
-            .iter()
-            .chain(&settings.certificate);
-        let certificate = certificate.take(1);
-        let mut paths: Vec<_> = certificate.flat_map(|it| [&it.cert, &it.key]).collect();
-        paths.extend(&settings.trusted_ca_file);
-        let paths = paths.into_iter().cloned().collect();
-        let protocols = self.inner.protocols;
-        let reloaded = Reloaded::new(paths, move || client_config(&settings, protocols))?;
-        Ok(config.insert(reloaded).get())
     }
 
     /// Does the handshake with a server that must have a certificate for `host`, an IP address or a
@@ -129,7 +113,8 @@ impl Connector {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidInput, text);
-        let config = self.config().map_err(|error| invalid(error.to_string()))?;
+        let config = self.inner.config.get().await;
+        let config = config.map_err(|error| invalid(error.to_string()))?;
         let host = self.inner.settings.server_name.as_deref().unwrap_or(host);
         let mut tls = config.tls.clone();
         let verifier = Arc::new(config.verifier.for_host(host));
