@@ -3,7 +3,6 @@
 use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::time::Duration;
 
 use tracing::Level;
 
@@ -11,9 +10,6 @@ use tracing::Level;
 pub(crate) const OUTPUT: &str = "systemd/journal";
 
 pub(crate) const SOCKET: &str = "/run/systemd/journal/socket";
-
-/// How long a line waits for a journal that does not read. The raft loop logs too.
-const SEND_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(crate) struct Journal {
     socket: UnixDatagram,
@@ -27,14 +23,13 @@ impl Journal {
         UnixDatagram::unbound()?.connect(SOCKET)?;
         // Not connected, so that it outlives a restart of journald.
         let socket = UnixDatagram::unbound()?;
-        socket.set_write_timeout(Some(SEND_TIMEOUT))?;
         let program = std::env::args_os().next().unwrap_or_default();
         let name = Path::new(&program).file_name().unwrap_or_default();
         let identifier = name.to_string_lossy().into_owned();
         Ok(Journal { socket, identifier })
     }
 
-    /// Fails if the journal is down or busy, or if the line exceeds the size of a datagram.
+    /// Waits while the journal is busy. Fails if it is down, or if the line exceeds the size of a datagram.
     pub(crate) fn send(&self, level: Level, package: &str, line: &str) -> io::Result<()> {
         let priority = match level {
             Level::ERROR => "3",

@@ -1,24 +1,53 @@
-//! The log: JSON lines with etcd's keys (`level`, `ts`, `caller`, `msg`), or plain text.
+//! The log of the process. A thread that logs only formats the line and queues it, so an output
+//! that nobody reads stops neither the member nor another output.
+//!
+//! ```text
+//!   any thread ─▶ format ─┬─▶ queue ─▶ writer ─▶ standard error
+//!                         └─▶ queue ─▶ writer ─▶ file, journal, standard output
+//! ```
+//!
+//! [`flush`] waits for the writers; `exit.rs` calls it on every way out of the process.
 
-use std::fmt;
+mod format;
+mod output;
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::panic::PanicHookInfo;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use jiff::Timestamp;
-use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Subscriber};
+use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
-use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+use self::format::{Format, Line};
+use self::output::Output;
+use self::queue::Queue;
 use crate::config::log::Log;
-use crate::journal::{self, Journal};
-use crate::rotation::RotatedFile;
 
-/// Starts logging.
+/// The process exits without its queued lines if no output accepts any for this long. An output
+/// that is slow gets only the last lines after the same time.
+const LOG_EXIT_WAIT: Duration = Duration::from_secs(5);
+
+/// A signal handler cannot wait for a condition variable, so [`flush`] polls.
+const FLUSH_POLL: Duration = Duration::from_millis(1);
+
+static QUEUES: OnceLock<Queues> = OnceLock::new();
+
+struct Queues {
+    /// Also exists if it is not in `--log-outputs`.
+    stderr: Arc<Queue>,
+    outputs: Vec<Arc<Queue>>,
+    /// The process exits, and takes no further lines.
+    is_closed: AtomicBool,
+}
+
+/// Opens the outputs, starts their writers, and sends the messages of panics to the log.
 pub(crate) fn start(log: &Log) -> Result<()> {
     let level = match log.level.as_str() {
         "debug" => LevelFilter::DEBUG,
@@ -26,132 +55,117 @@ pub(crate) fn start(log: &Log) -> Result<()> {
         "warn" => LevelFilter::WARN,
         _ => LevelFilter::ERROR,
     };
-    let mut outputs = Vec::new();
-    for name in &log.outputs {
-        outputs.push(match name.as_str() {
-            "default" | "stderr" => Output::Stderr,
-            "stdout" => Output::Stdout,
-            journal::OUTPUT => Output::Journal(Journal::open().with_context(|| {
-                format!(
-                    "--log-outputs={name}: can't find journal at {}; start systemd-journald, or use stderr",
-                    journal::SOCKET
-                )
-            })?),
-            path if let Some(rotation) = log.rotation => Output::Rotated(
-                RotatedFile::new(path.into(), rotation)
-                    .context("the thread that removes old log files cannot start")?,
-            ),
-            path => Output::File(
-                std::fs::OpenOptions::new()
-                    .create(true)
-                    .append(true)
-                    .mode(0o600)
-                    .open(path)
-                    .with_context(|| format!("--log-outputs={path} cannot be opened"))?
-                    .into(),
-            ),
-        });
-    }
+    let format = if log.json {
+        Format::Json
+    } else {
+        Format::Console
+    };
+    let queues = start_writers(log, format)?;
+    let queues = QUEUES.get_or_init(|| queues);
     tracing_subscriber::registry()
-        .with(
-            Lines {
-                json: log.json,
-                outputs,
-            }
-            .with_filter(level),
-        )
+        .with(Lines { format, queues }.with_filter(level))
         .try_init()
-        .context("logging was started twice")
+        .context("logging was started twice")?;
+    std::panic::set_hook(Box::new(|panic| log_panic(queues, panic)));
+    Ok(())
 }
 
-enum Output {
-    Stderr,
-    Stdout,
-    Journal(Journal),
-    File(std::sync::Arc<std::fs::File>),
-    Rotated(RotatedFile),
+/// Writes plain text to standard error, after the lines that are queued for it.
+pub(crate) fn to_stderr(text: &str) {
+    match QUEUES.get() {
+        Some(queues) => queues.stderr.push(Arc::new(Line::plain(text))),
+        // The terminal may be gone.
+        None => drop(writeln!(std::io::stderr(), "{text}")),
+    }
+}
+
+/// Ends the log, and waits for the queued lines as long as an output accepts them. It neither locks
+/// nor allocates, because signal handlers call it.
+pub(crate) fn flush() {
+    let Some(queues) = QUEUES.get() else {
+        return;
+    };
+    queues.is_closed.store(true, Ordering::Relaxed);
+    // Standard error is last, because the other writers pass lines to it.
+    let all = || queues.outputs.iter().chain([&queues.stderr]);
+    let began = Instant::now();
+    let mut progressed = began;
+    let mut finished_before = 0;
+    while !all().all(|queue| queue.is_idle()) {
+        let finished: u64 = all().map(|queue| queue.finished()).sum();
+        if finished != finished_before {
+            finished_before = finished;
+            progressed = Instant::now();
+        } else if progressed.elapsed() > LOG_EXIT_WAIT {
+            return;
+        }
+        if began.elapsed() > LOG_EXIT_WAIT {
+            all().for_each(|queue| queue.keep_last_lines());
+        }
+        std::thread::sleep(FLUSH_POLL);
+    }
+}
+
+/// Outputs that are the same file or pipe share a writer, which keeps their lines apart.
+fn start_writers(log: &Log, format: Format) -> Result<Queues> {
+    let stderr = Output::stderr();
+    let stderr_id = stderr.file_id();
+    let stderr = stderr.start(format)?;
+    let mut started = vec![(stderr_id, stderr.clone())];
+    let mut outputs = Vec::new();
+    for name in &log.outputs {
+        if matches!(name.as_str(), "default" | "stderr") {
+            outputs.push(stderr.clone());
+            continue;
+        }
+        let output = Output::open(name, log.rotation, &stderr)?;
+        let id = output.file_id();
+        let same = started
+            .iter()
+            .find(|(other, _)| id.is_some() && *other == id);
+        let queue = match same {
+            Some((_, queue)) => queue.clone(),
+            None => output.start(format)?,
+        };
+        started.push((id, queue.clone()));
+        outputs.push(queue);
+    }
+    Ok(Queues {
+        stderr,
+        outputs,
+        is_closed: AtomicBool::new(false),
+    })
+}
+
+/// Rust's own hook writes to standard error. A thread that waited there would never unwind, and so
+/// never stop the member.
+fn log_panic(queues: &Queues, panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let text = format!("thread '{}' {panic}", thread.name().unwrap_or("unnamed"));
+    tracing::error!("{text}");
+    let is_stderr = |queue| Arc::ptr_eq(queue, &queues.stderr);
+    if !queues.outputs.iter().any(is_stderr) {
+        to_stderr(&text);
+    }
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        to_stderr(&backtrace.to_string());
+    }
 }
 
 struct Lines {
-    json: bool,
-    outputs: Vec<Output>,
+    format: Format,
+    queues: &'static Queues,
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for Lines {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut fields = Fields::default();
-        event.record(&mut fields);
-        let metadata = event.metadata();
-        let caller = format!(
-            "{}:{}",
-            metadata.module_path().unwrap_or("quorate"),
-            metadata.line().unwrap_or(0)
-        );
-        let level = match *metadata.level() {
-            Level::ERROR => "error",
-            Level::WARN => "warn",
-            Level::INFO => "info",
-            _ => "debug",
-        };
-        let now = format!("{:.6}", Timestamp::now());
-        let line = if self.json {
-            let mut object = serde_json::Map::new();
-            object.insert("level".into(), level.into());
-            object.insert("ts".into(), now.into());
-            object.insert("caller".into(), caller.into());
-            object.insert("msg".into(), fields.message.into());
-            object.extend(fields.others);
-            serde_json::Value::Object(object).to_string()
-        } else {
-            let others = serde_json::Value::Object(fields.others).to_string();
-            format!("{now}\t{level}\t{caller}\t{}\t{others}", fields.message)
-        };
-        for output in &self.outputs {
-            // The member continues if its log cannot be written.
-            let _ = match output {
-                Output::Stderr => writeln!(std::io::stderr(), "{line}"),
-                Output::Stdout => writeln!(std::io::stdout(), "{line}"),
-                Output::Journal(journal) => journal
-                    .send(*metadata.level(), metadata.target(), &line)
-                    .or_else(|_| writeln!(std::io::stderr(), "{line}")),
-                Output::Rotated(file) => file
-                    .write(format!("{line}\n").as_bytes())
-                    .or_else(|_| writeln!(std::io::stderr(), "{line}")),
-                Output::File(file) => writeln!(file.make_writer(), "{line}"),
-            };
+        if self.queues.is_closed.load(Ordering::Relaxed) {
+            return;
+        }
+        let line = Arc::new(self.format.event(event));
+        for queue in &self.queues.outputs {
+            queue.push(line.clone());
         }
     }
-}
-
-#[derive(Default)]
-struct Fields {
-    message: String,
-    others: serde_json::Map<String, serde_json::Value>,
-}
-
-impl Visit for Fields {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            self.message = format!("{value:?}");
-        } else {
-            self.others.insert(name(field), format!("{value:?}").into());
-        }
-    }
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.others.insert(name(field), value.into());
-    }
-    fn record_u64(&mut self, field: &Field, value: u64) {
-        self.others.insert(name(field), value.into());
-    }
-    fn record_i64(&mut self, field: &Field, value: i64) {
-        self.others.insert(name(field), value.into());
-    }
-    fn record_bool(&mut self, field: &Field, value: bool) {
-        self.others.insert(name(field), value.into());
-    }
-}
-
-/// etcd's keys have dashes instead of underscores.
-fn name(field: &Field) -> String {
-    field.name().replace('_', "-")
 }

@@ -3,6 +3,7 @@
 
 mod config;
 mod discover;
+mod exit;
 mod file;
 mod flags;
 mod journal;
@@ -22,6 +23,8 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use server::config::{ANNOUNCED_VERSION, QUORATE_VERSION};
+
+use crate::run::Stopped;
 
 /// The commit of the source, if it was set for the build.
 const COMMIT: Option<&str> = option_env!("QUORATE_COMMIT");
@@ -55,8 +58,7 @@ fn command(result: anyhow::Result<()>, usage_code: u8) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     let Some(usage) = error.downcast_ref::<clap::Error>() else {
-        // The terminal may be gone.
-        let _ = writeln!(std::io::stderr(), "quorate: {error:#}");
+        log::to_stderr(&format!("quorate: {error:#}"));
         return ExitCode::FAILURE;
     };
     let text = usage.render();
@@ -66,7 +68,7 @@ fn command(result: anyhow::Result<()>, usage_code: u8) -> ExitCode {
             ExitCode::SUCCESS
         }
         _ => {
-            eprint!("{text}");
+            log::to_stderr(text.to_string().trim_end());
             ExitCode::from(usage_code)
         }
     }
@@ -93,6 +95,10 @@ fn member(arguments: &[String]) -> ExitCode {
         Ok(config) => config,
         Err(error) => return usage(&format!("{error:#}")),
     };
+    if let Err(error) = exit::prepare() {
+        log::to_stderr(&format!("quorate: cannot handle signals: {error}"));
+        return ExitCode::FAILURE;
+    }
     if let Err(error) = log::start(&config.log) {
         return usage(&format!("{error:#}"));
     }
@@ -103,13 +109,23 @@ fn member(arguments: &[String]) -> ExitCode {
     #[cfg(feature = "failpoints")]
     failpoint::start();
     match run::run(config) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(Stopped::BySignal) => ExitCode::SUCCESS,
+        // Not a failure, or a supervisor would start the member again and again.
+        Ok(Stopped::Removed(reason)) => {
+            tracing::warn!(
+                error = "the member has been permanently removed from the cluster",
+                "server error"
+            );
+            tracing::warn!(reason, "data-dir used by this member must be removed");
+            log::to_stderr(&format!("quorate: {reason}"));
+            ExitCode::SUCCESS
+        }
         Err(error) => {
             tracing::error!(
                 error = format!("{error:#}"),
                 "the member has stopped with an error"
             );
-            eprintln!("quorate: {error:#}");
+            log::to_stderr(&format!("quorate: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -118,9 +134,8 @@ fn member(arguments: &[String]) -> ExitCode {
 /// Logs the configuration with etcd's message and keys.
 fn log_start(config: &config::Config) {
     let member = &config.member;
-    let urls = |listeners: &[config::urls::Listen]| {
-        let urls: Vec<&str> = listeners.iter().map(|listen| listen.url.as_str()).collect();
-        urls.join(",")
+    let urls = |listeners: &[config::urls::Listen]| -> Vec<String> {
+        listeners.iter().map(|listen| listen.url.clone()).collect()
     };
     tracing::info!(
         etcd_version = ANNOUNCED_VERSION,
@@ -136,11 +151,11 @@ fn log_start(config: &config::Config) {
         snapshot_catchup_entries = member.storage.snapshot_catchup_entries,
         max_wals = member.storage.max_wals,
         max_snapshots = member.storage.max_snapshots,
-        initial_advertise_peer_urls = member.cluster.advertise_peer_urls.join(","),
-        listen_peer_urls = urls(&config.listeners.peer),
-        advertise_client_urls = member.cluster.advertise_client_urls.join(","),
-        listen_client_urls = urls(&config.listeners.client),
-        listen_metrics_urls = urls(&config.listeners.metrics),
+        initial_advertise_peer_urls = ?member.cluster.advertise_peer_urls,
+        listen_peer_urls = ?urls(&config.listeners.peer),
+        advertise_client_urls = ?member.cluster.advertise_client_urls,
+        listen_client_urls = ?urls(&config.listeners.client),
+        listen_metrics_urls = ?urls(&config.listeners.metrics),
         initial_cluster_state = if member.cluster.new_cluster { "new" } else { "existing" },
         initial_cluster_token = member.cluster.initial_cluster_token,
         quota_backend_bytes = member.storage.quota_bytes,
@@ -187,11 +202,11 @@ fn variable(name: &str) -> anyhow::Result<String> {
 /// Reports an invalid configuration; nothing was changed yet. The exit code is that of Go's flag
 /// package.
 fn usage(text: &str) -> ExitCode {
-    eprintln!("quorate: {text}");
+    log::to_stderr(&format!("quorate: {text}"));
     ExitCode::from(2)
 }
 
-#[expect(clippy::print_stdout, reason = "the output of --help and --version")]
+/// Writes the output of `--help` and `--version`. Its reader may have ended, as `head` does.
 fn out(text: &str) {
-    print!("{text}");
+    let _ = std::io::stdout().write_all(text.as_bytes());
 }

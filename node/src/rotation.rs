@@ -4,7 +4,7 @@
 //!   etcd.log ── full ──▶ etcd-2026-01-31T23-59-59.999.log ──▶ ….log.gz ──▶ removed
 //! ```
 //!
-//! The thread that logs a line renames the file. Another thread compresses and removes the backups,
+//! The writer of the log renames the file. Another thread compresses and removes the backups,
 //! at the start and after each rotation. Failures are written to standard error, since the log is what
 //! has failed, and never stop the member.
 
@@ -199,11 +199,10 @@ fn inherit(file: &File, from: &Metadata) {
 }
 
 fn report(action: &str, path: &Path, error: &io::Error) {
-    let _ = writeln!(
-        io::stderr(),
+    crate::log::to_stderr(&format!(
         "quorate: cannot {action} {}: {error}; --enable-log-rotation needs free space and write access to the file and its directory",
         path.display()
-    );
+    ));
 }
 
 fn directory_of(path: &Path) -> &Path {

@@ -19,11 +19,11 @@ use server::member::removed_member;
 use server::start::{Running, Surroundings};
 use tls::Listener;
 use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::Config;
 use crate::config::urls::Listeners;
 use crate::discover::{self, Discovery};
+use crate::exit::Signals;
 use crate::ports::{self, Ports};
 use crate::process_limits;
 use crate::starting::Starting;
@@ -37,9 +37,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Threads for long work on read views: hashes, snapshot streams, watchers that catch up.
 const POOL_THREADS_MAX: usize = 8;
 
-/// Runs a member until a signal or an error stops it.
-pub(crate) fn run(mut config: Config) -> Result<()> {
-    platform::install_fault_handler().context("the handler for faults on the database mapping")?;
+/// How long the notification waits for a systemd that does not read its socket.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a member has stopped without a failure.
+pub(crate) enum Stopped {
+    BySignal,
+    /// It is not in the cluster any more; with the message for the user.
+    Removed(String),
+}
+
+/// Runs a member until a signal, its removal or an error stops it.
+pub(crate) fn run(mut config: Config) -> Result<Stopped> {
     process_limits::apply();
     // Dropped last, which sends the remaining spans.
     let exporter = config.tracing.as_ref().map(telemetry::trace::start);
@@ -69,7 +78,7 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
         Err(removed @ bootstrap::Error::Removed { .. }) => {
             drop((starting, clients));
             let advice = vote_after_removal(member, surroundings, peers, peers_runtime);
-            return Err(with_advice(removed.into(), advice));
+            return after_removal(removed.into(), advice);
         }
         bootstrapped => bootstrapped?,
     };
@@ -107,8 +116,13 @@ pub(crate) fn run(mut config: Config) -> Result<()> {
         Ok(()) => None,
         Err(_) => peers_runtime.block_on(vote_if_removed(&running.member, &mut signals)),
     };
+    let is_removed = running.member.lifecycle.stops_for_removal();
     stop_threads(running, peers_runtime);
-    reason.map_err(|reason| with_advice(reason, advice))
+    match reason {
+        Ok(()) => Ok(Stopped::BySignal),
+        Err(reason) if is_removed => after_removal(reason, advice),
+        Err(reason) => Err(with_advice(reason, advice)),
+    }
 }
 
 /// Transfers the leadership, rejects new connections, and waits for the open requests.
@@ -184,28 +198,15 @@ fn vote_after_removal(
     advice
 }
 
-/// The signals that stop this process. A signal that arrives while [`Signals::next`] is not running
-/// is not lost.
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    /// Needs a runtime.
-    fn listen() -> Result<Signals> {
-        Ok(Signals {
-            terminate: signal(SignalKind::terminate()).context("SIGTERM")?,
-            interrupt: signal(SignalKind::interrupt()).context("SIGINT")?,
-        })
+/// A removal is a failure only while the remaining voters may need another start of this member,
+/// which `advice` then explains.
+fn after_removal(reason: anyhow::Error, advice: Option<String>) -> Result<Stopped> {
+    if advice.is_some() {
+        return Err(with_advice(reason, advice));
     }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
+    // For systemd, a service that exits before it is ready has failed, whatever its exit code.
+    notify_systemd();
+    Ok(Stopped::Removed(format!("{reason:#}")))
 }
 
 fn with_advice(reason: anyhow::Error, advice: Option<String>) -> anyhow::Error {
@@ -429,7 +430,10 @@ async fn until_stopped(
                         );
                     }
                 }
-                notify_systemd();
+                // This thread serves the peers, and the socket of systemd can be full.
+                if std::thread::Builder::new().spawn(notify_systemd).is_err() {
+                    notify_systemd();
+                }
             }
         }
     }
@@ -451,7 +455,9 @@ fn notify(name: &OsStr) -> std::io::Result<()> {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(name)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)?;
+    let socket = UnixDatagram::unbound()?;
+    socket.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
+    socket.send_to_addr(b"READY=1", &address)?;
     Ok(())
 }
 

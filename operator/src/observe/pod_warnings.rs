@@ -231,6 +231,10 @@ fn describe(pod: &Pod, container: &ContainerStatus, ended: &ContainerStateTermin
         Some("OOMKilled") => {
             Some("it ran out of memory; raise the limit in spec.podTemplate.resources")
         }
+        // After this code the kubelet reports no log.
+        _ if ended.exit_code == 0 && container.name == manifests::CONTAINER => {
+            Some("the member was removed from the cluster, or a signal has stopped it; see its log")
+        }
         _ => log.lines().map(str::trim).rfind(|line| !line.is_empty()),
     };
     let mut text = format!("exit code {}", ended.exit_code);
@@ -323,9 +327,12 @@ mod tests {
             json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 5m0s"}});
         let ended = json!({"terminated": {"exitCode": 1, "message": "a start\nno space left on device\n\n"}});
         assert_eq!(
-            message(container(crashes, ended)).as_deref(),
+            message(container(crashes.clone(), ended)).as_deref(),
             Some("exit code 1: no space left on device")
         );
+        let removed = json!({"terminated": {"exitCode": 0}});
+        let text = message(container(crashes, removed)).unwrap();
+        assert!(text.starts_with("exit code 0: the member was removed"));
         // Volume problems are only in the Events.
         let creates = json!({"waiting": {"reason": "ContainerCreating"}});
         assert_eq!(

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
@@ -17,6 +17,9 @@ const READY: &str = "ready to serve client requests";
 
 /// Timeout of a start, for a machine with two busy cores.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The writers of a member that logs without a pause are never idle.
+const LOG_WRITERS_WAIT: Duration = Duration::from_secs(1);
 
 const TOKEN: &str = "testkit";
 
@@ -237,12 +240,30 @@ impl Member {
 
     /// The log since the last start.
     pub fn log_text(&self) -> String {
+        self.wait_for_log_writers();
         let mut bytes = Vec::new();
         if let Ok(mut file) = File::open(&self.log) {
             let _ = file.seek(SeekFrom::Start(self.read_from));
             let _ = file.read_to_end(&mut bytes);
         }
         String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Quorate writes its log on other threads, which may be behind a response that the test has
+    /// received. A writer that has lines is runnable, or waits for the disk.
+    fn wait_for_log_writers(&self) {
+        let Some(pid) = self.pid().filter(|_| self.kind == Kind::Quorate) else {
+            return;
+        };
+        let is_writing = |thread: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+            stat.contains("(log-writer) R") || stat.contains("(log-writer) D")
+        };
+        let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).into_iter();
+        let began = Instant::now();
+        while threads().flatten().flatten().any(is_writing) && began.elapsed() < LOG_WRITERS_WAIT {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     fn log_tail(&self) -> String {

@@ -5,7 +5,7 @@
 //!
 //! Each module uses only modules above it in this list:
 //!
-//! - `version_hold`, [`config`], `log_window`: the configuration, and helpers.
+//! - `version_hold`, [`config`], `log_window`, [`request_text`]: the configuration, and helpers.
 //! - [`state`]: the shared state of the threads: the stores, the progress of raft, information
 //!   about peers.
 //! - [`metrics`]: counters and histograms, and the text format of `/metrics`.
@@ -40,6 +40,7 @@ pub mod start;
 mod state;
 mod version_hold;
 
+pub use self::metrics::process::count_dropped_log_lines;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
 pub use platform::give_way;

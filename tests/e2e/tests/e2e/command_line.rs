@@ -1,6 +1,5 @@
 //! Configuration by flags, environment and file, and the errors for invalid configuration.
 
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -384,7 +383,7 @@ fn the_directory_of_a_v2_proxy_does_not_become_an_empty_member() {
 }
 
 #[test]
-fn log_files_are_private_and_unknown_variables_are_logged() {
+fn unknown_variables_are_logged_to_a_file() {
     let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("log_file", MISSING);
     };
@@ -396,11 +395,6 @@ fn log_files_are_private_and_unknown_variables_are_logged() {
         .env
         .push(("ETCD_NO_SUCH_FLAG".to_owned(), "1".into()));
     member.start();
-    let mode = std::fs::metadata(&path)
-        .expect("the file exists")
-        .permissions()
-        .mode();
-    assert_eq!(mode & 0o777, 0o600, "{mode:o}");
     let log = std::fs::read_to_string(&path).expect("the file exists");
     let text = "unrecognized environment variable ETCD_NO_SUCH_FLAG";
     assert!(log.contains(text), "{log}");

@@ -628,15 +628,17 @@ fn restarts(outputs: &mut Outputs) {
         },
     );
     std::fs::rename(&kept, &member.data_dir).expect("the directory is writable");
-    let messages = messages_of_failed_start(member);
+    member.spawn();
+    let messages = messages_after_exit(member, 0);
     outputs.insert("a removed member, reported by the others", Ok(messages));
 
     // Removed while it ran: it exits, and its disk records the removal.
     etcdctl.ok(&["member", "remove", &ids[0]]);
     let member = &mut cluster.members[1];
-    let messages = messages_after_exit(member);
+    let messages = messages_after_exit(member, 0);
     outputs.insert("a member that is removed while it runs", Ok(messages));
-    let messages = messages_of_failed_start(member);
+    member.spawn();
+    let messages = messages_after_exit(member, 0);
     outputs.insert(
         "a removed member, recorded in its own database",
         Ok(messages),
@@ -646,20 +648,16 @@ fn restarts(outputs: &mut Outputs) {
 /// Starts a member that must exit with an error. Returns its messages.
 fn messages_of_failed_start(member: &mut Member) -> Vec<String> {
     member.spawn();
-    messages_after_exit(member)
+    messages_after_exit(member, 1)
 }
 
-fn messages_after_exit(member: &mut Member) -> Vec<String> {
+fn messages_after_exit(member: &mut Member, code: i32) -> Vec<String> {
     let status = eventually("exit of the member", Duration::from_secs(20), || {
         member
             .exited()
             .ok_or_else(|| "it is still running".to_owned())
     });
-    assert!(
-        !status.success(),
-        "it exited with code 0:\n{}",
-        member.log_text()
-    );
+    assert_eq!(status.code(), Some(code), "{}", member.log_text());
     lines(&member.log_text())
 }
 

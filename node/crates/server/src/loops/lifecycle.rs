@@ -23,6 +23,7 @@ pub struct Lifecycle {
     /// The reason, once the member must stop.
     stopping: watch::Sender<Option<String>>,
     has_failed: AtomicBool,
+    stops_for_removal: AtomicBool,
 }
 
 /// Stops the member if the thread or task that holds it panics. Without one of its threads a member
@@ -54,6 +55,7 @@ impl Lifecycle {
             removal_known: watch::Sender::default(),
             stopping: watch::Sender::new(None),
             has_failed: AtomicBool::new(false),
+            stops_for_removal: AtomicBool::new(false),
         }
     }
 
@@ -117,6 +119,20 @@ impl Lifecycle {
             tracing::error!(reason, "the member stops");
             self.raft_clients.fail_all(&api::Error::Stopped);
         }
+    }
+
+    /// Stops the member because it was removed from the cluster.
+    pub(crate) fn removed(&self, reason: String) {
+        // Set first, so that it is visible to everyone who sees the stop.
+        if !self.is_stopping() {
+            self.stops_for_removal.store(true, Ordering::SeqCst);
+        }
+        self.fatal(reason);
+    }
+
+    /// Whether the first reason to stop was the removal of this member.
+    pub fn stops_for_removal(&self) -> bool {
+        self.stops_for_removal.load(Ordering::SeqCst)
     }
 
     /// Stops the member because a signal requested it.

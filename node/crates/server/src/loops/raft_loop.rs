@@ -207,11 +207,12 @@ impl RaftLoop {
         self.dispatch(kept);
         self.progress.offer_status(ticked, || self.node.status());
         if let Some(stop) = kept.effects.stop.take() {
-            self.lifecycle.fatal(stop_reason(&stop));
-            // A removed member votes while the others may need its vote, see `removed_member`.
             if !matches!(stop, Stop::Removed { .. }) {
+                self.lifecycle.fatal(stop_reason(&stop));
                 return ControlFlow::Break(());
             }
+            // A removed member votes while the others may need its vote, see `removed_member`.
+            self.lifecycle.removed(stop_reason(&stop));
         }
         kept.effects.clear();
         ControlFlow::Continue(())

@@ -1,9 +1,24 @@
 //! The metrics of this process from `/proc`: CPU time, memory, open files, network.
 
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use metrics::Text;
 
-/// Writes the metrics of the process that etcd has, too.
+static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
+
+/// Counts lines that an output of the log has not received.
+pub fn count_dropped_log_lines(lines: u64) {
+    DROPPED_LOG_LINES.fetch_add(lines, Ordering::Relaxed);
+}
+
+/// Writes the metrics of the process.
 pub(crate) fn write(text: &mut Text) {
+    text.counter(
+        "quorate_log_lines_dropped_total",
+        "Log lines that an output did not get, because it was not read in time or could not be written.",
+        DROPPED_LOG_LINES.load(Ordering::Relaxed),
+    );
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The name in parentheses may contain spaces, so the fields are counted after it.
     let fields: Vec<&str> = stat
@@ -24,16 +39,10 @@ pub(crate) fn write(text: &mut Text) {
         cpu,
     );
     // As in the client library of Prometheus: the boot time plus ticks since then.
-    let boot_time = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let boot_time = boot_time
-        .lines()
-        .find_map(|line| line.strip_prefix("btime "))
-        .and_then(|seconds| seconds.parse::<f64>().ok())
-        .unwrap_or(0.0);
     text.gauge(
         "process_start_time_seconds",
         "Start time of the process since unix epoch in seconds.",
-        boot_time + field(19) as f64 / 100.0,
+        boot_time().unwrap_or(0.0) + field(19) as f64 / 100.0,
     );
     text.gauge(
         "process_virtual_memory_max_bytes",
@@ -61,7 +70,7 @@ pub(crate) fn write(text: &mut Text) {
         "Resident memory size in bytes.",
         field(21) * 4096,
     );
-    let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+    let open = open_files();
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = limits
         .lines()
@@ -103,4 +112,27 @@ fn network_bytes() -> (u64, u64) {
         values.split_whitespace().nth(at)?.parse().ok()
     };
     (of("InOctets").unwrap_or(0), of("OutOctets").unwrap_or(0))
+}
+
+/// Seconds since the epoch. Read once: for this file the kernel sums up all interrupts of all cores,
+/// while a serving thread waits.
+fn boot_time() -> Option<f64> {
+    static SECONDS: OnceLock<f64> = OnceLock::new();
+    if let Some(seconds) = SECONDS.get() {
+        return Some(*seconds);
+    }
+    let stat = std::fs::read_to_string("/proc/stat").ok()?;
+    let seconds = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
+    let seconds = seconds.parse().ok()?;
+    Some(*SECONDS.get_or_init(|| seconds))
+}
+
+/// Since Linux 6.2 the size of the directory is the number. To list it takes a step for each
+/// connection.
+fn open_files() -> usize {
+    const DIRECTORY: &str = "/proc/self/fd";
+    match std::fs::metadata(DIRECTORY) {
+        Ok(directory) if directory.len() > 0 => directory.len() as usize,
+        _ => std::fs::read_dir(DIRECTORY).map_or(0, Iterator::count),
+    }
 }

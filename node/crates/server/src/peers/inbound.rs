@@ -109,7 +109,6 @@ impl Raft for Inbound {
 
     fn report_snapshot(&self, member: MemberId, index: u64, delivered: Result<(), String>) {
         let arrived = delivered.is_ok();
-        tracing::info!(peer = %member, index, delivered = arrived, "sent database snapshot");
         self.peer_diagnostics.snapshot(member, delivered);
         let sent = raftnode::SnapshotSent {
             peer: member,
@@ -152,7 +151,7 @@ impl Raft for Inbound {
             // If this member has applied its removal, the raft core stops it, with a more exact
             // reason.
             if !state.get().cluster.get().is_removed(id) {
-                lifecycle.fatal(reason);
+                lifecycle.removed(reason);
             }
         });
     }
