@@ -154,6 +154,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
+    // The messages of etcd's log that only appear after a long stall.
+    LongSuite {
+        name: "logs",
+        packages: &["e2e"],
+        only: &["logs::long::"],
+        seeds: Seeds::None,
+        cases: 0,
+        environment: &[],
+        at_once: 2,
+        rounds: 1,
+        test_max_s: 200,
+        only_without_budget: false,
+        failpoints: false,
+    },
     // Other kills than in `make test`, and for longer.
     LongSuite {
         name: "history",

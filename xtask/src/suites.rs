@@ -44,6 +44,7 @@ enum Packages {
 /// time for them.
 const ONLY_LONG: &[(&str, &str)] = &[
     ("e2e", "applications::"),
+    ("e2e", "logs::long::"),
     ("e2e", "migration::long::"),
     ("kubetest", "long_migration::"),
     ("kubetest", "shards::"),

@@ -63,6 +63,7 @@ mod resolver;
 mod response;
 mod sender;
 mod server;
+mod slow_transfer;
 mod snapshot;
 mod stats;
 mod stream_reader;
@@ -76,6 +77,7 @@ pub use config::{ClusterId, Config, Limits, Timeouts};
 pub use error::Error;
 pub use peer_client::{PeerClient, Versions};
 pub use probe::Probe;
+pub use slow_transfer::logging_slow_transfer;
 pub use stats::{StatsView, TransfersView};
 pub use traits::{
     Answer, BoxFuture, HashKv, LeaseTimeToLive, PeerApi, Raft, Refusal, SnapshotSource,

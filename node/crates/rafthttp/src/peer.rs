@@ -23,6 +23,8 @@ use crate::url::{PeerUrl, Picker};
 /// gets messages through the pipeline only, which is enough for either to catch up.
 pub(crate) struct Peer {
     pub(crate) id: MemberId,
+    /// This member, for the log.
+    pub(crate) local_id: MemberId,
     pub(crate) remote: bool,
     raft: Arc<dyn Raft>,
     picker: Mutex<Picker>,
@@ -58,6 +60,7 @@ impl Peer {
         };
         Peer {
             id,
+            local_id: shared.config.member_id,
             remote,
             raft: shared.raft.clone(),
             picker: Mutex::new(Picker::new(urls)),
@@ -91,6 +94,7 @@ impl Peer {
         if self.is_paused() {
             return Some(Route::Stream);
         }
+        let message_type = message.msg_type();
         let mut pushed = Pushed::Detached(message);
         if !self.remote {
             if let Pushed::Detached(message) = pushed {
@@ -114,9 +118,11 @@ impl Peer {
             // Thousands may be dropped for a slow peer; powers of two keep the log short.
             if failures.is_power_of_two() {
                 tracing::warn!(
+                    ?message_type,
+                    local_member_id = %self.local_id,
                     remote_peer_id = %self.id,
                     dropped_so_far = failures,
-                    "dropped a raft message: the peer's queue is full; raft sends again"
+                    "dropped internal Raft message since sending buffer is full (overloaded network)"
                 );
             }
         }
@@ -185,7 +191,7 @@ impl Peer {
 
     fn log_active(&self, became_active: bool) {
         if became_active {
-            tracing::info!(remote_peer_id = %self.id, "peer became active");
+            tracing::info!(peer_id = %self.id, "peer became active");
         }
     }
 
@@ -199,8 +205,8 @@ impl Peer {
         if became_inactive {
             self.stats.add_disconnected();
             tracing::warn!(
-                remote_peer_id = %self.id, source, action, reason,
-                "peer became inactive"
+                peer_id = %self.id, error = reason, source, action,
+                "peer became inactive (message send to peer failed)"
             );
         } else {
             tracing::debug!(

@@ -140,17 +140,18 @@ impl PeerClient {
             && is_from_cluster(&answer.headers, cluster))
     }
 
-    /// Returns by how many milliseconds a member's clock is ahead of this one's (negative: behind),
-    /// accurate to about half the round-trip time.
+    /// Returns by how many milliseconds a member's clock is ahead of this one's (negative: behind).
+    /// The real difference may be larger by up to the round-trip time.
     pub async fn clock_drift_ms(&self, url: &str) -> Result<i64, Error> {
         let began = std::time::Instant::now();
         let (requested_url, answer) = self.get(url, probe::PATH).await?;
-        let now = Timestamp::now() - began.elapsed() / 2;
+        let now = Timestamp::now();
+        let rtt = began.elapsed();
         let theirs = probe::time_in(&answer.body).map_err(|reason| Error::Unreadable {
             url: requested_url,
             reason,
         })?;
-        Ok(theirs.as_millisecond() - now.as_millisecond())
+        Ok(probe::drift_ms(theirs, now, rtt))
     }
 
     /// `POST /members/promote/<id>` at the leader. Returns the new members as JSON. `token` is the

@@ -31,12 +31,17 @@ const WARN_EVERY: u32 = 8;
 pub struct Probe {
     /// The smoothed round-trip time: 7/8 of the previous value and 1/8 of the newest.
     pub rtt: Option<Duration>,
-    /// How far the peer's clock is ahead of this member's (negative: behind), in milliseconds.
+    /// How far the peer's clock is at least ahead of this member's (negative: behind), in milliseconds.
     pub clock_drift_ms: Option<i64>,
     /// When the peer last answered.
     pub answered: Option<Instant>,
     /// The error of the last probe, if it failed.
     pub failure: Option<Error>,
+}
+
+enum Complaint {
+    Failure(Error),
+    Drift { ms: i64 },
 }
 
 #[derive(Deserialize)]
@@ -63,8 +68,25 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
         if let Some(complaint) = complaint
             && bad % WARN_EVERY == 1
         {
-            tracing::warn!(remote_peer_id = %peer.id, "{complaint}");
+            log(&peer, &complaint);
         }
+    }
+}
+
+fn log(peer: &Peer, complaint: &Complaint) {
+    let round_tripper_name = "ROUND_TRIPPER_RAFT_MESSAGE";
+    let rtt = peer.probe.lock().rtt.unwrap_or_default();
+    match complaint {
+        Complaint::Failure(error) => tracing::warn!(
+            round_tripper_name, remote_peer_id = %peer.id, ?rtt, %error,
+            "prober detected unhealthy status"
+        ),
+        Complaint::Drift { ms } => tracing::warn!(
+            round_tripper_name, remote_peer_id = %peer.id,
+            clock_drift = ?Duration::from_millis(ms.unsigned_abs()), ?rtt,
+            peer_is_ahead = *ms > 0,
+            "prober found high clock drift"
+        ),
     }
 }
 
@@ -81,8 +103,8 @@ async fn probe(shared: &Shared, peer: &Peer) -> Result<(Duration, i64), Error> {
         })
 }
 
-/// Records the result of a probe; returns the text of a warning, if there is one.
-fn record(peer: &Peer, probed: Result<(Duration, i64), Error>) -> Option<String> {
+/// Records the result of a probe; returns the reason for a warning, if there is one.
+fn record(peer: &Peer, probed: Result<(Duration, i64), Error>) -> Option<Complaint> {
     let mut probe = peer.probe.lock();
     match probed {
         Ok((rtt, drift_ms)) => {
@@ -95,12 +117,11 @@ fn record(peer: &Peer, probed: Result<(Duration, i64), Error>) -> Option<String>
                 failure: None,
             };
             let far = drift_ms.unsigned_abs() > CLOCK_DRIFT_WARN.as_millis() as u64;
-            far.then(|| format!("the peer's clock differs from this member's by {drift_ms} ms"))
+            far.then_some(Complaint::Drift { ms: drift_ms })
         }
         Err(error) => {
-            let text = format!("the peer did not answer a probe: {error}");
-            probe.failure = Some(error);
-            Some(text)
+            probe.failure = Some(error.clone());
+            Some(Complaint::Failure(error))
         }
     }
 }
@@ -123,8 +144,8 @@ async fn send_probe(shared: &Shared, url: &PeerUrl) -> Result<(Duration, i64), E
             url: url.with(PATH),
             reason: chain(&error),
         })?;
-    let rtt = started.elapsed();
     let now = Timestamp::now();
+    let rtt = started.elapsed();
     let status = answer.status().as_u16();
     let body = read_whole(answer.into_body(), ANSWER_BYTES_MAX, url, PATH).await?;
     let unreadable = |reason: String| Error::Unreadable {
@@ -139,10 +160,17 @@ async fn send_probe(shared: &Shared, url: &PeerUrl) -> Result<(Duration, i64), E
         });
     }
     let theirs = time_in(&body).map_err(unreadable)?;
-    // The peer read its clock about half a round trip ago.
-    let ours = now - rtt / 2;
-    let drift = theirs.as_millisecond() - ours.as_millisecond();
-    Ok((rtt, drift))
+    Ok((rtt, drift_ms(theirs, now, rtt)))
+}
+
+/// The difference of the clocks that is certain. The peer has read its clock at some time within
+/// `rtt` before `now`: not necessarily in the middle, since either process may have been paused.
+/// The caller must read `now` first, and then `rtt`.
+pub(crate) fn drift_ms(theirs: Timestamp, now: Timestamp, rtt: Duration) -> i64 {
+    let latest = now.as_millisecond();
+    let earliest = latest - rtt.as_millis() as i64;
+    let theirs = theirs.as_millisecond();
+    theirs - theirs.clamp(earliest, latest)
 }
 
 /// Reads the time in the response to a probe.
@@ -158,6 +186,14 @@ pub(crate) fn time_in(body: &[u8]) -> Result<Timestamp, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_during_a_probe_is_no_clock_drift() {
+        let at = |second| Timestamp::from_second(second).expect("a valid time");
+        let paused = Duration::from_secs(4);
+        let drifts = [94, 96, 98, 100, 103].map(|theirs| drift_ms(at(theirs), at(100), paused));
+        assert_eq!(drifts, [-2000, 0, 0, 0, 3000]);
+    }
 
     #[test]
     fn times_are_read_as_go_writes_them() {

@@ -376,9 +376,17 @@ fn check_requester(shared: &Shared, headers: &HeaderMap) -> Result<(), Refused> 
     }
     let theirs = headers.get(header::CLUSTER_ID).map(HeaderValue::as_bytes);
     if theirs.unwrap_or_default() != config.cluster_id.to_string().as_bytes() {
+        let text_of = |name| headers.get(name).and_then(|value| value.to_str().ok());
         tracing::warn!(
-            from = ?from(), theirs = ?headers.get(header::CLUSTER_ID), ours = %config.cluster_id,
-            "rejected a peer of another cluster"
+            local_member_id = %config.member_id,
+            local_member_cluster_id = %config.cluster_id,
+            local_member_server_version = %config.server_version,
+            local_member_server_minimum_cluster_version = %config.min_cluster_version,
+            remote_peer_server_name = text_of(header::SERVER_FROM),
+            remote_peer_server_version = text_of(header::SERVER_VERSION),
+            remote_peer_server_minimum_cluster_version = text_of(header::MIN_CLUSTER_VERSION),
+            remote_peer_cluster_id = text_of(header::CLUSTER_ID),
+            "request cluster ID mismatch"
         );
         return Err(refuse(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH));
     }

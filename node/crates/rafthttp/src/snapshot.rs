@@ -14,6 +14,7 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use metrics::size_text;
 use parking_lot::Mutex;
 use raftpb::{MemberId, Message, MessageType};
 use tokio::time::Instant;
@@ -25,6 +26,7 @@ use crate::peer::Peer;
 use crate::peer_status::check_post;
 use crate::pipeline::post_request;
 use crate::sender::{OTHER_MEMBER, Sender};
+use crate::slow_transfer::logging_slow_transfer;
 use crate::traits::{BoxFuture, Raft, SnapshotSource};
 use crate::transport::Shared;
 use crate::url::PeerUrl;
@@ -51,7 +53,8 @@ pub(crate) async fn send(
     let url = peer.pick_url();
     tracing::info!(
         remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes,
-        "sending a database snapshot"
+        size = size_text(total_bytes),
+        "sending database snapshot"
     );
     peer.stats.snapshot_sent.begin();
     let in_flight = InFlight {
@@ -59,7 +62,7 @@ pub(crate) async fn send(
         started,
         ended: false,
     };
-    let posted = post(&shared, &url, &message, source).await;
+    let posted = logging_slow_transfer(total_bytes, post(&shared, &url, &message, source)).await;
     in_flight.end(posted.is_ok());
     match posted {
         Ok(()) => {
@@ -69,14 +72,15 @@ pub(crate) async fn send(
             report.delivered();
             tracing::info!(
                 remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes,
-                took_ms = started.elapsed().as_millis(),
-                "sent a database snapshot"
+                size = size_text(total_bytes), took = ?started.elapsed(),
+                "sent database snapshot"
             );
         }
         Err(error) => {
             tracing::warn!(
-                remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes, %error,
-                "failed to send a database snapshot"
+                remote_peer_id = %peer.id, snapshot_index = index, bytes = total_bytes,
+                size = size_text(total_bytes), %error,
+                "failed to send database snapshot"
             );
             peer.url_failed(&url);
             peer.stats.add_sent_failure();
@@ -369,7 +373,14 @@ async fn receive_from(
         ));
     }
     let index = snapshot_index(&message);
-    tracing::info!(%from, snapshot_index = index, "receiving a database snapshot");
+    let local = shared.config.member_id;
+    let message_bytes = prost::Message::encoded_len(&message) as u64;
+    tracing::info!(
+        local_member_id = %local, remote_snapshot_sender_id = %from, incoming_snapshot_index = index,
+        incoming_snapshot_message_size_bytes = message_bytes,
+        incoming_snapshot_message_size = size_text(message_bytes),
+        "receiving database snapshot"
+    );
 
     let peer = shared.find(from);
     if let Some(peer) = &peer {
@@ -381,12 +392,18 @@ async fn receive_from(
         received.end(saved.is_ok(), started.elapsed());
     }
     let bytes = saved.map_err(|reason| {
-        tracing::warn!(%from, snapshot_index = index, %reason, "failed to save incoming database snapshot");
+        tracing::warn!(
+            local_member_id = %local, remote_snapshot_sender_id = %from,
+            incoming_snapshot_index = index, error = %reason,
+            "failed to save incoming database snapshot"
+        );
         NotReceived::NotSaved(format!("failed to save KV snapshot ({reason})"))
     })?;
     tracing::info!(
-        %from, snapshot_index = index, bytes, took_ms = started.elapsed().as_millis(),
-        "received and saved a database snapshot"
+        local_member_id = %local, remote_snapshot_sender_id = %from, incoming_snapshot_index = index,
+        incoming_snapshot_size_bytes = bytes, incoming_snapshot_size = size_text(bytes),
+        download_took = ?started.elapsed(),
+        "received and saved database snapshot"
     );
     if !shared.raft.process(vec![message]) {
         return Err(NotReceived::NotStepped(

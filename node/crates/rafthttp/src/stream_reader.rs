@@ -59,6 +59,11 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                     Error::Duplicate { reason, .. } => {
                         shared.raft.report_duplicate(peer.id, reason)
                     }
+                    Error::ClusterIdMismatch { theirs, ours, .. } => tracing::warn!(
+                        remote_peer_id = %peer.id, remote_peer_cluster_id = theirs,
+                        local_member_id = %peer.local_id, local_member_cluster_id = ours, %error,
+                        "request sent was ignored by remote peer due to cluster ID mismatch"
+                    ),
                     _ => {}
                 }
                 pause = (pause * 2).min(timeouts.redial_max.max(timeouts.redial));
@@ -67,8 +72,9 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                 pause = timeouts.redial;
                 peer.stream_opened();
                 tracing::info!(
-                    remote_peer_id = %peer.id, stream = kind.name(),
-                    "opened a peer's stream"
+                    stream_reader_type = kind.name(),
+                    local_member_id = %peer.local_id, remote_peer_id = %peer.id,
+                    "established TCP streaming connection with remote peer"
                 );
                 let (ended, last_message) = read_on_workers(&shared, &peer, &url, kind, body).await;
                 match &ended {
@@ -80,9 +86,10 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                     }
                 }
                 tracing::warn!(
-                    remote_peer_id = %peer.id, stream = kind.name(),
-                    reason = %ended.err().map_or("closed by the peer".to_owned(), |e| e.to_string()),
-                    "a peer's stream has ended"
+                    stream_reader_type = kind.name(),
+                    local_member_id = %peer.local_id, remote_peer_id = %peer.id,
+                    error = %ended.err().map_or("closed by the peer".to_owned(), |e| e.to_string()),
+                    "lost TCP streaming connection with remote peer"
                 );
             }
         }
@@ -287,8 +294,9 @@ fn deliver(shared: &Shared, peer: &Peer, mut batch: Vec<Message>) {
         let failures = peer.stats.add_received_failure();
         if failures.is_power_of_two() {
             tracing::warn!(
-                remote_peer_id = %peer.id, count, batches_so_far = failures,
-                "dropped messages from a peer: raft's queue is full or it is stopping"
+                local_member_id = %peer.local_id, remote_peer_id = %peer.id,
+                count, batches_so_far = failures,
+                "dropped internal Raft message since receiving buffer is full (overloaded network)"
             );
         }
     }

@@ -244,9 +244,10 @@ impl StreamWriterBody {
             peer.succeeded();
         }
         tracing::info!(
+            stream_writer_type = kind.name(),
+            local_member_id = %peer.local_id,
             remote_peer_id = %peer.id,
-            stream = kind.name(),
-            "a peer opened its stream to this member"
+            "established TCP streaming connection with remote peer"
         );
         StreamWriterBody {
             peer,

@@ -16,11 +16,11 @@ impl Drain for ToTracing {
         if !record.level().is_at_least(Level::Info) {
             return Ok(());
         }
-        let mut text = Text(record.msg().to_string());
+        let mut text = Text::new(record.msg().to_string());
         // Writing to a string does not fail.
         let _ = record.kv().serialize(record, &mut text);
         let _ = values.serialize(record, &mut text);
-        let Text(text) = text;
+        let text = text.finish();
         match record.level() {
             Level::Critical | Level::Error => tracing::error!(target: "raft", "{text}"),
             Level::Warning => tracing::warn!(target: "raft", "{text}"),
@@ -30,8 +30,41 @@ impl Drain for ToTracing {
     }
 }
 
-/// The message of raft-rs, followed by its values.
-struct Text(String);
+/// A message of raft-rs with its values.
+struct Text {
+    message: String,
+    values: String,
+    id: u64,
+    term: u64,
+}
+
+impl Text {
+    fn new(message: String) -> Text {
+        Text {
+            message,
+            values: String::new(),
+            id: 0,
+            term: 0,
+        }
+    }
+
+    /// The messages of an election get etcd's words, which analysers of logs count.
+    fn finish(self) -> String {
+        let Text {
+            message,
+            values,
+            id,
+            term,
+        } = self;
+        if message == "starting a new election" {
+            format!("{id:x} is starting a new election at term {term}")
+        } else if message.starts_with("became ") || message.starts_with("stepped down ") {
+            format!("{id:x} {message}")
+        } else {
+            message + &values
+        }
+    }
+}
 
 /// Keys whose values are member IDs, which users know in hexadecimal.
 const MEMBERS: &[&str] = &[
@@ -46,14 +79,19 @@ const MEMBERS: &[&str] = &[
 
 impl Serializer for Text {
     fn emit_arguments(&mut self, key: Key, value: &Arguments<'_>) -> slog::Result {
-        Ok(write!(self.0, ", {key}: {value}")?)
+        Ok(write!(self.values, ", {key}: {value}")?)
     }
 
     fn emit_u64(&mut self, key: Key, value: u64) -> slog::Result {
-        if MEMBERS.contains(&key) {
-            return Ok(write!(self.0, ", {key}: {value:x}")?);
+        match key {
+            "raft_id" => self.id = value,
+            "term" => self.term = value,
+            _ => {}
         }
-        Ok(write!(self.0, ", {key}: {value}")?)
+        if MEMBERS.contains(&key) {
+            return Ok(write!(self.values, ", {key}: {value:x}")?);
+        }
+        Ok(write!(self.values, ", {key}: {value}")?)
     }
 }
 
@@ -67,10 +105,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_follow_the_message() {
-        let mut text = Text("became leader".to_owned());
-        text.emit_u64("term", 12).unwrap();
-        text.emit_u64("raft_id", 0x8211_f1d0).unwrap();
-        assert_eq!(text.0, "became leader, term: 12, raft_id: 8211f1d0");
+    fn values_follow_the_message_unless_etcd_has_it_too() {
+        let text = |message: &str| {
+            let mut text = Text::new(message.to_owned());
+            text.emit_u64("term", 12).unwrap();
+            text.emit_u64("raft_id", 0x8211_f1d0).unwrap();
+            text.finish()
+        };
+        assert_eq!(text("newRaft"), "newRaft, term: 12, raft_id: 8211f1d0");
+        assert_eq!(
+            text("became leader at term 12"),
+            "8211f1d0 became leader at term 12"
+        );
+        assert_eq!(
+            text("starting a new election"),
+            "8211f1d0 is starting a new election at term 12"
+        );
     }
 }

@@ -51,6 +51,8 @@ pub struct RaftNode {
     ack_dedup: AckDedup,
     forwarded: Forwarded,
     reads: Reads,
+    /// See [`Config::tick`].
+    tick: std::time::Duration,
     /// The tick of the last valid message from each peer.
     contacts: BTreeMap<u64, u64>,
     /// Set if the leader has proved that the disk has lost entries.
@@ -73,6 +75,7 @@ impl RaftNode {
             id,
             heartbeat_ticks,
             election_ticks,
+            tick,
             read_retry_ticks,
             read_timeout_ticks,
             pre_vote,
@@ -143,6 +146,7 @@ impl RaftNode {
                 u64::from(read_retry_ticks),
                 u64::from(read_timeout_ticks),
             ),
+            tick,
             contacts: BTreeMap::new(),
             lost_entries: None,
             removed: None,
@@ -224,6 +228,7 @@ impl RaftNode {
             self.tick(effects);
         }
         if inputs.ticks > 0 {
+            self.reads.log_slow(self.now, self.tick);
             self.reads.expire(self.now, &mut effects.reads);
         }
         self.reads.run(&mut self.raw, self.now, effects);

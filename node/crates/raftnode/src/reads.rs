@@ -26,6 +26,7 @@
 //! therefore responds at once, without a round.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use raft::{Raft, RawNode, StateRole};
 use raftpb::{Entry, MemberId, Message, MessageType};
@@ -77,6 +78,9 @@ pub(crate) struct Reads {
     next_context: u64,
     retry_ticks: u64,
     timeout_ticks: u64,
+    /// The earliest ticks for the next warnings of [`Reads::log_slow`].
+    next_retry_line: u64,
+    next_timeout_line: u64,
 }
 
 impl Reads {
@@ -87,6 +91,8 @@ impl Reads {
             next_context: first_context,
             retry_ticks,
             timeout_ticks,
+            next_retry_line: 0,
+            next_timeout_line: 0,
         }
     }
 
@@ -259,6 +265,36 @@ impl Reads {
             round.readers.retain(own);
         }
         self.close_if_empty();
+    }
+
+    /// Logs etcd's warnings about the oldest read of this member, at etcd's intervals. To be called
+    /// before [`Reads::expire`].
+    pub(crate) fn log_slow(&mut self, now: u64, tick: Duration) {
+        let open = self.round.iter().flat_map(|round| &round.readers);
+        let oldest = open
+            .chain(&self.waiting)
+            .find_map(|waiting| match waiting.reader {
+                Reader::Own(tag) => Some((tag, waiting.since)),
+                Reader::Peer(..) => None,
+            });
+        let Some((tag, since)) = oldest else {
+            return;
+        };
+        let duration = |ticks: u64| tick.saturating_mul(ticks as u32);
+        if now >= self.next_timeout_line.max(since + self.timeout_ticks) {
+            self.next_timeout_line = now + self.timeout_ticks;
+            tracing::warn!(
+                timeout = ?duration(self.timeout_ticks),
+                "timed out waiting for read index response (local node might have slow network)"
+            );
+        } else if now >= self.next_retry_line.max(since + self.retry_ticks + 1) {
+            self.next_retry_line = now + self.retry_ticks;
+            tracing::warn!(
+                sent_request_id = tag,
+                retry_timeout = ?duration(self.retry_ticks),
+                "waiting for ReadIndex response took too long, retrying"
+            );
+        }
     }
 
     /// Fails the reads that have timed out.

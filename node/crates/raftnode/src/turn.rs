@@ -20,6 +20,8 @@ pub struct Config {
     /// The minimum number of ticks without a leader before a campaign. The actual timeout is drawn
     /// from `election_ticks..2 * election_ticks` after each change of term, role or leader.
     pub election_ticks: u32,
+    /// The duration of a tick, only for the log.
+    pub tick: std::time::Duration,
     /// Ticks after which a read index is requested again if there was no response (etcd: 500 ms).
     pub read_retry_ticks: u32,
     /// Ticks after which a read fails with [`ReadFailure::TimedOut`] (etcd: 5 s and two election
@@ -47,6 +49,7 @@ impl Config {
             id,
             heartbeat_ticks: 1,
             election_ticks: 10,
+            tick: std::time::Duration::from_millis(100),
             read_retry_ticks: 5,
             read_timeout_ticks: 70,
             pre_vote: true,

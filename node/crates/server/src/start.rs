@@ -127,7 +127,11 @@ pub fn start(
         source,
         cached_revision,
     } = bootstrapped;
-    log_cluster(&applier.cluster().get(), source);
+    log_cluster(
+        &applier.cluster().get(),
+        source,
+        recovered.hard_state.commit,
+    );
     warn_of_request_size(&config.requests);
     let was_removed = recovered.removed;
     let last_snapshot = recovered.snapshot_index;
@@ -333,6 +337,7 @@ fn raft_node(
     let mut config = raftnode::Config::new(id, Box::new(RealRng::new()));
     config.checker = Some(Box::new(reconfig_check::Leader(checker.clone())));
     config.election_ticks = raft.election_ticks;
+    config.tick = raft.tick;
     config.pre_vote = raft.pre_vote;
     config.log_bytes_max = LOG_BYTES_MAX;
     let tick_ms = raft.tick.as_millis().max(1);
@@ -433,6 +438,7 @@ fn start_applier(
         warning: requests.warning_apply_duration,
         election_timeout: raft.election_timeout(),
         invalid_changes: LogWindow::default(),
+        failed_requests: LogWindow::default(),
     };
     let inbox = shared.applier_inbox.clone();
     let run = |timer| applier_loop.run(inbox, timer);
@@ -568,7 +574,14 @@ fn create_member(
 }
 
 /// Logs the members of the cluster with their IDs and URLs, and the source of this information.
-fn log_cluster(cluster: &Membership, source: Source) {
+fn log_cluster(cluster: &Membership, source: Source, commit_index: u64) {
+    let local_member_id = cluster.local_id();
+    let cluster_id = format!("{:x}", cluster.cluster_id());
+    if source == Source::Database {
+        tracing::info!(cluster_id, %local_member_id, commit_index, "restarting local member");
+    } else {
+        tracing::info!(%local_member_id, cluster_id, "starting local member");
+    }
     let members: Vec<String> = cluster
         .members()
         .map(|member| {
@@ -584,8 +597,8 @@ fn log_cluster(cluster: &Membership, source: Source) {
         })
         .collect();
     tracing::info!(
-        local_member_id = %cluster.local_id(),
-        cluster_id = format!("{:x}", cluster.cluster_id()),
+        %local_member_id,
+        cluster_id,
         members = members.join("; "),
         source = source.text(),
         "loaded cluster"

@@ -1,4 +1,10 @@
-//! Log lines that users search for have the text and fields of etcd's log.
+//! The log: lines that users search for have the text and fields of etcd's log. The modules test its
+//! outputs, and how the process ends.
+
+mod exits;
+mod history;
+mod long;
+mod outputs;
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -20,6 +26,8 @@ const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 /// A value that must not be logged.
 const SECRET: &str = "a secret value";
 
+const PATIENCE: Duration = Duration::from_secs(60);
+
 type Line = Map<String, Value>;
 
 /// The lines with this message, without the fields that differ in every line.
@@ -34,6 +42,29 @@ fn lines(member: &Member, text: &str) -> Vec<Line> {
             line
         })
         .collect()
+}
+
+/// Runs a member through a shell, which executes `prefix` and applies `redirection`.
+fn through_shell(member: &mut Member, prefix: &str, redirection: &str) {
+    let script = format!("{prefix}; exec \"$@\" {redirection}");
+    member.launcher = ["sh", "-c", &script, "sh"].map(str::to_owned).into();
+}
+
+fn exit_of(member: &mut Member) -> std::process::ExitStatus {
+    eventually("the exit", PATIENCE, || {
+        member.exited().ok_or_else(|| "it runs".to_owned())
+    })
+}
+
+/// Runs a scenario on etcd and on Quorate at the same time. `None` if a program is missing.
+fn on_both<T: Send>(scenario: impl Fn(Kind) -> Option<T> + Sync) -> Option<(T, T)> {
+    std::thread::scope(|scope| {
+        let etcd = scope.spawn(|| scenario(Kind::Etcd));
+        let quorate = scenario(Kind::Quorate);
+        etcd.join()
+            .expect("the scenario works with etcd")
+            .zip(quorate)
+    })
 }
 
 fn text<'a>(line: &'a Line, field: &str) -> &'a str {

@@ -1,6 +1,7 @@
 //! The KV service (etcd `v3rpc/key.go`, `v3_server.go`).
 
 mod ranged;
+mod slow_read;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,6 +14,7 @@ use server::member::access::Credentials;
 use tokio::task::spawn_blocking;
 
 use self::ranged::Ranged;
+use self::slow_read::TimedRange;
 use crate::config::Config;
 use crate::context::Context;
 use crate::limits::Limit;
@@ -74,11 +76,12 @@ async fn counted_range(
     may_list: bool,
 ) -> Result<Ranged, api::Error> {
     let began = Instant::now();
+    let timed = TimedRange::new(&context.member, request, began);
     let result = read_range_from(context, credentials, request, may_list, began).await;
     let took = began.elapsed();
     let stats = &context.member.stats;
     stats.count_request("Range", result.is_ok(), took);
-    context.member.note_read("read-only range ", took);
+    timed.end(took, &result);
     result
 }
 
@@ -259,10 +262,11 @@ pub(crate) async fn txn(
         let mvcc = member.state.get().mvcc.clone();
         // An empty transaction needs no user, also while authentication is enabled.
         let has_or_needs_user = identity.revision != 0 || check::operations(&request) > 0;
-        let result = read_only_txn(mvcc, request, visited_keys).await?;
+        let request = Arc::new(request);
+        let result = read_only_txn(mvcc, request.clone(), visited_keys).await?;
         let (took, stats) = (began.elapsed(), &member.stats);
         stats.count_request("ReadonlyTxn", result.is_ok(), took);
-        member.note_read("read-only txn ", took);
+        slow_read::note_txn(member, &request, took, &result);
         let mut response = result.map_err(|error| server::from_mvcc(&error))?;
         if has_or_needs_user {
             member.confirm_read(&identity)?;
@@ -296,7 +300,7 @@ pub(crate) async fn txn(
 
 async fn read_only_txn(
     mvcc: Arc<Mvcc>,
-    request: pb::TxnRequest,
+    request: Arc<pb::TxnRequest>,
     visited_keys: usize,
 ) -> Result<Result<pb::TxnResponse, mvcc::Error>, api::Error> {
     if visited_keys > VISIT_INLINE_KEYS_MAX {

@@ -197,8 +197,10 @@ pub(crate) async fn snapshot(
     tokio::spawn(async move {
         let began = std::time::Instant::now();
         let mut stopping = context.member.lifecycle.stopping();
+        let bytes = source.len();
+        let sending = send_database(source, version, &sender);
         let result = tokio::select! {
-            result = send_database(source, version, &sender) => result,
+            result = server::logging_slow_transfer(bytes, sending) => result,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
         };
         context.member.stats.snapshots.observe(began.elapsed());
@@ -228,7 +230,14 @@ async fn send_database(
         blob,
         version: version.clone(),
     };
-    tracing::info!(total_bytes = total, "sending database snapshot to client");
+    let began = std::time::Instant::now();
+    let size = metrics::size_text(total);
+    tracing::info!(
+        total_bytes = total,
+        size,
+        storage_version = version,
+        "sending database snapshot to client"
+    );
     let mut digest = Sha256::new();
     let mut sent = 0;
     while sent < total {
@@ -247,8 +256,15 @@ async fn send_database(
         }
     }
     let digest = Bytes::copy_from_slice(&digest.finalize());
-    let ok = sender.message(&message(digest, 0)).await;
-    tracing::info!(total_bytes = total, ok, "sent database snapshot to client");
+    if sender.message(&message(digest, 0)).await {
+        tracing::info!(
+            total_bytes = total,
+            size,
+            took = ?began.elapsed(),
+            storage_version = version,
+            "successfully sent database snapshot to client"
+        );
+    }
     Ok(())
 }
 

@@ -124,6 +124,35 @@ impl Compactor {
     }
 }
 
+/// Logs an automatic compaction with etcd's messages, which name the mode.
+pub(super) fn log_result(
+    mode: AutoCompaction,
+    revision: i64,
+    took: Duration,
+    error: Option<&api::Error>,
+) {
+    let (mode, compact_period, revision_compaction_retention) = match mode {
+        AutoCompaction::Periodic(period) => ("periodic", Some(format!("{period:?}")), None),
+        AutoCompaction::Revision(count) => ("revision", None, Some(count)),
+    };
+    match error {
+        None => tracing::info!(
+            revision,
+            compact_period,
+            revision_compaction_retention,
+            ?took,
+            "completed auto {mode} compaction"
+        ),
+        Some(error) => tracing::warn!(
+            revision,
+            compact_period,
+            revision_compaction_retention,
+            %error,
+            "failed auto {mode} compaction"
+        ),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

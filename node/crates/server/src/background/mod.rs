@@ -284,6 +284,13 @@ async fn raise_no_space(
     mut waiting: mpsc::UnboundedReceiver<(u64, Reply)>,
 ) {
     while let Some((id, reply)) = waiting.recv().await {
+        let quota = member.quota_bytes();
+        tracing::warn!(
+            quota_size_bytes = quota,
+            quota_size = metrics::size_text(quota.unsigned_abs()),
+            error = %api::Error::NoSpace,
+            "message exceeded backend quota; raising alarm"
+        );
         member.activate_no_space(&raft_client).await;
         member.raft_clients.reply(id, reply);
     }
@@ -309,16 +316,11 @@ async fn compact(member: Arc<Member>, raft_client: Arc<RaftClient>, mode: AutoCo
             }),
             ..Default::default()
         };
-        let compacted = match member.propose_here(&raft_client, request, term).await {
-            Ok(_) | Err(api::Error::Compacted) => {
-                tracing::info!(revision = target, "completed auto compaction");
-                true
-            }
-            Err(error) => {
-                tracing::warn!(revision = target, %error, "failed auto compaction");
-                false
-            }
-        };
+        let began = Instant::now();
+        let error = member.propose_here(&raft_client, request, term).await.err();
+        let error = error.filter(|error| *error != api::Error::Compacted);
+        compactor::log_result(mode, target, began.elapsed(), error.as_ref());
+        let compacted = error.is_none();
         compactor.done(target, compacted, Instant::now());
     }
 }

@@ -16,6 +16,7 @@
 
 pub(crate) mod compaction;
 pub(crate) mod inbox;
+mod log_lines;
 pub(crate) mod publisher;
 pub(crate) mod storage_version;
 
@@ -83,6 +84,8 @@ pub(crate) struct ApplierLoop {
     /// Limits the log lines about membership changes that an etcd member forwarded and that are not
     /// valid.
     pub(crate) invalid_changes: LogWindow,
+    /// Limits the log lines about requests that have failed.
+    pub(crate) failed_requests: LogWindow,
 }
 
 impl ApplierLoop {
@@ -184,6 +187,8 @@ impl ApplierLoop {
                 if entry.entry_type() == raftpb::EntryType::EntryNormal);
             failpoint!("beforeApplyOneConfChange",
                 if entry.entry_type() != raftpb::EntryType::EntryNormal);
+            let is_conf_change = entry.entry_type() != raftpb::EntryType::EntryNormal;
+            let members_before = is_conf_change.then(|| self.applier.cluster().get());
             let outcome = self
                 .applier
                 .apply_entry(entry, &|id| self.publisher.is_local(id), now)
@@ -191,7 +196,10 @@ impl ApplierLoop {
             // This includes the wait for space, and `follow` of the previous entry: the clock is
             // read only once for each entry.
             let ended = Instant::now();
-            self.count(&outcome, ended - began);
+            self.count(entry, &outcome, ended - began);
+            if let Some(members) = members_before {
+                log_lines::membership(&members, &outcome);
+            }
             began = ended;
             self.snapshots.applied_bytes += entry.data.len() as u64;
             self.follow(outcome);
@@ -199,7 +207,7 @@ impl ApplierLoop {
         Ok(Flow::Continue)
     }
 
-    fn count(&self, outcome: &apply::Outcome, took: Duration) {
+    fn count(&mut self, entry: &Entry, outcome: &apply::Outcome, took: Duration) {
         let request = outcome.request_type;
         if request.is_empty() {
             return;
@@ -211,13 +219,10 @@ impl ApplierLoop {
         self.stats.count_apply(request, success, took);
         if took > self.warning {
             self.stats.slow_apply.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(
-                index = outcome.index,
-                request,
-                ?took,
-                expected_duration = ?self.warning,
-                "apply request took too long"
-            );
+            log_lines::slow(entry, outcome, took, self.warning);
+        }
+        if !success && let Some(suppressed) = self.failed_requests.line(Instant::now()) {
+            log_lines::failed(entry, outcome, took, suppressed);
         }
     }
 
@@ -246,8 +251,7 @@ impl ApplierLoop {
                 tracing::warn!(index, %error, suppressed, "a membership change was not valid when it was applied");
             }
             if let Some(membership::Applied::Removed(member)) = &change.applied {
-                let when = self.peer_diagnostics.removed(*member, index, outcome.term);
-                tracing::info!(%member, when, "removed a member; its ID cannot be used again");
+                self.peer_diagnostics.removed(*member, index, outcome.term);
             }
             // Also for a rejected change, which other members may have accepted.
             self.state.membership_changed();

@@ -148,8 +148,15 @@ impl Snapshots {
             || self.applied_bytes > self.config.memory_bytes / MEMORY_DIVISOR;
         match self.wanted {
             None if self.forced || is_due => {
+                tracing::info!(
+                    local_member_id = %applier.cluster().get().local_id(),
+                    local_member_applied_index = applied,
+                    local_member_snapshot_index = self.last,
+                    local_member_snapshot_count = self.config.snapshot_count,
+                    snapshot_forced = self.forced,
+                    "triggering snapshot"
+                );
                 (self.forced, self.applied_bytes) = (false, 0);
-                tracing::info!(applied, last_snapshot = self.last, "triggering snapshot");
                 backend.request_commit();
                 self.wanted = Some(applied);
             }
@@ -196,11 +203,22 @@ impl Snapshots {
             .metadata
             .as_ref()
             .map_or(0, |metadata| metadata.index);
-        tracing::info!(
-            index,
-            applied = applier.applied().index,
-            "applying snapshot"
-        );
+        let term = snapshot
+            .metadata
+            .as_ref()
+            .map_or(0, |metadata| metadata.term);
+        let last_before = self.last;
+        let applied_before = applier.applied().index;
+        let log = |message: &str| {
+            tracing::info!(
+                current_snapshot_index = last_before,
+                current_applied_index = applied_before,
+                incoming_leader_snapshot_index = index,
+                incoming_leader_snapshot_term = term,
+                "{message}"
+            );
+        };
+        log("applying snapshot");
         failpoint!("raftAfterWALRelease");
         self.committer.stop();
         failpoint!("applyBeforeOpenSnapshot");
@@ -216,7 +234,7 @@ impl Snapshots {
         state.membership_changed();
         (self.last, self.applied_bytes) = (index, 0);
         self.wanted = None;
-        tracing::info!(index, "applied snapshot");
+        log("applied snapshot");
         Ok(index)
     }
 }

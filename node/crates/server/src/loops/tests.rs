@@ -369,6 +369,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
         warning: Duration::from_secs(60),
         election_timeout: Duration::from_secs(1),
         invalid_changes: LogWindow::default(),
+        failed_requests: LogWindow::default(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod access;
 mod changes;
+mod defragment;
 pub(crate) mod downgrade;
 mod leases;
 mod metrics;
@@ -240,17 +241,6 @@ impl Member {
         done.await.map_err(|_| api::Error::Stopped)
     }
 
-    /// Replaces the database file by a compact copy. Reads and writes continue meanwhile.
-    pub async fn defragment(&self) -> Result<(), api::Error> {
-        let done = self.committer.defragment(committer::Cause::Requested);
-        self.state.get().backend.request_commit();
-        match done.await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(api::Error::Other(error.into())),
-            Err(_) => Err(api::Error::Stopped),
-        }
-    }
-
     /// The hash of the whole database, and the current revision.
     pub async fn hash(&self) -> Result<(u32, i64), api::Error> {
         self.commit().await?;
@@ -293,15 +283,27 @@ impl Member {
             Some(member) if !member.is_learner => {}
             _ => return Err(api::Error::BadLeaderTransferee),
         }
+        let began = Instant::now();
         tracing::info!(
-            target = format!("{target:x}"),
+            local_member_id = %self.id,
+            current_leader_member_id = %self.id,
+            transferee_member_id = %MemberId(target),
             "leadership transfer starting"
         );
         let mut leadership = self.progress.leadership();
         self.inbox.transfer_to(MemberId(target));
         let moved = leadership.wait_for(|soft| soft.leader == Some(MemberId(target)));
         match tokio::time::timeout(self.config.raft.request_timeout(), moved).await {
-            Ok(_) => Ok(()),
+            Ok(_) => {
+                tracing::info!(
+                    local_member_id = %self.id,
+                    old_leader_member_id = %self.id,
+                    new_leader_member_id = %MemberId(target),
+                    took = ?began.elapsed(),
+                    "leadership transfer finished"
+                );
+                Ok(())
+            }
             Err(_) => Err(api::Error::TimeoutLeaderTransfer),
         }
     }
@@ -340,14 +342,24 @@ impl Member {
             .map_err(|error| api::Error::Other(error.to_string().into()))
     }
 
-    /// Counts and logs a slow read, as etcd does for slow entries.
-    pub fn note_read(&self, kind: &'static str, took: Duration) {
+    /// Counts and logs a slow read, as etcd does for slow entries. `describe` returns the texts of
+    /// the request and of its result.
+    pub fn note_read(
+        &self,
+        prefix: &'static str,
+        took: Duration,
+        describe: impl FnOnce() -> (String, Result<String, String>),
+    ) {
         if took > self.config.requests.warning_apply_duration {
             self.stats.slow_apply.fetch_add(1, Ordering::Relaxed);
+            let (request, result) = describe();
             tracing::warn!(
-                prefix = kind,
                 ?took,
                 expected_duration = ?self.config.requests.warning_apply_duration,
+                prefix,
+                request,
+                response = result.as_deref().unwrap_or_default(),
+                error = result.as_ref().err(),
                 "apply request took too long"
             );
         }

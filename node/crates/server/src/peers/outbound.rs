@@ -72,7 +72,6 @@ impl Outbound for RaftOutbound {
             });
             return;
         };
-        tracing::info!(%peer, bytes = snapshot.len(), "sending database snapshot");
         let source = DatabaseSource {
             snapshot: Arc::new(snapshot),
             sent: 0,
@@ -101,7 +100,7 @@ impl Heartbeats {
         }
     }
 
-    /// The number of heartbeats among these messages that are too long after the previous ones.
+    /// Logs and counts the heartbeats among these messages that are too long after the previous ones.
     fn late(&mut self, messages: &[Message], now: Instant) -> u64 {
         let mut late = 0;
         for message in messages {
@@ -116,6 +115,13 @@ impl Heartbeats {
                 && now.saturating_duration_since(before) > self.late_after
             {
                 late += 1;
+                tracing::warn!(
+                    to = %MemberId(message.to),
+                    heartbeat_interval = ?(self.late_after / 2),
+                    expected_duration = ?self.late_after,
+                    exceeded_duration = ?(now - before - self.late_after),
+                    "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
+                );
             }
         }
         late

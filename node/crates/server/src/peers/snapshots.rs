@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use metrics::size_text;
 use rafthttp::{BoxFuture, SnapshotStore, SnapshotWriter};
 use raftpb::{MemberId, Message, Snapshot};
 
@@ -87,7 +88,6 @@ impl SnapshotStore for ReceivedSnapshots {
         let snapshot = message.snapshot.clone().unwrap_or_default();
         Box::pin(async move {
             let index = checked.map_err(io::Error::other)?;
-            tracing::info!(index, "receiving database snapshot");
             let began = Instant::now();
             let receiver = blocking({
                 let databases = databases.clone();
@@ -124,6 +124,17 @@ impl Receiving {
     }
 }
 
+impl Drop for Receiving {
+    /// A transfer that has failed leaves a file, which can take seconds to free. This thread serves
+    /// the peers.
+    fn drop(&mut self) {
+        if let Some(unfinished) = self.receiver.take() {
+            // If the thread cannot start, the file is freed here.
+            let _ = std::thread::Builder::new().spawn(move || drop(unfinished));
+        }
+    }
+}
+
 impl SnapshotWriter for Receiving {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
@@ -146,7 +157,7 @@ impl SnapshotWriter for Receiving {
             let path = blocking(move || databases.finish(receiver, &snapshot, id)).await?;
             self.stats.database_synced.observe(syncing.elapsed());
             self.stats.database_saved.observe(self.began.elapsed());
-            tracing::info!(path = %path.display(), bytes, "saved database snapshot");
+            tracing::info!(path = %path.display(), bytes, size = size_text(bytes), "saved database snapshot to disk");
             Ok(())
         })
     }

@@ -17,16 +17,15 @@ pub struct PeerDiagnostics {
 }
 
 impl PeerDiagnostics {
-    /// Records an applied removal. Returns its description.
-    pub fn removed(&self, member: MemberId, index: u64, term: u64) -> String {
+    /// Records an applied removal.
+    pub fn removed(&self, member: MemberId, index: u64, term: u64) {
         let when = format!(
             "by the conf change at index {index} of term {term}, applied here at {:.0}",
             Timestamp::now()
         );
         self.obstacles.lock().remove(&member);
         self.learner_limits.lock().remove(&member);
-        self.removals.lock().insert(member, when.clone());
-        when
+        self.removals.lock().insert(member, when);
     }
 
     /// The description of a member's removal, if this process has applied it.

@@ -236,20 +236,22 @@ impl RaftProgress {
         self.is_leader
             .store(soft.role == Role::Leader, Ordering::Relaxed);
         if before != leader {
-            if leader == 0 {
-                tracing::info!(term = soft.term, "lost the leader");
-            } else {
-                if leader == self.id.0 {
-                    *self.elected.lock() = Some(Instant::now());
-                }
-                tracing::info!(
-                    leader = format!("{leader:x}"),
-                    term = soft.term,
-                    "the cluster has a leader"
-                );
+            if leader == self.id.0 {
+                *self.elected.lock() = Some(Instant::now());
             }
+            self.log_leader(before, leader, soft.term);
         }
         self.leadership.send_replace(soft);
+    }
+
+    /// Logs a change of the leader in etcd's words.
+    fn log_leader(&self, before: u64, leader: u64, term: u64) {
+        let change = match (before, leader) {
+            (0, _) => format!("elected leader {leader:x}"),
+            (_, 0) => format!("lost leader {before:x}"),
+            _ => format!("changed leader from {before:x} to {leader:x}"),
+        };
+        tracing::info!(target: "raft", "raft.node: {} {change} at term {term}", self.id);
     }
 
     /// Called by the raft loop at each tick.

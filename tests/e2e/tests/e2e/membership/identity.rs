@@ -10,16 +10,21 @@ use super::{MISSING, id_of, member_command, wait_connected};
 
 /// Waits for a member that must exit with an error, and returns its log.
 fn log_of_failed_start(member: &mut Member) -> String {
-    let code = eventually("exit of the member", Duration::from_secs(20), || {
+    log_of_exit(member, 1)
+}
+
+/// Waits for a member that must exit because it was removed, and returns its log.
+fn log_of_removed(member: &mut Member) -> String {
+    log_of_exit(member, 0)
+}
+
+fn log_of_exit(member: &mut Member, code: i32) -> String {
+    let status = eventually("exit of the member", Duration::from_secs(20), || {
         member
             .exited()
             .ok_or_else(|| "it is still running".to_owned())
     });
-    assert!(
-        !code.success(),
-        "the member exited with code 0:\n{}",
-        member.log_text()
-    );
+    assert_eq!(status.code(), Some(code), "{}", member.log_text());
     member.log_text()
 }
 
@@ -37,7 +42,7 @@ fn a_removed_member_exits_and_never_starts_again() {
     assert_eq!(member_command(&etcdctl, &["remove", &ids[1]]), "ok");
     for _ in 0..2 {
         cluster.members[2].spawn();
-        let log = log_of_failed_start(&mut cluster.members[2]);
+        let log = log_of_removed(&mut cluster.members[2]);
         assert!(
             log.contains("reports that this member was removed"),
             "{log}"
@@ -51,10 +56,10 @@ fn a_removed_member_exits_and_never_starts_again() {
 
     // A running member applies its own removal and exits. After that its own disk prevents a start.
     assert_eq!(member_command(&etcdctl, &["remove", &ids[0]]), "ok");
-    let log = log_of_failed_start(&mut cluster.members[1]);
+    let log = log_of_removed(&mut cluster.members[1]);
     assert!(log.contains("removed"), "{log}");
     cluster.members[1].spawn();
-    let log = log_of_failed_start(&mut cluster.members[1]);
+    let log = log_of_removed(&mut cluster.members[1]);
     assert!(log.contains("removed"), "{log}");
     assert_eq!(super::ids(&etcdctl).len(), 1);
 }
@@ -72,7 +77,7 @@ fn a_removed_leader_responds_and_the_other_members_continue() {
         let etcdctl = cluster.members[leader].etcdctl();
         let id = id_of(&etcdctl, &cluster.members[leader].peer_url);
         assert_eq!(member_command(&etcdctl, &["remove", &id]), "ok");
-        let log = log_of_failed_start(&mut cluster.members[leader]);
+        let log = log_of_removed(&mut cluster.members[leader]);
         assert!(log.contains("removed"), "{log}");
         let next = cluster.leader();
         let etcdctl = cluster.members[next].etcdctl();
@@ -101,7 +106,7 @@ fn the_last_of_two_members_continues_if_both_crash_right_after_the_removal() {
     let etcdctl = cluster.members[last].etcdctl();
     etcdctl.ok(&["put", "still", "alive"]);
     assert_eq!(super::ids(&etcdctl).len(), 1);
-    let log = log_of_failed_start(&mut cluster.members[leader]);
+    let log = log_of_removed(&mut cluster.members[leader]);
     assert!(log.contains("removed"), "{log}");
 }
 
@@ -133,10 +138,7 @@ fn a_member_with_an_emptied_disk_does_not_vote_again() {
 fn wait_settled(cluster: &Cluster) {
     let connections = || {
         let logs = [0, 1].map(|index| cluster.members[index].log_text());
-        logs.map(|log| {
-            log.matches("a peer opened its stream to this member")
-                .count()
-        })
+        logs.map(|log| log.matches("stream-writer-type").count())
     };
     let (mut last, mut since) = (connections(), Instant::now());
     eventually("stable streams", Duration::from_secs(20), || {

@@ -40,6 +40,12 @@ impl Ranged {
         let listing = Some(listing);
         Ok(Ranged { response, listing })
     }
+
+    /// The number of pairs in the response.
+    pub(super) fn pairs(&self) -> usize {
+        let listed = self.listing.as_ref().map_or(0, Listing::count);
+        self.response.kvs.len() + listed
+    }
 }
 
 /// The fields after the pairs.
