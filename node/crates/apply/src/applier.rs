@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use auth::Auth;
 use backend::{Applied, Backend, Writer};
-use lease::{LeaseId, Lessor};
+use lease::{KeyMove, LeaseId, Lessor};
 use membership::{Cluster, MemberId, Membership, Version};
 use mvcc::{Indexed, Mvcc, MvccWriter};
 use raftpb::{Entry, EntryType};
@@ -75,7 +75,7 @@ impl Applier {
         let auth = Auth::load(&view, config.auth.clone())?;
         drop(view);
         let (_, mvcc, restored) = Mvcc::open_indexed(indexed, &mut writer).map_err(at_start)?;
-        attach_all(&lessor, &restored);
+        lessor.move_keys(leased_keys(restored));
         writer.end_local();
         Ok(Applier {
             config,
@@ -101,12 +101,12 @@ impl Applier {
         let old = self.cluster.get();
         let membership =
             Membership::load(&view, old.cluster_id(), old.local_id(), old.learners_max())?;
-        self.lessor.reload(&view)?;
-        self.alarms.reload(&view)?;
+        // Users and roles come first, so that the old ones permit no read of anything newer.
         self.auth.reload(&view)?;
+        self.alarms.reload(&view)?;
         drop(view);
         let restored = self.mvcc.replace(indexed, &mut writer).map_err(at_start)?;
-        attach_all(&self.lessor, &restored);
+        self.lessor.reload(&writer.view(), leased_keys(restored))?;
         writer.end_local();
         self.cluster.replace(membership);
         self.backend = backend;
@@ -226,11 +226,12 @@ impl Applier {
     }
 }
 
-fn attach_all(lessor: &Lessor, restored: &mvcc::Restored) {
-    for (key, lease) in &restored.leases {
-        // If the lease does not exist any more, the key stays without one, as in etcd.
-        let _ = lessor.attach(LeaseId(*lease), key);
-    }
+fn leased_keys(restored: mvcc::Restored) -> impl Iterator<Item = KeyMove> {
+    restored.leases.into_iter().map(|(key, lease)| KeyMove {
+        key,
+        from: LeaseId::NONE,
+        to: LeaseId(lease),
+    })
 }
 
 fn at_start(error: mvcc::Error) -> Fatal {

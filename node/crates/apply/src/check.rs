@@ -238,7 +238,7 @@ fn ranges_of(txn: &TxnRequest) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
     let reads = ops.filter_map(|op| match &op.request {
         Some(Request::RequestRange(range)) => {
             let reads_all = range.revision != 0
-                || !mvcc::is_default_order(range)
+                || !mvcc::is_key_order(range)
                 || mvcc::has_revision_filters(range);
             let limit = match usize::try_from(range.limit) {
                 // The index has the number.

@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse};
 use api::mvccpb::KeyValue;
-use lease::{LeaseId, Lessor};
+use lease::{KeyMove, LeaseId, Lessor};
 use mvcc::{RangeOptions, ReadView, WriteTxn};
 
 use crate::error::Failure;
@@ -47,10 +47,11 @@ pub(crate) fn prior(
     }
 }
 
-/// Executes a put that has been checked.
+/// Executes a put that has been checked. The caller passes `moves` to the lessor before it ends the
+/// transaction.
 pub(crate) fn put(
     txn: &mut WriteTxn<'_>,
-    lessor: &Lessor,
+    moves: &mut Vec<KeyMove>,
     put: &PutRequest,
     prior: Option<KeyValue>,
 ) -> Result<PutResponse, mvcc::Error> {
@@ -63,13 +64,12 @@ pub(crate) fn put(
         .filter(|_| put.ignore_lease)
         .map_or(put.lease, |kv| kv.lease);
     let done = txn.put(put.key.clone(), value, lease)?;
-    if done.prior_lease != 0 && done.prior_lease != lease {
-        lessor.detach(LeaseId(done.prior_lease), &put.key);
-    }
-    if lease != 0 {
-        // The lease exists if it was checked. Only a lease kept from the previous value may be
-        // missing in the database; the key then stays without one, as after a restart.
-        let _ = lessor.attach(LeaseId(lease), &put.key);
+    if done.prior_lease != 0 || lease != 0 {
+        moves.push(KeyMove {
+            key: put.key.clone(),
+            from: LeaseId(done.prior_lease),
+            to: LeaseId(lease),
+        });
     }
     Ok(PutResponse {
         header: header(done.revision),
@@ -77,9 +77,10 @@ pub(crate) fn put(
     })
 }
 
+/// Deletes a range; `moves` is that of [`put`].
 pub(crate) fn delete_range(
     txn: &mut WriteTxn<'_>,
-    lessor: &Lessor,
+    moves: &mut Vec<KeyMove>,
     delete: &DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse, mvcc::Error> {
     let prev_kvs = if delete.prev_kv {
@@ -94,7 +95,11 @@ pub(crate) fn delete_range(
     };
     let deleted = txn.delete_range(&delete.key, &delete.range_end)?;
     for key in deleted.iter().filter(|key| key.lease != 0) {
-        lessor.detach(LeaseId(key.lease), &key.key);
+        moves.push(KeyMove {
+            key: key.key.clone(),
+            from: LeaseId(key.lease),
+            to: LeaseId::NONE,
+        });
     }
     Ok(DeleteRangeResponse {
         header: header(txn.revision()),

@@ -57,7 +57,7 @@ pub use outcome::{Hints, Outcome, Response};
 pub use permission::PermissionCheck;
 pub use received::check_database;
 pub use request::request_type;
-pub use txn::{is_read_only, is_serializable, read_only_txn};
+pub use txn::{clear_negative_revisions, is_read_only, is_serializable, read_only_txn};
 
 /// The stack of the thread that applies entries. An entry from an etcd member may contain up to
 /// 5000 levels of transactions ([`api::nesting`]), and most functions here call themselves for each

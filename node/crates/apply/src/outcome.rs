@@ -32,7 +32,7 @@ pub struct Hints {
     /// are applied. If this member is the leader, it now promotes its lessor.
     pub first_in_term: bool,
     /// The database has exceeded its quota and there is no alarm yet: propose a `NOSPACE` alarm for
-    /// this member, and send the response (an error) only after that was applied or has failed.
+    /// this member, and send the response only after that was applied or has failed.
     pub raise_no_space: bool,
     /// Create a snapshot soon: the cluster was downgraded, and entries that the older version
     /// cannot read must be removed from the log.

@@ -13,7 +13,7 @@ use api::etcdserverpb::{
 };
 use auth::{Auth, Check, Identity};
 use bytes::Bytes;
-use lease::{LeaseId, Lessor};
+use lease::{LeaseId, LeaseKeys, Lessor};
 
 /// Checks whether a user may make a request. Holds a lock, see [`Check`].
 pub struct PermissionCheck<'a> {
@@ -144,23 +144,18 @@ impl<'a> PermissionCheck<'a> {
             return Ok(());
         }
         // A lease that does not exist has no keys; the request then fails for this reason.
-        self.lessor.with_keys(LeaseId(id), |keys| {
-            let Some(first) = keys.next() else {
-                return Ok(());
-            };
-            permit(first, &[])?;
-            let Some(last) = keys.next_back() else {
-                return Ok(());
-            };
-            permit(last, &[])?;
-            // Usually one permission covers all keys, whatever their number.
-            if !first.is_empty() && permit(first, last).is_ok() {
+        self.lessor
+            .with_keys(LeaseId(id), |keys| permit_keys(keys, permit))
+    }
+
+    /// Returns all leases, if the user may read all their keys.
+    pub fn leases(&self) -> Result<Vec<LeaseId>, Error> {
+        let is_root = self.check.root().is_ok();
+        self.lessor.leases(|keys| {
+            if is_root {
                 return Ok(());
             }
-            for key in keys {
-                permit(key, &[])?;
-            }
-            Ok(())
+            permit_keys(keys, |key, end| self.check.read(key, end))
         })
     }
 
@@ -169,6 +164,28 @@ impl<'a> PermissionCheck<'a> {
         self.check.user()?;
         self.write_lease(id)
     }
+}
+
+fn permit_keys(
+    keys: LeaseKeys<'_, '_>,
+    permit: impl Fn(&[u8], &[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let Some(first) = keys.next() else {
+        return Ok(());
+    };
+    permit(first, &[])?;
+    let Some(last) = keys.next_back() else {
+        return Ok(());
+    };
+    permit(last, &[])?;
+    // Usually one permission covers all keys, whatever their number.
+    if !first.is_empty() && permit(first, last).is_ok() {
+        return Ok(());
+    }
+    for key in keys {
+        permit(key, &[])?;
+    }
+    Ok(())
 }
 
 /// Whether a request changes users, roles, permissions or authentication.

@@ -17,7 +17,7 @@ use crate::error::{Failure, lease_error};
 use crate::outcome::header;
 use crate::permission::PermissionCheck;
 use crate::users::without_effect;
-use crate::{Applier, Fatal, Outcome, Response, kv, quota, txn};
+use crate::{Applier, Fatal, Hints, Outcome, Response, kv, quota, txn};
 
 /// From this cluster version on, all members save checkpoints of leases to the database. Older
 /// members do not, so their databases would differ.
@@ -184,8 +184,6 @@ impl Applier {
                 });
             }
         };
-        let no_space = matches!(result, Err(api::Error::NoSpace));
-        outcome.hints.raise_no_space = no_space && !self.alarms.is_raised(AlarmType::Nospace);
         outcome.result = Some(result);
         Ok(())
     }
@@ -206,18 +204,22 @@ impl Applier {
             return Ok(Some(Response::Range(response)));
         }
         if let Some(put) = &request.put {
-            return self.put(put, caller).map(Some);
+            return self.put(put, caller, &mut outcome.hints).map(Some);
         }
         if let Some(delete) = &request.delete_range {
             self.reject_if_corrupt()?;
             self.permission(caller).delete_range(delete)?;
             let mut txn = self.mvcc.txn(&mut self.writer);
-            let response = kv::delete_range(&mut txn, &self.lessor, delete)?;
+            let mut moves = Vec::new();
+            let response = kv::delete_range(&mut txn, &mut moves, delete)?;
+            self.lessor.move_keys(moves);
             txn.end();
             return Ok(Some(Response::DeleteRange(response)));
         }
         if let Some(txn) = &request.txn {
-            return self.txn(txn, caller, is_awaited).map(Some);
+            return self
+                .txn(txn, caller, is_awaited, &mut outcome.hints)
+                .map(Some);
         }
         if let Some(compaction) = &request.compaction {
             self.reject_if_corrupt()?;
@@ -228,7 +230,7 @@ impl Applier {
             })));
         }
         if let Some(grant) = &request.lease_grant {
-            return self.lease_grant(grant, now).map(Some);
+            return self.lease_grant(grant, now, &mut outcome.hints).map(Some);
         }
         if let Some(revoke) = &request.lease_revoke {
             self.reject_if_corrupt()?;
@@ -244,7 +246,12 @@ impl Applier {
         Ok(None)
     }
 
-    fn put(&mut self, put: &pb::PutRequest, caller: &Identity) -> Result<Response, Failure> {
+    fn put(
+        &mut self,
+        put: &pb::PutRequest,
+        caller: &Identity,
+        hints: &mut Hints,
+    ) -> Result<Response, Failure> {
         self.reject_if_corrupt()?;
         self.reject_if_no_space()?;
         self.permission(caller).put(put)?;
@@ -253,9 +260,12 @@ impl Applier {
         let mut txn = self.mvcc.txn(&mut self.writer);
         let prior = kv::prior(&txn, put)?;
         kv::check_prior(put, prior.as_ref())?;
-        let response = kv::put(&mut txn, &self.lessor, put, prior)?;
+        let mut moves = Vec::new();
+        let response = kv::put(&mut txn, &mut moves, put, prior)?;
+        self.lessor.move_keys(moves);
         txn.end();
-        fits.map(|()| Response::Put(response))
+        hints.raise_no_space = !fits;
+        Ok(Response::Put(response))
     }
 
     fn txn(
@@ -263,6 +273,7 @@ impl Applier {
         request: &pb::TxnRequest,
         caller: &Identity,
         is_awaited: bool,
+        hints: &mut Hints,
     ) -> Result<Response, Failure> {
         self.reject_if_corrupt()?;
         let cost = quota::txn_cost(request);
@@ -274,7 +285,7 @@ impl Applier {
         let mut txn = self.mvcc.txn(&mut self.writer);
         let response = txn::txn(&mut txn, &self.lessor, request, is_awaited)?;
         txn.end();
-        fits?;
+        hints.raise_no_space = !fits;
         Ok(Response::Txn(response?))
     }
 
@@ -282,6 +293,7 @@ impl Applier {
         &mut self,
         grant: &pb::LeaseGrantRequest,
         now: Duration,
+        hints: &mut Hints,
     ) -> Result<Response, Failure> {
         self.reject_if_corrupt()?;
         self.reject_if_no_space()?;
@@ -296,7 +308,8 @@ impl Applier {
             ttl,
             ..pb::LeaseGrantResponse::default()
         };
-        fits.map(|()| Response::LeaseGrant(response))
+        hints.raise_no_space = !fits;
+        Ok(Response::LeaseGrant(response))
     }
 
     fn lease_revoke(&mut self, id: LeaseId) -> Result<Response, Failure> {
@@ -449,14 +462,10 @@ impl Applier {
         Ok(())
     }
 
-    /// Checks the quota. If it is exceeded, the request is still applied, as on members whose
-    /// database is smaller, but the response is this error.
-    fn fits(&self, cost: u64) -> Result<(), Failure> {
-        if self.config.quota.allows(&self.backend, cost) {
-            Ok(())
-        } else {
-            Err(api::Error::NoSpace.into())
-        }
+    /// Checks the quota. A request that exceeds it is still applied, as on members whose database is
+    /// smaller. So its client gets a success, and the alarm rejects the next ones.
+    fn fits(&self, cost: u64) -> bool {
+        self.config.quota.allows(&self.backend, cost)
     }
 
     fn reject_if_no_space(&self) -> Result<(), Failure> {

@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use api::membershippb;
 use backend::{Backend, Bucket, Committer, Options};
 use bytes::Bytes;
-use lease::{LeaseId, Renewal};
+use lease::{KeyMove, LeaseId, Renewal};
 use membership::{Applied, Cluster, MemberId, Membership, Version, parse_initial_cluster};
 use mvcc::RangeOptions;
 use mvcc::ReadView;
@@ -23,6 +23,7 @@ use raftpb::{Entry, EntryType};
 use crate::quota::Quota;
 use crate::{Applier, Config, Fatal, Outcome, Response, read_only_txn};
 
+mod lease_keys;
 mod txn_limits;
 
 pub(crate) struct Node {
@@ -141,6 +142,24 @@ impl Node {
         })
     }
 
+    /// Replaces the database, as a received snapshot does.
+    fn install_copy_of(&mut self, sender: &Node) {
+        let (backend, mut writer, committer) = database();
+        let view = sender.applier.backend().view();
+        for bucket in Bucket::ALL {
+            view.scan(bucket, &[], None, &mut |key, value| {
+                writer.put(bucket, key, bytes::Bytes::copy_from_slice(value));
+                std::ops::ControlFlow::Continue(())
+            })
+            .expect("a bucket");
+        }
+        writer.end_entry(sender.index, 2);
+        let indexed = mvcc::Indexed::read(backend).expect("sound");
+        self.applier.replace(indexed, writer).expect("sound");
+        self.committer = committer;
+        self.index = sender.index;
+    }
+
     fn value(&self, key: &str) -> Option<String> {
         let found = self
             .applier
@@ -177,7 +196,11 @@ fn exceeding_the_quota_requests_one_alarm_which_then_rejects_writes() {
         ..config()
     });
     let outcome = node.put(put("a", "1"));
-    assert_eq!(error(&outcome), Some(api::Error::NoSpace));
+    assert_eq!(
+        error(&outcome),
+        None,
+        "an error must mean that nothing was stored"
+    );
     assert!(outcome.hints.raise_no_space);
     assert_eq!(
         node.value("a").as_deref(),
@@ -195,13 +218,14 @@ fn exceeding_the_quota_requests_one_alarm_which_then_rejects_writes() {
         ..InternalRaftRequest::default()
     };
     let outcome = node.request(txn.clone());
-    assert_eq!(error(&outcome), Some(api::Error::NoSpace));
+    assert_eq!(error(&outcome), None);
     assert!(outcome.hints.raise_no_space && node.value("t").is_some());
     let grant = InternalRaftRequest {
         lease_grant: Some(pb::LeaseGrantRequest { id: 5, ttl: 60 }),
         ..InternalRaftRequest::default()
     };
     let outcome = node.request(grant.clone());
+    assert_eq!(error(&outcome), None);
     assert!(outcome.hints.raise_no_space && node.applier.lessor().contains(LeaseId(5)));
 
     node.alarm(pb::alarm_request::AlarmAction::Activate, AlarmType::Nospace);
@@ -531,9 +555,11 @@ fn every_key_of_a_lease_needs_the_permission_and_is_checked_once() {
     }
     // No single permission covers the keys of this lease.
     for number in 0..MANY {
-        let key = format!("a/{number}");
-        let attached = node.applier.lessor().attach(LeaseId(3), key.as_bytes());
-        attached.expect("the lease exists");
+        node.applier.lessor().move_keys([KeyMove {
+            key: format!("a/{number}").into(),
+            from: LeaseId::NONE,
+            to: LeaseId(3),
+        }]);
     }
     enable_auth(&mut node);
     let permit = |key: &'static str, end: &'static str| InternalRaftRequest {
@@ -838,7 +864,7 @@ fn a_read_only_transaction_sees_a_single_revision() {
         Err(mvcc::Error::Compacted)
     ));
     assert!(crate::is_read_only(&txn(0)) && !crate::is_serializable(&txn(0)));
-    assert!(crate::is_serializable(&pb::TxnRequest::default()));
+    assert!(!crate::is_serializable(&pb::TxnRequest::default()));
 }
 
 /// A transaction with a comparison that is always true, because the key exists at every revision
@@ -983,18 +1009,7 @@ fn the_database_of_a_snapshot_replaces_the_old_one() {
         Arc::clone(receiver.applier.mvcc()),
         Arc::clone(receiver.applier.lessor()),
     );
-    let (backend, mut writer, _committer) = database();
-    let view = sender.applier.backend().view();
-    for bucket in Bucket::ALL {
-        view.scan(bucket, &[], None, &mut |key, value| {
-            writer.put(bucket, key, bytes::Bytes::copy_from_slice(value));
-            std::ops::ControlFlow::Continue(())
-        })
-        .expect("a bucket");
-    }
-    writer.end_entry(sender.index, 2);
-    let indexed = mvcc::Indexed::read(backend).expect("sound");
-    receiver.applier.replace(indexed, writer).expect("sound");
+    receiver.install_copy_of(&sender);
     assert_eq!(
         (receiver.value("old"), receiver.value("a").as_deref()),
         (None, Some("1"))

@@ -15,7 +15,7 @@ use api::etcdserverpb::{
     response_op::Response,
 };
 use api::mvccpb::KeyValue;
-use lease::Lessor;
+use lease::{KeyMove, Lessor};
 use mvcc::{Meter, MeteredView, RangeOptions, ReadView, WriteTxn};
 
 use crate::error::Failure;
@@ -24,7 +24,7 @@ use crate::outcome::header;
 
 /// The memory for the results of the ranges in one transaction with changes. Many ranges over a large
 /// store would otherwise use up the memory. Beyond the limit the client gets an error although the
-/// transaction was applied, as with the quota. Read-only transactions do not use this limit.
+/// transaction was applied. Read-only transactions do not use this limit.
 const RANGES_BYTES_MAX: usize = 128 << 20;
 
 /// Keys that a comparison over a range reads first; each further read takes four times as many, up
@@ -40,11 +40,24 @@ pub fn is_read_only(request: &TxnRequest) -> bool {
     ops(request).all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether all operations are serializable ranges, which any member can answer alone.
+/// Whether the client has asked for an answer from any member alone: there are operations, and all
+/// are serializable ranges. Comparisons have no such option, so alone they are linearizable.
 #[must_use]
 pub fn is_serializable(request: &TxnRequest) -> bool {
-    ops(request)
-        .all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+    let is_serializable_range = |op: &RequestOp| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable);
+    ops(request).next().is_some() && ops(request).all(is_serializable_range)
+}
+
+/// Replaces the negative revisions of all ranges in a valid transaction by 0. Both mean the current
+/// revision, but etcd's applier, and so this one, rejects a negative one as compacted.
+pub fn clear_negative_revisions(request: &mut TxnRequest) {
+    for op in request.success.iter_mut().chain(&mut request.failure) {
+        match &mut op.request {
+            Some(Request::RequestRange(range)) => range.revision = range.revision.max(0),
+            Some(Request::RequestTxn(nested)) => clear_negative_revisions(nested),
+            _ => {}
+        }
+    }
 }
 
 fn ops(request: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
@@ -102,8 +115,8 @@ pub(crate) fn txn(
     decide(txn, request, &mut path)?;
     check(txn, lessor, request, &mut path.iter().copied())?;
     txn.end_reads();
-    let executor = Executor {
-        lessor,
+    let mut executor = Executor {
+        moves: Vec::new(),
         answer_ranges,
         ranges: RangesMeter::default(),
     };
@@ -112,6 +125,7 @@ pub(crate) fn txn(
     let mut response = executor
         .run(txn, request, &mut path.iter().copied())
         .map_err(Failure::Node)?;
+    lessor.move_keys(executor.moves);
     response.header = header(txn.revision());
     Ok(match executor.ranges.is_exceeded() {
         true => Err(api::Error::ResponseTooLarge),
@@ -165,7 +179,7 @@ fn check(
 
 /// Checks the revision of a range in a transaction. Unlike in a single range request, a negative
 /// revision is taken literally: it is below the compact revision, which is −1 in a store that was
-/// never compacted.
+/// never compacted. Only entries of other members have one, see [`clear_negative_revisions`].
 fn check_range(view: &dyn ReadView, range: &RangeRequest) -> Result<(), mvcc::Error> {
     if range.revision == 0 {
         Ok(())
@@ -178,8 +192,8 @@ fn check_range(view: &dyn ReadView, range: &RangeRequest) -> Result<(), mvcc::Er
     }
 }
 
-struct Executor<'a> {
-    lessor: &'a Lessor,
+struct Executor {
+    moves: Vec<KeyMove>,
     answer_ranges: bool,
     ranges: RangesMeter,
 }
@@ -201,9 +215,9 @@ impl Meter for RangesMeter {
     }
 }
 
-impl Executor<'_> {
+impl Executor {
     fn run(
-        &self,
+        &mut self,
         txn: &mut WriteTxn<'_>,
         request: &TxnRequest,
         path: &mut dyn Iterator<Item = bool>,
@@ -220,13 +234,13 @@ impl Executor<'_> {
                     let prior = kv::prior(txn, put)?;
                     Some(Response::ResponsePut(kv::put(
                         txn,
-                        self.lessor,
+                        &mut self.moves,
                         put,
                         prior,
                     )?))
                 }
                 Some(Request::RequestDeleteRange(delete)) => Some(Response::ResponseDeleteRange(
-                    kv::delete_range(txn, self.lessor, delete)?,
+                    kv::delete_range(txn, &mut self.moves, delete)?,
                 )),
                 Some(Request::RequestTxn(nested)) => {
                     Some(Response::ResponseTxn(self.run(txn, nested, path)?))

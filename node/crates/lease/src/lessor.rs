@@ -54,6 +54,18 @@ struct Lease {
     waiting: Waiters,
 }
 
+/// A key that changes its lease. A lease that does not exist counts as none: only a damaged database
+/// has a key with such a lease, and etcd keeps that key without one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyMove {
+    pub key: Bytes,
+    pub from: LeaseId,
+    pub to: LeaseId,
+}
+
+/// The keys of a lease, in ascending order.
+pub type LeaseKeys<'a, 'k> = &'a mut dyn DoubleEndedIterator<Item = &'k [u8]>;
+
 /// The result of [`Lessor::renew`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
@@ -149,13 +161,19 @@ impl Lessor {
         })
     }
 
-    /// Replaces all leases by those of another database, after this member has received a snapshot.
-    /// Callers that wait for a revoke get [`WaitEnd::Demoted`].
+    /// Replaces all leases by those of another database, with these keys, after this member has
+    /// received a snapshot. No reader finds a lease without its keys, which would pass every
+    /// permission check. Callers that wait for a revoke get [`WaitEnd::Demoted`].
     ///
     /// # Errors
     /// Those of [`load`](Lessor::load); nothing has changed then.
-    pub fn reload(&self, view: &View) -> Result<(), Error> {
-        let leases = load_leases(view, &self.config)?;
+    pub fn reload(
+        &self,
+        view: &View,
+        keys: impl IntoIterator<Item = KeyMove>,
+    ) -> Result<(), Error> {
+        let mut leases = load_leases(view, &self.config)?;
+        move_keys(&mut leases, keys);
         let mut old = {
             let mut state = self.state.write();
             std::mem::replace(
@@ -210,11 +228,7 @@ impl Lessor {
 
     /// Calls `read` with the keys of a lease in ascending order, without copying them. A lease that
     /// does not exist has none. `read` must not call the lessor.
-    pub fn with_keys<T>(
-        &self,
-        id: LeaseId,
-        read: impl FnOnce(&mut dyn DoubleEndedIterator<Item = &[u8]>) -> T,
-    ) -> T {
+    pub fn with_keys<T>(&self, id: LeaseId, read: impl FnOnce(LeaseKeys<'_, '_>) -> T) -> T {
         let state = self.state.read();
         let lease = state.leases.get(&id);
         read(&mut lease.into_iter().flat_map(|lease| lease.keys.iter()))
@@ -231,25 +245,12 @@ impl Lessor {
         Ok(Revoked { id, lease })
     }
 
-    /// Attaches a key to a lease.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`].
-    pub fn attach(&self, id: LeaseId, key: &[u8]) -> Result<(), Error> {
-        let mut state = self.state.write();
-        state
-            .leases
-            .get_mut(&id)
-            .ok_or(Error::NotFound)?
-            .keys
-            .insert(key);
-        Ok(())
-    }
-
-    /// Detaches a key. Without effect if the key is not attached or the lease does not exist.
-    pub fn detach(&self, id: LeaseId, key: &[u8]) {
-        if let Some(lease) = self.state.write().leases.get_mut(&id) {
-            lease.keys.remove(key);
+    /// Attaches and detaches the keys of one transaction. Readers see all of these changes or none.
+    pub fn move_keys(&self, moves: impl IntoIterator<Item = KeyMove>) {
+        let mut moves = moves.into_iter().peekable();
+        // Most writes have no lease, and take no lock.
+        if moves.peek().is_some() {
+            move_keys(&mut self.state.write().leases, moves);
         }
     }
 
@@ -370,18 +371,24 @@ impl Lessor {
         })
     }
 
-    /// Returns all leases: on the primary ordered by expiry, otherwise by ID.
-    #[must_use]
-    pub fn leases(&self) -> Vec<LeaseId> {
+    /// Returns all leases: on the primary ordered by expiry, otherwise by ID. `permit` gets the keys
+    /// of each, as they are at the time of the list, and must not call the lessor.
+    ///
+    /// # Errors
+    /// The first one of `permit`.
+    pub fn leases<E>(
+        &self,
+        mut permit: impl FnMut(LeaseKeys<'_, '_>) -> Result<(), E>,
+    ) -> Result<Vec<LeaseId>, E> {
         let state = self.state.read();
-        let mut expiries: Vec<(u64, LeaseId)> = state
-            .leases
-            .iter()
-            .map(|(id, lease)| (lease.expiry.load(Ordering::Relaxed), *id))
-            .collect();
+        let mut expiries = Vec::with_capacity(state.leases.len());
+        for (id, lease) in &state.leases {
+            permit(&mut lease.keys.iter())?;
+            expiries.push((lease.expiry.load(Ordering::Relaxed), *id));
+        }
         drop(state);
         expiries.sort_unstable();
-        expiries.into_iter().map(|(_, id)| id).collect()
+        Ok(expiries.into_iter().map(|(_, id)| id).collect())
     }
 
     // ---- leadership and expiry ----
@@ -635,6 +642,19 @@ impl Lease {
             &record_key(id),
             record.encode_to_vec().into(),
         );
+    }
+}
+
+fn move_keys(leases: &mut BTreeMap<LeaseId, Lease>, moves: impl IntoIterator<Item = KeyMove>) {
+    for KeyMove { key, from, to } in moves {
+        if from != to
+            && let Some(lease) = leases.get_mut(&from)
+        {
+            lease.keys.remove(&key);
+        }
+        if let Some(lease) = leases.get_mut(&to) {
+            lease.keys.insert(&key);
+        }
     }
 }
 

@@ -8,7 +8,7 @@
 //! the same second.
 //!
 //! ```text
-//!   applier ──── grant, attach, detach, revoke, checkpoint ────► Lessor ──► bucket `lease`
+//!   applier ──── grant, move_keys, revoke, checkpoint ─────────► Lessor ──► bucket `lease`
 //!   serving ──── renew, time_to_live, leases ──────────────────►   │
 //!   leader's timer ── expired, due_checkpoints ◄───────────────────┘
 //! ```
@@ -28,7 +28,7 @@ mod lessor;
 use std::fmt;
 use std::time::Duration;
 
-pub use lessor::{Lessor, Renewal, Revoked, TimeToLive, Wait, WaitEnd};
+pub use lessor::{KeyMove, LeaseKeys, Lessor, Renewal, Revoked, TimeToLive, Wait, WaitEnd};
 
 /// The largest TTL that a client may request, in seconds. It is etcd's limit: in nanoseconds, it
 /// still fits into a signed 64-bit integer.

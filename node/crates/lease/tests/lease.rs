@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use backend::{Backend, Committer, Options, Writer};
 use lease::{
-    CHECKPOINT_INTERVAL, Config, EXPIRED_PER_CHECK, EXPIRED_RETRY_INTERVAL, Error, LeaseId, Lessor,
-    REVOKES_PER_SECOND, Renewal, TTL_SECONDS_MAX, WaitEnd, ttl_seconds_min,
+    CHECKPOINT_INTERVAL, Config, EXPIRED_PER_CHECK, EXPIRED_RETRY_INTERVAL, Error, KeyMove,
+    LeaseId, Lessor, REVOKES_PER_SECOND, Renewal, TTL_SECONDS_MAX, WaitEnd, ttl_seconds_min,
 };
 use platform::{MemDisk, Rng, SeededRng};
 
@@ -53,10 +53,28 @@ impl Fixture {
         Ok(())
     }
 
+    fn attach(&self, to: LeaseId, key: &[u8]) {
+        self.move_key(key, LeaseId::NONE, to);
+    }
+
+    fn detach(&self, from: LeaseId, key: &[u8]) {
+        self.move_key(key, from, LeaseId::NONE);
+    }
+
+    fn move_key(&self, key: &[u8], from: LeaseId, to: LeaseId) {
+        let key = bytes::Bytes::copy_from_slice(key);
+        self.lessor.move_keys([KeyMove { key, from, to }]);
+    }
+
+    fn leases(&self) -> Vec<LeaseId> {
+        let permitted = self.lessor.leases(|_| Ok::<(), Error>(()));
+        permitted.expect("all are permitted")
+    }
+
     fn reload(&mut self) {
         self.writer.end_local();
         self.lessor
-            .reload(&self.backend.view())
+            .reload(&self.backend.view(), [])
             .expect("valid records");
     }
 
@@ -87,7 +105,7 @@ fn grants_are_validated_and_short_ttls_raised() {
     assert_eq!(f.grant(1, TTL_SECONDS_MAX, seconds(0)), Ok(TTL_SECONDS_MAX));
     assert_eq!(f.grant(1, 10, seconds(0)), Err(Error::Exists));
     assert_eq!(f.grant(-2, -5, seconds(0)), Ok(2));
-    assert_eq!(f.lessor.leases(), [LeaseId(-2), LeaseId(1)]);
+    assert_eq!(f.leases(), [LeaseId(-2), LeaseId(1)]);
     assert_eq!(LeaseId(-2).to_string(), "fffffffffffffffe");
 
     assert_eq!(ttl_seconds_min(millis(100), 10), 2);
@@ -100,7 +118,7 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
     let mut f = fixture(CONFIG);
     f.grant(1, 10, seconds(0)).expect("new");
     f.grant(2, 20, seconds(0)).expect("new");
-    f.lessor.attach(LeaseId(1), b"a").expect("there");
+    f.attach(LeaseId(1), b"a");
     f.lessor
         .checkpoint(LeaseId(2), 7, true, seconds(0), &mut f.writer);
     f.lessor
@@ -108,7 +126,7 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
     f.grant(4, 5, seconds(0)).expect("new");
     f.revoke(4).expect("there");
     f.reload();
-    assert_eq!(f.lessor.leases(), [LeaseId(1), LeaseId(2)]);
+    assert_eq!(f.leases(), [LeaseId(1), LeaseId(2)]);
     assert_eq!(f.lessor.with_keys(LeaseId(1), |keys| keys.count()), 0);
     // The next leader extends the second lease by the time left at its checkpoint.
     f.lessor.promote(2, seconds(1), seconds(100));
@@ -119,7 +137,7 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
         .put(backend::Bucket::Lease, b"x", vec![0xff].into());
     f.writer.end_local();
     assert!(matches!(
-        f.lessor.reload(&f.backend.view()),
+        f.lessor.reload(&f.backend.view(), []),
         Err(Error::Damaged { .. })
     ));
     assert_eq!(f.lessor.count(), 2);
@@ -131,10 +149,10 @@ fn a_lease_is_not_visible_while_its_keys_are_deleted() {
     let mut f = fixture(CONFIG);
     f.lessor.promote(1, seconds(0), seconds(0));
     f.grant(1, 10, seconds(0)).expect("new");
-    f.lessor.attach(LeaseId(1), b"a").expect("there");
+    f.attach(LeaseId(1), b"a");
     let mut revoked = f.lessor.revoke(LeaseId(1)).expect("there");
     assert_eq!(revoked.take_keys().count(), 1);
-    assert_eq!(f.lessor.leases(), []);
+    assert_eq!(f.leases(), []);
     assert_eq!(f.lessor.renew(LeaseId(1), seconds(1)), Err(Error::NotFound));
 }
 
@@ -149,11 +167,11 @@ fn the_keys_of_a_lease_are_sorted() {
         })
     };
     for key in ["b", "b", "a", "c"] {
-        f.lessor.attach(id, key.as_bytes()).expect("there");
+        f.attach(id, key.as_bytes());
     }
     assert_eq!(keys(&f), ["a", "b", "c"]);
     for key in ["b", "x", "a"] {
-        f.lessor.detach(id, key.as_bytes());
+        f.detach(id, key.as_bytes());
     }
     assert_eq!(keys(&f), ["c"]);
     assert_eq!(
@@ -163,10 +181,11 @@ fn the_keys_of_a_lease_are_sorted() {
             .keys,
         ["c"]
     );
-    f.lessor.detach(id, b"c");
-    f.lessor.detach(LeaseId(9), b"c");
+    f.detach(id, b"c");
+    f.detach(LeaseId(9), b"c");
     assert!(keys(&f).is_empty());
-    assert_eq!(f.lessor.attach(LeaseId(9), b"c"), Err(Error::NotFound));
+    f.attach(LeaseId(9), b"c");
+    assert!(!f.lessor.contains(LeaseId(9)));
     assert_eq!(f.revoke(9), Err(Error::NotFound));
 }
 
@@ -189,7 +208,7 @@ fn leases_expire_only_on_the_primary() {
     assert!(f.lessor.primary_term().is_some());
     assert_eq!(f.remaining(1, millis(1_000_500)), Some(5));
     f.grant(2, 3, seconds(1001)).expect("new");
-    assert_eq!(f.lessor.leases(), [LeaseId(2), LeaseId(1)]);
+    assert_eq!(f.leases(), [LeaseId(2), LeaseId(1)]);
     assert_eq!(
         f.lessor.renew(LeaseId(9), seconds(1001)),
         Err(Error::NotFound)
@@ -366,7 +385,7 @@ fn a_new_leader_spreads_the_expiries_of_many_leases() {
         "{per_second:?}"
     );
     // A renewal removes the additional time, and the lease then expires on time.
-    let last = f.lessor.leases().pop().expect("many");
+    let last = f.leases().pop().expect("many");
     assert!(f.remaining(last.0, seconds(0)) > Some(15));
     assert_eq!(f.lessor.renew(last, seconds(0)), Ok(Renewal::Renewed(10)));
     assert_eq!(f.lessor.expired(seconds(10), 9), [last]);
@@ -430,13 +449,12 @@ fn the_lessor_matches_a_naive_model() {
                 7 | 8 => {
                     let key = [rng.below(6) as u8];
                     if rng.below(2) == 0 {
-                        let attached = f.lessor.attach(LeaseId(id), &key);
-                        assert_eq!(attached.is_ok(), model.contains_key(&id), "{context}");
+                        f.attach(LeaseId(id), &key);
                         model
                             .get_mut(&id)
                             .map(|lease| lease.keys.insert(key.to_vec()));
                     } else {
-                        f.lessor.detach(LeaseId(id), &key);
+                        f.detach(LeaseId(id), &key);
                         model.get_mut(&id).map(|lease| lease.keys.remove(&key[..]));
                     }
                 }
@@ -477,7 +495,7 @@ fn the_lessor_matches_a_naive_model() {
                     );
                 }
             }
-            let ids: BTreeSet<LeaseId> = f.lessor.leases().into_iter().collect();
+            let ids: BTreeSet<LeaseId> = f.leases().into_iter().collect();
             assert!(
                 ids.iter().map(|id| id.0).eq(model.keys().copied()),
                 "{context}"

@@ -24,10 +24,10 @@ pub struct RangeCursor {
 }
 
 impl RangeCursor {
-    /// A stream for a request with the default order and without revision filters. The caller
-    /// rejects other requests, see [`crate::is_default_order`] and [`crate::has_revision_filters`].
+    /// A stream for a request in key order and without revision filters, see
+    /// [`crate::is_key_order`] and [`crate::has_revision_filters`].
     pub fn new(request: pb::RangeRequest) -> Self {
-        let pairs_max = if request.limit == 0 {
+        let pairs_max = if request.limit <= 0 {
             i64::MAX
         } else {
             request.limit
@@ -92,7 +92,7 @@ impl RangeCursor {
         }
         if self.revision == 0 {
             self.revision = revision;
-            if self.request.revision == 0 {
+            if self.request.revision <= 0 {
                 self.request.revision = revision;
             }
         }

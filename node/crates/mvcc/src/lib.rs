@@ -76,7 +76,7 @@ pub use listing::Listing;
 pub use operations::Operations;
 pub use read::{Meter, MeteredView, PinnedView, RangeOptions, RangeResult, ReadView};
 pub use records::RecordSize;
-pub use request::{has_revision_filters, is_default_order, range_request};
+pub use request::{has_revision_filters, is_key_order, range_request};
 pub use revision::{RecordKey, RecordKeyBytes, Revision};
 pub use store::{Mvcc, Restored};
 pub use write::{Changes, Deleted, MvccWriter, Put, WriteTxn};

@@ -8,7 +8,7 @@ use backend::{Bucket, View};
 use bytes::{BufMut, Bytes};
 use prost::encoding::bytes as field;
 
-use crate::{Error, Revision, has_revision_filters, is_default_order};
+use crate::{Error, Revision, has_revision_filters, is_key_order};
 
 /// The number of the field `kvs` in `RangeResponse`.
 const KVS: u32 = 2;
@@ -27,8 +27,7 @@ impl Listing {
     /// Whether the response has all pairs of the range, as they are stored.
     pub fn answers(request: &pb::RangeRequest) -> bool {
         let is_whole = request.limit <= 0 && !request.keys_only && !request.count_only;
-        let is_by_key = request.sort_target() == pb::range_request::SortTarget::Key;
-        is_whole && is_by_key && is_default_order(request) && !has_revision_filters(request)
+        is_whole && is_key_order(request) && !has_revision_filters(request)
     }
 
     /// Adds a record and returns it, unless it is missing. `view` is the same in each call.

@@ -1,6 +1,6 @@
 //! Range requests, with etcd's rules for order, filters and limit.
 //!
-//! - The limit applies after sorting and filtering: with an order other than the default, or a
+//! - The limit applies after sorting and filtering: with an order other than that of the keys, or a
 //!   revision filter, the whole range is read first.
 //! - `count` is the number of keys in the range, regardless of limit and filters.
 //! - `header.revision` is the current revision, also for a read of an older one.
@@ -30,7 +30,7 @@ pub(crate) fn range_with_total(
 ) -> Result<pb::RangeResponse, Error> {
     let sort = Sort::of(request);
     let limit = match request.limit {
-        _ if !is_default_order(request) || has_revision_filters(request) => 0,
+        _ if !is_key_order(request) || has_revision_filters(request) => 0,
         // One more pair shows whether there are more.
         limit if limit > 0 => limit.saturating_add(1),
         limit => limit,
@@ -73,10 +73,9 @@ pub(crate) fn range_with_total(
     })
 }
 
-/// Whether the request wants the order of the index. Range streams support no other.
-pub fn is_default_order(request: &pb::RangeRequest) -> bool {
-    let (order, target) = (request.sort_order(), request.sort_target());
-    order == SortOrder::None || (target == SortTarget::Key && order == SortOrder::Ascend)
+/// Whether the request wants the order of the index, so that a read can end at its limit.
+pub fn is_key_order(request: &pb::RangeRequest) -> bool {
+    request.sort_target() == SortTarget::Key && request.sort_order() != SortOrder::Descend
 }
 
 /// Whether the request filters by revision, which range streams do not support.
@@ -110,14 +109,11 @@ struct Sort {
 impl Sort {
     /// The sort to apply, or `None` if the pairs are already in the wanted order.
     ///
-    /// A target without an order sorts ascending. etcd does not read the whole range in this case:
-    /// it sorts the first `limit + 1` keys and drops the last.
+    /// A target without an order sorts ascending.
     fn of(request: &pb::RangeRequest) -> Option<Self> {
-        let (target, order) = (request.sort_target(), request.sort_order());
-        let natural = target == SortTarget::Key && order != SortOrder::Descend;
-        (!natural).then_some(Self {
-            target,
-            descending: order == SortOrder::Descend,
+        (!is_key_order(request)).then(|| Self {
+            target: request.sort_target(),
+            descending: request.sort_order() == SortOrder::Descend,
         })
     }
 

@@ -81,19 +81,7 @@ impl Model {
                 ..Default::default()
             });
         }
-        let natural = request.sort_order() == SortOrder::None
-            || (request.sort_order() == SortOrder::Ascend
-                && request.sort_target() == SortTarget::Key);
-        let filtered = [
-            request.min_mod_revision,
-            request.max_mod_revision,
-            request.min_create_revision,
-            request.max_create_revision,
-        ];
         let mut kvs = all;
-        if natural && filtered == [0; 4] && request.limit > 0 {
-            kvs.truncate(request.limit as usize + 1);
-        }
         kvs.retain(|kv| {
             (request.max_mod_revision == 0 || kv.mod_revision <= request.max_mod_revision)
                 && kv.mod_revision >= request.min_mod_revision
@@ -426,9 +414,7 @@ impl Run {
             expected.clone(),
             &request,
         );
-        // With a sort target but no order, etcd's streams omit keys, and so do ours.
-        let by_key = request.sort_target() == pb::range_request::SortTarget::Key;
-        if is_default_order(&request) && by_key && !has_revision_filters(&request) {
+        if is_key_order(&request) && !has_revision_filters(&request) {
             self.stream(&request, expected);
         }
         let at = self.model.current() - self.rng.below(8) as i64;
@@ -940,4 +926,29 @@ fn a_range_stream_at_the_current_revision_survives_a_compaction_before_its_first
     assert_eq!((chunk.kvs.len(), chunk.count, chunk.more), (2, 3, true));
     // At a requested revision, the client gets the error.
     assert!(matches!(first(4), Err(Error::Compacted)));
+}
+
+#[test]
+fn a_range_stream_has_one_revision_and_small_chunks_also_with_negative_numbers() {
+    for (revision, limit) in [(0, 0), (-1, 0), (0, -1), (i64::MIN, i64::MIN)] {
+        let mut store = Fixture::new();
+        for number in 0..30 {
+            store.put(&format!("k{number:02}"), "old");
+        }
+        let mut cursor = RangeCursor::new(pb::RangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            revision,
+            limit,
+            ..pb::RangeRequest::default()
+        });
+        let mut kvs = cursor.next(&*store.mvcc, 40).unwrap().unwrap().kvs;
+        assert!(kvs.len() < 30, "limit {limit}");
+        store.put("k29", "new");
+        while let Some(chunk) = cursor.next(&*store.mvcc, 40).unwrap() {
+            kvs.extend(chunk.kvs);
+        }
+        let old = kvs.iter().filter(|kv| kv.value == "old");
+        assert_eq!(old.count(), 30, "revision {revision}");
+    }
 }

@@ -2,6 +2,7 @@
 
 mod ranged;
 mod slow_read;
+mod stream;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,18 +10,18 @@ use std::time::Instant;
 use api::etcdserverpb as pb;
 use apply::{PermissionCheck, check};
 use bytes::Bytes;
-use mvcc::{Listing, MeteredView, Mvcc, RangeCursor, ReadView};
+use mvcc::{Listing, MeteredView, Mvcc, ReadView};
 use server::member::access::Credentials;
 use tokio::task::spawn_blocking;
 
 use self::ranged::Ranged;
 use self::slow_read::TimedRange;
+pub(crate) use self::stream::range_stream;
 use crate::config::Config;
 use crate::context::Context;
 use crate::limits::Limit;
 use crate::memory::{self, Held, ReadMeter};
 use crate::status::Status;
-use crate::stream::{Encode, Responses, Sender};
 
 /// Reads with a larger result run on another thread, so that other clients and health checks do not
 /// wait. A serving thread reads this much in about a millisecond.
@@ -28,9 +29,6 @@ const READ_INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// Transactions that may visit more keys run on another thread, for the same reason.
 const VISIT_INLINE_KEYS_MAX: usize = 10_000;
-
-/// Chunks of a range stream that are queued for the client.
-const STREAM_CHUNKS_WAITING: usize = 4;
 
 /// `KV.Range`. Its token and its permission are checked in [`read_range_from`].
 pub(crate) async fn range(
@@ -110,25 +108,36 @@ async fn read_range_from(
             Some(permitted.await?)
         }
     };
-    let state = member.state.get();
-    let result = match short_read(&state.mvcc, request) {
-        Err(mvcc::Error::TooLarge) => {
-            let (mvcc, request) = (state.mvcc.clone(), request.clone());
-            on_another_thread(move |meter| match may_list {
-                true => Ranged::list(&mvcc, &request, meter),
-                false => read_again(&mvcc, meter, |view| mvcc::range_request(view, &request))
-                    .map(Ranged::from),
-            })
-            .await?
-        }
-        result => result.map(Ranged::from),
-    };
+    let result = read_permitted(context, request, may_list).await?;
     member.stats.count_range(result.is_ok(), began.elapsed());
     let response = result.map_err(|error| server::from_mvcc(&error))?;
     if let Some(identity) = &identity {
         member.confirm_read(identity)?;
     }
     Ok(response)
+}
+
+/// Reads a range whose permission was checked; a large one on another thread.
+async fn read_permitted(
+    context: &Context,
+    request: &pb::RangeRequest,
+    may_list: bool,
+) -> Result<Result<Ranged, mvcc::Error>, api::Error> {
+    let state = context.member.state.get();
+    match short_read(&state.mvcc, request) {
+        Err(mvcc::Error::TooLarge) => {
+            let (mvcc, request) = (state.mvcc.clone(), request.clone());
+            on_another_thread(move |meter| {
+                if may_list {
+                    return Ranged::list(&mvcc, &request, meter);
+                }
+                read_again(&mvcc, meter, |view| mvcc::range_request(view, &request))
+                    .map(Ranged::from)
+            })
+            .await
+        }
+        result => Ok(result.map(Ranged::from)),
+    }
 }
 
 fn short_read(mvcc: &Mvcc, request: &pb::RangeRequest) -> Result<pb::RangeResponse, mvcc::Error> {
@@ -231,7 +240,7 @@ pub(crate) async fn delete_range(
 pub(crate) async fn txn(
     context: Arc<Context>,
     credentials: Credentials,
-    request: pb::TxnRequest,
+    mut request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
     let _held = hold_operations(&request)?;
     let valid = check::check_txn_request(&request, context.config.max_txn_ops);
@@ -245,6 +254,7 @@ pub(crate) async fn txn(
         .check_quota(&context.raft_client, cost, is_accepted)
         .await?;
     valid.map_err(invalid_txn)?;
+    apply::clear_negative_revisions(&mut request);
     let visited_keys = match check::has_ranges(&request) {
         true => visited_keys(&context, &credentials, &request).await?,
         false => 0,
@@ -403,77 +413,6 @@ pub(crate) async fn compact(
         }
         other => Err(unexpected("compaction", &other)),
     }
-}
-
-/// `KV.RangeStream`: the result in chunks of one revision; only the last has header, `more` and
-/// count.
-pub(crate) async fn range_stream(
-    context: Arc<Context>,
-    credentials: Credentials,
-    request: pb::RangeRequest,
-    encode: Encode<pb::RangeStreamResponse>,
-) -> Result<Responses, Status> {
-    check::check_range_request(&request)?;
-    if !mvcc::is_default_order(&request) {
-        return Err(api::Error::RangeStreamSortOrder.into());
-    }
-    if mvcc::has_revision_filters(&request) {
-        return Err(api::Error::RangeStreamRevisionFilters.into());
-    }
-    if !request.serializable {
-        context.raft_client.linearizable_read().await?;
-    }
-    let permits = |check: &PermissionCheck<'_>| check.range(&request);
-    let member = &context.member;
-    let identity = member
-        .permit_read(&context.raft_client, &credentials, permits)
-        .await?;
-    let mut cursor = RangeCursor::new(request);
-    // The first chunk is read before the headers are sent, so that an invalid revision fails the
-    // whole call, as in etcd.
-    let first = next_chunk(&context, &mut cursor)?;
-    member.confirm_read(&identity)?;
-    let (sender, responses) = Sender::new(STREAM_CHUNKS_WAITING, encode);
-    tokio::spawn(async move {
-        let sent = send_chunks(&context, cursor, first, &sender).await;
-        let confirmed = || context.member.confirm_read(&identity).map_err(Status::from);
-        sender.end(sent.and_then(|()| confirmed())).await;
-    });
-    Ok(responses)
-}
-
-async fn send_chunks(
-    context: &Context,
-    mut cursor: RangeCursor,
-    first: Option<pb::RangeResponse>,
-    sender: &Sender<pb::RangeStreamResponse>,
-) -> Result<(), Status> {
-    let mut next = first;
-    while let Some(mut chunk) = next {
-        if chunk.header.is_some() {
-            context.fill(&mut chunk.header);
-        }
-        let message = pb::RangeStreamResponse {
-            range_response: Some(chunk),
-        };
-        if !sender.message(&message).await {
-            return Ok(());
-        }
-        // Lets other requests of this runtime proceed during a long range.
-        tokio::task::yield_now().await;
-        next = next_chunk(context, &mut cursor)?;
-    }
-    Ok(())
-}
-
-fn next_chunk(
-    context: &Context,
-    cursor: &mut RangeCursor,
-) -> Result<Option<pb::RangeResponse>, api::Error> {
-    let state = context.member.state.get();
-    cursor
-        .next(state.mvcc.as_ref(), context.config.max_request_bytes)
-        .map_err(|error| server::from_mvcc(&error))
 }
 
 /// The error for a response of the applier that does not belong to its request.

@@ -110,19 +110,14 @@ pub(crate) async fn leases(
     _: pb::LeaseLeasesRequest,
 ) -> Result<pb::LeaseLeasesResponse, Status> {
     let member = &context.member;
-    let leases = member.lease_leases();
-    let check = |check: &PermissionCheck<'_>| {
-        let mut leases = leases.iter();
-        leases.try_for_each(|id| check.read_lease(*id))
-    };
-    member
-        .permit_read(&context.raft_client, &credentials, check)
-        .await?;
+    let identity = member.identify(&context.raft_client, &credentials).await?;
+    let state = member.state.get();
+    let leases = PermissionCheck::new(&state.auth, &state.lessor, &identity).leases()?;
     Ok(pb::LeaseLeasesResponse {
-        header: Some(context.header(context.member.state.get().mvcc.revision())),
+        header: Some(context.header(state.mvcc.revision())),
         leases: leases
             .into_iter()
-            .map(|id| pb::LeaseStatus { id })
+            .map(|id| pb::LeaseStatus { id: id.0 })
             .collect(),
     })
 }

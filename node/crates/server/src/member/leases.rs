@@ -168,17 +168,6 @@ impl Member {
             keys: known.keys,
         })
     }
-
-    /// All leases in this member's state.
-    pub fn lease_leases(&self) -> Vec<i64> {
-        self.state
-            .get()
-            .lessor
-            .leases()
-            .into_iter()
-            .map(|id| id.0)
-            .collect()
-    }
 }
 
 fn from_lease(error: lease::Error) -> api::Error {

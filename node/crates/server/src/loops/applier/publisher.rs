@@ -61,7 +61,7 @@ impl Publisher {
         }
     }
 
-    /// Passes on a reply that, as in etcd, is sent when the NOSPACE alarm is applied.
+    /// Passes on a reply that is sent when the NOSPACE alarm is applied.
     pub(super) fn reply_after_alarm(&self, request_id: u64, reply: Reply) {
         // A closed channel means that the member stops.
         let _ = self.no_space.send((request_id, reply));
