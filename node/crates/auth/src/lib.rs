@@ -34,7 +34,7 @@ use std::time::Duration;
 
 pub use check::{Check, Identity};
 pub use password::{PASSWORD_BYTES_MAX, check_password, encode_password, verify_password};
-pub use store::{Auth, check_database};
+pub use store::{Auth, GrantPlan, RECORD_BYTES_MAX, check_database};
 
 /// The user with all permissions, which must exist before authentication can be enabled.
 pub const ROOT: &str = "root";

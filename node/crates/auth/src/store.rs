@@ -1,5 +1,8 @@
 //! The store of users, roles and permissions.
 
+mod grants;
+mod missed;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -17,6 +20,7 @@ use parking_lot::RwLock;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+pub use self::grants::{GrantPlan, RECORD_BYTES_MAX};
 use crate::check::{Check, Identity};
 use crate::password::hash_password;
 use crate::permissions::{Permissions, is_valid_range};
@@ -106,7 +110,8 @@ impl Auth {
 
     /// Replaces everything by the content of another database, after this member has received a
     /// snapshot. The tokens of users that were deleted or have a new password end, as they
-    /// did on the members that applied these changes.
+    /// did on the members that applied these changes. All tokens end if the snapshot may hide such a
+    /// change; clients then log in again.
     ///
     /// # Errors
     /// Those of [`load`](Auth::load); nothing has changed then.
@@ -114,10 +119,11 @@ impl Auth {
         let new = load(view)?;
         let mut state = self.state.write();
         self.enabled.store(new.enabled, Ordering::Release);
+        let may_keep_tokens = new.enabled && missed::are_all_visible(&state, &new);
         // A hash has a random salt, so it also differs for a user that was deleted and added again.
         self.tokens.retain_users(|name| {
             let [before, after] = [&*state, &new].map(|state| state.users.get(name));
-            new.enabled
+            may_keep_tokens
                 && before
                     .zip(after)
                     .is_some_and(|(before, after)| before.record.password == after.record.password)
@@ -466,13 +472,10 @@ impl Auth {
         let mut state = self.state.write();
         let mut permissions = state.roles.get(name).ok_or(Error::RoleNotFound)?.clone();
         // As in etcd, only the first permission that begins with the key is compared, so the order of
-        // permissions with the same key matters.
-        let first = permissions.partition_point(|other| other.key < new.key);
-        match permissions.get_mut(first) {
-            Some(known) if known.key == new.key && known.range_end == new.range_end => {
-                known.perm_type = new.perm_type;
-            }
-            _ => {
+        // permissions with the same key matters. See `plan_grant`.
+        match grants::compared_position(&permissions, new) {
+            Some(position) => permissions[position].perm_type = new.perm_type,
+            None => {
                 permissions.push(new.clone());
                 go_sort::sort(&mut permissions);
             }

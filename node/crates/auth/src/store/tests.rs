@@ -265,15 +265,140 @@ fn a_received_snapshot_ends_only_the_tokens_that_its_changes_have_ended() {
     };
     leader.role_add("other", &mut writer).expect("a role");
     assert_eq!(valid_after_snapshot(&mut writer), [true; 3]);
-    for name in ["alice", "bob"] {
-        leader.user_delete(name, &mut writer).expect("a user");
-    }
-    let again = pb::AuthUserAddRequest {
+    leader.user_delete("alice", &mut writer).expect("a user");
+    let new_password = pb::AuthUserChangePasswordRequest {
+        name: "bob".to_owned(),
         hashed_password: BASE64.encode("another hash"),
-        ..add("bob")
+        ..Default::default()
     };
-    leader.user_add(&again, &mut writer).expect("a user");
+    leader
+        .user_change_password(&new_password, &mut writer)
+        .expect("a user");
+    let read = permission("a", "b", permission::Type::Read);
+    leader
+        .role_grant_permission("other", Some(&read), &mut writer)
+        .expect("a role");
+    leader
+        .user_grant_role("bob", "other", &mut writer)
+        .expect("a role");
+    leader.role_delete("writer", &mut writer).expect("a role");
     assert_eq!(valid_after_snapshot(&mut writer), [true, false, false]);
     leader.disable(&mut writer);
     assert_eq!(valid_after_snapshot(&mut writer), [false; 3]);
+}
+
+/// Random changes, among them those that end tokens and leave users and roles as they were.
+#[test]
+fn no_token_survives_a_snapshot_that_has_ended_on_the_other_members() {
+    for seed in platform::seeds(0..300) {
+        let mut rng = SeededRng::new(seed);
+        let (_backend, mut writer, _committer) = database();
+        let leader = enabled(&mut writer);
+        for _ in 0..rng.below(30) {
+            change_randomly(&leader, &mut rng, &mut writer);
+        }
+        let follower = Auth::load(&writer.view(), config()).expect("a valid store");
+        let mut tokens = Vec::new();
+        for (index, name) in (1..).zip(leader.users()) {
+            let login = pb::InternalAuthenticateRequest {
+                name,
+                simple_token: LETTERS.to_owned(),
+                ..Default::default()
+            };
+            for auth in [&leader, &follower] {
+                tokens.push(auth.login(&login, index, Duration::ZERO).expect("a login"));
+            }
+        }
+        for _ in 0..rng.below(6) {
+            change_randomly(&leader, &mut rng, &mut writer);
+        }
+        follower.reload(&writer.view()).expect("a valid store");
+        for token in tokens {
+            let is_valid = |auth: &Auth| auth.token_user(&token, Duration::ZERO).is_some();
+            assert!(is_valid(&leader) || !is_valid(&follower), "{token}");
+        }
+    }
+}
+
+fn change_randomly(auth: &Auth, rng: &mut SeededRng, writer: &mut Writer) {
+    let user = ["alice", "bob"][rng.below(2) as usize];
+    let role = ["writer", "other"][rng.below(2) as usize];
+    let end = ["", "b", "c"][rng.below(3) as usize];
+    let kind = [permission::Type::Read, permission::Type::Write][rng.below(2) as usize];
+    // Many of these fail, and then change nothing.
+    let _ = match rng.below(12) {
+        0 => {
+            auth.disable(writer);
+            auth.enable(writer)
+        }
+        1 => auth.user_delete(user, writer),
+        2 | 3 => auth.user_add(&add(user), writer),
+        4 => auth.role_delete(role, writer),
+        5 | 6 => auth.role_add(role, writer),
+        7 => auth.user_grant_role(user, role, writer),
+        8 => auth.user_revoke_role(user, role, writer),
+        9 => auth.role_revoke_permission(role, b"a", end.as_bytes(), writer),
+        _ => auth.role_grant_permission(role, Some(&permission("a", end, kind)), writer),
+    };
+}
+
+/// Some grants bypass the plan, like those through an etcd member.
+#[test]
+fn a_planned_grant_leaves_its_range_with_only_its_type() {
+    use permission::Type::{Read, Readwrite, Write};
+    for seed in platform::seeds(0..20) {
+        let mut rng = SeededRng::new(seed);
+        let (_backend, mut writer, _committer) = database();
+        let auth = enabled(&mut writer);
+        for _ in 0..100 {
+            let key = ["a", "b", "c"][rng.below(3) as usize];
+            let end = ["", "\0", "d", "e", "f", "g"][rng.below(6) as usize];
+            let new = permission(key, end, [Read, Write, Readwrite][rng.below(3) as usize]);
+            let types = || -> Vec<i32> {
+                let all = auth.role_permissions("writer").expect("a role").into_iter();
+                all.filter(|known| known.key == key && known.range_end == end)
+                    .map(|known| known.perm_type)
+                    .collect()
+            };
+            let before = types().len();
+            let plan = (!rng.one_in(4)).then(|| auth.plan_grant("writer", &new).expect("room"));
+            if plan == Some(GrantPlan::RevokeFirst) {
+                auth.role_revoke_permission("writer", &new.key, &new.range_end, &mut writer)
+                    .expect("a permission");
+            }
+            if plan != Some(GrantPlan::Nothing) {
+                auth.role_grant_permission("writer", Some(&new), &mut writer)
+                    .expect("a role");
+            }
+            let types = types();
+            let is_alone = types.iter().all(|kind| *kind == new.perm_type);
+            assert_eq!(auth.has_conflict("writer", &new), !is_alone);
+            assert!(is_alone || auth.roles_with_conflicts() == ["writer"]);
+            if plan.is_some() {
+                assert!(
+                    is_alone && (1..=before.max(1)).contains(&types.len()),
+                    "{types:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_user_and_a_role_have_a_limited_size() {
+    let (_backend, mut writer, _committer) = database();
+    let auth = enabled(&mut writer);
+    let half = |letter: &str| letter.repeat(RECORD_BYTES_MAX / 2);
+    let first = permission(&half("a"), "", permission::Type::Read);
+    assert_eq!(auth.plan_grant("writer", &first), Ok(GrantPlan::Grant));
+    auth.role_grant_permission("writer", Some(&first), &mut writer)
+        .expect("a role");
+    let second = permission(&half("b"), "", permission::Type::Read);
+    let error = auth.plan_grant("writer", &second).expect_err("no room");
+    assert!(error.text().contains("at most 16777216"), "{error}");
+    let other_type = permission(&half("a"), "", permission::Type::Write);
+    assert_eq!(auth.plan_grant("writer", &other_type), Ok(GrantPlan::Grant));
+
+    assert_eq!(auth.check_room_for_role("alice", &half("a")), Ok(()));
+    assert!(auth.check_room_for_role("alice", &half("aa")).is_err());
 }

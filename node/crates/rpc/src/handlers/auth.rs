@@ -3,6 +3,8 @@
 //! Changes and logins go through the log. Requests that only read are answered from the state of
 //! this member after a linearizable read; etcd sends them through the log, too.
 
+mod grant;
+
 use std::sync::Arc;
 
 use api::etcdserverpb as pb;
@@ -10,6 +12,7 @@ use apply::check;
 use auth::Identity;
 use server::member::access::Credentials;
 
+pub(crate) use self::grant::{role_grant_permission, user_grant_role};
 use crate::context::Context;
 use crate::status::Status;
 
@@ -189,11 +192,9 @@ changes! {
     enable, auth_enable, AuthEnableRequest, AuthEnableResponse;
     disable, auth_disable, AuthDisableRequest, AuthDisableResponse;
     user_delete, auth_user_delete, AuthUserDeleteRequest, AuthUserDeleteResponse;
-    user_grant_role, auth_user_grant_role, AuthUserGrantRoleRequest, AuthUserGrantRoleResponse;
     user_revoke_role, auth_user_revoke_role, AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse;
     role_add, auth_role_add, AuthRoleAddRequest, AuthRoleAddResponse;
     role_delete, auth_role_delete, AuthRoleDeleteRequest, AuthRoleDeleteResponse;
-    role_grant_permission, auth_role_grant_permission, AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse;
     role_revoke_permission, auth_role_revoke_permission, AuthRoleRevokePermissionRequest, AuthRoleRevokePermissionResponse;
 }
 

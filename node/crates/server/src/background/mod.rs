@@ -50,6 +50,7 @@ pub fn start(
     spawn(member, publish(m(), c()));
     spawn(member, agreement::compare_members(m(), c()));
     spawn(member, demote_lessor(m()));
+    spawn(member, m().warn_of_conflicting_permissions());
     spawn(member, end_leases(m(), c()));
     spawn(member, versions::decide(m(), c()));
     spawn(member, versions::end_downgrades(m(), c()));

@@ -442,6 +442,20 @@ impl Member {
         }
     }
 
+    /// Warns of each role that has a range with several types, once this member has caught up.
+    pub(crate) async fn warn_of_conflicting_permissions(self: Arc<Self>) {
+        let mut published = self.lifecycle.published();
+        if published.wait_for(|published| *published).await.is_err() {
+            return;
+        }
+        for role in self.state.get().auth.roles_with_conflicts() {
+            tracing::warn!(
+                role,
+                "a role has several permissions for one range, and all of them are in effect; run `etcdctl role get`, and grant the intended one again"
+            );
+        }
+    }
+
     /// Hashes a new password for the log, in the form that [`auth::Auth::user_add`] expects.
     ///
     /// # Errors
