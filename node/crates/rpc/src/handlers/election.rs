@@ -54,7 +54,13 @@ pub(crate) async fn proclaim(
     credentials: Credentials,
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, Status> {
-    let txn = |leader: LeaderKey| requests::proclaim(leader, request.value);
+    let txn = |mut leader: LeaderKey| {
+        // A missing key has the create revision 0, so the transaction would create it. No key has -1.
+        if leader.rev == 0 {
+            leader.rev = -1;
+        }
+        requests::proclaim(leader, request.value)
+    };
     let response = write_as_leader(context, credentials, request.leader, txn).await?;
     match response.succeeded {
         true => Ok(ProclaimResponse {
