@@ -11,7 +11,6 @@ use server::loops::snapshots::Pinned;
 use server::member::access::Credentials;
 use sha2::{Digest as _, Sha256};
 
-use crate::admission;
 use crate::context::Context;
 use crate::rules::{Basis, Needs};
 use crate::status::Status;
@@ -27,7 +26,7 @@ const SNAPSHOT_READ_BYTES: usize = 8 * SNAPSHOT_CHUNK_BYTES;
 /// Messages that are queued for the client; the file is read only as fast as the client reads.
 const SNAPSHOT_CHUNKS_WAITING: usize = 16;
 
-/// Checked before [`snapshot`] runs, and again when it has the snapshot.
+/// Checked before [`snapshot`] runs, which checks the role again before each part.
 pub(crate) const SNAPSHOT_NEEDS: Needs = Needs::Root(Basis::Own);
 
 /// `Maintenance.Status`
@@ -133,7 +132,9 @@ pub(crate) async fn hash_kv(
     _: Credentials,
     request: pb::HashKvRequest,
 ) -> Result<pb::HashKvResponse, Status> {
-    let (hash, revision) = context.member.hash_kv(request.revision).await?;
+    // As in a range, a negative revision means the current one. Its hash would cover no key, and be
+    // equal on all members.
+    let (hash, revision) = context.member.hash_kv(request.revision.max(0)).await?;
     Ok(pb::HashKvResponse {
         header: Some(context.header(revision)),
         hash: hash.hash,
@@ -192,13 +193,20 @@ pub(crate) async fn snapshot(
     let version = context.member.snapshot_version().await?;
     let source = context.member.snapshot().await?;
     // The snapshot may have changes of users and roles that came after the check of the call.
-    admission::permit_user_or_root(&context, &credentials, SNAPSHOT_NEEDS).await?;
+    let identity = context
+        .member
+        .identify(&context.raft_client, &credentials)
+        .await?;
+    let auth = context.member.state.get().auth.clone();
+    // The token may expire during a long stream, but its user must keep the role.
+    let permit = move || auth.check(&identity).root();
+    permit()?;
     // A long stream keeps its pages of the database, but no thread between two reads.
     tokio::spawn(async move {
         let began = std::time::Instant::now();
         let mut stopping = context.member.lifecycle.stopping();
         let bytes = source.len();
-        let sending = send_database(source, version, &sender);
+        let sending = send_database(source, version, permit, &sender);
         let result = tokio::select! {
             result = server::logging_slow_transfer(bytes, sending) => result,
             _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
@@ -216,10 +224,11 @@ pub(crate) async fn snapshot(
 }
 
 /// Sends the file in messages of [`SNAPSHOT_CHUNK_BYTES`], then its SHA-256. Returns early when the
-/// client has disconnected.
+/// client has disconnected, or when `permit` fails.
 async fn send_database(
     source: Pinned,
     version: String,
+    permit: impl Fn() -> Result<(), api::Error>,
     sender: &Sender<pb::SnapshotResponse>,
 ) -> Result<(), Status> {
     let total = source.len();
@@ -247,6 +256,7 @@ async fn send_database(
             .await
             .map_err(|_| Status::from(api::Error::Stopped))??;
         digest = hashed;
+        permit()?;
         while !piece.is_empty() {
             let blob = piece.split_to(piece.len().min(SNAPSHOT_CHUNK_BYTES));
             sent += blob.len() as u64;

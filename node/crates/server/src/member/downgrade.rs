@@ -38,20 +38,14 @@ impl Member {
         self.version_or_error()
     }
 
-    /// Cancels the downgrade. Returns the cluster version. As in etcd, an error is only logged,
-    /// also if there is no downgrade.
+    /// Cancels the downgrade. Returns the cluster version.
     pub async fn downgrade_cancel(&self, raft_client: &RaftClient) -> Result<String, api::Error> {
-        let cancelled = async {
-            self.wait_decisions(raft_client).await?;
-            if !self.state.get().cluster.get().downgrade().enabled {
-                return Err(api::Error::NoInflightDowngrade);
-            }
-            self.propose(raft_client, set_downgrade(false, String::new()))
-                .await
-        };
-        if let Err(error) = cancelled.await {
-            tracing::warn!(%error, "failed to cancel downgrade");
+        self.wait_decisions(raft_client).await?;
+        if !self.state.get().cluster.get().downgrade().enabled {
+            return Err(api::Error::NoInflightDowngrade);
         }
+        self.propose(raft_client, set_downgrade(false, String::new()))
+            .await?;
         self.version_or_error()
     }
 
