@@ -126,6 +126,20 @@ const LONG_SUITES: &[LongSuite] = &[
         only_without_budget: false,
         failpoints: false,
     },
+    // Other generated requests, which a model of etcd's documentation judges.
+    LongSuite {
+        name: "model",
+        packages: &["e2e"],
+        only: &["model::"],
+        seeds: Seeds::Count(20),
+        cases: 0,
+        environment: &[],
+        at_once: 3,
+        rounds: 5,
+        test_max_s: 600,
+        only_without_budget: false,
+        failpoints: false,
+    },
     // Other sequences of HTTP/2 frames on etcd and on Quorate, and longer floods.
     LongSuite {
         name: "http2",

@@ -5,6 +5,7 @@
 //! A member is cut off before users or roles change. The calls begin while it has the old ones, and
 //! those that wait continue when it is connected again.
 
+mod behind;
 mod calls;
 mod network;
 

@@ -542,7 +542,12 @@ fn ranges() -> Vec<Call> {
                 keys_only: true,
                 ..sorted(target, order)
             };
-            calls.push(Call::unary(&name, RANGE, &request));
+            let call = Call::unary(&name, RANGE, &request);
+            calls.push(match (target, order) {
+                // etcd sorts only the first three keys, and the fourth has the lowest value.
+                (SortTarget::Value, SortOrder::None) => call.differs("k4"),
+                _ => call,
+            });
         }
     }
     calls
@@ -650,7 +655,12 @@ fn range_streams() -> Vec<Call> {
         ),
     ];
     for (name, request) in requests {
-        calls.push(Call::unary(name, STREAM, &request));
+        let call = Call::unary(name, STREAM, &request);
+        calls.push(match name {
+            // etcd sorts each chunk alone. Quorate sorts the whole range, and has other chunks.
+            "by value" => call.differs("s44"),
+            _ => call,
+        });
     }
     calls
 }
@@ -1289,7 +1299,8 @@ fn compactions() -> Vec<Call> {
         Call::unary("at it", HASH_KV, &pb::HashKvRequest { revision: 12 }),
         Call::unary("above it", HASH_KV, &pb::HashKvRequest { revision: 20 }),
         Call::unary("below it", HASH_KV, &pb::HashKvRequest { revision: 11 }).expected("compacted"),
-        Call::unary("negative", HASH_KV, &pb::HashKvRequest { revision: -1 }),
+        Call::unary("negative", HASH_KV, &pb::HashKvRequest { revision: -1 })
+            .differs("grpc-status: 0"),
         Call::unary("all buckets, compacted", HASH, &pb::HashRequest {}),
     ]
 }
@@ -1631,7 +1642,8 @@ fn maintenance() -> Vec<Call> {
             .expected("invalid downgrade target version"),
         Call::unary("no version", &method("Downgrade"), &downgrade(0, "x"))
             .expected("wrong downgrade target version format"),
-        Call::unary("nothing to cancel", &method("Downgrade"), &downgrade(2, "")),
+        Call::unary("nothing to cancel", &method("Downgrade"), &downgrade(2, ""))
+            .differs("no inflight downgrade job"),
         Call::unary("begin", &method("Downgrade"), &downgrade(1, "3.6.4")),
         Call::unary("begin again", &method("Downgrade"), &downgrade(1, "3.6.0")),
         Call::unary("during a downgrade", STATUS, &pb::StatusRequest {}).masked(sizes),

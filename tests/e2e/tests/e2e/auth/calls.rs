@@ -469,9 +469,8 @@ fn roles() -> Vec<Call> {
         calls.push(NOBODY.grant("many", READ, key, &end));
     }
     calls.extend([
-        // Only the first permission of a key is found, and changed instead of repeated.
+        // etcd changes only the first permission of a key; `defects.rs` has a grant for a later one.
         NOBODY.grant("many", WRITE, "k", "m00"),
-        NOBODY.grant("many", WRITE, "k", "m14"),
         NOBODY.role_get("many"),
         NOBODY.revoke("many", "k", "m14"),
         NOBODY.role_get("many"),
@@ -924,13 +923,7 @@ fn members_and_maintenance() -> Vec<Call> {
                     version: "3.6.0".to_owned(),
                 },
             ),
-            user.call(
-                &maintenance("Downgrade"),
-                &pb::DowngradeRequest {
-                    action: 2,
-                    version: String::new(),
-                },
-            ),
+            cancel_downgrade(user),
             user.call(
                 "/grpc.health.v1.Health/Check",
                 &api::health::HealthCheckRequest::default(),
@@ -1138,6 +1131,19 @@ fn tokens() -> Vec<Call> {
         wrong(login("bob", "bob")),
     ]);
     calls
+}
+
+/// There is no downgrade, which only Quorate reports.
+fn cancel_downgrade(user: User) -> Call {
+    let request = pb::DowngradeRequest {
+        action: 2,
+        version: String::new(),
+    };
+    let call = user.call("/etcdserverpb.Maintenance/Downgrade", &request);
+    if user.0 == ROOT.0 {
+        return call.differs("no inflight downgrade job");
+    }
+    call
 }
 
 /// Changes that take effect for tokens that already exist.

@@ -103,11 +103,17 @@ impl Generator<'_> {
             true => alternatives.first(),
             false => alternatives.get(below(self.rng, alternatives.len())),
         };
+        // With both and without an order, etcd returns wrong keys.
+        let omitted = match message.name() {
+            "RangeRequest" => *pick(self.rng, &["limit", "sort_target"]),
+            _ => "",
+        };
         let mut members = Vec::new();
         for field in message.fields() {
             let is_needed = NEEDED.split(' ').any(|name| name == field.name())
                 || field.name() == "lease" && message.package_name() != "etcdserverpb";
             let is_set = match field.name() {
+                name if name == omitted => false,
                 _ if alternatives.contains(&field) => chosen == Some(&field) || self.is_mistake(),
                 "ignore_value" | "ignore_lease" | "hashedPassword" => self.rng.one_in(10),
                 _ if is_needed => !self.rng.one_in(16),
@@ -175,7 +181,7 @@ impl Generator<'_> {
             Kind::Enum(values) => self.enumeration(&values),
             Kind::String => self.text(field),
             Kind::Bytes => self.bytes(field, depth),
-            Kind::Int64 | Kind::Uint64 => self.integer(field),
+            Kind::Int64 | Kind::Uint64 => self.integer(field, depth),
             other => panic!(
                 "{} is a {other:?}, which needs a generator",
                 field.full_name()
@@ -211,7 +217,7 @@ impl Generator<'_> {
         }
     }
 
-    fn integer(&mut self, field: &FieldDescriptor) -> String {
+    fn integer(&mut self, field: &FieldDescriptor, depth: usize) -> String {
         let revision = self.state.revision;
         let number = match field.name() {
             _ if self.is_odd() && self.rng.one_in(2) => *pick(self.rng, EXTREME_NUMBERS),
@@ -225,7 +231,9 @@ impl Generator<'_> {
             name if name.ends_with("revision") => revision + 1 - i128::from(self.rng.below(6)),
             _ => *pick(self.rng, &[0, 1, 1, 1, 1, 2, 2, 3]),
         };
-        let number = self.number(number);
+        // Only etcd rejects a transaction with a range at a negative revision.
+        let is_in_txn = field.name() == "revision" && depth > 0;
+        let number = self.number(if is_in_txn { number.abs() } else { number });
         if self.is_mistake() {
             let forms = [
                 " #",

@@ -30,6 +30,14 @@ pub(super) fn is_intended(request: &Request, [etcd, quorate]: &[Response; 2]) ->
         "/v3/cluster/member/update" => {
             message == INVALID_URLS && etcd.message() == "etcdserver: member not found"
         }
+        "/v3/maintenance/downgrade" => {
+            etcd.status == 200 && message == api::Error::NoInflightDowngrade.text()
+        }
+        // A negative revision means the current one.
+        "/v3/maintenance/hashkv" => {
+            let revision = &etcd.json()["hash_revision"];
+            quorate.status == 200 && revision.as_str().is_some_and(|text| text.starts_with('-'))
+        }
         // The permission is checked first.
         "/v3/cluster/member/add" => {
             let is_about_user = ["user name", "permission", "token"];

@@ -85,6 +85,16 @@ impl Walk {
                 &json!({"key": "AA==", "range_end": "AA=="}),
             );
         }
+        if request.path == "/v3/election/proclaim" && !self.state.leader.0.is_empty() {
+            // For a missing key and revision 0, only etcd would create the key.
+            let key = STANDARD.encode(&self.state.leader.0);
+            let is_missing = json!({"key": key, "target": "CREATE"});
+            let put = json!({"request_put": {"key": key}});
+            self.prepare(
+                "/v3/kv/txn",
+                &json!({"compare": [is_missing], "success": [put]}),
+            );
+        }
         let responses = self.pair.compare(&request);
         if responses.iter().all(|response| response.status == 200) {
             self.follow(request.path, &responses);
@@ -167,8 +177,29 @@ impl Walk {
                     self.prepare("/v3/maintenance/alarm", &alarm);
                 }
             }
+            "/v3/auth/role/grant" => self.revoke_later_permissions(),
             "/v3/auth/disable" if self.subject == Subject::Tokens => self.enable_auth(),
             _ => {}
+        }
+    }
+
+    /// Leaves each role one permission for a key: only Quorate replaces a later one at its next grant.
+    fn revoke_later_permissions(&mut self) {
+        let list = self.prepare("/v3/auth/role/list", &json!({}))[0].json();
+        for role in list["roles"].as_array().into_iter().flatten() {
+            let got = self.prepare("/v3/auth/role/get", &json!({"role": role}))[0].json();
+            for pair in got["perm"]
+                .as_array()
+                .map_or(&[][..], Vec::as_slice)
+                .windows(2)
+            {
+                let later = &pair[1];
+                if later["key"] == pair[0]["key"] {
+                    let range =
+                        json!({"role": role, "key": later["key"], "range_end": later["range_end"]});
+                    self.prepare("/v3/auth/role/revoke", &range);
+                }
+            }
         }
     }
 

@@ -280,11 +280,12 @@ impl Session<'_> {
         let large = "v".repeat(1600 << 10);
         self.note("large value", client.campaign("e", 1, &large).wait());
         let won = client.campaign("e", 1, "v").ok().leader.expect("a key");
+        // `defects.rs` has a missing key with revision 0, which only etcd creates.
         let changes: [fn(&mut LeaderKey); 5] = [
             |leader| *leader = LeaderKey::default(),
             |leader| leader.rev += 1,
             |leader| leader.rev = 0,
-            |leader| (leader.key, leader.rev) = (bytes("absent"), 0),
+            |leader| (leader.key, leader.rev) = (bytes("absent"), -1),
             |leader| leader.lease = 99,
         ];
         self.proclaim(&client, None, "w");
