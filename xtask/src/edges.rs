@@ -42,7 +42,7 @@ pub(crate) const CRATES: &[Crate] = &[
     normal("jwt", &["x509"]),
     normal("dns", &[]),
     normal("tls", &["dns", "x509"]),
-    normal("client", &["tls"]),
+    normal("client", &["api", "tls"]),
     normal("failpoint", &[]),
     normal("telemetry", &["platform"]),
     normal("workers", &[]),
@@ -113,12 +113,13 @@ pub(crate) const CRATES: &[Crate] = &[
         ],
     ),
     normal("cli", &[]),
+    normal("connect", &["api", "cli", "client", "dns", "usage"]),
     normal(
         "discovery",
         &["api", "client", "dns", "membership", "raftpb"],
     ),
-    normal("local", &["api", "cli", "client"]),
-    normal("bench", &["api", "cli", "client", "local"]),
+    normal("local", &["api", "cli", "client", "connect"]),
+    normal("bench", &["api", "cli", "client", "connect", "local"]),
     normal(
         "offline",
         &[
@@ -135,19 +136,19 @@ pub(crate) const CRATES: &[Crate] = &[
     normal(
         "explain",
         &[
-            "api", "cli", "client", "offline", "platform", "quorum", "usage",
+            "api", "cli", "client", "connect", "offline", "platform", "quorum", "usage",
         ],
     ),
     normal(
         "top",
         &[
-            "api", "backend", "cli", "client", "explain", "mvcc", "platform", "usage",
+            "api", "backend", "cli", "client", "connect", "explain", "mvcc", "platform", "usage",
         ],
     ),
     normal(
         "console",
         &[
-            "api", "cli", "client", "explain", "platform", "top", "usage",
+            "api", "cli", "client", "connect", "explain", "platform", "top", "usage",
         ],
     ),
     normal(
@@ -155,8 +156,8 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "api",
             "backend",
-            "cli",
             "client",
+            "connect",
             "membership",
             "mvcc",
             "platform",
@@ -172,6 +173,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "backend",
             "cli",
             "client",
+            "connect",
             "explain",
             "migration",
             "platform",
@@ -234,7 +236,15 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal(
         "kubectl-quorate",
-        &["api", "cli", "client", "crd", "explain", "manifests"],
+        &[
+            "api",
+            "cli",
+            "client",
+            "connect",
+            "crd",
+            "explain",
+            "manifests",
+        ],
     ),
     // tests
     normal("fuzz", &["platform"]),

@@ -21,6 +21,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use bytes::{Buf as _, Bytes};
 use h2::client::SendRequest;
 use h2::{Ping, PingPong, RecvStream, SendStream};
@@ -32,7 +33,7 @@ use tokio::sync::Notify;
 use frame::Messages;
 pub use frame::framed;
 use gather::Gather;
-pub use page::{Page, metrics};
+pub use page::{Page, get, metrics};
 use security::Protocol;
 pub use security::Security;
 
@@ -145,7 +146,7 @@ impl Connection {
             }
             Ok((connection, pings))
         };
-        let late = |_| Error::broken(&failed, format!("no response within {limit:?}"));
+        let late = |_| Error::broken(&failed, format!("no answer within {limit:?}"));
         tokio::time::timeout(limit, open).await.map_err(late)?
     }
 
@@ -180,6 +181,22 @@ impl Connection {
     /// Sends a header with every later call. `name` must be in lower case.
     pub fn set_header(&mut self, name: &'static str, value: HeaderValue) {
         self.template.headers_mut().insert(name, value);
+    }
+
+    /// Calls `Authenticate`, and returns the token; `None` if auth is not enabled.
+    pub async fn log_in(&mut self, name: &str, password: &str) -> Result<Option<String>, Error> {
+        let request = AuthenticateRequest {
+            name: name.to_owned(),
+            password: password.to_owned(),
+        };
+        let path = "/etcdserverpb.Auth/Authenticate";
+        match self.unary::<AuthenticateResponse>(path, &request).await {
+            Ok(response) => Ok(Some(response.token)),
+            Err(Error::Status { text, .. }) if text.contains("authentication is not enabled") => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Sends a token of `Authenticate` with every later call.
@@ -431,7 +448,7 @@ mod tests {
         let endpoint = silent.local_addr().expect("an address").to_string();
         let limit = Duration::from_millis(100);
         let opened = Connection::open_within(&endpoint, &Security::default(), limit).await;
-        let expected = format!("cannot connect to {endpoint}: no response within 100ms");
+        let expected = format!("cannot connect to {endpoint}: no answer within 100ms");
         assert_eq!(opened.expect_err("no response").to_string(), expected);
     }
 

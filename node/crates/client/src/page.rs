@@ -78,10 +78,15 @@ impl Page {
     }
 }
 
-/// Reads `/metrics` of an endpoint of [`Security::endpoint`].
-pub async fn metrics(endpoint: &str, security: &Security) -> io::Result<Page> {
+/// Reads a page of an endpoint of [`Security::endpoint`].
+pub async fn get(endpoint: &str, security: &Security, path: &str) -> io::Result<Page> {
     let socket = security.connect_http1(endpoint).await?;
-    Page::get(socket, endpoint, "/metrics").await
+    Page::get(socket, endpoint, path).await
+}
+
+/// Reads `/metrics`.
+pub async fn metrics(endpoint: &str, security: &Security) -> io::Result<Page> {
+    get(endpoint, security, "/metrics").await
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use crate::Error;
 pub struct Security {
     /// Whether endpoints without a scheme use TLS.
     is_given: bool,
+    settings: Settings,
     /// TLS negotiates the protocol, so each has its connector. A connector reads the files only if
     /// they have changed.
     grpc: Connector,
@@ -68,16 +69,48 @@ impl Security {
         Security {
             is_given: settings != Settings::default(),
             grpc: Connector::new(settings.clone(), Protocols::Http2),
-            http1: Connector::new(settings, Protocols::Http1),
+            http1: Connector::new(settings.clone(), Protocols::Http1),
+            settings,
         }
     }
 
-    /// The endpoint as `host:port`, or as `https://host:port` if it uses TLS.
+    /// Endpoints without a scheme use TLS, as with `--insecure-transport=false`.
+    #[must_use]
+    pub fn with_tls_by_default(self) -> Security {
+        Security {
+            is_given: true,
+            ..self
+        }
+    }
+
+    /// The servers need a certificate for this name, instead of one for their host.
+    #[must_use]
+    pub fn with_server_name(self, name: &str) -> Security {
+        Security::with(Settings {
+            server_name: Some(name.trim_end_matches('.').to_owned()),
+            ..self.settings
+        })
+    }
+
+    /// Whether there is a client certificate, whose common name can be a user.
+    pub fn has_certificate(&self) -> bool {
+        self.settings.certificate.is_some()
+    }
+
+    /// The endpoint as `host:port`, or as `https://host:port` if it uses TLS. As in etcd's client, only
+    /// the scheme and the address of a URL count.
     pub fn endpoint(&self, text: &str) -> String {
         let text = text.trim().trim_end_matches('/');
-        match text.split_once("://") {
-            Some(("http", address)) => address.to_owned(),
-            None if self.is_given => format!("https://{text}"),
+        let (scheme, rest) = match text.split_once("://") {
+            Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
+            None if self.is_given => return format!("https://{text}"),
+            None => return text.to_owned(),
+        };
+        let authority = rest.split('/').next().unwrap_or(rest);
+        let address = authority.rsplit('@').next().unwrap_or(authority);
+        match scheme.as_str() {
+            "http" => address.to_owned(),
+            "https" => format!("https://{address}"),
             _ => text.to_owned(),
         }
     }
@@ -127,6 +160,7 @@ mod tests {
             ("a:1", "a:1", "https://a:1"),
             (" http://a:1/", "a:1", "a:1"),
             ("https://a:1", "https://a:1", "https://a:1"),
+            ("HTTPS://u:p@a:1/v3", "https://a:1", "https://a:1"),
         ] {
             assert_eq!(plain.endpoint(text), without);
             assert_eq!(tls.endpoint(text), with);

@@ -17,8 +17,8 @@ use std::time::Duration;
 use api::Code;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
-    AuthenticateRequest, AuthenticateResponse, PutRequest, PutResponse, RangeRequest,
-    RangeResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use client::Connection;
 pub use client::Security;
@@ -235,19 +235,12 @@ impl Registrant<'_> {
     }
 
     async fn log_in(&self, mut connection: Connection) -> Result<Connection, Failure> {
-        /// gRPC's code for an etcd without authentication.
-        const FAILED_PRECONDITION: u32 = Code::FailedPrecondition as u32;
         /// gRPC's code for a wrong user or password.
         const INVALID_ARGUMENT: u32 = Code::InvalidArgument as u32;
         let Some(login) = &self.config.login else {
             return Ok(connection);
         };
-        let request = AuthenticateRequest {
-            name: login.user.clone(),
-            password: login.password.clone(),
-        };
-        let path = "/etcdserverpb.Auth/Authenticate";
-        let response = connection.unary::<AuthenticateResponse>(path, &request);
+        let response = connection.log_in(&login.user, &login.password);
         let dial_timeout = self.config.dial_timeout;
         let Ok(response) = timeout(dial_timeout, response).await else {
             return Err(Failure::Service(format!(
@@ -255,14 +248,11 @@ impl Registrant<'_> {
             )));
         };
         match response {
-            Ok(response) => {
-                connection.authorize(&response.token)?;
+            Ok(Some(token)) => {
+                connection.authorize(&token)?;
                 Ok(connection)
             }
-            Err(client::Error::Status {
-                code: FAILED_PRECONDITION,
-                ..
-            }) => Ok(connection),
+            Ok(None) => Ok(connection),
             Err(client::Error::Status {
                 code: INVALID_ARGUMENT,
                 text,

@@ -62,7 +62,7 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = cli::number(10..=8000_u64))]
     interval_ms: u64,
     #[command(flatten)]
-    member: member::Flags,
+    pub(crate) member: member::Flags,
     #[command(flatten)]
     store: store::Flags,
 }
@@ -357,10 +357,10 @@ impl<'a> Archiver<'a> {
     }
 
     fn query_lease(&mut self, id: i64) {
-        let mut connection = self.member.connection();
+        let member = self.member.clone();
         self.lease_queries.spawn(async move {
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            connection
+            member
                 .unary("/etcdserverpb.Lease/LeaseTimeToLive", &request)
                 .await
         });

@@ -82,6 +82,14 @@ enum Command {
 #[expect(clippy::print_stdout, reason = "the output of the command")]
 fn main() -> ExitCode {
     let flags = Flags::parse();
+    // Other errors, such as an unreadable certificate, are retried with the connection.
+    if let Command::Save(save::Flags { member, .. })
+    | Command::Archive(archive::Flags { member, .. }) = &flags.command
+        && let Err(error) = member.target()
+        && let Some(usage) = error.downcast_ref::<clap::Error>()
+    {
+        usage.exit();
+    }
     let result = run(&flags).map_err(|error| one_line(&error));
     let (Ok(text) | Err(text)) = &result;
     if let Some(file) = &flags.result_file

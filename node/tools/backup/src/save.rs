@@ -50,7 +50,7 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DIRECTORY", default_value_os_t = std::env::temp_dir())]
     scratch_dir: PathBuf,
     #[command(flatten)]
-    member: member::Flags,
+    pub(crate) member: member::Flags,
     #[command(flatten)]
     store: store::Flags,
 }
@@ -207,8 +207,7 @@ fn hash_of(member: &Member, snapshot: &Database, progress: &Progress) -> Option<
     let request = HashKvRequest {
         revision: if revision == compacted { 0 } else { revision },
     };
-    let mut connection = member.connection();
-    let call = connection.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
+    let call = member.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
     let cause = match member.while_alive(HASH_TIMEOUT, call) {
         Ok(hash) if hash.hash_revision == revision && hash.compact_revision == compacted => {
             return Some(hash);

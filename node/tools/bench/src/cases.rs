@@ -11,11 +11,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use cli::number;
-use client::{Security, framed};
+use client::framed;
+use connect::Variables;
 use serde_json::json;
 
 use crate::kubernetes::{self, Kubernetes};
-use crate::load::{self, Access, Call, Outcome, Plan, User, Workload};
+use crate::load::{self, Access, Call, Outcome, Plan, Workload};
 use crate::watch::{self, WatchLatency};
 use crate::{gateway, lock};
 
@@ -59,14 +60,6 @@ pub(crate) type Ready<'a> = &'a mut dyn FnMut() -> Result<()>;
 /// Flags of every case, named as in etcd's tool.
 #[derive(Debug, Args)]
 pub(crate) struct Common {
-    /// host:port or https://host:port, separated by commas
-    #[arg(
-        long,
-        value_name = "LIST",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:2379"
-    )]
-    endpoints: Vec<String>,
     /// Number of connections, distributed over the endpoints
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = number(1..=CONNS_MAX))]
     conns: usize,
@@ -77,10 +70,7 @@ pub(crate) struct Common {
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
-    tls: cli::TlsFlags,
-    /// Log in as this user
-    #[arg(long, value_name = "NAME:PASSWORD", value_parser = User::parse)]
-    user: Option<User>,
+    connect: connect::Flags,
 }
 
 #[derive(Debug, Args)]
@@ -211,7 +201,7 @@ impl Case {
         }
     }
 
-    pub(crate) fn plan(&self) -> Result<Plan> {
+    pub(crate) fn plan(&self, variables: &Variables) -> Result<Plan> {
         let (total, rate) = match self {
             Self::Put(Put { amount, .. })
             | Self::Range(Range { amount, .. })
@@ -223,16 +213,10 @@ impl Case {
             Self::Kubernetes(flags) => (flags.writes(), 0.0),
         };
         let common = self.common();
-        let tls = common.tls.clone();
-        let security = Security::new(tls.cacert, tls.cert, tls.key, tls.insecure_skip_tls_verify)?;
-        let endpoints = common.endpoints.iter();
+        let access = Access::of(&common.connect, variables)?;
         Ok(Plan {
-            endpoints: endpoints.map(|text| security.endpoint(text)).collect(),
-            access: Access {
-                security,
-                user: common.user.clone(),
-                as_go_client: false,
-            },
+            endpoints: access.target.endpoints.clone(),
+            access,
             conns: common.conns,
             clients: common.clients,
             total,
@@ -240,9 +224,19 @@ impl Case {
         })
     }
 
-    /// Runs the case; `show` displays a progress bar on a terminal.
+    /// Runs the case for a comparison. etcdctl's variables describe another cluster, and do not apply.
     pub(crate) fn run(&self, show: bool, ready: Ready<'_>) -> Result<Outcome> {
-        let plan = self.plan()?;
+        self.run_with(&Variables::default(), show, ready)
+    }
+
+    /// Runs the case; `show` displays a progress bar on a terminal.
+    pub(crate) fn run_with(
+        &self,
+        variables: &Variables,
+        show: bool,
+        ready: Ready<'_>,
+    ) -> Result<Outcome> {
+        let plan = self.plan(variables)?;
         if !matches!(self, Self::WatchLatency(_) | Self::Kubernetes(_)) {
             ready()?;
         }
@@ -518,15 +512,6 @@ mod tests {
             space: 100,
         };
         assert_eq!(keys.key(164), [128, 1, 0, 0, 0, 0, 0, 0]);
-    }
-
-    #[test]
-    fn an_endpoint_may_have_a_scheme() {
-        let security = Security::default();
-        assert_eq!(
-            security.endpoint(" http://127.0.0.1:2379/"),
-            "127.0.0.1:2379"
-        );
     }
 
     #[test]

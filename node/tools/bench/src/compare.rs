@@ -342,7 +342,7 @@ impl Run<'_> {
             std::thread::sleep(Duration::from_millis(20));
         }
         let endpoints = cluster.endpoints();
-        let security = &setup.access.security;
+        let security = &setup.access.target.security;
         let endpoints: Vec<String> = endpoints.iter().map(|it| security.endpoint(it)).collect();
         lead_from_first(&endpoints, &setup.access, start)?;
         setup.enable_auth(&endpoints)?;

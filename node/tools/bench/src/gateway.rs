@@ -5,14 +5,15 @@ use std::fmt::Display;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use client::{Connection, Error, Security};
-use http::{HeaderValue, Request, header};
+use client::Error;
+use connect::{Failure, Target};
+use http::{Request, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
-use crate::load::{self, CONNECT_TIMEOUT, Client, Done, Outcome, Plan, REOPEN_PAUSE};
+use crate::load::{self, Access, Client, Done, Outcome, Plan, REOPEN_PAUSE};
 
 /// Posts to `/v3/kv/NAME`; `body` returns the JSON of the request with a number.
 pub(crate) fn run(
@@ -26,20 +27,26 @@ pub(crate) fn run(
         "--endpoints is empty, expected host:port"
     );
     let body = RefCell::new(body);
-    let security = &plan.access.security;
+    let access = &plan.access;
     load::runtime()?.block_on(async {
         let mut heads = Vec::new();
         for endpoint in &plan.endpoints {
-            heads.push((endpoint, head(plan, endpoint, name).await?));
+            let head = head(access, endpoint, name).await;
+            heads.push((
+                endpoint,
+                head.map_err(|error| Failure::new(endpoint, &error))?,
+            ));
         }
         let mut clients = Vec::new();
         for (endpoint, head) in heads.iter().cycle().take(plan.clients) {
+            let sender = open(endpoint, &access.target).await;
             clients.push(JsonClient {
                 endpoint,
-                security,
-                head,
+                access,
+                name,
+                head: head.clone(),
                 body: &body,
-                sender: open(endpoint, security).await?,
+                sender: sender.map_err(|error| Failure::new(endpoint, &error))?,
             });
         }
         load::measure(plan, Outcome::new(name, &[name]), clients, show).await
@@ -47,24 +54,25 @@ pub(crate) fn run(
 }
 
 /// The request without its body, with a token of this endpoint if there is a user.
-async fn head(plan: &Plan, endpoint: &str, name: &str) -> Result<Request<()>> {
+async fn head(access: &Access, endpoint: &str, name: &str) -> Result<Request<()>, Error> {
     let mut head = Request::post(format!("/v3/kv/{name}"))
         .header(header::HOST, endpoint.trim_start_matches("https://"))
-        .header(header::CONTENT_TYPE, "application/json")
-        .body(())?;
-    if let Some(user) = &plan.access.user {
-        let mut connection =
-            Connection::open_within(endpoint, &plan.access.security, CONNECT_TIMEOUT).await?;
-        let token = HeaderValue::try_from(user.log_in(&mut connection).await?)?;
-        head.headers_mut().insert(header::AUTHORIZATION, token);
+        .header(header::CONTENT_TYPE, "application/json");
+    // Without a user, the endpoint need not serve gRPC.
+    if access.target.has_credentials()
+        && let (_, Some(token)) = access.log_in(endpoint).await?
+    {
+        head = head.header(header::AUTHORIZATION, token);
     }
-    Ok(head)
+    let invalid = |error| Error::Broken(format!("invalid endpoint or token: {error}"));
+    head.body(()).map_err(invalid)
 }
 
-async fn open(endpoint: &str, security: &Security) -> Result<SendRequest<Full<Bytes>>, Error> {
+async fn open(endpoint: &str, target: &Target) -> Result<SendRequest<Full<Bytes>>, Error> {
     let failed =
         |error: &dyn Display| Error::Broken(format!("cannot connect to {endpoint}: {error}"));
-    let socket = tokio::time::timeout(CONNECT_TIMEOUT, security.connect_http1(endpoint)).await;
+    let socket = target.security.connect_http1(endpoint);
+    let socket = tokio::time::timeout(target.dial_timeout, socket).await;
     let socket = socket.map_err(|error| failed(&error))?;
     let socket = socket.map_err(|error| failed(&error))?;
     let opened = http1::handshake(TokioIo::new(socket)).await;
@@ -76,8 +84,9 @@ async fn open(endpoint: &str, security: &Security) -> Result<SendRequest<Full<By
 
 struct JsonClient<'a, B> {
     endpoint: &'a str,
-    security: &'a Security,
-    head: &'a Request<()>,
+    access: &'a Access,
+    name: &'a str,
+    head: Request<()>,
     body: &'a RefCell<B>,
     sender: SendRequest<Full<Bytes>>,
 }
@@ -107,7 +116,11 @@ impl<B: FnMut(u64) -> Bytes> Client for JsonClient<'_, B> {
     }
 
     async fn reopen(&mut self) {
-        match open(self.endpoint, self.security).await {
+        let opened = async {
+            self.head = head(self.access, self.endpoint, self.name).await?;
+            open(self.endpoint, &self.access.target).await
+        };
+        match opened.await {
             Ok(sender) => self.sender = sender,
             Err(_) => tokio::time::sleep(REOPEN_PAUSE).await,
         }

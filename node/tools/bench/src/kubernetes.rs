@@ -21,7 +21,8 @@ use api::etcdserverpb::{
 };
 use clap::Args;
 use cli::number;
-use client::{Connection, Exchange, framed};
+use client::{Exchange, framed};
+use connect::Link;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use http::HeaderValue;
@@ -94,7 +95,7 @@ impl Kubernetes {
 /// The state of one run.
 struct Run {
     /// By resource, then by API server.
-    connections: Vec<Connection>,
+    connections: Vec<Link>,
     /// The revision of each object's last write, by resource. Locked during a write.
     revisions: Vec<Vec<Mutex<i64>>>,
     schedule: Vec<Arrival>,
@@ -184,7 +185,7 @@ impl Run {
         };
         let mut connections = Vec::new();
         for _ in &RESOURCES {
-            connections.extend(load::connect(&plan.endpoints, &access, API_SERVERS).await?);
+            connections.extend(load::links(plan, &access, API_SERVERS).await?);
         }
         Ok(Self {
             watched: vec![Cell::new(0); connections.len()],
@@ -224,7 +225,7 @@ impl Run {
     async fn open_watches(&self, revision: i64) -> Result<Vec<Exchange>> {
         let mut streams = Vec::new();
         for (index, connection) in self.connections.iter().enumerate() {
-            let mut connection = connection.clone();
+            let mut connection = connection.authorized().await?;
             connection.set_header("hasleader", HeaderValue::from_static("true"));
             let mut stream = connection.exchange(WATCH).await?;
             stream.send(&requests::watch(index / API_SERVERS, revision))?;
@@ -393,10 +394,17 @@ impl Run {
         number: usize,
     ) -> Result<Response> {
         let index = object.resource * API_SERVERS + object.number % API_SERVERS;
-        let mut connection = self.connections[index].clone();
-        let mut method = connection.method(path)?;
-        requests::add_timeout(&mut method, number);
-        let reply = connection.call(method, framed(request), true).await;
+        let link = &self.connections[index];
+        let send = || async {
+            let mut connection = link.authorized().await?;
+            let mut method = connection.method(path)?;
+            requests::add_timeout(&mut method, number);
+            connection.call(method, framed(request), true).await
+        };
+        let reply = match send().await {
+            Err(error) if link.renews_after(&error) => send().await,
+            reply => reply,
+        };
         let reply = reply.with_context(|| format!("{path} failed"))?;
         self.outcome.borrow_mut().bytes += reply.bytes;
         Response::decode(reply.message).with_context(|| format!("invalid response to {path}"))

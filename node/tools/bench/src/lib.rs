@@ -49,7 +49,7 @@ mod watch;
 
 use std::io::{self, Write as _};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::{Parser, Subcommand};
 
 use cases::Case;
@@ -90,14 +90,35 @@ pub fn main(arguments: &[String]) -> Result<()> {
         Command::Size(flags) => return size::main(&flags),
         Command::Case(case) => case,
     };
-    let outcome = case.run(true, &mut || Ok(()))?;
+    let variables = connect::Variables::of_process();
+    let outcome = case.run_with(&variables, true, &mut || Ok(()));
+    let outcome = outcome.map_err(with_remedy)?;
     let text = if case.common().json {
         format!("{:#}\n", report::json(&outcome))
     } else {
         report::text(&outcome)
     };
     io::stdout().write_all(text.as_bytes())?;
+    for text in outcome.errors.keys() {
+        let text = text.clone();
+        if let Some(remedy) = remedy(&client::Error::Status { code: 0, text }) {
+            let _ = writeln!(io::stderr(), "requests were denied: {remedy}");
+        }
+    }
     Ok(())
+}
+
+fn with_remedy(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref().and_then(remedy) {
+        Some(remedy) => anyhow!("{error:#}; {remedy}"),
+        None => error,
+    }
+}
+
+/// What to do if a member denies a request.
+fn remedy(error: &client::Error) -> Option<&'static str> {
+    let cause = connect::Cause::of(error);
+    cause.remedy().filter(|_| cause.is_denial())
 }
 
 /// Parses the arguments of a case, which begin with its name.

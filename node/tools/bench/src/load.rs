@@ -2,13 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
-use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
-use client::{Connection, Error, Reply, Security};
+use client::{Connection, Error, Reply};
+use connect::{Cause, Defaults, Failure, Link, Target, Variables, within};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hdrhistogram::Histogram;
@@ -17,8 +16,6 @@ use tokio::sync::Mutex;
 
 use crate::proc;
 use crate::progress::Progress;
-
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
 /// The range of the latency histograms, in nanoseconds. Values outside it are recorded as its
 /// bounds.
@@ -29,47 +26,42 @@ const LATENCY_DIGITS: u8 = 3;
 pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 /// How clients identify themselves and the members.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Access {
-    pub(crate) security: Security,
-    pub(crate) user: Option<User>,
+    pub(crate) target: Target,
     /// See [`Connection::open_as_go_client`].
     pub(crate) as_go_client: bool,
 }
 
-/// A user of etcd's auth.
-#[derive(Clone)]
-pub(crate) struct User {
-    name: String,
-    password: String,
-}
-
-impl fmt::Debug for User {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Without the password.
-        self.name.fmt(f)
+impl Default for Access {
+    /// Without TLS and without a user.
+    fn default() -> Access {
+        let access = Access::of(&connect::Flags::default(), &Variables::default());
+        access.expect("the defaults are valid")
     }
 }
 
-impl User {
-    pub(crate) fn parse(text: &str) -> Result<User, String> {
-        let (name, password) = text
-            .split_once(':')
-            .ok_or("expected a name and a password: name:password")?;
-        Ok(User {
-            name: name.to_owned(),
-            password: password.to_owned(),
+impl Access {
+    pub(crate) fn of(flags: &connect::Flags, variables: &Variables) -> Result<Access> {
+        Ok(Access {
+            target: flags.resolve(variables, Defaults::with_timeout(CONNECT_TIMEOUT))?,
+            as_go_client: false,
         })
     }
 
-    /// Returns a token.
-    pub(crate) async fn log_in(&self, connection: &mut Connection) -> Result<String> {
-        let request = AuthenticateRequest {
-            name: self.name.clone(),
-            password: self.password.clone(),
-        };
-        let response: AuthenticateResponse = connection.unary(AUTHENTICATE, &request).await?;
-        Ok(response.token)
+    /// Opens a connection and logs in; returns the token if there is one.
+    pub(crate) async fn log_in(&self, endpoint: &str) -> Result<(Link, Option<String>), Error> {
+        let link = self.open(endpoint).await?;
+        let token = within(self.target.command_timeout, link.log_in()).await?;
+        Ok((link, token))
+    }
+
+    async fn open(&self, endpoint: &str) -> Result<Link, Error> {
+        if self.as_go_client {
+            self.target.open_as_go_client(endpoint).await
+        } else {
+            self.target.open(endpoint).await
+        }
     }
 }
 
@@ -112,7 +104,7 @@ pub(crate) trait Client {
     /// Performs the operation with this number.
     async fn operate(&mut self, number: u64) -> Result<Done, Error>;
 
-    /// Replaces a broken connection.
+    /// Replaces a broken connection, and logs in again.
     async fn reopen(&mut self);
 }
 
@@ -204,7 +196,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
         .build()?)
 }
 
-/// An endpoint that does not respond within this time is an error. The load is not moved to the
+/// By default, an endpoint that does not respond within this time is an error. The load is not moved to the
 /// others, because that would be another measurement.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -214,6 +206,21 @@ pub(crate) async fn connect(
     access: &Access,
     count: usize,
 ) -> Result<Vec<Connection>> {
+    let opened = open_all(endpoints, access, count).await?.into_iter();
+    Ok(opened.map(|(_, connection)| connection).collect())
+}
+
+/// As [`connect()`], for a case that has its own loop and must renew the token.
+pub(crate) async fn links(plan: &Plan, access: &Access, count: usize) -> Result<Vec<Link>> {
+    let opened = open_all(&plan.endpoints, access, count).await?.into_iter();
+    Ok(opened.map(|(link, _)| link).collect())
+}
+
+async fn open_all(
+    endpoints: &[String],
+    access: &Access,
+    count: usize,
+) -> Result<Vec<(Link, Connection)>> {
     ensure!(
         !endpoints.is_empty(),
         "--endpoints is empty, expected host:port"
@@ -223,18 +230,16 @@ pub(crate) async fn connect(
     // returned it.
     let mut tokens = Vec::new();
     for (index, endpoint) in endpoints.iter().cycle().take(count).enumerate() {
-        let mut connection = if access.as_go_client {
-            Connection::open_as_go_client(endpoint, &access.security, CONNECT_TIMEOUT).await?
+        let failed = |error| Failure::new(endpoint, &error);
+        let link = if index < endpoints.len() {
+            let (link, token) = access.log_in(endpoint).await.map_err(failed)?;
+            tokens.push(token);
+            link
         } else {
-            Connection::open_within(endpoint, &access.security, CONNECT_TIMEOUT).await?
+            access.open(endpoint).await.map_err(failed)?
         };
-        if let Some(user) = &access.user {
-            if index < endpoints.len() {
-                tokens.push(user.log_in(&mut connection).await?);
-            }
-            connection.authorize(&tokens[index % endpoints.len()])?;
-        }
-        connections.push(connection);
+        let connection = link.with(tokens[index % endpoints.len()].as_deref())?;
+        connections.push((link, connection));
     }
     Ok(connections)
 }
@@ -262,7 +267,7 @@ pub(crate) async fn share_connections(
     let opened = opened.into_iter().zip(plan.endpoints.iter().cycle());
     opened
         .map(|(connection, endpoint)| {
-            SharedConnection::new(endpoint, &plan.access.security, connection, methods)
+            SharedConnection::new(endpoint, &plan.access, connection, methods)
         })
         .collect()
 }
@@ -283,7 +288,9 @@ pub(crate) async fn measure(
         interval_s: plan.rate.map(f64::recip),
     };
     let cpu = proc::own_cpu()?;
-    let clients = clients.into_iter().map(|client| work(&shared, client));
+    let clients = clients
+        .into_iter()
+        .map(|client| work(&shared, &plan.access.target, client));
     let mut clients: FuturesUnordered<_> = clients.collect();
     loop {
         tokio::select! {
@@ -336,10 +343,16 @@ impl Shared {
     }
 }
 
-async fn work(shared: &Shared, mut client: impl Client) {
+async fn work(shared: &Shared, target: &Target, mut client: impl Client) {
     while let Some(number) = shared.take() {
         let start = shared.due(number).await;
-        match client.operate(number).await {
+        let mut result = client.operate(number).await;
+        // As in etcd's client, the new login is part of the latency.
+        if matches!(&result, Err(error) if target.expire_token(Cause::of(error))) {
+            client.reopen().await;
+            result = client.operate(number).await;
+        }
+        match result {
             Ok(done) => {
                 let mut outcome = shared.outcome.borrow_mut();
                 outcome.bytes += done.bytes;
@@ -381,7 +394,8 @@ impl Client for GrpcClient<'_, '_> {
 /// A connection that several clients share and that is reopened after an error.
 pub(crate) struct SharedConnection {
     endpoint: String,
-    security: Security,
+    access: Access,
+    paths: Vec<&'static str>,
     current: RefCell<Handle>,
     reopening: Mutex<()>,
 }
@@ -396,6 +410,15 @@ pub(crate) struct Handle {
 }
 
 impl Handle {
+    fn new(connection: Connection, paths: &[&'static str], generation: u64) -> Result<Self, Error> {
+        let methods = paths.iter().map(|&path| connection.method(path));
+        Ok(Self {
+            methods: methods.collect::<Result<_, _>>()?,
+            connection,
+            generation,
+        })
+    }
+
     /// Calls the method with this index; see [`Connection::call`].
     pub(crate) async fn call(
         &mut self,
@@ -411,22 +434,15 @@ impl Handle {
 impl SharedConnection {
     fn new(
         endpoint: &str,
-        security: &Security,
+        access: &Access,
         connection: Connection,
-        methods: &[&'static str],
+        paths: &[&'static str],
     ) -> Result<Self> {
-        let methods = methods.iter().map(|&path| connection.method(path));
-        let methods = methods
-            .collect::<Result<_, _>>()
-            .context("invalid method path")?;
         Ok(Self {
             endpoint: endpoint.to_owned(),
-            security: security.clone(),
-            current: RefCell::new(Handle {
-                connection,
-                methods,
-                generation: 0,
-            }),
+            access: access.clone(),
+            paths: paths.to_vec(),
+            current: RefCell::new(Handle::new(connection, paths, 0)?),
             reopening: Mutex::new(()),
         })
     }
@@ -435,17 +451,17 @@ impl SharedConnection {
         self.current.borrow().clone()
     }
 
-    /// Updates a handle whose connection is broken. Reopens the connection unless another client has
-    /// already replaced it; if that fails, the handle keeps the old one after a pause.
+    /// Updates a handle whose connection is broken or whose token has expired. Reopens the connection
+    /// unless another client has already replaced it; if that fails, the handle keeps the old one after a
+    /// pause.
     pub(crate) async fn reopen(&self, broken: &mut Handle) {
         let _guard = self.reopening.lock().await;
         if self.current.borrow().generation == broken.generation {
-            match Connection::open_within(&self.endpoint, &self.security, CONNECT_TIMEOUT).await {
-                Ok(connection) => {
-                    let mut current = self.current.borrow_mut();
-                    current.connection = connection;
-                    current.generation += 1;
-                }
+            let opened = self.access.log_in(&self.endpoint).await;
+            let opened = opened.and_then(|(link, token)| link.with(token.as_deref()));
+            let generation = broken.generation + 1;
+            match opened.and_then(|connection| Handle::new(connection, &self.paths, generation)) {
+                Ok(handle) => *self.current.borrow_mut() = handle,
                 Err(_) => tokio::time::sleep(REOPEN_PAUSE).await,
             }
         }

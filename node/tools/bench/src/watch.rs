@@ -12,6 +12,7 @@ use api::etcdserverpb::{
 use clap::Args;
 use cli::number;
 use client::{Connection, Exchange};
+use connect::Link;
 use futures::future::try_join_all;
 use prost::Message as _;
 use tokio::sync::Notify;
@@ -85,11 +86,11 @@ pub(crate) fn run(
         ..Default::default()
     };
     load::runtime()?.block_on(async {
-        let mut connections = load::connect(&plan.endpoints, &plan.access, plan.conns).await?;
+        let links = load::links(plan, &plan.access, plan.conns).await?;
         let mut open = Vec::new();
         for index in 0..streams {
-            let connection = &mut connections[index % plan.conns];
-            open.push(subscribe(connection, &create, watchers).await?);
+            let mut connection = links[index % plan.conns].authorized().await?;
+            open.push(subscribe(&mut connection, &create, watchers).await?);
         }
         let shared = Shared {
             sent: RefCell::new(Vec::with_capacity(puts)),
@@ -105,7 +106,7 @@ pub(crate) fn run(
         );
         let all_put = Notify::new();
         let sending = async {
-            put_all(&mut connections[0], &put, puts, rate as f64, &shared).await?;
+            put_all(&links[0], &put, puts, rate as f64, &shared).await?;
             all_put.notify_one();
             Ok(())
         };
@@ -207,7 +208,7 @@ async fn receive(
 }
 
 async fn put_all(
-    connection: &mut Connection,
+    link: &Link,
     put: &PutRequest,
     puts: usize,
     rate: f64,
@@ -219,7 +220,7 @@ async fn put_all(
         tokio::time::sleep_until(due.into()).await;
         let sent = Instant::now();
         shared.sent.borrow_mut().push(sent);
-        let _: PutResponse = connection
+        let _: PutResponse = link
             .unary(PUT, put)
             .await
             .context("a put failed, so the expected number of events is unknown")?;

@@ -8,29 +8,10 @@
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::error::ErrorKind;
-use clap::{Arg, Args, Command, Error, Parser};
-
-/// The TLS flags of etcdctl, for commands that connect to members.
-#[derive(Debug, Clone, Default, Args)]
-pub struct TlsFlags {
-    /// Verify the members' certificates with the authorities in this file
-    #[arg(long, value_name = "FILE")]
-    pub cacert: Option<PathBuf>,
-    /// The client certificate
-    #[arg(long, value_name = "FILE")]
-    pub cert: Option<PathBuf>,
-    /// The key of the client certificate
-    // Other arguments of a command may have the ID `key`.
-    #[arg(id = "cert_key", long = "key", value_name = "FILE")]
-    pub key: Option<PathBuf>,
-    /// Accept every certificate of the members
-    #[arg(long)]
-    pub insecure_skip_tls_verify: bool,
-}
+use clap::{Arg, Command, Error, Parser};
 
 /// Parses the arguments after the program's name, or after the name of the subcommand that `T`
 /// describes.
@@ -112,7 +93,7 @@ pub fn rewrite(command: &Command, arguments: &[String]) -> Vec<String> {
             let name = flag.get_long().unwrap_or_default();
             let takes_value = flag.get_action().takes_values();
             let value = match value {
-                None if takes_value => left.next().map(String::as_str),
+                None if requires_value(flag) => left.next().map(String::as_str),
                 value => value,
             };
             match value {
@@ -136,7 +117,13 @@ pub fn needs_value(command: &Command, argument: &str) -> bool {
     let found = found(&flags, argument.strip_prefix('-').unwrap_or_default());
     found
         .iter()
-        .any(|(flag, value)| value.is_none() && flag.get_action().takes_values())
+        .any(|(flag, value)| value.is_none() && requires_value(flag))
+}
+
+/// Whether the next argument is the value of a flag that has none. A boolean has its value only after
+/// an equals sign.
+fn requires_value(flag: &Arg) -> bool {
+    flag.get_action().takes_values() && !flag.is_require_equals_set()
 }
 
 /// The flags of a command and its subcommands.
@@ -173,7 +160,7 @@ fn found<'a>(flags: &[&'a Arg], body: &'a str) -> Vec<(&'a Arg, Option<&'a str>)
 
 #[cfg(test)]
 mod tests {
-    use clap::Subcommand;
+    use clap::{Args, Subcommand};
 
     use super::*;
 

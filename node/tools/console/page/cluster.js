@@ -1,12 +1,25 @@
 // The picture of the cluster, the members, the findings of `explain`, and the plots.
 import { byId, bytes, duration, every, get, html, note, number, plural, show, svg, table } from "./dom.js";
 
+// The findings about this console's access, with their verdicts.
+const DENIALS = {
+  user_required: "Auth is enabled, and no user was given",
+  login_rejected: "The user or the password is wrong",
+  login_failed: "The login has failed",
+  token_rejected: "The token is not accepted",
+  permission_denied: "The user lacks the role root",
+  tls_mismatch: "The TLS settings do not match",
+};
+
 every(400, async () => {
   const { report, error, points } = await get("cluster");
   if (!report) return;
   const cluster = report.clusters[0];
-  verdict(...summary(cluster));
-  show("cluster-error", error);
+  const denial = report.findings.find((finding) => finding.code in DENIALS);
+  // A member that denies its status may be healthy.
+  const isHidden = denial && (!cluster || report.restricted.length);
+  verdict(...(isHidden ? [report.findings[0].severity, DENIALS[denial.code]] : summary(cluster)));
+  show("cluster-error", !denial && error);
   show("identity", cluster && `cluster ${cluster.cluster_id} · term ${cluster.term} · read-only`);
   show("picture", cluster && picture(cluster));
   show("members", cluster && members(cluster));

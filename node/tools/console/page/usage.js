@@ -14,7 +14,7 @@ every(2000, async () => {
     percent !== null && ` · scanning, ${percent} %`);
   show("treemap", space && treemap(space.prefixes));
   show("space", space && spaceTables(space));
-  show("load-note", load && `of the last ${Math.round(load.seconds)} s`, missing.map((text) => ` · ${text}`));
+  show("load-note", [load && `of the last ${Math.round(load.seconds)} s`, ...missing].filter(Boolean).join(" · "));
   show("load", load && loadTables(load, watchers));
 }, (error) => {
   show("usage-error", error.message);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use connect::Session;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
-use top::Session;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -102,13 +102,8 @@ async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
     let mut answering = Vec::new();
     for number in 0.. {
         tick.tick().await;
-        let (endpoints, token) = (session.endpoints(), session.token());
-        let report = explain::observe(&endpoints, &session.security, token.as_deref(), TIMEOUT);
+        let report = explain::observe(&session, TIMEOUT);
         let (report, now) = tokio::join!(report, counters(&session, answering));
-        // etcd forgets simple tokens when it restarts.
-        if report["findings"].to_string().contains("auth token") {
-            let _ = tokio::time::timeout(TIMEOUT, session.discover()).await;
-        }
         for (endpoint, counters) in &now {
             let earlier = before.get(endpoint).unwrap_or(counters);
             for ((total, new), old) in totals.iter_mut().zip(counters).zip(earlier) {
@@ -139,7 +134,7 @@ async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
 async fn counters(session: &Session, endpoints: Vec<String>) -> BTreeMap<String, Counters> {
     let mut reads = JoinSet::new();
     for endpoint in endpoints {
-        let security = session.security.clone();
+        let security = session.target.security.clone();
         reads.spawn(async move {
             let page = tokio::time::timeout(TIMEOUT, client::metrics(&endpoint, &security)).await;
             let page = page.ok()?.ok()?;

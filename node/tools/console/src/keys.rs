@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
+use connect::Session;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use top::Session;
 use usage::text::escape;
 
 use crate::value;

@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
+use connect::{Session, Variables};
 use tokio::net::TcpListener;
-use top::{ConnectFlags, Session};
 
 /// Serves a read-only web page about a cluster of Quorate or etcd, and prints its address.
 ///
@@ -48,7 +48,7 @@ struct Flags {
     #[arg(long, conflicts_with = "user")]
     user_from_input: bool,
     #[command(flatten)]
-    connect: ConnectFlags,
+    connect: connect::Flags,
 }
 
 /// Runs the command with the arguments after `console`.
@@ -58,12 +58,10 @@ struct Flags {
 pub fn main(arguments: &[String]) -> Result<()> {
     let mut flags: Flags = cli::parse(arguments)?;
     if flags.user_from_input {
-        let line = io::stdin().lines().next().and_then(Result::ok);
-        flags.connect.user = Some(line.context(
-            "standard input has no line of text; write NAME:PASSWORD to it, or omit --user-from-input",
-        )?);
+        flags.connect.read_user_from_input()?;
     }
-    let session = Session::new(&flags.connect)?;
+    let variables = Variables::of_process();
+    let session = Session::new(flags.connect.resolve(&variables, top::DEFAULTS)?);
     if flags.until_end_of_input {
         std::thread::spawn(|| {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());

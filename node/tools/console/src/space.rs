@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use connect::Session;
 use parking_lot::Mutex;
 use serde_json::Value;
-use top::Session;
 use usage::Space;
 
 const WINDOW_SECONDS: u32 = 60;
@@ -26,6 +26,7 @@ pub(crate) struct Scanned {
 
 pub(crate) async fn usage(session: &Session, scanned: &Arc<Mutex<Scanned>>) -> Result<Value> {
     let mut observed = top::observe(session, WINDOW_SECONDS).await?;
+    let mut scan_error = None;
     if observed.report.load.is_none() {
         let mut state = scanned.lock();
         if state.percent.is_none() && state.next.is_none_or(|next| next <= Instant::now()) {
@@ -38,11 +39,15 @@ pub(crate) async fn usage(session: &Session, scanned: &Arc<Mutex<Scanned>>) -> R
                 space.age_seconds = began.elapsed().as_secs();
                 observed.report.space = Some(space);
             }
-            Some((Err(error), _)) => observed.missing.push(error),
+            Some((Err(error), _)) => scan_error = Some(error),
             None => {}
         }
     }
-    Ok(observed.to_json())
+    let mut value = observed.to_json();
+    // The page shows each distinct error once.
+    let missing = connect::summarize(&observed.missing).into_iter();
+    value["missing"] = missing.chain(scan_error).collect();
+    Ok(value)
 }
 
 async fn scan(session: Session, scanned: Arc<Mutex<Scanned>>) {

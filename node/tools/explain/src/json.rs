@@ -38,6 +38,7 @@ fn of_report(report: &Report) -> Value {
             "endpoint": endpoint,
             "error": error,
         })),
+        "restricted": list(&report.restricted, crate::access::to_json),
         "findings": list(&report.findings, of_finding),
     })
 }

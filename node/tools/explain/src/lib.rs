@@ -11,8 +11,9 @@
 //!                                  quorum: whether the strict reconfiguration check allows each step
 //! ```
 //!
-//! It works while members are down and without a quorum: no request goes through the raft log (a
-//! member's own member list, its status, its metrics), and each endpoint has its own deadline. The
+//! It works while members are down and without a quorum: the requests for the report do not go through
+//! the raft log (a member's own member list, its status, its metrics), and each endpoint has its own
+//! deadline. A login does; without one, `access` reports what the metrics show. The
 //! client URLs in the member lists are queried too. Data directories are only read; for that
 //! of a running member, the report has only its IDs. The crate changes nothing, neither in a cluster
 //! nor on a disk.
@@ -20,8 +21,10 @@
 //! A report is a pure function of the observations, so that each scenario can be a test.
 #![forbid(unsafe_code)]
 
+mod access;
 mod findings;
 mod json;
+mod login;
 mod observed;
 mod poll;
 mod report;
@@ -35,23 +38,21 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
-use client::Security;
+use connect::{Defaults, Session, Target, Variables};
 use platform::{Disk, RealDisk};
 
 pub use observed::{Alarm, Answer, Listed, Program};
-pub use poll::poll;
+pub use poll::{Unanswered, poll};
 pub use text::{bytes, columns};
 
-/// etcdctl's default endpoint.
-pub const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
-
-/// The largest value of `--timeout`.
-pub const TIMEOUT_MS_MAX: u64 = 60_000;
+/// The timeouts without a flag or a variable.
+pub const DEFAULTS: Defaults = Defaults::with_timeout(Duration::from_secs(2));
 
 /// Diagnoses a cluster and suggests what to do.
 ///
 /// Shows the state of each member, how many failures the cluster tolerates, which membership
 /// changes are allowed, what is wrong, and what to do. The command changes nothing.
+/// It also queries the members that the endpoints list. With --data-dir, only a flag names endpoints.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate explain",
@@ -59,25 +60,23 @@ pub const TIMEOUT_MS_MAX: u64 = 60_000;
     verbatim_doc_comment
 )]
 struct Flags {
-    /// Client endpoints, host:port or https://host:port, separated by commas; the members that they
-    /// list are queried too
-    /// [default: 127.0.0.1:2379 if there is no --data-dir]
-    #[arg(long, value_name = "LIST", value_delimiter = ',')]
-    endpoints: Vec<String>,
     /// Data directories of stopped members, separated by commas; they are not changed
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     data_dir: Vec<String>,
     /// The WAL directory, if it is not inside the data directory; requires exactly one --data-dir
     #[arg(long, value_name = "DIR")]
     wal_dir: Option<String>,
-    /// Timeout for each endpoint in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 2000, value_parser = cli::number(1..=TIMEOUT_MS_MAX))]
-    timeout: u64,
+    /// Timeout for each endpoint in milliseconds [default: 2000]
+    #[arg(long, value_name = "MS", default_value = "", hide_default_value = true, value_parser = connect::milliseconds)]
+    timeout: connect::Milliseconds,
     /// Print the report as JSON; docs/explain.md describes it
     #[arg(long)]
     json: bool,
+    /// Read the value of --user from the first line of standard input
+    #[arg(long, conflicts_with = "user")]
+    user_from_input: bool,
     #[command(flatten)]
-    tls: cli::TlsFlags,
+    connect: connect::Flags,
 }
 
 /// Runs the command with the arguments after `explain`.
@@ -85,12 +84,8 @@ struct Flags {
 /// # Errors
 /// Invalid flags. A problem of the cluster is part of the report, not an error.
 pub fn main(arguments: &[String]) -> Result<()> {
-    let flags: Flags = cli::parse(arguments)?;
+    let mut flags: Flags = cli::parse(arguments)?;
     let data_dirs = cli::items(&flags.data_dir);
-    let mut endpoints = cli::items(&flags.endpoints);
-    if endpoints.is_empty() && data_dirs.is_empty() {
-        endpoints.push(ENDPOINT_DEFAULT.to_owned());
-    }
     let wal_dir = flags
         .wal_dir
         .filter(|dir| !dir.is_empty())
@@ -100,8 +95,13 @@ pub fn main(arguments: &[String]) -> Result<()> {
         "--wal-dir requires exactly one --data-dir"
     );
 
-    let tls = flags.tls;
-    let security = Security::new(tls.cacert, tls.cert, tls.key, tls.insecure_skip_tls_verify)?;
+    if flags.user_from_input {
+        flags.connect.read_user_from_input()?;
+    }
+    flags.connect.set_timeout(flags.timeout);
+    let is_online = data_dirs.is_empty() || flags.connect.names_endpoints();
+    let target = is_online.then(|| flags.connect.resolve(&Variables::of_process(), DEFAULTS));
+    let target = target.transpose()?;
 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let disks = data_dirs
@@ -114,13 +114,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
             observed::Disk::of(dir, offline::survey(&disk, &paths))
         })
         .collect();
-    print(&create_report(
-        &endpoints,
-        &security,
-        disks,
-        Duration::from_millis(flags.timeout),
-        flags.json,
-    )?);
+    print(&create_report(target, disks, flags.json)?);
     Ok(())
 }
 
@@ -129,43 +123,31 @@ pub fn main(arguments: &[String]) -> Result<()> {
 /// # Errors
 /// The tokio runtime cannot be created. A problem of the cluster is part of the report, not an
 /// error.
-pub fn diagnose(
-    endpoints: &[String],
-    security: &Security,
-    timeout: Duration,
-    json: bool,
-) -> Result<String> {
-    create_report(endpoints, security, Vec::new(), timeout, json)
+pub fn diagnose(target: Target, json: bool) -> Result<String> {
+    create_report(Some(target), Vec::new(), json)
 }
 
-/// The JSON report for the console, with a token of `Authenticate` if there is one. The answer of each
-/// member also has `connected`, the IDs of the peers to which it has a link.
-pub async fn observe(
-    endpoints: &[String],
-    security: &Security,
-    token: Option<&str>,
-    timeout: Duration,
-) -> serde_json::Value {
-    let endpoints = poll::all(endpoints, security, token, timeout).await;
+/// The JSON report for the console. The answer of each member also has `connected`, the IDs of the
+/// peers to which it has a link.
+pub async fn observe(session: &Session, timeout: Duration) -> serde_json::Value {
+    let (endpoints, access) = login::poll(session, timeout).await;
     let disks = Vec::new();
-    json::with_links(&report::report(&observed::Observed { endpoints, disks }))
+    let mut report = report::report(&observed::Observed { endpoints, disks });
+    access::amend(&mut report, access);
+    json::with_links(&report)
 }
 
-fn create_report(
-    endpoints: &[String],
-    security: &Security,
-    disks: Vec<observed::Disk>,
-    timeout: Duration,
-    json: bool,
-) -> Result<String> {
+fn create_report(target: Option<Target>, disks: Vec<observed::Disk>, json: bool) -> Result<String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot create the tokio runtime")?;
-    let endpoints = runtime.block_on(poll::all(endpoints, security, None, timeout));
+    let polled = target.map(|target| runtime.block_on(login::poll_once(target)));
+    let (endpoints, access) = polled.unwrap_or_default();
     // Does not wait for a pending name resolution, which cannot be cancelled.
     runtime.shutdown_background();
-    let report = report::report(&observed::Observed { endpoints, disks });
+    let mut report = report::report(&observed::Observed { endpoints, disks });
+    access::amend(&mut report, access);
     Ok(if json {
         json::render(&report)
     } else {

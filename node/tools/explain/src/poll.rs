@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use client::{Connection, Error, Page, Security};
+use client::{Error, Page};
+use connect::{Cause, Failure, Target, within};
 use tokio::task::JoinSet;
 
+use crate::access::Glimpse;
 use crate::observed::{Alarm, Answer, Listed, PolledEndpoint, Program};
 
 /// Limit for endpoints from member lists, which are data from the network.
@@ -19,18 +21,27 @@ const ETCD_METRIC: &str = "\ngo_goroutines ";
 /// etcd's gauge that is 1 while the streams to a peer are connected.
 const ACTIVE_PEERS: &str = "etcd_network_active_peers{";
 
+/// An endpoint that has returned no status.
+#[derive(Clone, Debug)]
+pub struct Unanswered {
+    pub failure: Failure,
+    /// From its metrics, which need no user.
+    pub(crate) glimpse: Option<Glimpse>,
+}
+
 /// Queries the given endpoints, then the client URLs of listed members that have not answered yet.
+/// `unanswered` receives the details of the errors.
 pub(crate) async fn all(
     given: &[String],
-    security: &Security,
-    token: Option<&str>,
+    target: &Target,
     timeout: Duration,
+    unanswered: &mut Vec<Unanswered>,
 ) -> Vec<PolledEndpoint> {
-    let normal = |endpoint: &String| security.endpoint(endpoint);
-    let mut endpoints: Vec<String> = given.iter().map(normal).collect();
+    let normal = |url: &String| target.security.endpoint(url);
+    let mut endpoints: Vec<String> = given.to_vec();
     let mut known = BTreeSet::new();
     endpoints.retain(|endpoint| known.insert(endpoint.clone()));
-    let mut polled = round(&endpoints, security, token, timeout).await;
+    let mut polled = round(&endpoints, target, timeout, unanswered).await;
     let answered: BTreeSet<u64> = answers(&polled).map(|answer| answer.member).collect();
     let mut named: Vec<String> = answers(&polled)
         .flat_map(|answer| &answer.members)
@@ -40,7 +51,7 @@ pub(crate) async fn all(
         .filter(|endpoint| known.insert(endpoint.clone()))
         .collect();
     named.truncate(ENDPOINTS_MAX);
-    polled.extend(round(&named, security, token, timeout).await);
+    polled.extend(round(&named, target, timeout, unanswered).await);
     let listed: Vec<u64> = answers(&polled)
         .filter(|answer| !answer.members.is_empty())
         .map(|answer| answer.cluster)
@@ -62,48 +73,53 @@ fn answers(polled: &[PolledEndpoint]) -> impl Iterator<Item = &Answer> {
 
 async fn round(
     endpoints: &[String],
-    security: &Security,
-    token: Option<&str>,
+    target: &Target,
     timeout: Duration,
+    unanswered: &mut Vec<Unanswered>,
 ) -> Vec<PolledEndpoint> {
     let mut polls = JoinSet::new();
     for (index, endpoint) in endpoints.iter().cloned().enumerate() {
-        let (security, token) = (security.clone(), token.map(str::to_owned));
+        let target = target.clone();
         polls.spawn(async move {
-            let answer = poll(&endpoint, &security, token.as_deref(), timeout).await;
-            let polled = PolledEndpoint { endpoint, answer };
-            (index, polled)
+            let answer = poll(&endpoint, &target, timeout).await;
+            (index, endpoint, answer)
         });
     }
-    let mut polled = Vec::new();
-    while let Some(one) = polls.join_next().await {
-        polled.extend(one.ok());
+    let mut results = Vec::new();
+    while let Some(result) = polls.join_next().await {
+        results.extend(result.ok());
     }
-    polled.sort_by_key(|(index, _)| *index);
-    polled.into_iter().map(|(_, polled)| polled).collect()
+    results.sort_by_key(|(index, ..)| *index);
+    let mut polled = Vec::new();
+    for (_, endpoint, answer) in results {
+        unanswered.extend(answer.as_ref().err().cloned());
+        let answer = answer.map_err(|error| error.failure.reason());
+        polled.push(PolledEndpoint { endpoint, answer });
+    }
+    polled
 }
 
-/// Queries one endpoint of [`Security::endpoint`], with a token of `Authenticate` if there is one.
+/// Queries one endpoint of [`client::Security::endpoint`], with the current token of the target if
+/// there is one. It does not log in.
 ///
 /// # Errors
-/// Why there is no status, without the endpoint.
+/// Why there is no status.
 pub async fn poll(
     endpoint: &str,
-    security: &Security,
-    token: Option<&str>,
+    target: &Target,
     timeout: Duration,
-) -> Result<Answer, String> {
-    let late = |_| format!("no answer within {timeout:?}");
-    let metrics = tokio::time::timeout(timeout, client::metrics(endpoint, security));
-    let (answer, metrics) = tokio::join!(
-        tokio::time::timeout(timeout, calls(endpoint, security, token)),
-        metrics
-    );
-    let mut answer = answer.map_err(late)?.map_err(|error| {
-        // The report shows the endpoint next to the error.
-        let text = error.to_string();
-        let short = text.strip_prefix(&format!("cannot connect to {endpoint}: "));
-        short.unwrap_or(&text).to_owned()
+) -> Result<Answer, Unanswered> {
+    let metrics = tokio::time::timeout(timeout, client::metrics(endpoint, &target.security));
+    let (answer, metrics) = tokio::join!(within(timeout, calls(endpoint, target)), metrics);
+    let mut answer = answer.map_err(|error| {
+        let mut failure = target.failure(endpoint, &error);
+        let page = metrics.as_ref().ok().and_then(|page| page.as_ref().ok());
+        let glimpse = page.and_then(|page| Glimpse::of(&page.body));
+        // A member checks a new token only after it has applied the login.
+        if failure.cause == Cause::Timeout && glimpse.is_some() && target.sends_token_to(endpoint) {
+            failure.seen += "; it serves its metrics, but may be too far behind to know the login";
+        }
+        Unanswered { failure, glimpse }
     })?;
     // Behind a load balancer, the second connection can reach another member.
     let own_id = format!("etcd_server_id{{server_id=\"{:x}\"}}", answer.member);
@@ -121,23 +137,15 @@ pub async fn poll(
     }
     let is_full = answer.alarms.iter().any(|alarm| alarm.kind == "NOSPACE");
     if is_full && answer.program != Program::Etcd {
-        let largest = largest_prefixes(endpoint, security, token, timeout / 2);
+        let largest = largest_prefixes(endpoint, target, timeout / 2);
         answer.largest_prefixes = tokio::time::timeout(timeout, largest).await.ok().flatten();
     }
     Ok(answer)
 }
 
 /// `None` without the role `root`, and until the member has scanned its database.
-async fn largest_prefixes(
-    endpoint: &str,
-    security: &Security,
-    token: Option<&str>,
-    wait: Duration,
-) -> Option<String> {
-    let mut connection = Connection::open_with(endpoint, security).await.ok()?;
-    if let Some(token) = token {
-        connection.authorize(token).ok()?;
-    }
+async fn largest_prefixes(endpoint: &str, target: &Target, wait: Duration) -> Option<String> {
+    let mut connection = target.open(endpoint).await.ok()?.without_login().ok()?;
     let request = usage::Request {
         window_seconds: 0,
         wants_space: true,
@@ -147,23 +155,26 @@ async fn largest_prefixes(
     report.space?.largest_prefixes()
 }
 
-async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Result<Answer, Error> {
-    let mut connection = Connection::open_with(endpoint, security).await?;
-    if let Some(token) = token {
-        connection.authorize(token)?;
-    }
+async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
+    let mut connection = target.open(endpoint).await?.without_login()?;
     let mut second = connection.clone();
     // Not linearizable, so that the member answers from its own state without a quorum.
     let list = pb::MemberListRequest {
         linearizable: false,
     };
     let status = pb::StatusRequest::default();
+    let status = connection.unary("/etcdserverpb.Maintenance/Status", &status);
+    let list = second.unary("/etcdserverpb.Cluster/MemberList", &list);
     let (status, list) = tokio::join!(
-        connection.unary::<pb::StatusResponse>("/etcdserverpb.Maintenance/Status", &status),
-        second.unary::<pb::MemberListResponse>("/etcdserverpb.Cluster/MemberList", &list)
+        within(target.command_timeout, status),
+        within(target.command_timeout, list)
     );
-    // Learners and joining members return only their status.
-    let (status, list) = (status?, list.unwrap_or_default());
+    let status: pb::StatusResponse = status?;
+    let list: pb::MemberListResponse = match list {
+        Err(error) if Cause::of(&error) != Cause::Other => return Err(error),
+        // Learners and joining members return only their status.
+        list => list.unwrap_or_default(),
+    };
     let header = status.header.unwrap_or_default();
     Ok(Answer {
         cluster: header.cluster_id,
@@ -194,14 +205,22 @@ async fn calls(endpoint: &str, security: &Security, token: Option<&str>) -> Resu
             .map(|member| Listed {
                 id: member.id,
                 name: member.name,
-                peer_urls: member.peer_urls,
-                client_urls: member.client_urls,
+                peer_urls: member.peer_urls.into_iter().map(without_user).collect(),
+                client_urls: member.client_urls.into_iter().map(without_user).collect(),
                 is_learner: member.is_learner,
             })
             .collect(),
         connected: None,
         largest_prefixes: None,
     })
+}
+
+/// etcd accepts URLs with a user and a password, which must not be printed.
+fn without_user(url: String) -> String {
+    match (url.split_once("://"), url.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, address))) => format!("{scheme}://{address}"),
+        _ => url,
+    }
 }
 
 /// Parses an alarm from the errors of a `Status` response, where Go prints the message as
@@ -234,7 +253,7 @@ fn program(metrics: &str) -> Program {
 }
 
 /// The value of a metric without labels; zero if it is missing.
-fn gauge(metrics: &str, name: &str) -> i64 {
+pub(crate) fn gauge(metrics: &str, name: &str) -> i64 {
     let mut lines = metrics.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value
@@ -259,6 +278,12 @@ fn connected(metrics: &str) -> BTreeMap<u64, bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_in_a_url_is_dropped() {
+        assert_eq!(without_user("https://u:p@w@a:1".into()), "https://a:1");
+        assert_eq!(without_user("http://a:1".into()), "http://a:1");
+    }
 
     #[test]
     fn an_alarm_is_parsed_from_a_status_error() {

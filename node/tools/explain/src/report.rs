@@ -19,6 +19,8 @@ pub(crate) struct Report {
     pub(crate) disks: Vec<Disk>,
     /// Endpoints without an answer that are in no member list, with the error.
     pub(crate) unlisted: Vec<(String, String)>,
+    /// Endpoints that answer, but deny their status.
+    pub(crate) restricted: Vec<crate::Unanswered>,
     /// The most severe first.
     pub(crate) findings: Vec<Finding>,
 }
@@ -100,6 +102,7 @@ pub(crate) fn report(observed: &Observed) -> Report {
         clusters,
         disks: observed.disks.clone(),
         unlisted,
+        restricted: Vec::new(),
         findings: Vec::new(),
     };
     report.findings = findings::of(&report);

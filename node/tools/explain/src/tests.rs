@@ -365,6 +365,6 @@ fn repeated_list_flags_are_joined() {
     let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let flags: crate::Flags = cli::parse(&arguments).expect("valid flags");
     assert_eq!(flags.data_dir, ["a", "b", "c"]);
-    assert_eq!(flags.endpoints, ["1", "2"]);
-    assert!(flags.json && flags.timeout == 5);
+    assert_eq!(flags.connect.endpoints, ["1", "2"]);
+    assert!(flags.json && flags.timeout == Some(std::time::Duration::from_millis(5)));
 }

@@ -13,6 +13,7 @@ pub(crate) fn render(report: &Report) -> String {
         of_cluster(cluster, &mut text);
         text.push('\n');
     }
+    crate::access::write_table(&report.restricted, &mut text);
     for disk in &report.disks {
         of_disk(disk, &mut text);
         text.push('\n');

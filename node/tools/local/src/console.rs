@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 /// Returns the address of the console, and its input, at whose end it exits.
 pub(crate) fn start(endpoints: &str) -> Result<(String, Option<ChildStdin>)> {
     let program = std::env::current_exe().context("cannot find this program's own file")?;
-    let mut child = Command::new(program)
+    let mut child = connect::remove_variables(&mut Command::new(program))
         .args(["console", "--until-end-of-input", "--endpoints", endpoints])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

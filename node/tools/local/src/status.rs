@@ -24,7 +24,8 @@ pub(crate) struct Probe {
 /// The state of one member.
 #[derive(Debug, Clone)]
 pub(crate) struct Answer {
-    status: StatusResponse,
+    /// `None` if auth is enabled: the status then needs a user.
+    status: Option<StatusResponse>,
     /// Requests finished since the member started; `None` if it does not count them.
     handled: Option<u64>,
 }
@@ -40,7 +41,10 @@ impl Probe {
     /// `None` if the member does not answer within [`STATUS_TIMEOUT`].
     pub(crate) async fn poll(&mut self) -> Option<Answer> {
         let answer = tokio::time::timeout(STATUS_TIMEOUT, async {
-            let status = self.status().await?;
+            let status = match self.status().await {
+                Err(error) if connect::Cause::of(&error).is_denial() => None,
+                status => Some(status?),
+            };
             let metrics = client::metrics(&self.endpoint, &Security::default()).await;
             let handled = metrics.ok().and_then(|page| handled(&page.body));
             Ok::<_, Error>(Answer { status, handled })
@@ -94,6 +98,7 @@ pub(crate) struct Summary {
     applied: u64,
     lag: u64,
     db_bytes: i64,
+    needs_user: bool,
     down: Vec<String>,
     handled: Option<u64>,
     speed: Option<Speed>,
@@ -122,6 +127,13 @@ impl Summary {
         let mut applied_least = u64::MAX;
         let mut index_most = 0;
         for (name, Answer { status, handled }) in answered() {
+            if let Some(handled) = handled {
+                *summary.handled.get_or_insert(0) += handled;
+            }
+            let Some(status) = status else {
+                summary.needs_user = true;
+                continue;
+            };
             let header = status.header.unwrap_or_default();
             if status.raft_term >= summary.term {
                 summary.term = status.raft_term;
@@ -134,9 +146,6 @@ impl Summary {
             summary.applied = summary.applied.max(status.raft_applied_index);
             index_most = index_most.max(status.raft_index);
             applied_least = applied_least.min(status.raft_applied_index);
-            if let Some(handled) = handled {
-                *summary.handled.get_or_insert(0) += handled;
-            }
         }
         summary.lag = index_most.saturating_sub(applied_least);
         summary.down = responses
@@ -169,15 +178,19 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "leader {}  term {}  revision {}  lag {}  db {:.1} MB",
-            self.leader().unwrap_or("none"),
-            self.term,
-            self.revision,
-            self.lag,
-            self.db_bytes as f64 / 1e6,
-        )?;
+        if self.needs_user {
+            f.write_str("auth is enabled; `quorate explain --user=NAME` shows the status")?;
+        } else {
+            write!(
+                f,
+                "leader {}  term {}  revision {}  lag {}  db {:.1} MB",
+                self.leader().unwrap_or("none"),
+                self.term,
+                self.revision,
+                self.lag,
+                self.db_bytes as f64 / 1e6,
+            )?;
+        }
         match self.speed {
             Some(Speed::Requests(speed)) => write!(f, "  {speed} requests/s")?,
             Some(Speed::Entries(speed)) => write!(f, "  {speed} entries/s")?,
@@ -197,7 +210,7 @@ mod tests {
 
     fn answer(member: u64, leader: u64, term: u64, index: u64, applied: u64) -> Answer {
         Answer {
-            status: StatusResponse {
+            status: Some(StatusResponse {
                 header: Some(ResponseHeader {
                     member_id: member,
                     revision: 7,
@@ -209,7 +222,7 @@ mod tests {
                 raft_applied_index: applied,
                 db_size: 20_000_000,
                 ..Default::default()
-            },
+            }),
             handled: Some(100 * member),
         }
     }
@@ -229,6 +242,19 @@ mod tests {
         assert_eq!(
             summary.to_string(),
             "leader m2  term 3  revision 7  lag 20  db 20.0 MB  100 requests/s  not answering: m3"
+        );
+    }
+
+    #[test]
+    fn a_member_that_needs_a_user_is_not_shown_as_down() {
+        let denied = Answer {
+            status: None,
+            handled: None,
+        };
+        let responses = [("m1".to_owned(), Some(denied)), ("m2".to_owned(), None)];
+        assert_eq!(
+            Summary::of(&responses, None).to_string(),
+            "auth is enabled; `quorate explain --user=NAME` shows the status  not answering: m2"
         );
     }
 

@@ -25,35 +25,26 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use client::Security;
+use connect::{Defaults, Variables};
 use migration::{Method, Verdict};
 
 use crate::Review;
 
+/// The timeouts without a flag or a variable.
+const DEFAULTS: Defaults = Defaults::with_timeout(Duration::from_secs(5));
+
 /// Checks whether and how a running etcd cluster can move to Quorate.
 ///
 /// The command changes nothing. Each finding has its next step.
-/// Like etcdctl, it also reads ETCDCTL_ENDPOINTS, ETCDCTL_USER, ETCDCTL_PASSWORD, ETCDCTL_CACERT,
-/// ETCDCTL_CERT and ETCDCTL_KEY.
+/// It also queries the members that the endpoints list. With auth, the user needs the role root.
 ///
 /// Exit codes: 0 the cluster can move or has moved, 1 it could not be examined, 2 invalid flags,
 /// 3 not yet, 4 only from a snapshot.
 #[derive(Args)]
 #[command(args_override_self = true, verbatim_doc_comment)]
 pub(crate) struct Flags {
-    /// Client endpoints, host:port or https://host:port, separated by commas; the members that they
-    /// list are queried too
-    /// [default: 127.0.0.1:2379]
-    #[arg(long, value_name = "LIST", value_delimiter = ',')]
-    endpoints: Vec<String>,
-    /// A user with the role root, if auth is enabled
-    #[arg(long, value_name = "NAME[:PASSWORD]")]
-    user: Option<String>,
-    /// The password of the user; ETCDCTL_PASSWORD keeps it out of the list of processes
-    #[arg(long, value_name = "PASSWORD")]
-    password: Option<String>,
     #[command(flatten)]
-    tls: cli::TlsFlags,
+    connect: connect::Flags,
     /// Check only one method, in-place or join
     /// [default: join if a flag of the new member is given, otherwise both]
     #[arg(long, value_name = "METHOD", value_parser = method)]
@@ -61,9 +52,9 @@ pub(crate) struct Flags {
     /// An existing directory on the file system that will have Quorate's data
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Timeout for each step in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = cli::number(1..=explain::TIMEOUT_MS_MAX))]
-    timeout: u64,
+    /// Timeout for each step in milliseconds [default: 5000]
+    #[arg(long, value_name = "MS", default_value = "", hide_default_value = true, value_parser = connect::milliseconds)]
+    timeout: connect::Milliseconds,
     /// Print the report as JSON; docs/migrate-check.md describes it
     #[arg(long)]
     json: bool,
@@ -109,43 +100,16 @@ pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
 }
 
 /// Completes the flags with etcdctl's variables, and reads the files.
-fn target(flags: Flags, review: Review) -> Result<observe::Target> {
-    let mut endpoints = cli::items(&flags.endpoints);
-    if endpoints.is_empty() {
-        let list = variable("ETCDCTL_ENDPOINTS").unwrap_or_default();
-        endpoints = cli::items(&list.split(',').map(str::to_owned).collect::<Vec<_>>());
-    }
-    if endpoints.is_empty() {
-        endpoints.push(explain::ENDPOINT_DEFAULT.to_owned());
-    }
-    if endpoints.iter().any(|endpoint| endpoint.contains('@')) {
-        return Err(cli::usage("an endpoint contains no user; use --user and --password").into());
-    }
-    let user = flags.user.or_else(|| variable("ETCDCTL_USER"));
-    let password = flags.password.or_else(|| variable("ETCDCTL_PASSWORD"));
-    let user = access::User::new(user, password)?;
-    let file = |flag: Option<PathBuf>, name| flag.or_else(|| variable(name).map(PathBuf::from));
-    let cacert = file(flags.tls.cacert, "ETCDCTL_CACERT");
-    let cert = file(flags.tls.cert, "ETCDCTL_CERT");
-    let key = file(flags.tls.key, "ETCDCTL_KEY");
-    let has_certificate = cert.is_some();
-    let security = Security::new(cacert, cert, key, flags.tls.insecure_skip_tls_verify)?;
+fn target(mut flags: Flags, review: Review) -> Result<observe::Target> {
+    flags.connect.set_timeout(flags.timeout);
+    let cluster = flags.connect.resolve(&Variables::of_process(), DEFAULTS)?;
     Ok(observe::Target {
-        endpoints,
-        credentials: access::Credentials {
-            security,
-            has_certificate,
-            user,
-        },
+        timeout: cluster.dial_timeout.max(cluster.command_timeout),
+        cluster,
         new_member: new_member::read(flags.new_member)?,
         data_dir: flags.data_dir,
-        timeout: Duration::from_millis(flags.timeout),
         review,
     })
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn method(text: &str) -> Result<Method, &'static str> {

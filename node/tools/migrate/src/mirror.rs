@@ -88,6 +88,7 @@ struct Mirror<'a> {
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]
 pub(crate) fn run(flags: &Flags) -> Result<()> {
+    flags.source.target()?;
     let (urls, token) = (
         &flags.initial_advertise_peer_urls,
         &flags.initial_cluster_token,

@@ -1,65 +1,55 @@
 //! The connection to a member.
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use api::etcdserverpb::{
-    AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse, ResponseHeader,
-    SnapshotRequest, SnapshotResponse,
+    RangeRequest, RangeResponse, ResponseHeader, SnapshotRequest, SnapshotResponse,
 };
 use clap::Args;
-use client::{Connection, Security};
+use client::{Connection, Error};
+use connect::{Defaults, Failure, Link, Target, Variables, summarize};
 use jiff::Timestamp;
-use parking_lot::Mutex;
+use prost::Message;
 
 use crate::snapshot_file::{SnapshotFile, Written};
 use crate::state::State;
 use crate::wait;
 
-/// Time for a connection or a small request. Then the next member is tried.
+/// Default time for a connection or a small request. Then the next member is tried.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for the next message of a stream that is known to have one.
 pub const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// During a long call, the member must answer a small one within this time.
+/// During a long call, the member must answer a small one within this time, unless
+/// `--keepalive-timeout` sets another.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An older token is replaced before the next call. By default, tokens last five minutes.
+/// The least time for a login, which computes a hash and passes through the raft log.
+const LOGIN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+
+/// An older token is replaced before the next stream, which is not repeated like a call. By default,
+/// tokens last five minutes.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(60);
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// How a command reaches a cluster.
+/// How a command reaches a cluster. It uses the first member that has a quorum.
 #[derive(Debug, Args)]
 #[group(id = "member_flags")]
 pub struct Flags {
-    /// Client URLs, separated by commas; the first member that has a quorum is used
-    #[arg(long, value_name = "LIST", value_delimiter = ',', required = true)]
-    endpoints: Vec<String>,
     /// Use only members of the cluster with this ID: 16 hexadecimal digits
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// A user with the role root, if auth is enabled and the certificate has no such user; its password
-    /// is in --password-file or in ETCDCTL_PASSWORD
-    #[arg(long, value_name = "NAME[:PASSWORD]")]
-    user: Option<String>,
-    /// A file with exactly the password, which is read again for each login
-    #[arg(long, value_name = "FILE", requires = "user")]
-    password_file: Option<PathBuf>,
     #[command(flatten)]
-    tls: cli::TlsFlags,
-}
-
-/// It has no `Debug`, so that no token is printed.
-struct Login {
-    user: String,
-    password_file: Option<PathBuf>,
-    /// The last token, and when it was issued; `None` while auth is not enabled.
-    token: Mutex<Option<(String, Instant)>>,
+    connect: connect::Flags,
+    /// Kept, so that a password is prompted for only once.
+    #[arg(skip)]
+    target: OnceLock<Target>,
 }
 
 /// The endpoints, in the order in which they are tried.
@@ -72,10 +62,28 @@ pub struct Endpoints<'a> {
 /// A member that had a quorum when the connection was opened.
 #[derive(Clone)]
 pub struct Member {
-    connection: Connection,
-    login: Option<Arc<Login>>,
+    link: Link,
+    target: Target,
     pub endpoint: String,
     pub cluster_id: String,
+}
+
+impl Flags {
+    /// The flags, completed with etcdctl's variables.
+    ///
+    /// # Errors
+    /// A [`clap::Error`] for invalid flags; another one for a file, which a later call reads again.
+    pub fn target(&self) -> Result<&Target> {
+        if let Some(target) = self.target.get() {
+            return Ok(target);
+        }
+        let defaults = Defaults {
+            has_endpoint: false,
+            ..Defaults::with_timeout(CALL_TIMEOUT)
+        };
+        let target = self.connect.resolve(&Variables::of_process(), defaults)?;
+        Ok(self.target.get_or_init(|| target))
+    }
 }
 
 impl<'a> Endpoints<'a> {
@@ -86,80 +94,69 @@ impl<'a> Endpoints<'a> {
 
     /// Connects to a member that has applied all acknowledged writes.
     pub fn connect(&mut self) -> Result<Member> {
-        let (flags, tls) = (self.flags, self.flags.tls.clone());
-        let security = Security::new(tls.cacert, tls.cert, tls.key, tls.insecure_skip_tls_verify)?;
-        let mut errors = Vec::new();
-        for _ in &flags.endpoints {
-            let endpoint = &flags.endpoints[self.next];
-            self.next = (self.next + 1) % flags.endpoints.len();
-            match Member::open(endpoint, &security, flags) {
+        let target = self.flags.target()?;
+        let mut failures = Vec::new();
+        for _ in &target.endpoints {
+            let endpoint = &target.endpoints[self.next];
+            self.next = (self.next + 1) % target.endpoints.len();
+            let opened = Member::open(endpoint, target, self.flags.cluster_id.as_deref());
+            let failure = match wait(opened) {
                 Ok(member) => return Ok(member),
-                Err(error) => errors.push(format!("{endpoint}: {error:#}")),
+                Err(error) => Failure::new(endpoint, &error),
+            };
+            if failure.cause.is_final() {
+                bail!("access is denied: {failure}");
             }
+            failures.push(failure);
         }
-        let errors = errors.join("; ");
-        if errors.contains("permission denied") || errors.contains("user name is empty") {
-            bail!(
-                "access is denied: {errors}; use --user or a certificate of a user with the role root"
-            );
+        let errors = summarize(&failures).join("; ");
+        if failures.iter().any(|failure| failure.cause.is_denial()) {
+            bail!("access is denied: {errors}");
         }
         bail!("no member with a quorum can be reached: {errors}")
     }
 }
 
 impl Member {
-    fn open(endpoint: &str, security: &Security, flags: &Flags) -> Result<Self> {
-        let endpoint = security.endpoint(endpoint);
-        let connection = within(CALL_TIMEOUT, Connection::open_with(&endpoint, security))?;
-        let login = flags.user.clone().map(|user| Login {
-            user,
-            password_file: flags.password_file.clone(),
-            token: Mutex::default(),
-        });
-        if let Some(login) = &login {
-            login.renew(connection.clone())?;
-        }
+    async fn open(endpoint: &str, target: &Target, expected: Option<&str>) -> Result<Self, Error> {
         let mut member = Self {
-            connection,
-            login: login.map(Arc::new),
-            endpoint,
+            link: target.open(endpoint).await?,
+            target: target.clone(),
+            endpoint: endpoint.to_owned(),
             cluster_id: String::new(),
         };
-        let header = linearizable_read(&mut member.connection())?;
-        member.cluster_id = format!("{:016x}", header.cluster_id);
-        let (found, expected) = (&member.cluster_id, flags.cluster_id.as_ref());
-        let expected = expected.unwrap_or(found);
-        ensure!(
-            found == expected,
-            "it is a member of cluster {found}, expected {expected}"
-        );
+        member.log_in().await?;
+        let found = format!("{:016x}", member.linearizable_read().await?.cluster_id);
+        if let Some(expected) = expected.filter(|expected| *expected != found) {
+            let text = format!("it is a member of cluster {found}, expected {expected}");
+            return Err(Error::Broken(text));
+        }
+        member.cluster_id = found;
         Ok(member)
     }
 
-    /// The connection for the next calls, with a recent token. This may block for a login.
-    pub fn connection(&self) -> Connection {
-        let mut connection = self.connection.clone();
-        let Some(login) = &self.login else {
-            return connection;
-        };
-        let is_old = login
-            .token
-            .lock()
-            .iter()
-            .any(|(_, at)| at.elapsed() > TOKEN_AGE_MAX);
-        // If one of these fails, so does the next call, whose error the caller handles.
-        if is_old {
-            let _ = login.renew(connection.clone());
+    /// The connection for a stream or for many calls, with a recent token. This may block for a login.
+    pub fn connection(&self) -> Result<Connection> {
+        let age = self.target.token_age();
+        if age.is_some_and(|age| age > TOKEN_AGE_MAX) {
+            // The old token may still be valid. If it is not, the next call fails.
+            let _ = wait(self.log_in());
         }
-        if let Some((token, _)) = &*login.token.lock() {
-            let _ = connection.authorize(token);
-        }
-        connection
+        within(self.login_timeout(), self.link.authorized())
+    }
+
+    /// A unary call, which is repeated after a new login if the token has expired.
+    pub async fn unary<R: Message + Default>(
+        &self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R, Error> {
+        self.link.unary(path, request).await
     }
 
     /// The current revision of the cluster.
     pub fn revision(&self) -> Result<i64> {
-        Ok(linearizable_read(&mut self.connection())?.revision)
+        Ok(wait(self.linearizable_read())?.revision)
     }
 
     /// Writes the database of a snapshot to a file, and returns when it was taken. `advance` gets
@@ -175,9 +172,9 @@ impl Member {
                 "cannot write to the directory {directory}, which needs the size of the database"
             )
         };
-        let mut connection = self.connection();
+        let mut connection = self.connection()?;
         let call = connection.exchange("/etcdserverpb.Maintenance/Snapshot");
-        let mut stream = within(CALL_TIMEOUT, call)?;
+        let mut stream = within(self.target.command_timeout, call)?;
         stream.send_last(&SnapshotRequest::default())?;
         let mut output = SnapshotFile::create(file)?;
         let (mut done, mut time) = (0, None);
@@ -197,7 +194,6 @@ impl Member {
     /// Reads all keys at a revision that this member has applied; `None` if it is compacted.
     pub fn state_at(&self, revision: i64) -> Result<Option<State>> {
         State::read(|key, limit| {
-            let mut connection = self.connection();
             let mut request = RangeRequest {
                 key,
                 range_end: "\0".into(),
@@ -208,12 +204,12 @@ impl Member {
             };
             let call = async {
                 loop {
-                    match connection.unary::<RangeResponse>(RANGE, &request).await {
-                        Err(client::Error::Status { text, .. }) if text.contains("compacted") => {
+                    match self.unary::<RangeResponse>(RANGE, &request).await {
+                        Err(Error::Status { text, .. }) if text.contains("compacted") => {
                             return Ok(None);
                         }
                         // Large values follow small ones, and the member limits its responses.
-                        Err(client::Error::Status { code, .. })
+                        Err(Error::Status { code, .. })
                             if code == api::Code::ResourceExhausted as u32 && request.limit > 1 =>
                         {
                             request.limit /= 2;
@@ -230,57 +226,54 @@ impl Member {
     pub fn while_alive<T>(
         &self,
         timeout: Duration,
-        call: impl Future<Output = Result<T, client::Error>>,
+        call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T> {
         let silence = async {
-            let (mut connection, request) = (self.connection.clone(), small_read(true));
+            let pause = self.target.keepalive_time.unwrap_or(CALL_TIMEOUT);
+            let limit = self.target.keepalive_timeout.unwrap_or(PROBE_TIMEOUT);
+            // A denial is an answer too.
+            let mut connection = self.link.with(None)?;
+            let request = small_read(true);
             loop {
-                tokio::time::sleep(CALL_TIMEOUT).await;
+                tokio::time::sleep(pause).await;
                 let probe = connection.unary::<RangeResponse>(RANGE, &request);
-                if tokio::time::timeout(PROBE_TIMEOUT, probe).await.is_err() {
-                    return client::Error::Broken(format!("{} does not answer", self.endpoint));
+                if tokio::time::timeout(limit, probe).await.is_err() {
+                    return Err(Error::Broken(format!("{} does not answer", self.endpoint)));
                 }
             }
         };
-        within(timeout, async {
+        let call = async {
             tokio::select! {
                 biased;
                 result = call => result,
-                error = silence => Err(error),
+                error = silence => error,
+            }
+        };
+        wait(connect::within(timeout, call)).map_err(|error| {
+            let failure = Failure::new(&self.endpoint, &error);
+            if failure.cause.is_denial() {
+                failure.into()
+            } else {
+                error.into()
             }
         })
     }
-}
 
-impl Login {
-    fn renew(&self, mut connection: Connection) -> Result<()> {
-        let variable = std::env::var("ETCDCTL_PASSWORD").ok();
-        let (name, password) = match (&self.password_file, variable, self.user.split_once(':')) {
-            (Some(file), ..) => {
-                let password = std::fs::read_to_string(file);
-                let unread = || format!("cannot read the password from {}", file.display());
-                (self.user.as_str(), password.with_context(unread)?)
-            }
-            (None, Some(password), _) => (self.user.as_str(), password),
-            (None, None, Some((name, password))) => (name, password.to_owned()),
-            (None, None, None) => {
-                bail!("--user needs a password: set ETCDCTL_PASSWORD, or pass --password-file")
-            }
-        };
-        let name = name.to_owned();
-        let request = AuthenticateRequest { name, password };
-        let call = async {
-            let path = "/etcdserverpb.Auth/Authenticate";
-            match connection
-                .unary::<AuthenticateResponse>(path, &request)
-                .await
-            {
-                Err(client::Error::Status { text, .. }) if text.contains("not enabled") => Ok(None),
-                response => Ok(Some((response?.token, Instant::now()))),
-            }
-        };
-        *self.token.lock() = within(PROBE_TIMEOUT, call).context("the login has failed")?;
-        Ok(())
+    async fn log_in(&self) -> Result<(), Error> {
+        let token = connect::within(self.login_timeout(), self.link.log_in());
+        token.await.map(drop)
+    }
+
+    fn login_timeout(&self) -> Duration {
+        self.target.command_timeout.max(LOGIN_TIMEOUT_MIN)
+    }
+
+    async fn linearizable_read(&self) -> Result<ResponseHeader, Error> {
+        let request = small_read(false);
+        let call = self.unary::<RangeResponse>(RANGE, &request);
+        let response = connect::within(self.target.command_timeout, call).await?;
+        let missing = || Error::Broken("the response has no header".to_owned());
+        response.header.ok_or_else(missing)
     }
 }
 
@@ -293,19 +286,7 @@ fn small_read(serializable: bool) -> RangeRequest {
     }
 }
 
-fn linearizable_read(connection: &mut Connection) -> Result<ResponseHeader> {
-    let request = small_read(false);
-    let call = connection.unary::<RangeResponse>(RANGE, &request);
-    within(CALL_TIMEOUT, call)?
-        .header
-        .context("the response has no header")
-}
-
 /// Waits for a call to a member.
-pub fn within<T>(
-    timeout: Duration,
-    call: impl Future<Output = Result<T, client::Error>>,
-) -> Result<T> {
-    let result = wait(tokio::time::timeout(timeout, call));
-    Ok(result.map_err(|_| anyhow!("no response within {timeout:?}"))??)
+pub fn within<T>(timeout: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T> {
+    Ok(wait(connect::within(timeout, call))?)
 }

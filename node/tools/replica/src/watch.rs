@@ -27,7 +27,7 @@ pub struct Watch {
 impl Watch {
     /// Watches from this revision on.
     pub fn start(member: &Member, start_revision: i64) -> Result<Self> {
-        let mut connection = member.connection();
+        let mut connection = member.connection()?;
         let call = connection.exchange("/etcdserverpb.Watch/Watch");
         let mut stream = within(CALL_TIMEOUT, call)?;
         stream.send(&WatchRequest {

@@ -6,24 +6,31 @@
 //!   a snapshot file ─▶ scan: records ──────────────┘
 //! ```
 //!
-//! The console uses the same [`Session`] and [`observe`]. The crate changes nothing.
+//! The console uses the same [`observe`]. The crate changes nothing.
 #![forbid(unsafe_code)]
 
 mod live;
 mod members;
 mod scan;
-mod session;
 mod text;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
+use connect::{Defaults, Session, Variables};
 
 pub use members::{Observed, observe};
 pub use scan::ranges as scan_ranges;
-pub use session::{ConnectFlags, Session};
+
+/// The timeouts without a flag or a variable. A page of a scan can take seconds.
+pub const DEFAULTS: Defaults = Defaults {
+    has_endpoint: true,
+    dial_timeout: Duration::from_secs(2),
+    command_timeout: Duration::from_secs(10),
+};
 
 /// Must be raised when a key of the JSON is removed or changes its meaning.
 const JSON_VERSION: u32 = 1;
@@ -51,7 +58,7 @@ struct Flags {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = cli::number(1..=1000_usize))]
     rows: usize,
     #[command(flatten)]
-    connect: ConnectFlags,
+    connect: connect::Flags,
 }
 
 /// Runs the command with the arguments after `top`.
@@ -67,18 +74,18 @@ pub fn main(arguments: &[String]) -> Result<()> {
         observed.report.space = Some(space?);
         return print(&flags, &observed);
     }
+    let session = Session::new(flags.connect.resolve(&Variables::of_process(), DEFAULTS)?);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot create the tokio runtime")?;
-    let result = runtime.block_on(run(&flags));
+    let result = runtime.block_on(run(&flags, session));
     // Does not wait for a pending name resolution, which cannot be cancelled.
     runtime.shutdown_background();
     result
 }
 
-async fn run(flags: &Flags) -> Result<()> {
-    let session = Session::new(&flags.connect)?;
+async fn run(flags: &Flags, session: Session) -> Result<()> {
     let is_live = live::has_terminal() && !flags.once && !flags.json;
     let mut observed = observe(&session, flags.window).await?;
     if observed.report.load.is_none() {

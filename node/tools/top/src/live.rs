@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use connect::Session;
 use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use crossterm::execute;
@@ -13,7 +14,6 @@ use futures::StreamExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::members::{Observed, observe};
-use crate::session::Session;
 use crate::{Flags, text};
 
 const REFRESH: Duration = Duration::from_secs(2);
@@ -137,7 +137,8 @@ mod tests {
         }
         let mut observed = Observed::default();
         observed.report.space = Some(scan.finish(1, true));
-        observed.missing.push("m2".to_owned());
+        let error = client::Error::Broken("down".to_owned());
+        observed.missing.push(connect::Failure::new("m2", &error));
         let observed = Ok(observed);
         for (height, rows) in [(100, 20), (12, 7), (6, 1)] {
             let page = page(&observed, 20, 80, height);

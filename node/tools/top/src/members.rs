@@ -6,13 +6,12 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use api::etcdserverpb as pb;
 use client::Error;
+use connect::{Failure, Session, summarize};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use usage::{Report, Request, Watchers};
-
-use crate::session::{Session, describe};
 
 /// A small database is scanned within this time, and needs no second request.
 const SCAN_WAIT_MS: u32 = 500;
@@ -27,7 +26,7 @@ pub struct Observed {
     /// The endpoints whose load is included.
     pub members: Vec<String>,
     /// Why that of other endpoints is not.
-    pub missing: Vec<String>,
+    pub missing: Vec<Failure>,
 }
 
 impl Observed {
@@ -35,7 +34,7 @@ impl Observed {
     pub fn to_json(&self) -> Value {
         let mut value = json!(self.report);
         value["members"] = json!(self.members);
-        value["missing"] = json!(self.missing);
+        value["missing"] = self.missing.iter().map(Failure::to_string).collect();
         value
     }
 }
@@ -64,14 +63,14 @@ pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed>
                 can_scan |= is_etcd || is(api::Code::FailedPrecondition);
                 let etcd = Error::Broken("only Quorate counts requests".to_owned());
                 let error = if is_etcd { &etcd } else { &error };
-                observed.missing.push(describe(&endpoint, error));
+                observed.missing.push(Failure::new(&endpoint, error));
             }
         }
     }
     Watchers::merge(&mut observed.report.watchers);
     match observed.members.first() {
         None if can_scan => {}
-        None => bail!("{}", observed.missing.join("; ")),
+        None => bail!("{}", summarize(&observed.missing).join("; ")),
         Some(endpoint) => {
             let request = Request {
                 window_seconds: 0,
@@ -84,7 +83,7 @@ pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed>
                     scan_percent,
                     ..
                 }) => (observed.report.space, observed.report.scan_percent) = (space, scan_percent),
-                Err(error) => observed.missing.push(describe(endpoint, &error)),
+                Err(error) => observed.missing.push(Failure::new(endpoint, &error)),
             }
         }
     }

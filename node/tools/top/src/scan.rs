@@ -6,11 +6,10 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail, ensure};
 use api::etcdserverpb as pb;
 use backend::Backend;
+use connect::{Failure, Session};
 use mvcc::{Mvcc, Revision};
 use platform::RealDisk;
 use usage::{Scan, Space};
-
-use crate::session::{Session, describe};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
@@ -56,7 +55,7 @@ pub async fn ranges(session: &Session, progress: &mut (dyn FnMut(u32) + Send)) -
         request.limit = keys.clamp(1, PAGE_KEYS_MAX) as i64;
         page = match session.call(&endpoint, RANGE, &request).await {
             Ok(page) => page,
-            Err(error) => bail!(describe(&endpoint, &error)),
+            Err(error) => bail!(Failure::new(&endpoint, &error)),
         };
     }
     Ok(scan.finish(revision, false))

@@ -45,7 +45,7 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
     });
     let head = ["WATCHERS", "LAGGING", "BEHIND", "CLIENT"];
     table(head, watchers, &mut text);
-    for missing in &observed.missing {
+    for missing in connect::summarize(&observed.missing) {
         let _ = writeln!(text, "not included: {missing}");
     }
     text

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 
-use crate::flags::KubectlFlags;
+use crate::flags::{KubectlFlags, Login};
 use crate::kubectl::Kubectl;
 use crate::{print, query};
 
@@ -21,9 +21,8 @@ pub(crate) struct Flags {
     /// The Pod in which the console runs, and with which it ends [default: the leader's]
     #[arg(long, value_name = "POD")]
     pod: Option<String>,
-    /// The user of the store, with spec.auth; without a password here it is ETCDCTL_PASSWORD
-    #[arg(long, value_name = "NAME[:PASSWORD]")]
-    login: Option<String>,
+    #[command(flatten)]
+    login: Login,
     #[command(flatten)]
     kubectl: KubectlFlags,
 }
@@ -41,7 +40,7 @@ impl Drop for Running {
 
 /// `kubectl quorate console NAME`
 pub(crate) fn command(flags: &Flags) -> Result<()> {
-    let login = flags.login.as_deref().map(with_password).transpose()?;
+    let login = flags.login.with_password()?;
     let kubectl = Kubectl::with(flags.kubectl.given());
     let cluster = kubectl.cluster(&flags.name)?;
     let members = cluster.own(&kubectl.members(false)?);
@@ -85,16 +84,6 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     eprintln!("The console runs in {pod} until Ctrl-C.");
     while lines.recv().is_ok() {}
     bail!("the console in {pod} has ended; run the command again")
-}
-
-fn with_password(login: &str) -> Result<String> {
-    if login.contains(':') {
-        return Ok(login.to_owned());
-    }
-    let password = std::env::var("ETCDCTL_PASSWORD").ok();
-    let password = password
-        .context("--login has no password; set ETCDCTL_PASSWORD, or write NAME:PASSWORD")?;
-    Ok(format!("{login}:{password}"))
 }
 
 /// The port and the token of an address.

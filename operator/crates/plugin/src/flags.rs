@@ -124,7 +124,9 @@ pub(crate) struct Endpoints {
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     endpoints: Vec<String>,
     #[command(flatten)]
-    tls: cli::TlsFlags,
+    pub login: Login,
+    #[command(flatten)]
+    tls: connect::TlsFlags,
 }
 
 impl Endpoints {
@@ -133,14 +135,38 @@ impl Endpoints {
         cli::items(&self.endpoints)
     }
 
-    /// The TLS settings for these endpoints.
-    ///
-    /// # Errors
-    /// A file cannot be used.
-    pub(crate) fn security(&self) -> anyhow::Result<client::Security> {
-        let tls = self.tls.clone();
-        let skip = tls.insecure_skip_tls_verify;
-        Ok(client::Security::new(tls.cacert, tls.cert, tls.key, skip)?)
+    /// The flags for a direct connection, which etcdctl's variables complete.
+    pub(crate) fn connect_flags(&self) -> connect::Flags {
+        connect::Flags {
+            endpoints: self.endpoints.clone(),
+            user: self.login.login.clone(),
+            tls: self.tls.clone(),
+            ..connect::Flags::default()
+        }
+    }
+}
+
+/// etcdctl's `--user`, which here is a flag of kubectl.
+#[derive(Args)]
+pub(crate) struct Login {
+    /// The user of the store, with spec.auth; without a password here it is ETCDCTL_PASSWORD, or is prompted for
+    #[arg(long, value_name = "NAME[:PASSWORD]")]
+    login: Option<String>,
+}
+
+impl Login {
+    /// `NAME:PASSWORD`, if there is a user.
+    pub(crate) fn with_password(&self) -> anyhow::Result<Option<String>> {
+        self.login
+            .as_deref()
+            .map(connect::with_password)
+            .transpose()
+    }
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Login").finish_non_exhaustive()
     }
 }
 

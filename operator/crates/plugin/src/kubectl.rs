@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -70,9 +70,22 @@ impl Kubectl {
         text_of(&self.command(words).output().context(CANNOT_RUN)?)
     }
 
-    /// As [`Kubectl::output`], but ends kubectl after the timeout.
-    pub(crate) fn output_within(&self, words: &[&str], timeout: Duration) -> Result<String> {
-        run_within(self.command(words), timeout)
+    /// As [`Kubectl::output`], with a line of input if there is one. Ends kubectl after the timeout.
+    pub(crate) fn output_within(
+        &self,
+        words: &[&str],
+        line: Option<&str>,
+        timeout: Duration,
+    ) -> Result<String> {
+        let mut command = self.command(words);
+        if let Some(line) = line {
+            let (reader, mut writer) = std::io::pipe().context("cannot create a pipe")?;
+            let line = format!("{line}\n");
+            // In a thread, because a pipe may be smaller than the line.
+            std::thread::spawn(move || writer.write_all(line.as_bytes()));
+            command.stdin(reader);
+        }
+        run_within(command, timeout)
     }
 
     /// Creates an object, and returns the output of kubectl.

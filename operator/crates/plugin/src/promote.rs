@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result, anyhow, bail, ensure};
 use api::etcdserverpb as pb;
-use client::{Connection, Security};
+use client::Security;
+use connect::{Defaults, Target, Variables};
 
 use crate::flags::Promote;
 use crate::kubectl::{Cluster, Kubectl};
@@ -27,27 +28,32 @@ pub(crate) fn command(flags: &Promote) -> Result<()> {
         .enable_all()
         .build()
         .context("cannot start the tokio runtime")?;
-    let send = |endpoint: &str, security: &Security| {
-        let endpoint = security.endpoint(endpoint);
-        runtime.block_on(promote(&endpoint, security, &cluster, wanted))
+    let send = |endpoint: &str, target: &Target| {
+        runtime.block_on(promote(endpoint, target, &cluster, wanted))
     };
+    let defaults = Defaults::with_timeout(REQUEST_TIMEOUT);
     let result = if endpoints.is_empty() {
-        let certificate = ClientCertificate::read(&kubectl, &cluster)?;
-        let security = match &certificate {
-            Some(certificate) => certificate.security()?,
-            None => Security::default(),
+        let user = connect::Flags {
+            user: flags.endpoints.login.with_password()?,
+            ..connect::Flags::default()
         };
+        let mut target = user.resolve(&Variables::default(), defaults)?;
+        let certificate = ClientCertificate::read(&kubectl, &cluster)?;
+        if let Some(certificate) = &certificate {
+            target.security = certificate.security()?;
+        }
         let pods = healthiest_first(&cluster, &members);
         first_response(&pods, |pod| {
             // The member may not respond although the port is forwarded.
             let forward = kubectl
                 .forward(pod, manifests::CLIENT_PORT)
                 .map_err(Failure::TryNext)?;
-            send(&forward.endpoint, &security)
+            send(&target.security.endpoint(&forward.endpoint), &target)
         })
     } else {
-        let security = flags.endpoints.security()?;
-        first_response(&endpoints, |endpoint| send(endpoint, &security))
+        let direct = flags.endpoints.connect_flags();
+        let target = direct.resolve(&Variables::of_process(), defaults)?;
+        first_response(&target.endpoints, |endpoint| send(endpoint, &target))
     };
     // Do not wait for a name resolution in progress.
     runtime.shutdown_background();
@@ -118,32 +124,26 @@ impl ClientCertificate {
 
 async fn promote(
     endpoint: &str,
-    security: &Security,
+    target: &Target,
     cluster: &Cluster,
     wanted: &str,
 ) -> Result<String, Failure> {
-    let connected = Connection::open_with(endpoint, security);
-    let connected = tokio::time::timeout(REQUEST_TIMEOUT, connected).await;
-    let mut connection = match connected {
-        Ok(connected) => connected.map_err(|error| Failure::TryNext(error.into()))?,
-        Err(_) => {
-            return Err(Failure::TryNext(anyhow!(
-                "no connection within {REQUEST_TIMEOUT:?}"
-            )));
-        }
-    };
+    let link = target.open(endpoint).await;
+    let link = link.map_err(|error| Failure::TryNext(described(&error)))?;
     let list = pb::MemberListRequest { linearizable: true };
     let list: pb::MemberListResponse = bounded(
+        target,
         "cannot list the members",
-        connection.unary("/etcdserverpb.Cluster/MemberList", &list),
+        link.unary("/etcdserverpb.Cluster/MemberList", &list),
     )
     .await?;
     let id = learner(cluster, &list, wanted).map_err(Failure::Final)?;
     let request = pb::MemberPromoteRequest { id };
     // If only the response was lost, the next member reports that the learner is a voter already.
     let promoted: pb::MemberPromoteResponse = bounded(
+        target,
         &format!("cannot promote {wanted}"),
-        connection.unary("/etcdserverpb.Cluster/MemberPromote", &request),
+        link.unary("/etcdserverpb.Cluster/MemberPromote", &request),
     )
     .await?;
     let learners = promoted.members.iter().filter(|one| one.is_learner).count();
@@ -159,21 +159,29 @@ const UNAVAILABLE: u32 = 14;
 
 /// The response to a request. An error is final, unless it means that this member cannot process the request.
 async fn bounded<T>(
+    target: &Target,
     failed: &str,
     call: impl Future<Output = Result<T, client::Error>>,
 ) -> Result<T, Failure> {
-    let is_final = |error: &client::Error| matches!(error, client::Error::Status { code, .. } if *code != UNAVAILABLE);
-    match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
-        Ok(Ok(response)) => Ok(response),
-        Ok(Err(error)) if is_final(&error) => Err(Failure::Final(
-            Error::from(error).context(failed.to_owned()),
-        )),
-        Ok(Err(error)) => Err(Failure::TryNext(
-            Error::from(error).context(failed.to_owned()),
-        )),
-        Err(_) => Err(Failure::TryNext(anyhow!(
-            "{failed}: no response within {REQUEST_TIMEOUT:?}"
-        ))),
+    let result = connect::within(target.command_timeout, call).await;
+    result.map_err(|error| {
+        let described = described(&error).context(failed.to_owned());
+        match error {
+            client::Error::Status { code, .. } if code != UNAVAILABLE => Failure::Final(described),
+            _ => Failure::TryNext(described),
+        }
+    })
+}
+
+/// An error with its remedy. The plugin's flag for a user has another name.
+fn described(error: &client::Error) -> Error {
+    let cause = connect::Cause::of(error);
+    if cause.is_denial() {
+        return anyhow!("{error}; set --login to a user with the role root, with its password");
+    }
+    match cause.remedy().filter(|_| cause.is_tls()) {
+        Some(remedy) => anyhow!("{error}; {remedy}"),
+        None => anyhow!("{error}"),
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use connect::Variables;
 use crd::{Health, Role};
 use serde::Deserialize;
 
-use crate::flags::{Endpoints, Explain};
+use crate::flags::{Endpoints, Explain, Login};
 use crate::kubectl::{Cluster, Kubectl, Member};
 use crate::print;
 
@@ -30,12 +31,17 @@ pub(crate) fn explain(flags: &Explain) -> Result<()> {
         return print(&run_here(&flags.endpoints, timeout, json)?);
     }
     let members = cluster.own(&kubectl.members(false)?);
-    print(&run_in_pod(&kubectl, &cluster, &members, timeout, json)?)
+    let login = &flags.endpoints.login;
+    print(&run_in_pod(
+        &kubectl, &cluster, &members, login, timeout, json,
+    )?)
 }
 
 fn run_here(endpoints: &Endpoints, timeout_ms: u64, json: bool) -> Result<String> {
-    let timeout = Duration::from_millis(timeout_ms);
-    explain::diagnose(&endpoints.list(), &endpoints.security()?, timeout, json)
+    let mut flags = endpoints.connect_flags();
+    flags.set_timeout(Some(Duration::from_millis(timeout_ms)));
+    let target = flags.resolve(&Variables::of_process(), explain::DEFAULTS)?;
+    explain::diagnose(target, json)
 }
 
 /// Runs it in the first Pod where that is possible; it reaches the other members by their names.
@@ -43,21 +49,27 @@ fn run_in_pod(
     kubectl: &Kubectl,
     cluster: &Cluster,
     members: &[Member],
+    login: &Login,
     timeout_ms: u64,
     json: bool,
 ) -> Result<String> {
+    let login = login.with_password()?;
     let connect = connect_flags(cluster, members);
     let pod_timeout = EXEC_TIMEOUT + Duration::from_millis(timeout_ms) * ROUNDS_MAX;
     let mut failures = Vec::new();
     for pod in healthiest_first(cluster, members) {
         let timeout = format!("--timeout={timeout_ms}");
-        let mut words = vec!["exec", &pod, "-c", manifests::CONTAINER, "--"];
+        let mut words = vec!["exec"];
+        words.extend(login.as_ref().map(|_| "-i"));
+        words.extend([&pod, "-c", manifests::CONTAINER, "--"]);
         words.extend(["quorate", "explain", &timeout]);
+        // Arguments would appear in the audit log of Kubernetes.
+        words.extend(login.as_ref().map(|_| "--user-from-input"));
         words.extend(connect.iter().map(String::as_str));
         if json {
             words.push("--json");
         }
-        match kubectl.output_within(&words, pod_timeout) {
+        match kubectl.output_within(&words, login.as_deref(), pod_timeout) {
             Ok(text) => return Ok(text),
             Err(error) => failures.push(format!("  {pod}: {}", format!("{error:#}").trim())),
         }
@@ -181,7 +193,14 @@ pub(crate) fn cluster_report(
     endpoints: &Endpoints,
 ) -> Result<Option<ClusterReport>> {
     let text = if endpoints.list().is_empty() {
-        run_in_pod(kubectl, cluster, members, TIMEOUT_MS, true)?
+        run_in_pod(
+            kubectl,
+            cluster,
+            members,
+            &endpoints.login,
+            TIMEOUT_MS,
+            true,
+        )?
     } else {
         run_here(endpoints, TIMEOUT_MS, true)?
     };

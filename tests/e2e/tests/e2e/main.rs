@@ -6,6 +6,7 @@ mod auth;
 mod clock;
 mod cluster;
 mod command_line;
+mod commands_connect;
 mod configuration;
 mod connections;
 mod cost;

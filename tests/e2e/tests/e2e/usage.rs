@@ -27,7 +27,11 @@ pub(crate) struct Console {
 
 impl Console {
     pub(crate) fn start(flags: &[&str]) -> Self {
-        let mut command = Command::new(quorate());
+        Self::start_with(Command::new(quorate()), flags)
+    }
+
+    /// `command` is `quorate` without arguments.
+    pub(crate) fn start_with(mut command: Command, flags: &[&str]) -> Self {
         command
             .args(["console", "--until-end-of-input"])
             .args(flags);
@@ -53,7 +57,7 @@ impl Console {
         serde_json::from_str(body).expect("JSON")
     }
 
-    fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
         eventually(path, WITHIN, || match self.get(path) {
             value if holds(&value) => Ok(value),
             value => Err(value.to_string()),

@@ -11,7 +11,6 @@ use client::Security;
 use local::cluster::{Member, free_block};
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde_json::json;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::cases::RANGE;
 use crate::load::{self, Access};
@@ -160,13 +159,8 @@ impl ControlPlane {
 async fn is_ready(server: &str) -> Result<()> {
     // The API server signs its own certificate.
     let security = Security::new(None, None, None, true)?;
-    let mut socket = security.connect_http1(server).await?;
-    socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
-    socket.flush().await?;
-    let mut status = [0; b"HTTP/1.0 200".len()];
-    socket.read_exact(&mut status).await?;
-    let status = String::from_utf8_lossy(&status);
-    ensure!(status.ends_with("200"), "/readyz returns {status:?}");
+    let status = client::get(server, &security, "/readyz").await?.status;
+    ensure!(status == 200, "/readyz returns the status {status}");
     Ok(())
 }
 

@@ -19,7 +19,7 @@ use rcgen::{
     KeyPair, KeyUsagePurpose,
 };
 
-use crate::load::{self, Access, User};
+use crate::load::{self, Access};
 
 /// Each mode has its own cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,7 +126,7 @@ impl Setup {
             certificate = Some((cert, key));
         }
         let (cert, key) = certificate.unzip();
-        self.access.security = Security::new(Some(ca), cert, key, false)?;
+        self.access.target.security = Security::new(Some(ca), cert, key, false)?;
         Ok(())
     }
 
@@ -184,7 +184,11 @@ impl Setup {
         })?;
         let user = format!("{USER}:{USER}");
         self.client_flags.push(format!("--user={user}"));
-        self.access.user = Some(User::parse(&user).map_err(anyhow::Error::msg)?);
+        let flags = connect::Flags {
+            user: Some(user),
+            ..connect::Flags::default()
+        };
+        self.access = Access::of(&flags, &connect::Variables::default())?;
         Ok(())
     }
 }

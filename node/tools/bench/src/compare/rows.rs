@@ -244,7 +244,7 @@ mod tests {
         for row in ROWS.iter().filter(|row| row.unit != Unit::Second) {
             let [whole, quick] = [false, true].map(|quick| {
                 let case = crate::case(&row.arguments(quick)).unwrap();
-                case.plan().unwrap().total
+                case.plan(&connect::Variables::default()).unwrap().total
             });
             assert_eq!(whole, quick * u64::from(QUICK_DIVISOR), "{}", row.name);
             let other = row.without_auth.map(|name| {

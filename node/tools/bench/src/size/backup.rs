@@ -44,6 +44,7 @@ impl<'a> Backup<'a> {
 
     fn run(&self, verb: &str, flags: &[&str], dir_flag: &str, dir: &Path) -> Result<Value> {
         let mut command = Command::new(self.program);
+        connect::remove_variables(&mut command);
         command.arg(verb).args(flags).arg(dir_flag).arg(dir);
         command.arg("--store").arg(self.dir.0.canonicalize()?);
         let program = self.program.display();

@@ -9,108 +9,41 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use client::{Connection, Error, Security};
+use client::{Connection, Error};
+use connect::{Cause, Failure, Target, within};
 use migration::{Access, Login, Token};
 use tokio::task::JoinSet;
 
-const NO_USER: &str = "etcdserver: user name is empty";
-const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
-const WRONG_PASSWORD: &str = "etcdserver: authentication failed";
 /// etcd 3.4 has no call for the status of auth.
 const UNIMPLEMENTED: u32 = 12;
 
-/// The errors of a member that works, but not for this user.
-const DENIALS: [&str; 4] = [
-    NO_USER,
-    "etcdserver: permission denied",
-    "etcdserver: user name not found",
-    "etcdserver: invalid auth token",
-];
-
-#[derive(Clone)]
-pub(super) struct Credentials {
-    pub(super) security: Security,
-    /// The common name of a client certificate can be a user.
-    pub(super) has_certificate: bool,
-    pub(super) user: Option<User>,
-}
-
-/// Has no `Debug`, so that the password cannot be printed.
-#[derive(Clone)]
-pub(super) struct User {
-    name: String,
-    password: String,
-}
-
-/// A token of `Authenticate`.
-#[derive(Clone)]
-pub(super) struct Issued {
-    token: String,
-    is_from_tls: bool,
-}
-
-impl User {
-    /// As in etcdctl, the name can contain a colon if the password is given separately.
-    pub(super) fn new(
-        user: Option<String>,
-        password: Option<String>,
-    ) -> Result<Option<User>, clap::Error> {
-        let Some(user) = user.filter(|user| !user.is_empty()) else {
-            return Ok(None);
-        };
-        let (name, password) = match (&password, user.split_once(':')) {
-            (Some(password), _) => (user.as_str(), password.as_str()),
-            (None, Some(parts)) => parts,
-            (None, None) => {
-                let text = "--user needs a password: set ETCDCTL_PASSWORD, or pass --password";
-                return Err(cli::usage(text));
-            }
-        };
-        Ok(Some(User {
-            name: name.to_owned(),
-            password: password.to_owned(),
-        }))
-    }
-}
-
-impl Issued {
-    /// The token, unless it was received with TLS and would be sent without.
-    pub(super) fn for_url(&self, url: &str) -> Option<&str> {
-        (!self.is_from_tls || url.starts_with("https://")).then_some(&self.token)
-    }
-}
-
-/// Whether the text of an error is that of a member that does not serve this user.
-pub(super) fn is_denial(error: &str) -> bool {
-    DENIALS.iter().any(|denial| error.starts_with(denial))
-}
-
-/// Returns the first decision of one of the endpoints. Only they receive the password.
-pub(super) async fn find(
-    urls: &[String],
-    credentials: &Credentials,
-    timeout: Duration,
-) -> (Access, Option<Issued>) {
+/// Returns the first decision of one of the given endpoints. Only they receive the password.
+pub(super) async fn find(target: &Target, timeout: Duration) -> Access {
     let mut attempts = JoinSet::new();
-    for url in urls {
-        let attempt = ask(url.clone(), credentials.clone());
-        attempts.spawn(tokio::time::timeout(timeout, attempt));
+    for endpoint in target.endpoints.iter().cloned() {
+        let target = target.clone();
+        attempts.spawn(async move {
+            let access = within(timeout, ask(&endpoint, &target)).await;
+            access.map_err(|error| Failure::new(&endpoint, &error))
+        });
     }
     let mut error = String::new();
     while let Some(Ok(attempt)) = attempts.join_next().await {
         error = match attempt {
-            Ok(Ok(decided)) => return decided,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {timeout:?}"),
+            Ok(access) => return access,
+            Err(failure) => match failure.cause {
+                Cause::LoginRejected | Cause::TokenRejected => return Access::Rejected,
+                _ => format!("{}: {}", failure.endpoint, failure.reason()),
+            },
         };
     }
-    (Access::Unknown(error), None)
+    Access::Unknown(error)
 }
 
-async fn ask(url: String, credentials: Credentials) -> Result<(Access, Option<Issued>), Error> {
-    let security = &credentials.security;
-    let is_tls = url.starts_with("https://");
-    let mut connection = Connection::open_with(&security.endpoint(&url), security).await?;
+async fn ask(endpoint: &str, target: &Target) -> Result<Access, Error> {
+    let has_certificate = endpoint.starts_with("https://") && target.security.has_certificate();
+    let link = target.open(endpoint).await?;
+    let mut connection = link.with(None)?;
     let read = pb::RangeRequest {
         key: b"\0".to_vec().into(),
         serializable: true,
@@ -119,36 +52,21 @@ async fn ask(url: String, credentials: Credentials) -> Result<(Access, Option<Is
     };
     let read = connection.unary::<pb::RangeResponse>("/etcdserverpb.KV/Range", &read);
     let denial = match read.await {
-        Ok(_) if !(is_tls && credentials.has_certificate) => return Ok((Access::Open, None)),
+        Ok(_) if !has_certificate => return Ok(Access::Open),
         Ok(_) => None,
-        Err(Error::Status { text, .. }) if is_denial(&text) => Some(text),
+        Err(error) if Cause::of(&error).is_denial() => Some(Cause::of(&error)),
         Err(error) => return Err(error),
     };
 
-    let mut issued = None;
-    if let Some(User { name, password }) = credentials.user {
-        let request = pb::AuthenticateRequest { name, password };
-        let path = "/etcdserverpb.Auth/Authenticate";
-        let token = match connection
-            .unary::<pb::AuthenticateResponse>(path, &request)
-            .await
-        {
-            Ok(response) => response.token,
-            Err(error) if is(&error, NOT_ENABLED) => return Ok((Access::Open, None)),
-            Err(error) if is(&error, WRONG_PASSWORD) => return Ok((Access::Rejected, None)),
-            Err(error) => return Err(error),
-        };
-        connection.authorize(&token)?;
-        issued = Some(Issued {
-            token,
-            is_from_tls: is_tls,
-        });
-    } else if let Some(denial) = denial {
-        if denial.starts_with(NO_USER) {
-            return Ok((Access::Required, None));
-        }
-    } else if !is_enabled(&mut connection).await? {
-        return Ok((Access::Open, None));
+    let token = link.log_in().await?;
+    if let Some(token) = &token {
+        connection.authorize(token)?;
+    } else if target.has_credentials() {
+        return Ok(Access::Open);
+    } else if denial == Some(Cause::UserRequired) {
+        return Ok(Access::Required);
+    } else if denial.is_none() && !is_enabled(&mut connection).await? {
+        return Ok(Access::Open);
     }
 
     let request = pb::AuthRoleListRequest::default();
@@ -158,15 +76,17 @@ async fn ask(url: String, credentials: Credentials) -> Result<(Access, Option<Is
         .await
     {
         Ok(response) => Some(response.roles),
-        Err(Error::Status { text, .. }) if is_denial(&text) => None,
+        Err(error) if Cause::of(&error) == Cause::PermissionDenied => None,
+        // A certificate without a common name.
+        Err(error) if Cause::of(&error) == Cause::UserRequired => None,
         Err(error) => return Err(error),
     };
     let login = Login {
         is_root: roles.is_some(),
         lacks_root_role: roles.is_some_and(|roles| roles.iter().all(|role| role != "root")),
-        token: issued.as_ref().map(|issued| kind(&issued.token)),
+        token: token.as_deref().map(kind),
     };
-    Ok((Access::Granted(login), issued))
+    Ok(Access::Granted(login))
 }
 
 /// For a certificate that may read: either its user has this permission, or auth is off.
@@ -178,17 +98,13 @@ async fn is_enabled(connection: &mut Connection) -> Result<bool, Error> {
         .await
     {
         Ok(status) => Ok(status.enabled),
-        Err(Error::Status { text, .. }) if is_denial(&text) => Ok(true),
+        Err(error) if Cause::of(&error).is_denial() => Ok(true),
         Err(Error::Status {
             code: UNIMPLEMENTED,
             ..
         }) => Ok(false),
         Err(error) => Err(error),
     }
-}
-
-fn is(error: &Error, start: &str) -> bool {
-    matches!(error, Error::Status { text, .. } if text.starts_with(start))
 }
 
 /// A simple token has two parts and a JSON Web Token three. An RSA signature is as long as its key.
@@ -226,16 +142,5 @@ mod tests {
         assert_eq!(jwt("PS512", 512), with(Some(4096)));
         assert_eq!(jwt("ES512", 132), with(None));
         assert_eq!(kind("\u{e9}.."), with(None));
-    }
-
-    #[test]
-    fn a_token_from_a_tls_port_is_not_sent_without_tls() {
-        let issued = |is_from_tls| Issued {
-            token: "t".to_owned(),
-            is_from_tls,
-        };
-        assert_eq!(issued(true).for_url("https://a:1"), Some("t"));
-        assert_eq!(issued(true).for_url("http://a:1"), None);
-        assert_eq!(issued(false).for_url("http://a:1"), Some("t"));
     }
 }

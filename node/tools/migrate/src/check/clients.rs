@@ -2,19 +2,17 @@
 
 use std::time::Duration;
 
-use client::{Page, Security};
-use explain::{Answer, Program};
+use client::Page;
+use explain::{Answer, Program, Unanswered};
 use migration::{Alarm, Endpoint, Failure, Listed, MemberId, Status, V2};
 use serde_json::Value;
 
-use super::access::{Issued, is_denial};
 use crate::Review;
 
 /// What the queries of all client URLs share.
 #[derive(Clone)]
 pub(super) struct Clients {
-    pub(super) security: Security,
-    pub(super) token: Option<Issued>,
+    pub(super) cluster: connect::Target,
     pub(super) timeout: Duration,
     pub(super) review: Review,
 }
@@ -29,10 +27,9 @@ struct Fetched {
 
 impl Clients {
     pub(super) async fn query(self, url: String, is_given: bool) -> Endpoint {
-        let endpoint = self.security.endpoint(&url);
-        let token = self.token.as_ref().and_then(|token| token.for_url(&url));
+        let endpoint = self.cluster.security.endpoint(&url);
         let (answer, version, variables, v2_root) = tokio::join!(
-            explain::poll(&endpoint, &self.security, token, self.timeout),
+            explain::poll(&endpoint, &self.cluster, self.timeout),
             self.fetch(&endpoint, "/version"),
             self.fetch(&endpoint, "/debug/vars"),
             self.fetch(&endpoint, "/v2/keys/")
@@ -48,8 +45,10 @@ impl Clients {
                 v2: v2(&v2_root),
                 ..status(answer)
             }),
-            Err(error) if is_denial(&error) => Err(Failure::Denied(error)),
-            Err(error) => Err(Failure::Unreachable(error)),
+            Err(Unanswered { failure, .. }) if failure.cause.is_denial() => {
+                Err(Failure::Denied(failure.reason()))
+            }
+            Err(Unanswered { failure, .. }) => Err(Failure::Unreachable(failure.reason())),
         };
         Endpoint {
             url,
@@ -61,7 +60,7 @@ impl Clients {
     /// A port that serves only gRPC has no pages; the rules report what is unknown then.
     async fn fetch(&self, endpoint: &str, path: &str) -> Fetched {
         let fetch = async {
-            let socket = self.security.connect_http1(endpoint).await.ok()?;
+            let socket = self.cluster.security.connect_http1(endpoint).await.ok()?;
             let not_after_s = socket.peer_certificate().and_then(|it| it.expiry());
             let page = Page::get(socket, endpoint, path).await.ok()?;
             Some(Fetched {
@@ -77,7 +76,6 @@ impl Clients {
 
 fn status(answer: Answer) -> Status {
     let bytes = |size: i64| u64::try_from(size).unwrap_or(0);
-    let urls = |urls: Vec<String>| urls.into_iter().map(without_user).collect();
     let alarms = answer.alarms.into_iter().map(|alarm| Alarm {
         member: MemberId(alarm.member),
         kind: alarm.kind,
@@ -85,8 +83,8 @@ fn status(answer: Answer) -> Status {
     let members = answer.members.into_iter().map(|member| Listed {
         id: MemberId(member.id),
         name: member.name,
-        peer_urls: urls(member.peer_urls),
-        client_urls: urls(member.client_urls),
+        peer_urls: member.peer_urls,
+        client_urls: member.client_urls,
         is_learner: member.is_learner,
     });
     let peers = answer.connected.into_iter().flatten();
@@ -112,14 +110,6 @@ fn status(answer: Answer) -> Status {
     }
 }
 
-/// etcd accepts URLs with a user and a password, which must not be printed.
-fn without_user(url: String) -> String {
-    match (url.split_once("://"), url.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, address))) => format!("{scheme}://{address}"),
-        _ => url,
-    }
-}
-
 /// The command line in Go's `expvar`, without the program.
 fn arguments(variables: &Value) -> Option<Vec<String>> {
     let words = variables["cmdline"].as_array()?.iter().skip(1);
@@ -133,16 +123,5 @@ fn v2(root: &Fetched) -> V2 {
         // The v2 API has users of its own.
         200 | 401 => V2::Served,
         _ => V2::NotServed,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_password_in_a_url_is_dropped() {
-        assert_eq!(without_user("https://u:p@w@a:1".into()), "https://a:1");
-        assert_eq!(without_user("http://a:1".into()), "http://a:1");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use migration::{Access, Disk, Listed, Observed};
 
-use super::access::{self, Credentials};
+use super::access;
 use super::clients::Clients;
 use super::new_member::{self, Prepared};
 use super::peers;
@@ -19,8 +19,7 @@ const LISTED_URLS_MAX: usize = 100;
 
 /// What to observe.
 pub(super) struct Target {
-    pub(super) endpoints: Vec<String>,
-    pub(super) credentials: Credentials,
+    pub(super) cluster: connect::Target,
     pub(super) new_member: Prepared,
     pub(super) data_dir: Option<PathBuf>,
     pub(super) timeout: Duration,
@@ -30,7 +29,7 @@ pub(super) struct Target {
 /// # Errors
 /// The free space of the directory cannot be read.
 pub(super) async fn all(target: Target) -> Result<Observed> {
-    let (timeout, security) = (target.timeout, &target.credentials.security);
+    let timeout = target.timeout;
     let mut observed = Observed {
         now_s: new_member::now_s(),
         new_member: target.new_member.observed,
@@ -41,23 +40,21 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
     }
 
     let mut known = BTreeSet::new();
-    let given = target
-        .endpoints
-        .iter()
-        .map(|text| match security.endpoint(text) {
-            url if url.contains("://") => url,
-            address => format!("http://{address}"),
-        });
+    let given = target.cluster.endpoints.iter().map(|endpoint| {
+        if endpoint.contains("://") {
+            endpoint.clone()
+        } else {
+            format!("http://{endpoint}")
+        }
+    });
     let given: Vec<String> = given.filter(|url| known.insert(url.clone())).collect();
-    let (access, token) = access::find(&given, &target.credentials, timeout).await;
-    observed.access = access;
+    observed.access = access::find(&target.cluster, timeout).await;
     if matches!(observed.access, Access::Required | Access::Rejected) {
         return Ok(observed);
     }
 
     let clients = Clients {
-        security: security.clone(),
-        token,
+        cluster: target.cluster,
         timeout,
         review: target.review,
     };

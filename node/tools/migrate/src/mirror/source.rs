@@ -8,6 +8,7 @@ use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use client::Error;
+use connect::Cause;
 use replica::member::{Member, STREAM_TIMEOUT};
 
 /// The member reads its whole database for a hash.
@@ -33,9 +34,11 @@ fn call<T: prost::Message + Default>(
     request: &impl prost::Message,
     timeout: Duration,
 ) -> Result<Result<T, Error>> {
-    let mut connection = member.connection();
     member.while_alive(timeout, async {
-        Ok(connection.unary::<T>(path, request).await)
+        match member.unary::<T>(path, request).await {
+            Err(error) if Cause::of(&error).is_denial() => Err(error),
+            result => Ok(result),
+        }
     })
 }
 
@@ -131,13 +134,12 @@ pub(super) fn leases(member: &Member) -> Result<Vec<i64>> {
 pub(super) fn granted(member: &Member, ids: &[i64]) -> Result<Vec<(i64, i64)>> {
     let mut granted = Vec::new();
     for ids in ids.chunks(QUERIES_MAX) {
-        let connection = member.connection();
         let queries = ids.iter().map(|&id| {
-            let mut connection = connection.clone();
+            let member = member.clone();
             tokio::spawn(async move {
                 let request = pb::LeaseTimeToLiveRequest { id, keys: false };
                 let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-                connection
+                member
                     .unary::<pb::LeaseTimeToLiveResponse>(path, &request)
                     .await
             })

@@ -1,0 +1,30 @@
+//! The connection of a command to a cluster: etcdctl's flags and variables, the login, and the errors.
+//!
+//! ```text
+//!   Flags + Variables ─ resolve ─▶ Target ─ open ─▶ Link      one member; logs in and renews the token
+//!                                    └────────────▶ Session   any member, also from the member list
+//!   client::Error ─▶ Failure: what was seen, its Cause, and what to do
+//! ```
+//!
+//! All links of a target share one token. No type of this crate prints a password or a token.
+//! The crate `client` has the protocols: gRPC, and `GET` over HTTP/1.
+#![forbid(unsafe_code)]
+
+mod failure;
+mod flags;
+mod link;
+mod login;
+mod prompt;
+mod resolve;
+mod session;
+mod srv;
+mod target;
+mod variables;
+
+pub use failure::{Cause, Failure, summarize};
+pub use flags::{Flags, Milliseconds, TlsFlags, milliseconds};
+pub use link::Link;
+pub use resolve::{Defaults, with_password};
+pub use session::Session;
+pub use target::{Target, within};
+pub use variables::{Variables, remove_variables};

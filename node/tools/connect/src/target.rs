@@ -1,0 +1,142 @@
+//! A cluster as a command reaches it, and the opening of connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Connection, Error, Security};
+
+use crate::failure::{Cause, Failure, TLS_ALERT, TLS_EXPECTED, TLS_NOT_SERVED};
+use crate::link::Link;
+use crate::login::{Credentials, Login, has_tls};
+
+/// The endpoints, the TLS settings, the login and the timeouts. Clones share the login.
+#[derive(Debug, Clone)]
+pub struct Target {
+    /// At least one, in the form of [`Security::endpoint`].
+    pub endpoints: Vec<String>,
+    pub security: Security,
+    pub dial_timeout: Duration,
+    pub command_timeout: Duration,
+    /// `None` for the command's own default.
+    pub keepalive_time: Option<Duration>,
+    pub keepalive_timeout: Option<Duration>,
+    pub(crate) login: Arc<Login>,
+}
+
+impl Target {
+    /// Connects to an endpoint of [`Security::endpoint`] within the dial timeout, without a login.
+    ///
+    /// # Errors
+    /// The member does not answer, or the TLS settings do not match.
+    pub async fn open(&self, endpoint: &str) -> Result<Link, Error> {
+        let opened = Connection::open_within(endpoint, &self.security, self.dial_timeout).await;
+        self.link(endpoint, opened).await
+    }
+
+    /// As [`Target::open`], with [`Connection::open_as_go_client`].
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn open_as_go_client(&self, endpoint: &str) -> Result<Link, Error> {
+        let opened = Connection::open_as_go_client(endpoint, &self.security, self.dial_timeout);
+        self.link(endpoint, opened.await).await
+    }
+
+    /// The failure of a call that had the current token, if there is one. If the member misses a user
+    /// although one was given, the failure has the reason why there was no token.
+    pub fn failure(&self, endpoint: &str, error: &Error) -> Failure {
+        let mut failure = Failure::new(endpoint, error);
+        if failure.cause == Cause::UserRequired {
+            if let Some(login) = self.login.failure() {
+                failure.cause = login.cause;
+                failure.seen = login.seen;
+            } else if self.token_age().is_some() && !self.sends_token_to(endpoint) {
+                failure.cause = Cause::TokenWithheld;
+            }
+        }
+        failure
+    }
+
+    /// Whether a user or a token is given.
+    pub fn has_credentials(&self) -> bool {
+        !matches!(self.login.credentials, Credentials::None)
+    }
+
+    /// Whether there is a token that this endpoint may receive.
+    pub fn sends_token_to(&self, endpoint: &str) -> bool {
+        self.login.token(endpoint).is_some()
+    }
+
+    /// The time since the token was issued or given; `None` without a token.
+    pub fn token_age(&self) -> Option<Duration> {
+        self.login.token_age()
+    }
+
+    /// Why there is no token, if a login was tried.
+    pub fn login_failure(&self) -> Option<Failure> {
+        self.login.failure()
+    }
+
+    /// Whether a new login can help after an error with this cause. If so, the token is dropped.
+    pub fn expire_token(&self, cause: Cause) -> bool {
+        self.login.expire(cause)
+    }
+
+    async fn link(&self, endpoint: &str, opened: Result<Connection, Error>) -> Result<Link, Error> {
+        let error = match opened {
+            Ok(connection) => {
+                return Ok(Link {
+                    endpoint: endpoint.to_owned(),
+                    connection,
+                    login: Arc::clone(&self.login),
+                });
+            }
+            Err(error) if Cause::of(&error) == Cause::Other => error,
+            Err(error) => return Err(error),
+        };
+        match tokio::time::timeout(self.dial_timeout, self.mismatch(endpoint)).await {
+            Ok(Some(reason)) => Err(Error::Broken(format!(
+                "cannot connect to {endpoint}: {reason}"
+            ))),
+            Ok(None) | Err(_) => Err(error),
+        }
+    }
+
+    /// Finds out whether TLS is the reason of a connection that was only closed. These probes send
+    /// no password and no token.
+    async fn mismatch(&self, endpoint: &str) -> Option<String> {
+        let is_alert = |error: &std::io::Error| error.to_string().contains(TLS_ALERT);
+        if !has_tls(endpoint) {
+            let trusting = Security::new(None, None, None, true).ok()?;
+            let handshake = trusting.connect_http1(&format!("https://{endpoint}")).await;
+            let serves_tls = handshake.as_ref().err().is_none_or(is_alert);
+            return serves_tls.then(|| TLS_EXPECTED.to_owned());
+        }
+        // With TLS 1.3, the alert about a client certificate follows the handshake. HTTP/2 hides it.
+        let error = match self.security.connect_http1(endpoint).await {
+            Ok(mut socket) => {
+                let read = tokio::io::AsyncReadExt::read_u8(&mut socket).await;
+                return read.err().filter(is_alert).map(|alert| alert.to_string());
+            }
+            Err(error) => error,
+        };
+        if is_alert(&error) {
+            return Some(error.to_string());
+        }
+        let plain = endpoint.trim_start_matches("https://");
+        let opened = Connection::open_within(plain, &self.security, self.dial_timeout).await;
+        opened.ok().map(|_| TLS_NOT_SERVED.to_owned())
+    }
+}
+
+/// Limits the time of a call.
+///
+/// # Errors
+/// That of the call, or one with [`Cause::Timeout`].
+pub async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let late = |_| Error::Broken(format!("no answer within {limit:?}"));
+    tokio::time::timeout(limit, call).await.map_err(late)?
+}
