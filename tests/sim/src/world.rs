@@ -1107,6 +1107,16 @@ impl World {
             if revision != self.properties.model.revision() {
                 return not(format!("{id} is at revision {revision}"));
             }
+            let compared = applier.mvcc().compare(&|| true);
+            let difference =
+                compared.map_err(|error| Violation::new("healing", error.to_string()))?;
+            if let Some(difference) =
+                difference.filter(|found| *found != mvcc::Difference::default())
+            {
+                return not(format!(
+                    "the index of {id} differs from its records: {difference:?}"
+                ));
+            }
             let (found, _) = applier
                 .mvcc()
                 .hash_by_revision(0)

@@ -70,7 +70,7 @@ pub use bucket::Bucket;
 pub use committer::Committer;
 pub use defragment::Defragmented;
 pub use error::Error;
-pub use lineage::Lineage;
+pub use lineage::{Lineage, RecordedLineage};
 pub use replaced::ReplacedFile;
 pub use shared::Backend;
 pub use snapshot::Snapshot;

@@ -29,6 +29,15 @@ pub struct Lineage {
     free_pages: u64,
 }
 
+/// The content of the file of a lineage, from [`Backend::recorded_lineage`].
+#[derive(Clone, Copy, Debug)]
+pub struct RecordedLineage {
+    pub id: u64,
+    /// Whether the database has applied the same entries as at the last recorded commit. It then
+    /// belongs to the lineage, or a tool such as `etcdutl defrag` has rewritten it since.
+    pub has_same_entries: bool,
+}
+
 /// The last announced commit, and where it is written.
 #[derive(Debug, Default)]
 pub(crate) struct CommitRecord {
@@ -68,12 +77,21 @@ impl Backend {
         self.shared.record.write();
     }
 
+    /// The lineage in `file`, whether or not the database belongs to it.
+    pub fn recorded_lineage(&self, file: &dyn DiskFile) -> Option<RecordedLineage> {
+        let [id, _, fingerprints @ ..] = read_words(file)?;
+        let own = fingerprint(&self.shared.layers().tree);
+        let [.., index, term] = own;
+        let mut recorded = fingerprints.chunks(own.len());
+        Some(RecordedLineage {
+            id,
+            has_same_entries: recorded.any(|recorded| recorded.ends_with(&[index, term])),
+        })
+    }
+
     /// The lineage in `file`, if the last commit belongs to it.
     pub fn lineage_in(&self, file: Arc<dyn DiskFile>) -> Option<Lineage> {
-        let mut bytes = [0; 8 * WORDS];
-        file.read_exact_at(&mut bytes, 0).ok()?;
-        let words: [u64; WORDS] = std::array::from_fn(|at| read_u64(&bytes, 8 * at).unwrap_or(0));
-        let [id, free_pages, fingerprints @ ..] = words;
+        let [id, free_pages, fingerprints @ ..] = read_words(file.as_ref())?;
         let own = fingerprint(&self.shared.layers().tree);
         let belongs = fingerprints.chunks(own.len()).any(|one| one == own);
         belongs.then_some(Lineage {
@@ -93,6 +111,14 @@ impl Committer {
         }
         let _ = self.store.record.file.set((lineage.id, lineage.file));
     }
+}
+
+fn read_words(file: &dyn DiskFile) -> Option<[u64; WORDS]> {
+    let mut bytes = [0; 8 * WORDS];
+    file.read_exact_at(&mut bytes, 0).ok()?;
+    Some(std::array::from_fn(|at| {
+        read_u64(&bytes, 8 * at).unwrap_or(0)
+    }))
 }
 
 fn fingerprint(tree: &Tree) -> Fingerprint {

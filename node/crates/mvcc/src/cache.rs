@@ -5,6 +5,10 @@
 //! skips those that it has. It also repeats a later compaction in memory, unless that has removed
 //! records that it would have to replay.
 //!
+//! The first format has the same layout. The version that wrote it could finish compactions out of
+//! order, and then drop records from the index that it had not deleted. Only its cache shows which
+//! those are: [`compare_old_cache`].
+//!
 //! The caller ensures that the database continues the one of the cache, by the ID of their
 //! [`backend::Lineage`]. `docs/formats.md` specifies the file.
 
@@ -16,13 +20,28 @@ use std::sync::atomic::AtomicU64;
 use backend::{Backend, Bucket, View, Visit};
 use bytes::Bytes;
 
+use crate::comparison::compare_fixed;
 use crate::index::{Decoder, Encoded, Index, Origin};
 use crate::indexed::{compactions, read_records};
 use crate::record::RecordHead;
-use crate::{Error, Indexed, Mvcc, Revision};
+use crate::{Difference, Error, Indexed, Mvcc, Revision};
 
 /// The first number of the header. Another format gets another one, and is rebuilt.
-const FORMAT: i64 = i64::from_le_bytes(*b"qindex01");
+const FORMAT: i64 = i64::from_le_bytes(*b"qindex02");
+const FORMAT_OLD: i64 = i64::from_le_bytes(*b"qindex01");
+
+/// The first block of a cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CacheHeader {
+    /// Whether it has the first format, next to which a database may have stale records.
+    pub is_old: bool,
+    /// The ID of its [`backend::Lineage`].
+    pub lineage: u64,
+    /// The revision up to which it is complete.
+    pub revision: i64,
+    /// The revision of the last compaction before it was written; -1 for none.
+    pub compacted: i64,
+}
 
 /// Why a cache is not written or not used.
 #[derive(Debug, thiserror::Error)]
@@ -44,9 +63,12 @@ pub enum CacheError {
 }
 
 impl Mvcc {
-    /// Writes the cache, and returns the revision up to which it is complete. Writers wait for one
-    /// block at most.
-    pub fn write_cache(&self, lineage: u64, file: &mut dyn Write) -> Result<i64, CacheError> {
+    /// Writes the cache. Writers wait for one block at most.
+    pub fn write_cache(
+        &self,
+        lineage: u64,
+        file: &mut dyn Write,
+    ) -> Result<CacheHeader, CacheError> {
         let (revision, compacted) = (self.revision(), self.compact_revision());
         // The index is ahead of the records while a compaction deletes them.
         if compactions(&self.view())?.0 != compacted {
@@ -72,73 +94,137 @@ impl Mvcc {
             next = block.next;
         }
         write_block(file, &mut sum, &[])?;
-        Ok(revision)
+        Ok(CacheHeader {
+            is_old: false,
+            lineage,
+            revision,
+            compacted,
+        })
     }
 }
 
 impl Indexed {
-    /// Reads a cache and the records after it. Also returns the revision of the cache.
+    /// Reads a cache and the records after it.
     pub fn from_cache(
         backend: Backend,
         lineage: u64,
         file: &mut dyn Read,
-    ) -> Result<(Indexed, i64), CacheError> {
-        let (mut block, mut sum) = (Vec::new(), 0);
-        read_block(file, &mut sum, &mut block)?;
-        let header = block.as_chunks().0.iter().copied().map(i64::from_le_bytes);
-        let [FORMAT, written_in, revision @ (1..), compacted] = header.collect::<Vec<_>>()[..]
-        else {
-            return Err(CacheError::Damaged);
-        };
-        let view = backend.view();
-        let (finished, scheduled) = compactions(&view)?;
-        if written_in as u64 != lineage {
-            return Err(CacheError::OtherDatabase);
-        } else if finished < compacted {
+    ) -> Result<(Indexed, CacheHeader), CacheError> {
+        let reader = Reader::open(file, lineage)?;
+        let header = reader.header;
+        let (finished, scheduled) = compactions(&backend.view())?;
+        if finished < header.compacted {
             return Err(CacheError::Newer);
-        } else if finished.max(scheduled) > revision {
+        } else if finished.max(scheduled) > header.revision {
             return Err(CacheError::Compacted(finished.max(scheduled)));
         }
-        let mut decoder = Decoder::new((finished > compacted).then_some(finished));
-        while read_block(file, &mut sum, &mut block)? {
-            decoder.block(&block).ok_or(CacheError::Damaged)?;
+        let (index, newest, leases) = reader.decode(finished)?.finish();
+        let from = Revision::new(header.revision, 0).to_bytes();
+        let indexed = replay(backend, index, leases, &from)?;
+        if indexed.state.current < newest.max(header.revision) {
+            return Err(CacheError::Newer);
         }
-        let (index, newest, leases) = decoder.finish();
-        let indexed = replay(
-            backend,
-            index,
-            leases,
-            &Revision::new(revision, 0).to_bytes(),
-        )?;
-        match indexed.state.current >= newest.max(revision) {
-            true => Ok((indexed, revision)),
-            false => Err(CacheError::Newer),
-        }
+        Ok((indexed, header))
     }
 
-    /// Whether this index differs from one that gets the records one by one; for tests. During a
-    /// compaction the cache still has revisions that are about to be removed, so this returns false.
+    /// Whether this index differs from one that gets the records one by one; for tests.
     pub fn differs_from_records(&self) -> Result<bool, Error> {
-        let read = replay(
-            self.state.backend.clone(),
-            Index::default(),
-            Vec::new(),
-            &[],
-        )?;
-        let content = |indexed: &Indexed| {
-            let (mut bytes, mut next) = (Vec::new(), Some(Vec::new()));
-            while let Some(from) = next.filter(|_| indexed.scheduled == 0) {
-                let block = indexed.state.index.encode_block(&from);
+        let backend = self.state.backend.clone();
+        let (finished, _) = compactions(&backend.view())?;
+        let read = replay(backend, Index::default(), Vec::new(), &[])?;
+        if self.state.current != read.state.current || self.restored.leases != read.restored.leases
+        {
+            return Ok(true);
+        }
+        // During a compaction the cache still has revisions whose records are deleted.
+        if finished < self.state.compacted {
+            return Ok(self.compare(&AtomicU64::new(0))? != Difference::default());
+        }
+        let content = |index: &Index| {
+            let mut bytes = Vec::new();
+            let mut next = Some(Vec::new());
+            while let Some(from) = next {
+                let block = index.encode_block(&from);
                 bytes.extend(block.bytes);
                 next = block.next;
             }
-            (
-                bytes,
-                indexed.state.current,
-                indexed.restored.leases.clone(),
-            )
+            bytes
         };
-        Ok(content(self) != content(&read))
+        Ok(content(&self.state.index) != content(&read.state.index))
+    }
+}
+
+/// Compares a cache in the first format with the records up to its revision. Returns `None`, having
+/// read only the header, for the current format.
+///
+/// This also works for a cache that [`Indexed::from_cache`] rejects because of a compaction. Records
+/// became stale only at a start from a cache with their revision, so this cache or an earlier one
+/// covers them: it either lacks them, or has the later revision that has replaced them. If a
+/// compaction has passed the cache, the contradictions include the records that it has deleted.
+pub fn compare_old_cache(
+    view: &View,
+    lineage: u64,
+    file: &mut dyn Read,
+    read_bytes: &AtomicU64,
+) -> Result<Option<Difference>, CacheError> {
+    let reader = Reader::open(file, lineage)?;
+    let header = reader.header;
+    if !header.is_old {
+        return Ok(None);
+    }
+    // `finishedCompactRev` may have gone backwards, below the compaction of the cache.
+    let (finished, scheduled) = compactions(view)?;
+    let compacted = finished.max(scheduled);
+    if compacted < header.compacted {
+        return Err(CacheError::Newer);
+    }
+    let (index, ..) = reader.decode(finished)?.finish();
+    let difference = compare_fixed(&index, view, compacted, header.revision, read_bytes)?;
+    Ok(Some(difference))
+}
+
+/// A cache whose header was read.
+struct Reader<'a> {
+    header: CacheHeader,
+    file: &'a mut dyn Read,
+    sum: u32,
+}
+
+impl<'a> Reader<'a> {
+    fn open(file: &'a mut dyn Read, lineage: u64) -> Result<Self, CacheError> {
+        let mut block = Vec::new();
+        let mut sum = 0;
+        read_block(file, &mut sum, &mut block)?;
+        let numbers = block.as_chunks().0.iter().copied().map(i64::from_le_bytes);
+        let [
+            format @ (FORMAT | FORMAT_OLD),
+            written_in,
+            revision @ (1..),
+            compacted,
+        ] = numbers.collect::<Vec<_>>()[..]
+        else {
+            return Err(CacheError::Damaged);
+        };
+        if written_in as u64 != lineage {
+            return Err(CacheError::OtherDatabase);
+        }
+        let header = CacheHeader {
+            is_old: format == FORMAT_OLD,
+            lineage,
+            revision,
+            compacted,
+        };
+        Ok(Reader { header, file, sum })
+    }
+
+    /// Decodes the keys, and repeats the compaction at `finished` if it is later than the cache's.
+    fn decode(mut self, finished: i64) -> Result<Decoder, CacheError> {
+        let mut decoder = Decoder::new((finished > self.header.compacted).then_some(finished));
+        let mut block = Vec::new();
+        while read_block(self.file, &mut self.sum, &mut block)? {
+            decoder.block(&block).ok_or(CacheError::Damaged)?;
+        }
+        Ok(decoder)
     }
 }
 

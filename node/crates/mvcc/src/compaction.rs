@@ -12,17 +12,24 @@
 //! `finishedCompactRev`, and the compaction starts again. Because of the order, the records left of
 //! a deleted key always end with its tombstone.
 //!
+//! Compactions run one after the other, which [`Queue`] ensures. `finishedCompactRev` therefore only
+//! grows, and no record that a compaction at this revision removes is left.
+//!
 //! The index says which records to delete; etcd finds them by scanning all records. So the
 //! applier's work grows with the number of removed records only. Computing the hash still needs
-//! that scan, but runs on another thread.
+//! that scan, but runs on another thread. It also finds the stale records, which an earlier
+//! compaction should have deleted and the index does not name, and they are deleted with the others.
 
-use std::collections::VecDeque;
+mod queue;
 
 use backend::{Bucket, Writer};
 use bytes::Bytes;
 use failpoint::failpoint;
 
+pub(crate) use self::queue::Queue;
+use self::queue::{Scheduled, Stage};
 use crate::hash::{Hashing, KeyValueHash};
+use crate::indexed::compactions;
 use crate::obsolete::Obsolete;
 use crate::store::{FINISHED_COMPACT, SCHEDULED_COMPACT};
 use crate::{Error, Mvcc, MvccWriter, Revision};
@@ -52,6 +59,8 @@ pub enum CompactStep {
         hash: KeyValueHash,
         /// Number of removed records.
         removed: usize,
+        /// Those among them that the index did not name. Any is a sign of a bug or of an edited file.
+        stale: usize,
     },
 }
 
@@ -65,94 +74,65 @@ pub struct CompactWork {
     pub deleted: usize,
 }
 
-/// The running compactions, in order.
-#[derive(Debug, Default)]
-pub(crate) struct Compactions {
-    hashing: VecDeque<Job>,
-    ready: VecDeque<Ready>,
-    /// Hash jobs that a thread has taken out of `hashing` to work on.
-    taken: usize,
-    /// The writer has taken the first job out of `ready`, and has not finished it.
-    is_deleting: bool,
-    /// Incremented when the store is replaced: jobs taken out before that are dropped.
-    epoch: u64,
-}
-
+/// The part of a compaction after its hash.
 #[derive(Debug)]
-struct Job {
-    hashing: Hashing,
-    store_hash: bool,
-}
-
-#[derive(Debug)]
-struct Ready {
+struct Deletion {
     hash: KeyValueHash,
-    store_hash: bool,
     /// The first key of the next leaf of the index; `None` after the last leaf.
     next: Option<Box<[u8]>>,
     /// Records already removed from the index, but not yet from the backend.
     to_delete: Obsolete,
     removed: usize,
+    stale: usize,
 }
 
-impl Compactions {
-    pub(crate) fn clear(&mut self) {
-        *self = Self {
-            epoch: self.epoch + 1,
-            ..Self::default()
+impl From<Hashing> for Deletion {
+    fn from(hashing: Hashing) -> Self {
+        let mut deletion = Deletion {
+            hash: hashing.done(),
+            next: Some(Box::default()),
+            to_delete: Obsolete::default(),
+            removed: 0,
+            stale: 0,
         };
+        for record in hashing.into_stale() {
+            deletion.to_delete.push(record);
+            deletion.stale += 1;
+        }
+        deletion
     }
 }
 
 impl Mvcc {
-    /// Continues the hash of a running compaction by up to `records_max` records and returns
-    /// whether there is more to hash now. Must not run on the applier's thread.
+    /// Continues the hash of the first unfinished compaction by up to `records_max` records, and
+    /// returns whether there is more to hash now. Does nothing while another thread is in this
+    /// function. Must not run on the applier's thread.
     pub fn compaction_hash_step(&self, records_max: usize) -> Result<bool, Error> {
-        let (mut job, epoch) = {
-            let mut compactions = self.compactions.lock();
-            let Some(job) = compactions.hashing.pop_front() else {
-                return Ok(false);
-            };
-            compactions.taken += 1;
-            (job, compactions.epoch)
+        let mut queue = self.compactions.lock();
+        let Some(mut hashing) = queue.take_hashing() else {
+            return Ok(false);
         };
-        // Until the job is done, the index keeps what reads at the job's revision need: this
-        // compaction's deletions wait for the hash, and later compactions wait for this one.
-        let valid = |_: &_, _: &_| self.compactions.lock().epoch == epoch;
-        let more = job.hashing.step(self, records_max, valid);
-        let mut compactions = self.compactions.lock();
-        if compactions.epoch != epoch {
-            return Ok(!compactions.hashing.is_empty());
+        let epoch = queue.epoch();
+        drop(queue);
+        // Nothing is removed from the index until this hash is put back as complete.
+        let valid = |_: &_, _: &_| self.compactions.lock().epoch() == epoch;
+        let stage = hashing.step(self, records_max, valid).map(|more| {
+            if more == Some(false) {
+                Stage::Deleting(hashing.into())
+            } else {
+                Stage::Hashing(hashing)
+            }
+        });
+        let mut queue = self.compactions.lock();
+        if queue.epoch() == epoch {
+            queue.put_back(stage?);
         }
-        compactions.taken -= 1;
-        if more? == Some(true) {
-            compactions.hashing.push_front(job);
-            return Ok(true);
-        }
-        let place = compactions
-            .ready
-            .partition_point(|ready| ready.hash.revision < job.hashing.revision);
-        compactions.ready.insert(place, job.into());
-        Ok(!compactions.hashing.is_empty())
+        Ok(queue.needs_hashing())
     }
 
     /// Whether a compaction is under way.
     pub fn is_compacting(&self) -> bool {
-        let compactions = self.compactions.lock();
-        let is_waiting = !compactions.hashing.is_empty() || !compactions.ready.is_empty();
-        is_waiting || compactions.taken > 0 || compactions.is_deleting
-    }
-}
-
-impl From<Job> for Ready {
-    fn from(job: Job) -> Self {
-        Ready {
-            hash: job.hashing.done(),
-            store_hash: job.store_hash,
-            next: Some(Box::default()),
-            to_delete: Obsolete::default(),
-            removed: 0,
-        }
+        !self.compactions.lock().is_empty()
     }
 }
 
@@ -176,15 +156,14 @@ impl MvccWriter {
         writer.put(Bucket::Meta, SCHEDULED_COMPACT, meta_value(revision));
         state.compacted = revision;
         self.mvcc.publish(&state);
-        let hashing = Hashing::new(previous, revision);
-        drop(state);
-        // A hash can be compared with that of another member only if it covers everything since the
-        // last finished compaction.
-        let store_hash = scheduled == finished;
-        self.mvcc.compactions.lock().hashing.push_back(Job {
-            hashing,
-            store_hash,
+        self.mvcc.compactions.lock().push(Scheduled {
+            previous,
+            revision,
+            // A hash can be compared with that of another member only if it covers everything since
+            // the last finished compaction. In a request for a hash, 0 means the current revision.
+            stores_hash: scheduled == finished && revision > 0,
         });
+        drop(state);
         failpoint!("compactBeforeCommitScheduledCompact");
         Ok(())
     }
@@ -213,22 +192,19 @@ impl MvccWriter {
         records_max: usize,
         keep_going: &mut dyn FnMut() -> bool,
     ) -> Result<CompactWork, Error> {
-        let mut compactions = self.mvcc.compactions.lock();
-        // A later compaction may have been hashed first; it waits for the earlier ones.
-        let hashing = compactions.taken > 0 || !compactions.hashing.is_empty();
-        let Some(mut ready) = compactions.ready.pop_front() else {
+        let mut queue = self.mvcc.compactions.lock();
+        let Some((scheduled, mut deletion)) = queue.take_deletion() else {
             return Ok(CompactWork {
-                step: if hashing {
-                    CompactStep::Hashing
-                } else {
+                step: if queue.is_empty() {
                     CompactStep::Idle
+                } else {
+                    CompactStep::Hashing
                 },
                 keys_visited: 0,
                 deleted: 0,
             });
         };
-        compactions.is_deleting = true;
-        drop(compactions);
+        drop(queue);
         failpoint!("compactAfterAcquiredBatchTxLock");
         let mut keys_visited = 0;
         let mut more_time = true;
@@ -236,71 +212,71 @@ impl MvccWriter {
         while more_time
             && collected.len() < records_max
             && keys_visited < records_max.saturating_mul(KEYS_PER_RECORD)
-            && let Some(from) = ready.next.take()
+            && let Some(from) = deletion.next.take()
         {
             let leaf = self.mvcc.state.write().index.compact_leaf(
-                ready.hash.revision,
+                scheduled.revision,
                 &from,
                 records_max,
                 &mut collected,
             );
-            ready.next = leaf.next;
+            deletion.next = leaf.next;
             keys_visited += leaf.keys_visited;
             more_time = keep_going();
         }
-        (collected.into_iter()).for_each(|record| ready.to_delete.push(record));
+        for record in collected {
+            deletion.to_delete.push(record);
+        }
         let mut deleted = 0;
-        while ready.next.is_none()
+        while deletion.next.is_none()
             && deleted < records_max
             && (more_time || deleted < DELETIONS_PER_CHECK)
-            && let Some(record) = ready.to_delete.pop()
+            && let Some(record) = deletion.to_delete.pop()
         {
             writer.delete(Bucket::Key, &record.to_bytes());
             deleted += 1;
             more_time = more_time && (deleted % DELETIONS_PER_CHECK != 0 || keep_going());
         }
-        ready.removed += deleted;
+        deletion.removed += deleted;
         let work = |step| CompactWork {
             step,
             keys_visited,
             deleted,
         };
-        if ready.next.is_some() || !ready.to_delete.is_empty() {
+        if deletion.next.is_some() || !deletion.to_delete.is_empty() {
             failpoint!("compactBeforeCommitBatch");
-            self.mvcc.compactions.lock().ready.push_front(ready);
+            let stage = Stage::Deleting(deletion);
+            self.mvcc.compactions.lock().put_back(stage);
             return Ok(work(CompactStep::More));
         }
+        let (finished, _) = compactions(&writer.view())?;
+        assert_eq!(
+            finished, scheduled.previous,
+            "the compaction at {} finishes out of order",
+            scheduled.revision
+        );
         failpoint!("compactBeforeSetFinishedCompact");
         writer.put(
             Bucket::Meta,
             FINISHED_COMPACT,
-            meta_value(ready.hash.revision),
+            meta_value(scheduled.revision),
         );
         failpoint!("compactAfterSetFinishedCompact");
-        if ready.store_hash {
-            Mvcc::store_hash(&self.mvcc.hashes, ready.hash);
+        if scheduled.stores_hash {
+            self.mvcc.store_hash(deletion.hash);
         }
-        self.mvcc.compactions.lock().is_deleting = false;
+        self.mvcc.compactions.lock().finish();
         Ok(work(CompactStep::Finished {
-            hash: ready.hash,
-            removed: ready.removed,
+            hash: deletion.hash,
+            removed: deletion.removed,
+            stale: deletion.stale,
         }))
     }
-
-    /// Restarts a compaction that was interrupted by a crash; `scheduled` is 0 if there is none.
-    pub(crate) fn resume_compaction(
-        &mut self,
-        writer: &mut Writer,
-        scheduled: i64,
-    ) -> Result<(), Error> {
-        if scheduled > 0 {
-            self.compact(writer, scheduled)
-        } else {
-            Ok(())
-        }
-    }
 }
 
-fn meta_value(revision: i64) -> Bytes {
+pub(crate) fn meta_value(revision: i64) -> Bytes {
     Bytes::copy_from_slice(&Revision::new(revision, 0).to_bytes())
 }
+
+#[cfg(test)]
+mod tests;

@@ -23,7 +23,11 @@ pub enum Error {
     #[error("malformed record at revision {}.{}: {what}", at.main, at.sub)]
     MalformedRecord { at: crate::Revision, what: String },
     /// The index refers to a record that is not in the backend.
-    #[error("no record at revision {}.{}, which the index names", at.main, at.sub)]
+    #[error(
+        "no record at revision {}.{}, which the index names: the database was edited or is damaged. At its next start the member builds the index from the database; then compare it with the others (`etcdctl endpoint hashkv --cluster`)",
+        at.main,
+        at.sub
+    )]
     MissingRecord { at: crate::Revision },
     /// A value in the bucket `meta` is not a revision.
     #[error("malformed {name} in bucket meta: {value:02x?}, want a revision of 17 bytes")]

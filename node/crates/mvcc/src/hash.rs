@@ -4,15 +4,17 @@
 //! running compaction has already deleted, nor on the etcd version that ran it, so it follows
 //! etcd's rules ([`Hashing::rule`]). It is computed outside the applier's thread, from a view, in
 //! chunks of records; only records at or below the compaction need a lookup in the index.
+//!
+//! If no key is live, etcd's hash includes the records that a running compaction has yet to delete.
+//! Ours is the one that etcd has when that compaction has finished.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use backend::{Bucket, View};
-use parking_lot::Mutex;
 
-use crate::index::{Index, Keys};
-use crate::record::RecordHead;
+use crate::index::{Index, Keys, Standing};
+use crate::indexed::read_record;
 use crate::store::{State, check_revision};
 use crate::{Error, Mvcc, RecordKey, Revision};
 
@@ -34,6 +36,10 @@ pub struct KeyValueHash {
     pub compact_revision: i64,
     /// The last revision that the hash covers.
     pub revision: i64,
+    /// Whether every member with the same history has this hash for these two revisions. That is
+    /// not so if no key is live at `revision` and an earlier compaction has removed history: the
+    /// hash of etcd and of earlier versions of Quorate then depends on the progress of compactions.
+    pub is_comparable: bool,
 }
 
 impl Mvcc {
@@ -85,11 +91,10 @@ impl Mvcc {
         self.hashes.lock().iter().copied().collect()
     }
 
-    pub(crate) fn store_hash(hashes: &Mutex<VecDeque<KeyValueHash>>, hash: KeyValueHash) {
-        let mut hashes = hashes.lock();
-        let place = hashes.partition_point(|known| known.revision <= hash.revision);
-        hashes.insert(place, hash);
-        while hashes.len() > HASHES_MAX {
+    pub(crate) fn store_hash(&self, hash: KeyValueHash) {
+        let mut hashes = self.hashes.lock();
+        hashes.push_back(hash);
+        if hashes.len() > HASHES_MAX {
             hashes.pop_front();
         }
     }
@@ -98,59 +103,64 @@ impl Mvcc {
 /// A hash that is being computed.
 #[derive(Debug)]
 pub(crate) struct Hashing {
-    pub(crate) compact_revision: i64,
-    pub(crate) revision: i64,
-    /// Whether any key is live at `revision`. If none is, etcd's hash skips nothing.
-    any_live: AnyLive,
+    compact_revision: i64,
+    revision: i64,
+    phase: Phase,
+    /// Whether any key is live at `revision`.
+    has_keys: bool,
+    /// Of the records at or below `compact_revision`, those are hashed that are live at this revision.
+    live_at: i64,
     crc: u32,
-    /// The record key at which the next step continues.
-    next: Option<Box<[u8]>>,
+    /// For the hash of a compaction: the records at or below `compact_revision` that the index does
+    /// not name. Another hash cannot tell them from those that a compaction is about to delete.
+    stale: Option<BTreeSet<RecordKey>>,
 }
 
+/// What the next step does, and the key at which it begins.
 #[derive(Debug)]
-enum AnyLive {
-    /// No key below this one is live; the others are not checked yet.
-    Unknown(Box<[u8]>),
-    Known(bool),
-}
-
-/// Whether a record is part of the hash.
-enum Rule {
-    Hash,
-    Skip,
-    /// Hash it if a read of its key at the revision would return it.
-    HashIfLive,
+enum Phase {
+    /// Searches the index for a live key.
+    Keys(Box<[u8]>),
+    /// Hashes records.
+    Records(Box<[u8]>),
+    /// Searches the index for the stale records. One that it has under another key is damaged, and
+    /// must stay.
+    Stale(Box<[u8]>),
+    Done,
 }
 
 /// Records that wait for a lookup in the index, and their bytes.
 #[derive(Default)]
 struct Chunk {
     bytes: Vec<u8>,
-    records: Vec<Pending>,
-}
-
-struct Pending {
-    revision: Revision,
-    tombstone: bool,
-    lookup: bool,
-    key_len: usize,
-    value_len: usize,
+    /// The lengths of the key and of the value of each record.
+    records: Vec<(usize, usize)>,
+    /// The record key at which the next chunk begins.
+    next: Option<Box<[u8]>>,
 }
 
 impl Hashing {
-    pub(crate) fn new(compact_revision: i64, revision: i64) -> Self {
-        let crc = crc32c::crc32c(Bucket::Key.name());
-        let any_live = AnyLive::Unknown(Box::default());
+    fn new(compact_revision: i64, revision: i64) -> Self {
         Self {
             compact_revision,
             revision,
-            any_live,
-            crc,
-            next: Some(Box::default()),
+            phase: Phase::Keys(Box::default()),
+            has_keys: false,
+            live_at: revision,
+            crc: crc32c::crc32c(Bucket::Key.name()),
+            stale: None,
         }
     }
 
-    /// Hashes up to `records_max` records and returns whether more are left. Returns `None` if
+    /// The hash of the compaction at `revision`. The one at `previous` must have finished.
+    pub(crate) fn of_compaction(previous: i64, revision: i64) -> Self {
+        Self {
+            stale: Some(BTreeSet::new()),
+            ..Self::new(previous, revision)
+        }
+    }
+
+    /// Hashes up to `records_max` records and returns whether more steps are left. Returns `None` if
     /// `valid` reports that the index no longer covers the revision.
     pub(crate) fn step(
         &mut self,
@@ -158,33 +168,37 @@ impl Hashing {
         records_max: usize,
         valid: impl Fn(&State, &Self) -> bool,
     ) -> Result<Option<bool>, Error> {
-        if let AnyLive::Unknown(from) = &self.any_live {
-            let state = mvcc.state.read();
-            if !valid(&state, self) {
-                return Ok(None);
-            }
-            self.any_live = any_live(&state.index, from, self.revision);
-            return Ok(Some(true));
-        }
-        let Some(from) = self.next.take() else {
-            return Ok(Some(false));
+        let chunk = match &self.phase {
+            Phase::Records(from) => self.read(&mvcc.view(), from, records_max)?,
+            _ => Chunk::default(),
         };
-        let chunk = self.read(&mvcc.view(), &from, records_max)?;
         let state = mvcc.state.read();
         if !valid(&state, self) {
             return Ok(None);
         }
-        let mut place = 0;
-        for pending in chunk.records {
-            let (key, rest) = chunk.bytes[place..].split_at(pending.key_len);
-            let value = &rest[..pending.value_len];
-            place += pending.key_len + pending.value_len;
-            if pending.lookup && !is_live(&state.index, &pending, value, self.revision)? {
-                continue;
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
+            Phase::Keys(from) => {
+                let next = self.search_live_key(&state.index, &from);
+                drop(state);
+                match next {
+                    Some(next) => Phase::Keys(next),
+                    None => {
+                        self.live_at = self.revision_of_kept(mvcc)?;
+                        Phase::Records(Box::default())
+                    }
+                }
             }
-            self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, key), value);
-        }
-        Ok(Some(self.next.is_some()))
+            Phase::Records(_) => self.hash_chunk(&state.index, chunk)?,
+            Phase::Stale(from) => {
+                let stale = self.stale.get_or_insert_default();
+                let next = state.index.visit_records(&from, -1, &mut |_, record| {
+                    stale.remove(&record);
+                });
+                next.map_or(Phase::Done, Phase::Stale)
+            }
+            Phase::Done => Phase::Done,
+        };
+        Ok(Some(!matches!(self.phase, Phase::Done)))
     }
 
     pub(crate) fn done(&self) -> KeyValueHash {
@@ -192,87 +206,113 @@ impl Hashing {
             hash: self.crc,
             compact_revision: self.compact_revision,
             revision: self.revision,
+            // The first record has revision 2.
+            is_comparable: self.has_keys || self.compact_revision < 2,
         }
     }
 
-    fn read(&mut self, view: &View, from: &[u8], records_max: usize) -> Result<Chunk, Error> {
+    pub(crate) fn into_stale(self) -> BTreeSet<RecordKey> {
+        self.stale.unwrap_or_default()
+    }
+
+    /// Sets `has_keys`, or returns the key at which the search continues.
+    fn search_live_key(&mut self, index: &Index, from: &[u8]) -> Option<Box<[u8]>> {
+        let mut walked = 0;
+        let mut next = None;
+        let keys = Keys { from, end: None };
+        index.visit(keys, self.revision, &mut |key, located| {
+            walked += 1;
+            if located.is_some() {
+                self.has_keys = true;
+            } else if walked > CHUNK_RECORDS {
+                next = Some(key.into());
+            } else {
+                return ControlFlow::Continue(());
+            }
+            ControlFlow::Break(())
+        });
+        next
+    }
+
+    /// The value for `live_at`. etcd hashes the old records that a compaction at `revision` would
+    /// keep, and all that are left if it would keep nothing. For the hash of a compaction, and only
+    /// for that, a tombstone at its revision counts as kept.
+    fn revision_of_kept(&self, mvcc: &Mvcc) -> Result<i64, Error> {
+        let mut keeps_any = self.has_keys;
+        if !keeps_any && self.stale.is_some() {
+            // A revision that has records and leaves no key has a tombstone.
+            let from = Revision::new(self.revision, 0).to_bytes();
+            let view = mvcc.view();
+            view.scan(Bucket::Key, &from, Some(&self.end()), &mut |_, _| {
+                keeps_any = true;
+                ControlFlow::Break(())
+            })?;
+        }
+        Ok(if keeps_any {
+            self.revision
+        } else {
+            self.compact_revision
+        })
+    }
+
+    /// A key between the records of `revision` and the later ones.
+    fn end(&self) -> [u8; 8] {
+        self.revision.saturating_add(1).max(0).to_be_bytes()
+    }
+
+    fn read(&self, view: &View, from: &[u8], records_max: usize) -> Result<Chunk, Error> {
         let mut chunk = Chunk::default();
-        let mut failed = None;
-        let end = self.revision.saturating_add(1).max(0).to_be_bytes();
-        view.scan_values(Bucket::Key, from, Some(&end), &mut |key, value| {
+        view.scan_values(Bucket::Key, from, Some(&self.end()), &mut |key, value| {
             if chunk.records.len() == records_max || chunk.bytes.len() >= CHUNK_BYTES {
-                self.next = Some(key.into());
+                chunk.next = Some(key.into());
                 return ControlFlow::Break(());
             }
-            let RecordKey {
-                revision,
-                tombstone,
-            } = match RecordKey::from_bytes(key) {
-                Ok(key) => key,
-                Err(error) => {
-                    failed = Some(error);
-                    return ControlFlow::Break(());
-                }
-            };
-            let lookup = match self.rule(revision, tombstone) {
-                Rule::Skip => return ControlFlow::Continue(()),
-                Rule::Hash => false,
-                Rule::HashIfLive => true,
-            };
             chunk.bytes.extend_from_slice(key);
             chunk.bytes.extend_from_slice(value);
-            let (key_len, value_len) = (key.len(), value.len());
-            chunk.records.push(Pending {
-                revision,
-                tombstone,
-                lookup,
-                key_len,
-                value_len,
-            });
+            chunk.records.push((key.len(), value.len()));
             ControlFlow::Continue(())
         })?;
-        failed.map_or(Ok(chunk), Err)
+        Ok(chunk)
     }
 
-    /// etcd's rules (`storage/mvcc/hash.go`): nothing above the revision; of the records at or
-    /// below the compaction only those that are live at the revision, if any key is; and no
-    /// tombstone at the compact revision itself, because old versions removed it and new ones keep
-    /// it.
-    fn rule(&self, revision: Revision, tombstone: bool) -> Rule {
-        if revision.main > self.revision || (tombstone && revision.main == self.compact_revision) {
-            Rule::Skip
-        } else if revision.main <= self.compact_revision
-            && !matches!(self.any_live, AnyLive::Known(false))
+    /// Returns the next phase.
+    fn hash_chunk(&mut self, index: &Index, chunk: Chunk) -> Result<Phase, Error> {
+        let mut rest = &chunk.bytes[..];
+        for (key_len, value_len) in chunk.records {
+            let (record, later) = rest.split_at(key_len + value_len);
+            rest = later;
+            let (key, value) = record.split_at(key_len);
+            if self.rule(index, key, value)? {
+                self.crc = crc32c::crc32c_append(self.crc, record);
+            }
+        }
+        let has_stale = self.stale.as_ref().is_some_and(|stale| !stale.is_empty());
+        Ok(match chunk.next {
+            Some(next) => Phase::Records(next),
+            None if has_stale => Phase::Stale(Box::default()),
+            None => Phase::Done,
+        })
+    }
+
+    /// Returns whether a record is part of the hash, and notes it if it is stale.
+    ///
+    /// etcd's rules (`storage/mvcc/hash.go`): all records above the compaction, and of the others
+    /// the live ones. That excludes a tombstone at the compact revision itself, which old versions
+    /// removed and new ones keep.
+    fn rule(&mut self, index: &Index, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        if RecordKey::from_bytes(key)?.revision.main > self.compact_revision {
+            return Ok(true);
+        }
+        let (record, head) = read_record(key, value)?;
+        let live = index.get(head.key, self.live_at);
+        if !record.tombstone && live.is_some_and(|live| live.modified == record.revision) {
+            return Ok(true);
+        }
+        if let Some(stale) = &mut self.stale
+            && index.standing(head.key, record, self.compact_revision) == Standing::Unknown
         {
-            Rule::HashIfLive
-        } else {
-            Rule::Hash
+            stale.insert(record);
         }
+        Ok(false)
     }
-}
-
-fn is_live(index: &Index, pending: &Pending, value: &[u8], at: i64) -> Result<bool, Error> {
-    if pending.tombstone {
-        return Ok(false);
-    }
-    let head = RecordHead::decode(pending.revision, value)?;
-    Ok(index
-        .get(head.key, at)
-        .is_some_and(|located| located.modified == pending.revision))
-}
-
-fn any_live(index: &Index, from: &[u8], at: i64) -> AnyLive {
-    let (mut walked, mut outcome) = (0, AnyLive::Known(false));
-    index.visit(Keys { from, end: None }, at, &mut |key, located| {
-        walked += 1;
-        if located.is_some() {
-            outcome = AnyLive::Known(true);
-        } else if walked > CHUNK_RECORDS {
-            outcome = AnyLive::Unknown(key.into());
-        } else {
-            return ControlFlow::Continue(());
-        }
-        ControlFlow::Break(())
-    });
-    outcome
 }

@@ -22,8 +22,6 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct Indexed {
     pub(crate) state: State,
-    /// The revision of a compaction that was started but not finished, or 0.
-    pub(crate) scheduled: i64,
     pub(crate) restored: Restored,
 }
 
@@ -52,10 +50,12 @@ impl Indexed {
         last: i64,
         leases: Vec<(Bytes, i64)>,
     ) -> Result<Indexed, Error> {
-        let (compacted, scheduled) = compactions(&backend.view())?;
+        let (finished, scheduled) = compactions(&backend.view())?;
+        // An unfinished compaction has deleted some of its records, so no read may be below it.
+        let compacted = finished.max(scheduled);
         // Compaction may have removed the newest records. The revision must not decrease then, even
         // if the crash came before the compaction was marked as finished.
-        let current = last.max(1).max(compacted).max(scheduled);
+        let current = last.max(1).max(compacted);
         Ok(Indexed {
             state: State {
                 backend,
@@ -63,7 +63,6 @@ impl Indexed {
                 current,
                 compacted,
             },
-            scheduled: if scheduled > compacted { scheduled } else { 0 },
             restored: Restored { leases },
         })
     }
@@ -110,11 +109,11 @@ pub(crate) fn read_records<T>(
     result.map(|()| scanned)
 }
 
-/// The revisions of the last finished compaction, or -1, and of the last started one, or 0.
+/// The revisions of the last finished compaction and of the last started one; -1 for none.
 pub(crate) fn compactions(view: &View) -> Result<(i64, i64), Error> {
     let finished = read_meta(view, "finishedCompactRev", FINISHED_COMPACT)?;
     let scheduled = read_meta(view, "scheduledCompactRev", SCHEDULED_COMPACT)?;
-    Ok((finished.unwrap_or(-1), scheduled.unwrap_or(0)))
+    Ok((finished.unwrap_or(-1), scheduled.unwrap_or(-1)))
 }
 
 pub(crate) fn read_record<'a>(

@@ -33,7 +33,7 @@
 //! The format of the records is part of the protocol: members, also those that run etcd, compare
 //! hashes of them. `tests/etcd.rs` checks it with files and hashes recorded from etcd.
 //!
-//! Lock order: state, hub, queue.
+//! Lock order: state, hub, queue of a stream; and state, queue of the compactions.
 //!
 //! Not in this crate: validation and permissions of requests, leases (a record contains only the
 //! lease's ID), the log, time, threads, sockets. Nothing in a file may cause a panic here; a
@@ -43,6 +43,7 @@
 mod arriving;
 mod cache;
 mod compaction;
+mod comparison;
 mod cursor;
 mod error;
 mod hash;
@@ -66,8 +67,9 @@ mod testing;
 mod tests;
 
 pub use arriving::{Arrived, Arriving};
-pub use cache::CacheError;
+pub use cache::{CacheError, CacheHeader, compare_old_cache};
 pub use compaction::{COMPACT_STEP_RECORDS, CompactStep, CompactWork, HASH_STEP_RECORDS};
+pub use comparison::Difference;
 pub use cursor::RangeCursor;
 pub use error::Error;
 pub use hash::KeyValueHash;

@@ -382,6 +382,7 @@ impl Mvcc {
         if at < Mvcc::compact_revision(self) {
             Ok(())
         } else {
+            self.missing_record.get_or_init(|| modified);
             Err(Error::MissingRecord { at: modified })
         }
     }

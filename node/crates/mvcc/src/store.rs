@@ -1,19 +1,20 @@
 //! The store as shared by all threads.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use backend::{Backend, View, Writer};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use crate::compaction::Compactions;
+use crate::compaction::Queue;
 use crate::hash::KeyValueHash;
 use crate::index::Index;
+use crate::indexed::compactions;
 use crate::operations::Counters;
 use crate::watch::WatchHub;
-use crate::{Error, Indexed, MvccWriter, Operations};
+use crate::{Error, Indexed, MvccWriter, Operations, Revision};
 
 /// Key in the bucket `meta`: the revision of the last compaction that was started.
 pub(crate) const SCHEDULED_COMPACT: &[u8] = b"scheduledCompactRev";
@@ -27,8 +28,10 @@ pub struct Mvcc {
     /// Copies of the revisions in `state`, to be read without its lock.
     current: AtomicI64,
     compacted: AtomicI64,
-    pub(crate) compactions: Mutex<Compactions>,
+    pub(crate) compactions: Mutex<Queue>,
     pub(crate) hashes: Mutex<VecDeque<KeyValueHash>>,
+    /// The first record that the index names and a read has not found.
+    pub(crate) missing_record: OnceLock<Revision>,
     hub: WatchHub,
     /// Total bytes of keys and values put since the start.
     pub(crate) put_bytes: AtomicU64,
@@ -71,11 +74,10 @@ impl Mvcc {
         indexed: Indexed,
         writer: &mut Writer,
     ) -> Result<(Arc<Self>, MvccWriter, Restored), Error> {
-        let Indexed {
-            state,
-            scheduled,
-            restored,
-        } = indexed;
+        let Indexed { state, restored } = indexed;
+        let (finished, _) = compactions(&writer.view())?;
+        let mut queue = Queue::default();
+        queue.restart(finished, state.compacted);
         let mvcc = Arc::new(Self {
             current: AtomicI64::new(state.current),
             compacted: AtomicI64::new(state.compacted),
@@ -83,11 +85,11 @@ impl Mvcc {
             put_bytes: AtomicU64::new(0),
             operations: Counters::default(),
             state: RwLock::new(state),
-            compactions: Mutex::default(),
+            compactions: Mutex::new(queue),
+            missing_record: OnceLock::new(),
             hashes: Mutex::default(),
         });
-        let mut mvcc_writer = MvccWriter::new(mvcc.clone());
-        mvcc_writer.resume_compaction(writer, scheduled)?;
+        let mvcc_writer = MvccWriter::new(mvcc.clone());
         Ok((mvcc, mvcc_writer, restored))
     }
 
@@ -127,6 +129,13 @@ impl Mvcc {
             .unwrap_or_default()
     }
 
+    /// The error of the first read that has not found a record. It proves that the index and the
+    /// database differ, so the member must stop, and build the index again.
+    pub fn contradiction(&self) -> Option<Error> {
+        let at = *self.missing_record.get()?;
+        Some(Error::MissingRecord { at })
+    }
+
     pub fn watch_hub(&self) -> &WatchHub {
         &self.hub
     }
@@ -143,10 +152,12 @@ impl Mvcc {
 
     /// Replaces the database, after this member has received a snapshot. Watchers are kept and
     /// continue at their revisions.
-    pub(crate) fn replace(&self, new: State) {
-        self.compactions.lock().clear();
-        self.hashes.lock().clear();
+    ///
+    /// `finished`: the revision of its last finished compaction.
+    pub(crate) fn replace(&self, new: State, finished: i64) {
         let mut state = self.state.write();
+        self.compactions.lock().restart(finished, new.compacted);
+        self.hashes.lock().clear();
         let old = std::mem::replace(&mut *state, new);
         self.publish(&state);
         self.hub.rebase(state.current);

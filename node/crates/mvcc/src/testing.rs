@@ -1,12 +1,14 @@
 //! Helpers for this crate's tests: a store in memory, and a random number generator with a seed.
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::{Backend, Committer, Options, Writer};
+use api::mvccpb::KeyValue;
+use backend::{Backend, Bucket, Committer, Options, Writer};
 use platform::MemDisk;
 
-use crate::{CompactStep, KeyValueHash, Mvcc, MvccWriter, Restored};
+use crate::{CompactStep, KeyValueHash, Mvcc, MvccWriter, RecordKey, Restored, Revision};
 
 /// A random number generator (SplitMix64).
 pub(crate) struct Rng(u64);
@@ -91,16 +93,50 @@ impl Fixture {
             .len()
     }
 
+    /// The keys of all records.
+    pub(crate) fn records(&self) -> Vec<RecordKey> {
+        let mut records = Vec::new();
+        let scanned = self.writer.scan(Bucket::Key, &[], None, &mut |key, _| {
+            records.push(RecordKey::from_bytes(key).unwrap());
+            ControlFlow::Continue(())
+        });
+        scanned.unwrap();
+        records
+    }
+
+    /// Writes a record without telling the index, as a tool that edits the file does.
+    pub(crate) fn forge(&mut self, key: &str, main: i64) -> RecordKey {
+        let record = RecordKey {
+            revision: Revision::new(main, 0),
+            tombstone: false,
+        };
+        let kv = KeyValue {
+            key: key.to_owned().into(),
+            create_revision: main,
+            mod_revision: main,
+            version: 1,
+            ..KeyValue::default()
+        };
+        let value = crate::record::encode(&kv);
+        self.writer.put(Bucket::Key, &record.to_bytes(), value);
+        record
+    }
+
     /// Runs a whole compaction.
     pub(crate) fn compact(&mut self, revision: i64) -> KeyValueHash {
         self.mvcc_writer
             .compact(&mut self.writer, revision)
             .unwrap();
+        self.finish_compaction().0
+    }
+
+    /// Runs the first unfinished compaction. Returns its hash, and the number of stale records.
+    pub(crate) fn finish_compaction(&mut self) -> (KeyValueHash, usize) {
         while self.mvcc.compaction_hash_step(7).unwrap() {}
         loop {
             match self.mvcc_writer.compact_step(&mut self.writer, 5).unwrap() {
                 CompactStep::More => {}
-                CompactStep::Finished { hash, .. } => return hash,
+                CompactStep::Finished { hash, stale, .. } => return (hash, stale),
                 step => panic!("unexpected {step:?}"),
             }
         }

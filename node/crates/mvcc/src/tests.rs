@@ -120,25 +120,23 @@ impl Model {
         })
     }
 
-    /// `HashKV` by etcd's rules, from all records ever written. `None` if the hash depends on the
-    /// progress of the compaction.
-    fn hash(&self, compacted: i64, revision: i64) -> Option<u32> {
-        let keep: Vec<_> = self
-            .pairs(revision)
-            .values()
-            .map(|kv| (&kv.key, kv.mod_revision))
-            .collect();
-        if keep.is_empty() && compacted > 0 {
-            return None;
-        }
+    /// The hash by etcd's rules once the compaction at `compacted` has finished, from all records
+    /// ever written.
+    fn hash(&self, compacted: i64, revision: i64, is_of_compaction: bool) -> u32 {
+        let is_kept_tombstone = |key: &RecordKey| key.tombstone && key.revision.main == revision;
+        let keeps_any = !self.pairs(revision).is_empty()
+            || (is_of_compaction && self.records.iter().any(|(key, _)| is_kept_tombstone(key)));
+        let kept = self.pairs(if keeps_any {
+            revision
+        } else {
+            compacted.max(0)
+        });
         let mut bytes = b"key".to_vec();
         for (key, value) in &self.records {
             let main = key.revision.main;
             let live = || {
                 let kv = KeyValue::decode(&value[..]).unwrap();
-                !key.tombstone
-                    && keep.contains(&(&kv.key, main))
-                    && kv == self.pairs(revision)[&kv.key]
+                !key.tombstone && kept.get(&kv.key) == Some(&kv)
             };
             if main > revision
                 || (main <= compacted && !live())
@@ -149,7 +147,7 @@ impl Model {
             bytes.extend_from_slice(&key.to_bytes());
             bytes.extend_from_slice(value);
         }
-        Some(crc32c::crc32c(&bytes))
+        crc32c::crc32c(&bytes)
     }
 }
 
@@ -174,8 +172,6 @@ struct Run {
     stored: Vec<KeyValueHash>,
     /// Compactions started since the last start, including a resumed one.
     begun: Vec<Begun>,
-    /// The last compaction was interrupted and not resumed.
-    is_abandoned: bool,
 }
 
 impl Run {
@@ -355,8 +351,7 @@ impl Run {
             assert!(matches!(result, Err(Error::Future)));
         } else {
             result.unwrap();
-            let was_abandoned = std::mem::take(&mut self.is_abandoned);
-            let hash_stored = self.begun.len() == self.stored.len() && !was_abandoned;
+            let hash_stored = self.begun.len() == self.stored.len() && revision > 0;
             let previous = self.model.compacted;
             self.begun.push(Begun {
                 revision,
@@ -384,9 +379,8 @@ impl Run {
             );
             let hash_stored = self.store.mvcc.stored_hashes().contains(&hash);
             assert_eq!(hash_stored, begun.hash_stored);
-            if !begun.resumed
-                && let Some(expected) = self.model.hash(begun.previous, begun.revision)
-            {
+            if !begun.resumed {
+                let expected = self.model.hash(begun.previous, begun.revision, true);
                 assert_eq!(
                     hash.hash, expected,
                     "compaction from {} to {}",
@@ -436,9 +430,8 @@ impl Run {
                     (hash.compact_revision, seen),
                     (self.model.compacted, current)
                 );
-                if at > 0
-                    && let Some(expected) = self.model.hash(self.model.compacted, at)
-                {
+                if at > 0 {
+                    let expected = self.model.hash(self.model.compacted, at, false);
                     assert_eq!((hash.hash, hash.revision), (expected, at));
                 }
             }
@@ -481,11 +474,6 @@ impl Run {
             self.store.disk.crash(&mut rng);
         }
         self.store = self.store.reopen();
-        // As in etcd, a compaction at revision 0 is not resumed.
-        if self.model.compacted == 0 && self.begun.len() > self.stored.len() {
-            (self.model.compacted, self.is_abandoned) = (-1, true);
-            self.begun.clear();
-        }
         let leases: Vec<_> = self
             .model
             .pairs(self.model.current())
@@ -530,15 +518,14 @@ fn check_same(
 
 #[test]
 fn the_store_matches_a_naive_model() {
-    for seed in platform::seeds(0..6) {
+    for seed in platform::seeds(0..8) {
         let mut run = Run {
             rng: Rng::new(seed),
-            keys: [6, 30, 90][seed as usize % 3],
+            keys: [6, 30, 90, 2][seed as usize % 4],
             model: Model::new(),
             store: Fixture::new(),
             stored: Vec::new(),
             begun: Vec::new(),
-            is_abandoned: false,
         };
         for _ in 0..600 {
             match run.rng.below(40) {

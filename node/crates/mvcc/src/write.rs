@@ -15,6 +15,7 @@ use failpoint::failpoint;
 use parking_lot::RwLockWriteGuard;
 
 use crate::index::{Index, Prior};
+use crate::indexed::compactions;
 use crate::read::{put_key, range_inside};
 use crate::record::{self, RecordHead};
 use crate::store::{Restored, State};
@@ -106,8 +107,8 @@ impl MvccWriter {
     /// Replaces the database, after this member has received a snapshot. Readers and watchers are
     /// kept.
     pub fn replace(&mut self, indexed: Indexed, writer: &mut Writer) -> Result<Restored, Error> {
-        self.mvcc.replace(indexed.state);
-        self.resume_compaction(writer, indexed.scheduled)?;
+        let (finished, _) = compactions(&writer.view())?;
+        self.mvcc.replace(indexed.state, finished);
         Ok(indexed.restored)
     }
 }

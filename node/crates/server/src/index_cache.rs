@@ -1,30 +1,20 @@
-//! The files of the index cache, and when it is written.
+//! The index cache of a running member: when it is written, and when it is removed.
 //!
 //! `member/index` has the key index (see `mvcc`), and `member/index.lineage` proves that no other
 //! program has changed the database since (see `backend`). Both can be deleted at any time.
 
-use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::path::PathBuf;
-use std::sync::Arc;
+mod files;
+
 use std::time::Instant;
 
-use backend::{Backend, Committer};
-use mvcc::{CacheError, Indexed};
+use backend::Backend;
+use mvcc::{CacheError, CacheHeader};
 use parking_lot::Mutex;
-use platform::{Disk, DiskFile, OpenMode, RealRng, Rng as _};
+use platform::{RealRng, Rng as _};
 
+pub(crate) use self::files::Files;
 use crate::config::Storage;
 use crate::state::State;
-
-const INDEX: &str = "index";
-const UNFINISHED: &str = "index.tmp";
-const LINEAGE: &str = "index.lineage";
-
-/// Bytes of one read or write. Each write is synced, so that a sync of the log never waits for more.
-const BUFFER_BYTES: usize = 1 << 20;
-
-/// The cache is not written if less is free: the log and the database need the space.
-const DISK_FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// A start replays this many records in about a tenth of a second.
 const LAG_MIN: u64 = 100_000;
@@ -33,17 +23,26 @@ const LAG_MIN: u64 = 100_000;
 /// as long as loading that many.
 const KEYS_PER_CHANGE: u64 = 20;
 
+/// The cache from which a start has loaded the index.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadedCache {
+    pub(crate) header: CacheHeader,
+    /// Whether the start has compared the index with the records.
+    pub(crate) is_compared: bool,
+}
+
 /// Writes the cache of a running member.
 pub(crate) struct IndexCache {
-    disk: Arc<dyn Disk>,
-    config: Storage,
-    /// Locked during a write.
+    files: Files,
+    /// The lineage of the cache that the start has used without a comparison with the records.
+    pub(crate) uncompared: Option<u64>,
+    /// The cache on the disk; locked during a write.
     written: Mutex<Option<Position>>,
 }
 
 #[derive(Clone, Copy)]
 struct Position {
-    revision: i64,
+    header: CacheHeader,
     /// The number of puts of this process, since a revision can have many.
     puts: u64,
 }
@@ -53,147 +52,106 @@ pub(crate) fn is_wanted(config: &Storage, backend: &Backend) -> bool {
     (config.index_cache_bytes_min).is_some_and(|min| backend.size_bytes() >= min)
 }
 
-/// Returns the index and the revision of the cache, or why there is none. Nothing may have been
-/// committed since the database was opened.
-pub(crate) fn load(
-    disk: &dyn Disk,
-    config: &Storage,
-    committer: &mut Committer,
-) -> Result<(Indexed, i64), String> {
-    let open = |name, mode| {
-        let opened = disk.open(&path(config, name), mode);
-        opened.map_err(|error| format!("member/{name}: {error}"))
-    };
-    let file = open(INDEX, OpenMode::Read)?;
-    let backend = committer.backend();
-    let lineage = backend.lineage_in(open(LINEAGE, OpenMode::ReadWrite)?);
-    let lineage = lineage
-        .ok_or("another program or a snapshot has changed the database, or the power has failed")?;
-    let mut reader = BufReader::with_capacity(BUFFER_BYTES, Reader { file, offset: 0 });
-    let loaded = Indexed::from_cache(backend, lineage.id, &mut reader);
-    let loaded = loaded.map_err(|error| error.to_string())?;
-    committer.continue_lineage(lineage);
-    Ok(loaded)
-}
-
 impl IndexCache {
-    /// `loaded`: the revision of the cache that the start has used.
-    pub(crate) fn new(disk: Arc<dyn Disk>, config: Storage, loaded: Option<i64>) -> IndexCache {
-        let written = loaded.map(|revision| Position { revision, puts: 0 });
+    /// Touches no file yet.
+    pub(crate) fn new(files: Files, loaded: Option<LoadedCache>) -> IndexCache {
+        let uncompared = loaded.filter(|loaded| !loaded.is_compared);
+        let written = loaded.map(|loaded| Position {
+            header: loaded.header,
+            puts: 0,
+        });
         IndexCache {
-            disk,
-            config,
+            files,
+            uncompared: uncompared.map(|loaded| loaded.header.lineage),
             written: Mutex::new(written),
         }
     }
 
-    /// Writes the cache if a start would otherwise be much slower.
+    /// Whether there is no cache and none is wanted. Does not wait for a write.
+    pub(crate) fn is_idle(&self, backend: &Backend) -> bool {
+        let written = self.written.try_lock();
+        written.is_some_and(|written| written.is_none()) && !is_wanted(&self.files.config, backend)
+    }
+
+    /// Writes the cache if a start would otherwise be much slower, or if it has keys that a
+    /// compaction has removed. Removes it if it is wrong or not wanted.
     pub(crate) fn update(&self, state: &State) -> Result<(), CacheError> {
         let mut written = self.written.lock();
-        let (backend, mvcc) = (&state.backend, &state.mvcc);
-        let is_recent = written.is_some_and(|last| {
-            let revisions = mvcc.revision().abs_diff(last.revision);
-            let lag = revisions.max(mvcc.operations().puts - last.puts);
-            let is_near = lag < LAG_MIN || lag < mvcc.keys() as u64 / KEYS_PER_CHANGE;
-            is_near && mvcc.compact_revision() <= last.revision && backend.lineage().is_some()
-        });
-        if is_recent || !is_wanted(&self.config, backend) {
+        let backend = &state.backend;
+        let mvcc = &state.mvcc;
+        if !is_wanted(&self.files.config, backend) || mvcc.contradiction().is_some() {
+            *written = None;
+            self.discard(backend);
+            return Ok(());
+        }
+        if written.is_some_and(|last| last.is_recent(state)) {
             return Ok(());
         }
         let lineage = match backend.lineage() {
             Some(id) => id,
             None => {
                 *written = None;
-                self.remove();
-                let file = self.disk.open(&self.path(LINEAGE), OpenMode::CreateNew)?;
+                self.files.remove_all();
                 let id = RealRng::new().next_u64();
-                backend.begin_lineage(id, file);
+                backend.begin_lineage(id, self.files.create_lineage()?);
                 id
             }
         };
-        let (began, puts) = (Instant::now(), mvcc.operations().puts);
-        let revision = self.write(state, lineage).inspect_err(|_| {
-            let _ = self.disk.remove_file(&self.path(UNFINISHED));
+        let began = Instant::now();
+        let puts = mvcc.operations().puts;
+        let result = self.files.write_index(|file| {
+            let header = mvcc.write_cache(lineage, file)?;
+            // A cache that is newer than the last commit is not used.
+            backend.request_commit();
+            Ok(header)
+        });
+        let header = result.inspect_err(|error| {
+            self.files.remove_unfinished();
+            // The write may fail for good, and deleted keys must not stay in the old file.
+            let is_outdated =
+                |last: &mut Position| last.header.compacted != mvcc.compact_revision();
+            if !matches!(error, CacheError::Changing) && written.take_if(is_outdated).is_some() {
+                self.files.remove_index();
+            }
         })?;
-        *written = Some(Position { revision, puts });
-        tracing::info!(revision, took = ?began.elapsed(), "wrote the cache of the key index");
+        *written = Some(Position { header, puts });
+        tracing::info!(revision = header.revision, took = ?began.elapsed(), "wrote the cache of the key index");
         Ok(())
     }
 
     /// Removes the files that the start has not used, and that of an interrupted write.
-    pub(crate) fn clean_up(&self) {
+    pub(crate) fn clean_up(&self, backend: &Backend) {
         match *self.written.lock() {
-            Some(_) => drop(self.disk.remove_file(&self.path(UNFINISHED))),
-            None => self.remove(),
+            Some(_) => self.files.remove_unfinished(),
+            None => self.discard(backend),
         }
     }
 
-    /// Makes the next start read and check the whole database.
+    /// Makes the next start read and check the whole database. For a member that stops.
     pub(crate) fn remove(&self) {
-        for name in [LINEAGE, INDEX, UNFINISHED] {
-            let _ = self.disk.remove_file(&self.path(name));
+        self.files.remove_all();
+    }
+
+    /// The file of a lineage that the database continues stays, because the next cache needs it.
+    fn discard(&self, backend: &Backend) {
+        if backend.lineage().is_some() {
+            self.files.remove_index();
+        } else {
+            self.files.remove_all();
         }
     }
-
-    fn write(&self, state: &State, lineage: u64) -> Result<i64, CacheError> {
-        let unfinished = self.path(UNFINISHED);
-        let file = self.disk.open(&unfinished, OpenMode::Create)?;
-        file.set_len(0)?;
-        let writer = Writer {
-            file,
-            offset: 0,
-            config: &self.config,
-        };
-        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
-        let revision = state.mvcc.write_cache(lineage, &mut writer)?;
-        // A cache that is newer than the last commit is not used.
-        state.backend.request_commit();
-        writer.flush()?;
-        self.disk.rename(&unfinished, &self.path(INDEX))?;
-        Ok(revision)
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        path(&self.config, name)
-    }
 }
 
-fn path(config: &Storage, name: &str) -> PathBuf {
-    config.data_dir.join("member").join(name)
-}
-
-struct Reader {
-    file: Arc<dyn DiskFile>,
-    offset: u64,
-}
-
-impl Read for Reader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, self.offset)?;
-        self.offset += read as u64;
-        Ok(read)
-    }
-}
-
-struct Writer<'a> {
-    file: Arc<dyn DiskFile>,
-    offset: u64,
-    config: &'a Storage,
-}
-
-impl Write for Writer<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Ok(free @ ..DISK_FREE_BYTES_MIN) = platform::free_bytes(&self.config.data_dir) {
-            let text = format!("the disk has {free} free bytes, expected {DISK_FREE_BYTES_MIN}");
-            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
-        }
-        self.file.write_all_at(bytes, self.offset)?;
-        self.file.sync_data()?;
-        self.offset += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+impl Position {
+    fn is_recent(&self, state: &State) -> bool {
+        let mvcc = &state.mvcc;
+        let revisions = mvcc.revision().abs_diff(self.header.revision);
+        let lag = revisions.max(mvcc.operations().puts - self.puts);
+        let is_near = lag < LAG_MIN || lag < mvcc.keys() as u64 / KEYS_PER_CHANGE;
+        // Each start next to a cache in the first format reads all records.
+        is_near
+            && !self.header.is_old
+            && mvcc.compact_revision() == self.header.compacted
+            && state.backend.lineage() == Some(self.header.lineage)
     }
 }

@@ -31,7 +31,7 @@ use workers::{Kind, Timer, Workers};
 use crate::background;
 use crate::bootstrap::{self, Bootstrapped, Source};
 use crate::config::{self, Config};
-use crate::index_cache::IndexCache;
+use crate::index_cache::{Files, IndexCache};
 use crate::log_window::LogWindow;
 use crate::loops::applier::ApplierLoop;
 use crate::loops::applier::compaction::{Compaction, CompactionPace};
@@ -125,7 +125,7 @@ pub fn start(
         applier,
         committer,
         source,
-        cached_revision,
+        loaded_cache,
     } = bootstrapped;
     log_cluster(
         &applier.cluster().get(),
@@ -185,8 +185,8 @@ pub fn start(
     checker.set_transport(peers.handle());
     let raft_loop = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
 
-    let disk = surroundings.disk.clone();
-    let index_cache = IndexCache::new(disk, config.storage.clone(), cached_revision);
+    let cache_files = Files::new(surroundings.disk.clone(), config.storage.clone());
+    let index_cache = IndexCache::new(cache_files, loaded_cache);
     let member = create_member(config, &shared, checker, peers, index_cache);
     let _inside = shared.runtime.enter();
     for listener in peer_listeners {
@@ -424,6 +424,8 @@ fn start_applier(
             lifecycle: shared.lifecycle.clone(),
             state: shared.state.clone(),
             stats: shared.stats.clone(),
+            hasher: None,
+            began: None,
         },
         storage_version: StorageVersion {
             lifecycle: shared.lifecycle.clone(),

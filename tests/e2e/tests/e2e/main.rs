@@ -7,6 +7,7 @@ mod clock;
 mod cluster;
 mod command_line;
 mod commands_connect;
+mod compactions;
 mod configuration;
 mod connections;
 mod cost;

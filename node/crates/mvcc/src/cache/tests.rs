@@ -3,8 +3,9 @@ use std::path::Path;
 use platform::{Disk as _, OpenMode};
 
 use super::*;
+use crate::store::FINISHED_COMPACT;
 use crate::testing::{Fixture, Rng};
-use crate::{Arriving, IndexPart};
+use crate::{Arriving, IndexPart, RecordKey};
 
 const LINEAGE: u64 = 7;
 
@@ -65,7 +66,7 @@ fn a_cache_written_during_changes_gives_the_index_of_the_records() {
         }
         let mvcc = store.mvcc.clone();
         let mut busy = Busy(Vec::new(), &mut store, &mut rng);
-        let revision = mvcc.write_cache(LINEAGE, &mut busy).unwrap();
+        let revision = mvcc.write_cache(LINEAGE, &mut busy).unwrap().revision;
         let file = busy.0;
         for compaction in [None, Some(1000), Some(revision)] {
             change(&mut store, &mut rng, 200);
@@ -110,6 +111,103 @@ fn a_compaction_that_a_kill_has_interrupted_ends_with_the_same_records() {
     });
     let read = load(&store, &written(&expected)).unwrap();
     assert!(!read.differs_from_records().unwrap());
+}
+
+/// The same cache in the first format.
+fn in_old_format(file: &[u8]) -> Vec<u8> {
+    let mut file = file;
+    let mut block = Vec::new();
+    let mut old = Vec::new();
+    let mut sums = [0, 0];
+    loop {
+        let has_more = read_block(&mut file, &mut sums[0], &mut block).unwrap();
+        if old.is_empty() {
+            block[..8].copy_from_slice(b"qindex01");
+        }
+        write_block(&mut old, &mut sums[1], &block).unwrap();
+        if !has_more {
+            return old;
+        }
+    }
+}
+
+/// Each state is that of a correct store, plus records that the compaction at 1000 has left behind.
+#[test]
+fn an_old_cache_shows_the_stale_records_in_every_state_of_the_compactions() {
+    for state in [
+        "scheduled",
+        "interrupted",
+        "finished",
+        "rewritten",
+        "mark went backwards",
+        "passed",
+        "being passed",
+    ] {
+        let mut store = store();
+        let mut rng = Rng::new(1);
+        change(&mut store, &mut rng, 3000);
+        let mut file = written(&store);
+        let all = store.records();
+        let value = |record: &RecordKey| store.writer.get(Bucket::Key, &record.to_bytes());
+        let values: Vec<_> = all.iter().map(|record| value(record).unwrap()).collect();
+        store.compact(1000);
+        let left = store.records();
+        let removed = all.iter().zip(values);
+        let removed = removed.filter(|(record, _)| left.binary_search(record).is_err());
+        let stale: Vec<_> = removed.step_by(3).collect();
+        assert!(stale.len() > 50);
+
+        store.mvcc_writer.compact(&mut store.writer, 2000).unwrap();
+        if state == "interrupted" {
+            while store.mvcc.compaction_hash_step(100).unwrap() {}
+            while store.records().len() == left.len() {
+                let step = store.mvcc_writer.compact_step(&mut store.writer, 100);
+                assert_eq!(step.unwrap(), crate::CompactStep::More);
+            }
+        } else if state != "scheduled" {
+            store.finish_compaction();
+        }
+        if matches!(state, "rewritten" | "mark went backwards") {
+            file = written(&store);
+        }
+        if state == "mark went backwards" {
+            let mark = crate::compaction::meta_value(1500);
+            store.writer.put(Bucket::Meta, FINISHED_COMPACT, mark);
+        }
+        change(&mut store, &mut rng, 500);
+        let last = store.mvcc.revision();
+        if state == "passed" {
+            store.compact(last);
+        } else if state == "being passed" {
+            store.mvcc_writer.compact(&mut store.writer, last).unwrap();
+        }
+
+        let read_bytes = AtomicU64::new(0);
+        let compare = |store: &Fixture, mut file: &[u8]| {
+            compare_old_cache(&store.writer.view(), LINEAGE, &mut file, &read_bytes).unwrap()
+        };
+        assert_eq!(compare(&store, &file), None);
+        let file = in_old_format(&file);
+        let sound = compare(&store, &file).unwrap();
+        assert_eq!(sound.stale, [], "{state}");
+        assert_eq!(sound.contradictions > 0, state == "passed", "{state}");
+        for (record, value) in &stale {
+            let value = value.clone().unwrap();
+            store.writer.put(Bucket::Key, &record.to_bytes(), value);
+        }
+        let expected: Vec<_> = stale.iter().map(|(record, _)| **record).collect();
+        assert_eq!(compare(&store, &file).unwrap().stale, expected, "{state}");
+        if let Ok(indexed) = load(&store, &file) {
+            assert_eq!(
+                indexed.compare(&read_bytes).unwrap().stale,
+                expected,
+                "{state}"
+            );
+            assert!(indexed.differs_from_records().unwrap(), "{state}");
+        } else {
+            assert!(state.contains("passed") || state.contains("backwards"));
+        }
+    }
 }
 
 #[test]

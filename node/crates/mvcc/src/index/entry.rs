@@ -45,6 +45,17 @@ pub(crate) struct Prior {
     pub leased: bool,
 }
 
+/// What a record of the database is to the index, given the revision of a compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Standing {
+    /// The compaction keeps it.
+    Needed,
+    /// The compaction has yet to remove it.
+    Obsolete,
+    /// The index does not have it under its key.
+    Unknown,
+}
+
 /// The low 62 bits hold the version; at one put per nanosecond they last 146 years.
 const VERSION_MASK: u64 = (1 << 62) - 1;
 const LEASED: u64 = 1 << 62;
@@ -168,6 +179,35 @@ impl Entry {
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,
     /// oldest first. Returns whether any revision is left.
     pub(super) fn compact(&mut self, at: i64, removed: &mut Vec<RecordKey>) -> bool {
+        let cut = self.obsolete(at);
+        removed.extend((0..cut).map(|place| self.record(place)));
+        if cut > self.history.revisions().len() {
+            return false;
+        }
+        self.history.remove_first(cut);
+        true
+    }
+
+    /// The records that a compaction at `at` keeps, oldest first.
+    pub(super) fn records(&self, at: i64) -> impl Iterator<Item = RecordKey> {
+        (self.obsolete(at)..=self.history.revisions().len()).map(|place| self.record(place))
+    }
+
+    /// Whether the key has this record, and whether a compaction at `at` keeps it.
+    pub(super) fn standing(&self, record: RecordKey, at: i64) -> Standing {
+        let older = self.history.revisions();
+        let place = older.partition_point(|older| older.revision() < record.revision);
+        if self.record(place) != record {
+            Standing::Unknown
+        } else if place < self.obsolete(at) {
+            Standing::Obsolete
+        } else {
+            Standing::Needed
+        }
+    }
+
+    /// The number of revisions, from the oldest on, that no read at `at` or later needs.
+    fn obsolete(&self, at: i64) -> usize {
         let older = self.history.revisions();
         let below = if self.main <= at {
             older.len() + 1
@@ -175,18 +215,12 @@ impl Entry {
             older.partition_point(|revision| revision.main <= at)
         };
         let Some(newest_below) = below.checked_sub(1) else {
-            return true;
+            return 0;
         };
         // The newest record at or below `at` stays, unless it is a tombstone below `at`.
         let newest = self.record(newest_below);
         let dead = newest.tombstone && newest.revision.main < at;
-        let cut = if dead { below } else { newest_below };
-        removed.extend((0..cut).map(|place| self.record(place)));
-        if cut == older.len() + 1 {
-            return false;
-        }
-        self.history.remove_first(cut);
-        true
+        if dead { below } else { newest_below }
     }
 
     /// Appends the form for the cache: all numbers as varints.

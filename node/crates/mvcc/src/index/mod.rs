@@ -23,7 +23,7 @@ mod tree;
 use std::ops::ControlFlow;
 
 pub(crate) use bulk::{Decoder, Encoded};
-pub(crate) use entry::{Located, Origin, Prior};
+pub(crate) use entry::{Located, Origin, Prior, Standing};
 pub(crate) use runs::Runs;
 
 use crate::{RecordKey, Revision};
@@ -199,6 +199,37 @@ impl Index {
         );
     }
 
+    /// Whether a key has this record, and whether a compaction at `at` keeps it.
+    pub(crate) fn standing(&self, key: &[u8], record: RecordKey, at: i64) -> Standing {
+        let entry = self.root.get(key);
+        entry.map_or(Standing::Unknown, |entry| entry.standing(record, at))
+    }
+
+    /// Visits the records that a compaction at `at` keeps, of a chunk of keys from `from` on. Returns
+    /// the first key of the next chunk.
+    pub(crate) fn visit_records(
+        &self,
+        from: &[u8],
+        at: i64,
+        visitor: &mut dyn FnMut(&[u8], RecordKey),
+    ) -> Option<Box<[u8]>> {
+        let mut visited = 0;
+        let mut next = None;
+        let _ = self.root.visit(from, None, false, &mut |key, entry| {
+            if visited >= VISIT_CHUNK {
+                next = Some(key.into());
+                return ControlFlow::Break(());
+            }
+            visited += 1;
+            for record in entry.records(at) {
+                visitor(key, record);
+                visited += 1;
+            }
+            ControlFlow::Continue(())
+        });
+        next
+    }
+
     /// Counts the keys that are live at revision `at`, which must not be compacted.
     ///
     /// Takes logarithmic time at the current revision. For an earlier one, that number is corrected
@@ -277,6 +308,10 @@ impl Index {
         self.root.check(&[], None, true).0
     }
 }
+
+/// Keys and records after which [`Index::visit_records`] returns, so that writers wait for about
+/// 100 µs. The records of one key are not divided.
+const VISIT_CHUNK: usize = 4096;
 
 /// Up to this many changes are always cheaper than visiting the keys, many of which may be deleted.
 const WALK_MIN: usize = 256;

@@ -4,6 +4,9 @@
 //! If the hash of a member differs from the others, the leader raises a CORRUPT alarm for it. As in
 //! etcd, the alarm stops all writes, but not reads. The `compare_…` functions depend on the hashes
 //! only.
+//!
+//! A false alarm stops the cluster, so a hash that correct members need not share is no evidence
+//! ([`KeyValueHash::is_comparable`]). That concerns only a store without keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +25,15 @@ struct PeerHash {
     id: MemberId,
     /// The current revision of its store.
     revision: i64,
-    hash: KeyValueHash,
+    hash: u32,
+    compact_revision: i64,
+}
+
+impl PeerHash {
+    /// Whether this hash of the same revision must be equal to `ours`.
+    fn is_comparable(&self, ours: KeyValueHash) -> bool {
+        ours.is_comparable && self.compact_revision == ours.compact_revision
+    }
 }
 
 /// The leader's periodic check: returns the first corrupt member, as etcd does. `before` and
@@ -44,11 +55,11 @@ fn compare_periodic(
         .iter()
         .find(|peer| {
             // The leader has applied everything that a follower can have applied, and hashes of the
-            // same revisions must be equal.
+            // same revisions must be equal. A compaction at revision 0 counts as none: etcd forgets
+            // an unfinished one at a restart, and then sends snapshots without it.
             peer.revision > revision
-                || peer.hash.compact_revision > after.compact_revision
-                || (peer.hash.compact_revision == before.compact_revision
-                    && peer.hash.hash != before.hash)
+                || peer.compact_revision > after.compact_revision.max(0)
+                || (peer.is_comparable(before) && peer.hash != before.hash)
         })
         .map(|peer| peer.id)
 }
@@ -73,12 +84,10 @@ fn compare_compaction(
     members: usize,
 ) -> Compared {
     let mut by_hash: BTreeMap<u32, Vec<MemberId>> = BTreeMap::from([(ours.hash, vec![leader])]);
-    let comparable = peers
-        .iter()
-        .filter(|p| p.hash.compact_revision == ours.compact_revision);
+    let comparable = peers.iter().filter(|peer| peer.is_comparable(ours));
     let mut compared = 1;
     for peer in comparable {
-        by_hash.entry(peer.hash.hash).or_default().push(peer.id);
+        by_hash.entry(peer.hash).or_default().push(peer.id);
         compared += 1;
     }
     if by_hash.len() == 1 {
@@ -122,11 +131,9 @@ fn compare_at_start(
     peers: &[PeerHash],
     members: usize,
 ) -> (Vec<MemberId>, Start) {
-    let comparable = peers
-        .iter()
-        .filter(|peer| peer.hash.compact_revision == ours.compact_revision);
+    let comparable = peers.iter().filter(|peer| peer.is_comparable(ours));
     let (equal, differ): (Vec<&PeerHash>, Vec<&PeerHash>) =
-        comparable.partition(|peer| peer.hash.hash == ours.hash);
+        comparable.partition(|peer| peer.hash == ours.hash);
     let start = if differ.is_empty() || equal.len() + 1 > members / 2 {
         Start::Allowed
     } else {
@@ -165,11 +172,8 @@ impl Member {
                 Ok(response) => hashes.push(PeerHash {
                     id: other.id,
                     revision: response.revision,
-                    hash: KeyValueHash {
-                        hash: response.hash,
-                        compact_revision: response.compact_revision,
-                        revision: response.hash_revision,
-                    },
+                    hash: response.hash,
+                    compact_revision: response.compact_revision,
                 }),
                 Err(error) => {
                     tracing::warn!(peer = %other.id, revision, %error, "a peer returned no hash")
@@ -313,7 +317,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
         let members = member.state.get().cluster.get().members().count();
         let mut hashes = member.state.get().mvcc.stored_hashes();
         hashes.sort_by_key(|hash| std::cmp::Reverse(hash.revision));
-        hashes.retain(|hash| hash.revision > checked);
+        hashes.retain(|hash| hash.revision > checked && hash.is_comparable);
         incomplete.retain(&hashes);
         hashes.retain(|hash| incomplete.may_retry(hash.revision));
         let mut compared = 0;
@@ -390,6 +394,7 @@ mod tests {
             hash,
             compact_revision,
             revision,
+            is_comparable: true,
         }
     }
 
@@ -397,7 +402,8 @@ mod tests {
         PeerHash {
             id: MemberId(id),
             revision,
-            hash,
+            hash: hash.hash,
+            compact_revision: hash.compact_revision,
         }
     }
 
@@ -421,6 +427,28 @@ mod tests {
         );
         // After different compactions the hashes cannot be compared.
         assert_eq!(compare(ours, &[peer(3, 10, hash(9, 4, 10))]), None);
+    }
+
+    #[test]
+    fn a_hash_without_keys_is_no_evidence_in_any_check() {
+        let ours = KeyValueHash {
+            is_comparable: false,
+            ..hash(7, 5, 10)
+        };
+        let peers = [peer(2, 10, hash(8, 5, 10)), peer(3, 10, hash(8, 5, 10))];
+        assert_eq!(compare_periodic(LEADER, ours, ours, 10, &peers), None);
+        assert_eq!(
+            compare_compaction(LEADER, ours, &peers, 3),
+            Compared::Incomplete
+        );
+        assert_eq!(compare_at_start(ours, &peers, 3), (vec![], Start::Allowed));
+    }
+
+    #[test]
+    fn a_compaction_at_revision_0_that_only_a_follower_has_is_no_evidence() {
+        let ours = hash(7, -1, 10);
+        let peers = [peer(2, 10, hash(7, 0, 10))];
+        assert_eq!(compare_periodic(LEADER, ours, ours, 10, &peers), None);
     }
 
     #[test]

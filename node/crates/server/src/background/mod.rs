@@ -6,6 +6,7 @@ mod agreement;
 mod compactor;
 pub mod corrupt;
 mod forecast;
+mod index_cache;
 mod reclaim;
 mod versions;
 
@@ -21,21 +22,11 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::background::compactor::Compactor;
 use crate::config::AutoCompaction;
-use crate::index_cache;
 use crate::loops::raft_client::{RaftClient, Reply};
 use crate::member::Member;
 
 /// The pause between two attempts to publish this member.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
-
-/// How often the index cache is checked.
-const INDEX_CACHE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// After a write of the index cache, the next one waits this many times as long as it took.
-const INDEX_CACHE_PAUSE_FACTOR: u32 = 30;
-
-/// The pause after a write of the index cache that has failed.
-const INDEX_CACHE_RETRY_PAUSE: Duration = Duration::from_secs(300);
 
 /// Starts all tasks in the current runtime. `no_space` receives the replies that wait for the
 /// NOSPACE alarm.
@@ -69,7 +60,8 @@ pub fn start(
     if member.config.storage.auto_defrag {
         spawn(member, reclaim::run(m()));
     }
-    spawn(member, cache_index(m()));
+    spawn(member, index_cache::keep_recent(m()));
+    spawn(member, index_cache::compare_with_records(m()));
 }
 
 /// Runs a task until the member stops. A panic of the task stops the member.
@@ -323,30 +315,5 @@ async fn compact(member: Arc<Member>, raft_client: Arc<RaftClient>, mode: AutoCo
         compactor::log_result(mode, target, began.elapsed(), error.as_ref());
         let compacted = error.is_none();
         compactor.done(target, compacted, Instant::now());
-    }
-}
-
-/// Keeps the cache of the key index recent.
-async fn cache_index(member: Arc<Member>) {
-    let cleaning = member.clone();
-    let _ = tokio::task::spawn_blocking(move || cleaning.index_cache.clean_up()).await;
-    let mut pause = Duration::ZERO;
-    loop {
-        tokio::time::sleep(pause.max(INDEX_CACHE_INTERVAL)).await;
-        if !index_cache::is_wanted(&member.config.storage, &member.state.get().backend) {
-            continue;
-        }
-        let (member, began) = (member.clone(), Instant::now());
-        let update = move || member.index_cache.update(&member.state.get());
-        pause = match tokio::task::spawn_blocking(update).await {
-            Ok(Ok(()) | Err(mvcc::CacheError::Changing)) => {
-                began.elapsed() * INDEX_CACHE_PAUSE_FACTOR
-            }
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "cannot write the cache of the key index; the next start may take longer");
-                INDEX_CACHE_RETRY_PAUSE
-            }
-            Err(_) => return,
-        };
     }
 }

@@ -7,6 +7,8 @@ use raftpb::MemberId;
 use snap::Snapshotter;
 use wal::Wal;
 
+use crate::index_cache::LoadedCache;
+
 /// The parts of a member.
 pub struct Bootstrapped {
     pub id: MemberId,
@@ -18,8 +20,8 @@ pub struct Bootstrapped {
     pub applier: Applier,
     pub committer: Committer,
     pub source: Source,
-    /// The revision of the cache from which the index was loaded.
-    pub cached_revision: Option<i64>,
+    /// The cache from which the index was loaded.
+    pub loaded_cache: Option<LoadedCache>,
 }
 
 /// The source of the list of members at the start.

@@ -39,7 +39,7 @@ pub(super) fn first_start(
         Ok((recovered, applier, committer)) => {
             created.keep();
             Ok(Bootstrapped {
-                cached_revision: None,
+                loaded_cache: None,
                 id,
                 cluster_id,
                 wal,

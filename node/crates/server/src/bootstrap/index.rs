@@ -4,40 +4,59 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
-use backend::{Bucket, Committer, Leaves, View};
-use mvcc::{Arrived, IndexPart, Indexed};
+use backend::{Bucket, Committer, Leaves, View, Writer};
+use mvcc::{Arrived, CacheHeader, Difference, IndexPart, Indexed, RecordKey};
 use platform::Disk;
 
 use crate::bootstrap::database::quota;
 use crate::bootstrap::error::Error;
 use crate::bootstrap::progress::{LARGE_BYTES, with_progress};
+use crate::bootstrap::stale_records;
 use crate::config::Config;
-use crate::index_cache;
+use crate::index_cache::{self, Files, LoadedCache};
 
 /// The parts are merged on one thread, so more would not be faster.
 const THREADS_MAX: usize = 16;
 
-/// Also returns the revision of the cache, if that was used. The pages are then checked later,
-/// unless the file is near its limit.
+/// Up to this many bytes in use, the start compares an index from the cache with the records, which
+/// takes a few tenths of a second at most. A larger database is compared while the member serves.
+const COMPARED_BYTES_MAX: u64 = 256 << 20;
+
+/// Also returns the cache, if that was used. The pages are then checked later, unless the file is
+/// near its limit. Nothing may have been committed since the database was opened.
 pub(super) fn load(
     disk: &Arc<dyn Disk>,
     config: &Config,
+    writer: &mut Writer,
     committer: &mut Committer,
-) -> Result<(Indexed, Option<i64>), Error> {
+) -> Result<(Indexed, Option<LoadedCache>), Error> {
     let began = Instant::now();
-    if index_cache::is_wanted(&config.storage, &committer.backend()) {
-        match index_cache::load(disk.as_ref(), &config.storage, committer) {
-            Ok((indexed, revision)) => {
+    let files = Files::new(disk.clone(), config.storage.clone());
+    let backend = committer.backend();
+    let compares = backend.size_in_use_bytes() <= COMPARED_BYTES_MAX || files.is_database_touched();
+    stale_records::repair_with_old_cache(&files, writer, committer)?;
+    if index_cache::is_wanted(&config.storage, &backend) {
+        match from_cache(&files, committer, compares) {
+            Ok((indexed, header, stale)) => {
+                stale_records::delete(&stale, writer, committer)?;
                 let took = began.elapsed();
-                tracing::info!(revision, ?took, "loaded the key index from its cache");
+                tracing::info!(
+                    revision = header.revision,
+                    ?took,
+                    "loaded the key index from its cache"
+                );
                 // Each start in a test compares both ways.
-                debug_assert!(!indexed.differs_from_records().unwrap_or(false));
+                debug_assert!(!compares || !indexed.differs_from_records().unwrap_or(false));
                 // Until the free pages are known, commits extend the file.
-                let size = indexed.backend().size_bytes();
+                let size = backend.size_bytes();
                 if quota(config).file_bytes_max() < size + size / 5 {
                     check_pages(committer, &Arc::default())?;
                 }
-                return Ok((indexed, Some(revision)));
+                let loaded = LoadedCache {
+                    header,
+                    is_compared: compares,
+                };
+                return Ok((indexed, Some(loaded)));
             }
             Err(reason) => tracing::info!(
                 reason,
@@ -46,6 +65,36 @@ pub(super) fn load(
         }
     }
     Ok((rebuild(committer, Arrived::default())?, None))
+}
+
+/// Returns the index and the stale records, or why the cache is not used.
+fn from_cache(
+    files: &Files,
+    committer: &mut Committer,
+    compares: bool,
+) -> Result<(Indexed, CacheHeader, Vec<RecordKey>), String> {
+    let backend = committer.backend();
+    let mut file = files.open_index()?;
+    let lineage = backend
+        .lineage_in(files.open_lineage()?)
+        .ok_or("another program or a snapshot has changed the database, or the power has failed")?;
+    let loaded = Indexed::from_cache(backend.clone(), lineage.id, &mut file);
+    let (indexed, header) = loaded.map_err(|error| error.to_string())?;
+    let mut difference = Difference::default();
+    if compares {
+        let step = "comparing the records with the cache";
+        let compared = with_progress(step, &backend, |read_bytes| indexed.compare(read_bytes));
+        difference = compared.map_err(|error| error.to_string())?;
+    }
+    if difference.contradictions > 0 {
+        files.remove_index();
+        return Err(format!(
+            "it differs from the database in {} records, so the database was edited or is damaged",
+            difference.contradictions
+        ));
+    }
+    committer.continue_lineage(lineage);
+    Ok((indexed, header, difference.stale))
 }
 
 /// Checks all pages and indexes all records. Reads only the leaves that have not `arrived`.

@@ -24,6 +24,7 @@ mod install_database;
 mod members;
 mod progress;
 mod restart;
+mod stale_records;
 pub mod startup_check;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -41,6 +42,7 @@ pub(crate) use crate::bootstrap::install_database::{CheckedDatabase, check_recei
 pub use crate::bootstrap::progress::progress;
 pub(crate) use crate::bootstrap::progress::set_progress;
 use crate::config::Config;
+pub use crate::index_cache::LoadedCache;
 
 /// How a member starts.
 #[derive(Debug)]

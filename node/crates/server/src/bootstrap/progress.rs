@@ -41,6 +41,8 @@ pub(super) fn with_progress<T>(
         let _ = std::thread::Builder::new().spawn_scoped(scope, move || {
             while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let percent = read.load(Ordering::Relaxed) * 100 / total_bytes;
+                // A step may read the records twice.
+                let percent = percent.min(100);
                 tracing::info!(step, percent, total_bytes, "reading the database");
                 set_progress(format!("{step}: {percent}%"));
             }

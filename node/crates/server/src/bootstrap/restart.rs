@@ -75,7 +75,7 @@ pub(super) fn restart(
             applier,
             committer,
             source: Source::Flags,
-            cached_revision: None,
+            loaded_cache: None,
         });
     }
     let last_index = on_disk
@@ -91,7 +91,7 @@ pub(super) fn restart(
             remedy: replacement(config),
         });
     }
-    let (indexed, cached_revision) = index::load(disk, config, &mut committer)?;
+    let (indexed, loaded_cache) = index::load(disk, config, &mut writer, &mut committer)?;
     let history = History {
         snapshot: &snapshotter.of_record(last.metadata()),
         entries: &on_disk.entries,
@@ -154,7 +154,7 @@ pub(super) fn restart(
         applier,
         committer,
         source: Source::Database,
-        cached_revision,
+        loaded_cache,
     })
 }
 

@@ -92,7 +92,6 @@ impl ApplierLoop {
     /// Applies jobs until the inbox requests a stop or an error stops the member.
     pub(crate) async fn run(mut self, inbox: Arc<ApplierInbox>, mut timer: Timer) {
         let mut jobs = VecDeque::new();
-        self.compaction.resume(self.applier.mvcc());
         loop {
             let deadline = Instant::now() + self.idle();
             inbox.wait(&mut timer, deadline).await;
@@ -277,9 +276,6 @@ impl ApplierLoop {
         }
         if hints.version_changed {
             self.storage_version.is_due = true;
-        }
-        if hints.compacting.is_some() {
-            self.compaction.start(self.applier.mvcc());
         }
         let Some(reply) = reply else { return };
         if hints.raise_no_space {

@@ -343,6 +343,8 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
             lifecycle: shared.lifecycle.clone(),
             state: shared.state.clone(),
             stats: stats.clone(),
+            hasher: None,
+            began: None,
         },
         storage_version: StorageVersion {
             lifecycle: shared.lifecycle.clone(),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::etcdserverpb::AlarmMember;
 use apply::Response;
@@ -97,8 +97,6 @@ pub struct Stats {
     /// The end of the last compaction, in Unix seconds.
     pub(crate) compacted_at: AtomicU64,
     pub(crate) compaction_steps: Histogram,
-    /// The start of the current compaction.
-    pub(crate) compaction_began: Mutex<Option<Instant>>,
     pub compactions: Histogram,
     applied: RequestDurations,
     /// Ranges, without the wait for the read index: failures, then successes.
@@ -151,7 +149,6 @@ impl Default for Stats {
             compacted_records: AtomicU64::default(),
             compacted_at: AtomicU64::default(),
             compaction_steps: from(ms(1), 13),
-            compaction_began: Mutex::default(),
             compactions: from(ms(100), 14),
             applied: RequestDurations::new(|| from(Duration::from_micros(100), 20)),
             range: std::array::from_fn(|_| from(Duration::from_micros(100), 20)),

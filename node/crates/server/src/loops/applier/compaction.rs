@@ -1,13 +1,17 @@
 //! The deletion of the records that a compaction has made obsolete.
 //!
-//! Applying a compaction only sets its revision. Another thread then computes the hash of the
-//! records, and the applier deletes them in short steps between two batches of entries.
+//! Applying a compaction only sets its revision and queues it in `mvcc`. For the first one in that
+//! queue, another thread computes the hash of the records, and then the applier deletes them in short
+//! steps between two batches of entries.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use mvcc::{COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, Mvcc};
+use backend::Backend;
+use metrics::size_text;
+use mvcc::{COMPACT_STEP_RECORDS, CompactStep, HASH_STEP_RECORDS, KeyValueHash, Mvcc};
+use tokio::task::JoinHandle;
 
 use crate::config;
 use crate::loops::lifecycle::Lifecycle;
@@ -26,82 +30,74 @@ pub(crate) struct Compaction {
     pub lifecycle: Arc<Lifecycle>,
     pub state: Arc<CurrentState>,
     pub stats: Arc<Stats>,
+    /// The only task that hashes, so that a long queue occupies one thread of the pool.
+    pub hasher: Option<JoinHandle<()>>,
+    /// The first step of the first compaction in the queue.
+    pub began: Option<Instant>,
 }
 
 impl Compaction {
-    /// Continues a compaction during which the previous process stopped.
-    pub(super) fn resume(&self, mvcc: &Arc<Mvcc>) {
-        if mvcc.is_compacting() {
-            self.hash(mvcc);
-        }
-    }
-
-    /// Starts the compaction that an entry has scheduled.
-    pub(super) fn start(&self, mvcc: &Arc<Mvcc>) {
-        *self.stats.compaction_began.lock() = Some(Instant::now());
-        self.hash(mvcc);
-    }
-
-    /// Continues with the database of a received snapshot.
+    /// Continues with the database of a received snapshot. If that was committed during a compaction,
+    /// the next steps continue it.
     pub(super) fn on_installed(&mut self, mvcc: &Arc<Mvcc>) {
         self.pace.finished();
-        if mvcc.is_compacting() {
-            // The leader's database was committed during a compaction, which continues here.
-            self.hash(mvcc);
-        } else {
+        self.began = None;
+        if !mvcc.is_compacting() {
             // The leader's database does not have the records that a compaction here was deleting.
             self.state.compaction_finished(mvcc.compact_revision());
         }
     }
 
-    /// Deletes the next records, if a compaction is running and not paused.
+    /// Starts the hash or deletes the next records, if a compaction is running and not paused.
     pub(super) fn step(&mut self, applier: &mut apply::Applier) -> Result<(), String> {
-        let began = Instant::now();
-        if applier.mvcc().is_compacting()
-            && applier.backend().has_spare_room()
-            && let Some(records) = self.pace.budget(began)
-        {
-            let (mvcc, writer) = applier.mvcc_writer();
-            let mut in_time = || began.elapsed() < COMPACTION_STEP_MAX;
-            let work = mvcc
-                .compact_step_while(writer, records, &mut in_time)
-                .map_err(|error| format!("compaction failed: {error}"))?;
-            writer.end_local();
-            let stats = &self.stats;
-            if work.keys_visited + work.deleted > 0 {
-                stats.compaction_steps.observe(began.elapsed());
-            }
-            self.pace.count(work.deleted, Instant::now());
-            if let CompactStep::Finished { hash, removed } = work.step {
-                self.pace.finished();
-                tracing::info!(
-                    compact_revision = hash.revision,
-                    removed,
-                    hash = hash.hash,
-                    "finished scheduled compaction"
-                );
-                let unix = std::time::UNIX_EPOCH
-                    .elapsed()
-                    .map_or(0, |since| since.as_secs());
-                stats.compacted_at.store(unix, Ordering::Relaxed);
-                stats
-                    .compacted_records
-                    .fetch_add(removed as u64, Ordering::Relaxed);
-                if let Some(began) = stats.compaction_began.lock().take() {
-                    stats.compactions.observe(began.elapsed());
+        if !applier.mvcc().is_compacting() || !applier.backend().has_spare_room() {
+            return Ok(());
+        }
+        let now = Instant::now();
+        let began = *self.began.get_or_insert(now);
+        let Some(records) = self.pace.budget(now) else {
+            return Ok(());
+        };
+        let (mvcc, writer) = applier.mvcc_writer();
+        let mut in_time = || now.elapsed() < COMPACTION_STEP_MAX;
+        let work = mvcc
+            .compact_step_while(writer, records, &mut in_time)
+            .map_err(|error| format!("compaction failed: {error}"))?;
+        writer.end_local();
+        if work.keys_visited + work.deleted > 0 {
+            self.stats.compaction_steps.observe(now.elapsed());
+        }
+        self.pace.count(work.deleted, Instant::now());
+        match work.step {
+            CompactStep::Idle | CompactStep::More => {}
+            CompactStep::Hashing => self.hash(applier.mvcc()),
+            CompactStep::Finished {
+                hash,
+                removed,
+                stale,
+            } => {
+                if stale > 0 {
+                    tracing::error!(
+                        records = stale,
+                        "a compaction has deleted stale records that the key index lacked; backups and snapshots taken from this member before now may contain deleted keys. Take a new backup, and report this message unless the database was edited"
+                    );
                 }
-                self.state.compaction_finished(hash.revision);
+                self.finish(applier.backend(), hash, removed, began.elapsed());
             }
         }
         Ok(())
     }
 
-    /// Computes the hash of the records that a compaction deletes, on another thread. The deletion
-    /// waits for it.
-    fn hash(&self, mvcc: &Arc<Mvcc>) {
+    /// Computes the hash of the records that a compaction deletes on another thread, unless that is
+    /// running. The deletion waits for it.
+    fn hash(&mut self, mvcc: &Arc<Mvcc>) {
+        if !self.hasher.as_ref().is_none_or(JoinHandle::is_finished) {
+            return;
+        }
         let mvcc = mvcc.clone();
         let lifecycle = self.lifecycle.clone();
-        self.runtime.spawn_blocking(move || {
+        self.hasher = Some(self.runtime.spawn_blocking(move || {
+            let _guard = lifecycle.guard("the hash of a compaction");
             loop {
                 match mvcc.compaction_hash_step(HASH_STEP_RECORDS) {
                     Ok(true) => {}
@@ -112,7 +108,36 @@ impl Compaction {
                     }
                 }
             }
-        });
+        }));
+    }
+
+    fn finish(&mut self, backend: &Backend, hash: KeyValueHash, removed: usize, took: Duration) {
+        self.pace.finished();
+        self.began = None;
+        let size = backend.size_bytes();
+        let in_use = backend.size_in_use_bytes();
+        tracing::info!(
+            compact_revision = hash.revision,
+            ?took,
+            number_of_keys_compacted = removed,
+            hash = hash.hash,
+            current_db_size_bytes = size,
+            current_db_size = size_text(size),
+            current_db_size_in_use_bytes = in_use,
+            current_db_size_in_use = size_text(in_use),
+            removed,
+            "finished scheduled compaction"
+        );
+        let stats = &self.stats;
+        let unix = std::time::UNIX_EPOCH
+            .elapsed()
+            .map_or(0, |since| since.as_secs());
+        stats.compacted_at.store(unix, Ordering::Relaxed);
+        stats
+            .compacted_records
+            .fetch_add(removed as u64, Ordering::Relaxed);
+        stats.compactions.observe(took);
+        self.state.compaction_finished(hash.revision);
     }
 }
 

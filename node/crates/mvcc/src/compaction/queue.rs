@@ -1,0 +1,117 @@
+//! The compactions that are not finished, in the order of their revisions.
+//!
+//! There is one [`Stage`], which belongs to the first compaction; the others are only revisions. So
+//! however many threads ask for work, none can hash or delete for a later compaction before the
+//! first has finished.
+
+use std::collections::VecDeque;
+
+use crate::compaction::Deletion;
+use crate::hash::Hashing;
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    scheduled: VecDeque<Scheduled>,
+    stage: Stage,
+    /// Incremented when the store is replaced: work that was taken out before that is dropped.
+    epoch: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scheduled {
+    /// The revision of the compaction before it; -1 if there was none.
+    pub(super) previous: i64,
+    pub(super) revision: i64,
+    pub(super) stores_hash: bool,
+}
+
+/// The progress of the first compaction.
+#[derive(Debug, Default)]
+pub(super) enum Stage {
+    #[default]
+    NotBegun,
+    Hashing(Hashing),
+    Deleting(Deletion),
+    /// A thread has taken out the work for one step.
+    Taken,
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, next: Scheduled) {
+        let last = self.scheduled.back();
+        assert!(
+            last.is_none_or(|last| last.revision == next.previous),
+            "{next:?} does not continue {last:?}"
+        );
+        self.scheduled.push_back(next);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.scheduled.is_empty()
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Whether [`Queue::take_hashing`] would return work.
+    pub(super) fn needs_hashing(&self) -> bool {
+        !self.is_empty() && matches!(self.stage, Stage::NotBegun | Stage::Hashing(_))
+    }
+
+    /// Takes out the unfinished hash of the first compaction, until [`Queue::put_back`].
+    pub(super) fn take_hashing(&mut self) -> Option<Hashing> {
+        let first = self.scheduled.front()?;
+        match std::mem::replace(&mut self.stage, Stage::Taken) {
+            Stage::NotBegun => Some(Hashing::of_compaction(first.previous, first.revision)),
+            Stage::Hashing(hashing) => Some(hashing),
+            other => {
+                self.stage = other;
+                None
+            }
+        }
+    }
+
+    /// Takes out the deletion of the first compaction if its hash is complete, until
+    /// [`Queue::put_back`] or [`Queue::finish`].
+    pub(super) fn take_deletion(&mut self) -> Option<(Scheduled, Deletion)> {
+        let first = *self.scheduled.front()?;
+        match std::mem::replace(&mut self.stage, Stage::Taken) {
+            Stage::Deleting(deletion) => Some((first, deletion)),
+            other => {
+                self.stage = other;
+                None
+            }
+        }
+    }
+
+    pub(super) fn put_back(&mut self, stage: Stage) {
+        assert!(
+            matches!(self.stage, Stage::Taken),
+            "only work that was taken out is put back"
+        );
+        self.stage = stage;
+    }
+
+    /// Removes the first compaction, whose deletion was taken out.
+    pub(super) fn finish(&mut self) {
+        self.put_back(Stage::NotBegun);
+        self.scheduled.pop_front();
+    }
+
+    /// Drops all compactions for a database that was opened, and restarts the one that is
+    /// unfinished there, if any.
+    pub(crate) fn restart(&mut self, finished: i64, compacted: i64) {
+        *self = Self {
+            epoch: self.epoch + 1,
+            ..Self::default()
+        };
+        if finished < compacted {
+            self.push(Scheduled {
+                previous: finished,
+                revision: compacted,
+                stores_hash: false,
+            });
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Keeps the cache of the key index recent, and stops the member if the index turns out to be wrong.
+//!
+//! A member that stops because of an error removes the cache, so its next start reads the database.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mvcc::{CacheError, Difference};
+
+use crate::member::Member;
+
+/// How often the index and its cache are checked.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// After a write of the cache or an interrupted comparison, the next one waits this many times as
+/// long as it took.
+const PAUSE_FACTOR: u32 = 30;
+
+/// The pause after a write of the cache that has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(300);
+
+/// Writes or removes the cache when that is due.
+pub(super) async fn keep_recent(member: Arc<Member>) {
+    let cleaning = member.clone();
+    let clean_up = move || cleaning.index_cache.clean_up(&cleaning.state.get().backend);
+    let _ = tokio::task::spawn_blocking(clean_up).await;
+    let mut not_before = Instant::now();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if let Some(error) = member.state.get().mvcc.contradiction() {
+            return member.lifecycle.fatal(format!("a read failed: {error}"));
+        }
+        let began = Instant::now();
+        if began < not_before || member.index_cache.is_idle(&member.state.get().backend) {
+            continue;
+        }
+        let member = member.clone();
+        let update = move || member.index_cache.update(&member.state.get());
+        let pause = match tokio::task::spawn_blocking(update).await {
+            Ok(Ok(()) | Err(CacheError::Changing)) => began.elapsed() * PAUSE_FACTOR,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot write the cache of the key index; the next start may take longer");
+                RETRY_PAUSE
+            }
+            Err(_) => return,
+        };
+        not_before = Instant::now() + pause;
+    }
+}
+
+/// Compares an index from the cache with the records, if the start has left that for later.
+pub(super) async fn compare_with_records(member: Arc<Member>) {
+    let Some(lineage) = member.index_cache.uncompared else {
+        return;
+    };
+    let mut pause = INTERVAL;
+    loop {
+        tokio::time::sleep(pause).await;
+        let mvcc = member.state.get().mvcc.clone();
+        // The index of a received snapshot is built from its records.
+        if member.state.get().backend.lineage() != Some(lineage) {
+            return;
+        }
+        let lifecycle = member.lifecycle.clone();
+        let keep_going = move || {
+            platform::give_way();
+            !lifecycle.is_stopping()
+        };
+        let began = Instant::now();
+        match tokio::task::spawn_blocking(move || mvcc.compare(&keep_going)).await {
+            Ok(Ok(Some(difference))) => return report(&member, &difference, began.elapsed()),
+            Ok(Ok(None)) => pause = INTERVAL.max(began.elapsed() * PAUSE_FACTOR),
+            Ok(Err(error)) => {
+                let reason = format!("comparing the key index with the database failed: {error}");
+                return member.lifecycle.fatal(reason);
+            }
+            Err(_) => return,
+        }
+    }
+}
+
+fn report(member: &Member, difference: &Difference, took: Duration) {
+    if difference.contradictions > 0 {
+        member.lifecycle.fatal(format!(
+            "the key index from the cache differs from the database in {} records: the database was edited or is damaged. At its next start the member builds the index from the database; then compare it with the others (`etcdctl endpoint hashkv --cluster`)",
+            difference.contradictions
+        ));
+    } else if difference.stale.is_empty() {
+        tracing::info!(?took, "compared the key index with the database");
+    } else {
+        tracing::error!(
+            records = difference.stale.len(),
+            "the database has stale records that the key index lacks; until the next compaction deletes them, backups and snapshots of this member contain deleted keys. Compact now, and report this message unless the database was edited"
+        );
+    }
+}
