@@ -39,8 +39,6 @@ pub struct Hints {
     pub force_snapshot: bool,
     /// The cluster version was set.
     pub version_changed: bool,
-    /// A compaction to this revision was started, and its steps must be run.
-    pub compacting: Option<i64>,
 }
 
 /// The response to a request. Its header contains only the revision; the server adds cluster,

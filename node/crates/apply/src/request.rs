@@ -170,7 +170,7 @@ impl Applier {
         if request.range.is_some() && !is_awaited {
             return Ok(());
         }
-        let result = match self.dispatch(&request, &caller, is_awaited, now, outcome) {
+        let result = match self.dispatch(&request, &caller, is_awaited, now) {
             Ok(Some(response)) => Ok(response),
             Ok(None) => {
                 outcome.ignored = Some("a request that this version does not support".to_owned());
@@ -195,7 +195,6 @@ impl Applier {
         caller: &Identity,
         is_awaited: bool,
         now: Duration,
-        outcome: &mut Outcome,
     ) -> Result<Option<Response>, Failure> {
         if let Some(range) = &request.range {
             self.reject_if_corrupt()?;
@@ -224,7 +223,6 @@ impl Applier {
         if let Some(compaction) = &request.compaction {
             self.reject_if_corrupt()?;
             self.mvcc.compact(&mut self.writer, compaction.revision)?;
-            outcome.hints.compacting = Some(compaction.revision);
             return Ok(Some(Response::Compaction(pb::CompactionResponse {
                 header: self.header(),
             })));

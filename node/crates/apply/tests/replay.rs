@@ -148,7 +148,7 @@ impl Member {
             .applier
             .apply_entry(entry, &|_| waits, Duration::ZERO)
             .expect("applicable");
-        if outcome.hints.compacting.is_some() {
+        if self.applier.mvcc().is_compacting() {
             while self
                 .applier
                 .mvcc()
