@@ -72,7 +72,7 @@ pub trait PeerApi: Send + Sync + 'static {
     /// follower has authorized the call.
     fn membership(&self, request: Bytes) -> BoxFuture<'static, Answer<Bytes>>;
 
-    /// `GET /members/hashkv`: the hash of all keys at `revision` (0: the current one).
+    /// `GET /members/hashkv`: the hash of all keys at `revision`.
     fn hash_kv(&self, revision: i64) -> BoxFuture<'static, Answer<HashKv>>;
 
     /// `GET /downgrade/enabled`, after a linearizable read.

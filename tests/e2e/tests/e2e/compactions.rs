@@ -2,6 +2,7 @@
 //! members compare.
 
 mod cache;
+mod hashes;
 
 use std::time::Duration;
 

@@ -399,6 +399,17 @@ pub(crate) async fn compact(
 ) -> Result<pb::CompactionResponse, Status> {
     let physical = request.physical;
     let revision = request.revision;
+    if revision == 0 && context.member.state.get().cluster.get().members().count() > 1 {
+        // This would remove nothing, but after the entry, peers that run etcd or an earlier version
+        // return a constant as their current hash, and raise false CORRUPT alarms.
+        context.raft_client.linearizable_read().await?;
+        let mvcc = context.member.state.get().mvcc.clone();
+        if mvcc.compact_revision() >= 0 {
+            return Err(api::Error::Compacted.into());
+        }
+        let header = Some(context.header(mvcc.revision()));
+        return Ok(pb::CompactionResponse { header });
+    }
     let raft = pb::InternalRaftRequest {
         compaction: Some(request),
         ..Default::default()

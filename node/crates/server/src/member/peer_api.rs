@@ -116,7 +116,19 @@ impl PeerApi for MemberApi {
         let found = self.get();
         Box::pin(async move {
             let (member, _) = found?;
+            // The caller raises an alarm for a hash that differs, but not for an error. So a hash
+            // that may differ between correct members is not sent.
+            let refusal = |text| Err(Refusal::text(http::StatusCode::BAD_REQUEST, text));
+            if revision == 0 && member.state.get().mvcc.compact_revision() >= 0 {
+                // Only a member that has stored the hash of a compaction at 0 asks for this.
+                return refusal(
+                    "revision 0 may mean a compaction or the current revision; expected a positive one",
+                );
+            }
             match member.hash_kv(revision).await {
+                Ok((hash, _)) if !hash.is_comparable => {
+                    refusal("no key exists at this revision, so its hash is not compared")
+                }
                 Ok((hash, current)) => Ok(HashKv {
                     revision: current,
                     hash: hash.hash,
