@@ -1229,7 +1229,6 @@ fn compactions() -> Vec<Call> {
         Call::unary("before", HASH_KV, &pb::HashKvRequest { revision: 0 }),
         Call::unary("before, old", HASH_KV, &pb::HashKvRequest { revision: 12 }),
         Call::unary("future", HASH_KV, &pb::HashKvRequest { revision: 999 }).expected("future"),
-        Call::unary("zero", COMPACT, &to(0)),
         Call::unary("negative", COMPACT, &to(-4)),
         Call::unary("future", COMPACT, &to(999)).expected("future revision"),
         Call::unary(
@@ -1242,6 +1241,8 @@ fn compactions() -> Vec<Call> {
         ),
         Call::unary("again", COMPACT, &to(12)).expected("has been compacted"),
         Call::unary("earlier", COMPACT, &to(4)).expected("has been compacted"),
+        // As the first compaction, it would turn etcd's current hash into a constant.
+        Call::unary("zero", COMPACT, &to(0)).expected("has been compacted"),
         Call::unary(
             "at it",
             RANGE,
