@@ -22,8 +22,6 @@ pub(crate) struct Output {
     /// Large payloads, each with the offset in the buffer before which it belongs.
     shared: VecDeque<(usize, Bytes)>,
     shared_bytes: usize,
-    /// The offset of the last small DATA frame in the buffer.
-    last_data: Option<usize>,
     /// The client has reduced its dynamic table, so the next block must set the size, even though
     /// no block uses the table.
     pub(crate) owes_table_size: bool,
@@ -85,7 +83,6 @@ impl Output {
         let (kind, flags) = (kind::DATA, end_flag(end));
         if length <= COPY_BYTES_MAX {
             self.frame(kind, flags, id, &data[..length]);
-            self.merge(id, length, flags);
             return data.advance(length);
         }
         self.header(kind, flags, id, length);
@@ -123,32 +120,6 @@ impl Output {
                 id,
             };
             self.buffer[to - HEADER_BYTES..to].copy_from_slice(&header.encode());
-        }
-        if length <= COPY_BYTES_MAX {
-            self.merge(id, length, 0);
-        }
-    }
-
-    /// Joins the small DATA frame at the end of the buffer to one of the same stream that directly
-    /// precedes it. Clients spend time on each frame, and the crate `h2` closes a connection on
-    /// which many small ones are unread.
-    fn merge(&mut self, id: u32, length: usize, flags: u8) {
-        let at = self.buffer.len() - length - HEADER_BYTES;
-        if let Some(last_at) = self.last_data.replace(at)
-            && last_at >= self.start
-            && let Some(last) = Header::parse(&self.buffer[last_at..])
-            && (last.id, last_at + HEADER_BYTES + last.length) == (id, at)
-            && last.length + length <= PAYLOAD_BYTES_MAX
-        {
-            let length = last.length + length;
-            let header = Header {
-                length,
-                flags,
-                ..last
-            };
-            self.buffer[last_at..][..HEADER_BYTES].copy_from_slice(&header.encode());
-            self.buffer.drain(at..at + HEADER_BYTES);
-            self.last_data = Some(last_at);
         }
     }
 
@@ -207,7 +178,6 @@ impl Output {
         if self.start >= self.buffer.len() - self.start {
             self.buffer.drain(..self.start);
             self.shared.iter_mut().for_each(|(at, _)| *at -= self.start);
-            self.last_data = self.last_data.and_then(|at| at.checked_sub(self.start));
             self.start = 0;
             if self.buffer.capacity() > KEPT_BYTES_MAX {
                 self.shrink();
@@ -218,7 +188,7 @@ impl Output {
     /// Frees the memory if the output is empty.
     pub(crate) fn shrink(&mut self) {
         if self.len() == 0 {
-            (self.buffer, self.start, self.shared, self.last_data) = Default::default();
+            (self.buffer, self.start, self.shared) = Default::default();
         }
     }
 

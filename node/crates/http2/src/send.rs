@@ -4,6 +4,10 @@
 //! stream, and the streams that have a window send one frame each, round robin. A stream is left
 //! waiting there only while the output is full or the connection has no window, so a new response
 //! cannot overtake it.
+//!
+//! A DATA frame never has bytes of two parts, and a part that fits into one frame is split only at
+//! the end of a window. HTTP/2 requires neither, but etcd sends its messages so, and clients such as
+//! Erlang's eetcd decode one message for each frame.
 
 use std::io::IoSlice;
 
@@ -108,7 +112,7 @@ impl Connection {
     }
 
     /// Fills `slices` with the next bytes to write, and returns how many it has filled. Without large
-    /// data that is one. They can change with each call before [`written`](Self::written).
+    /// data that is one.
     pub fn output<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         self.output.slices(slices)
     }

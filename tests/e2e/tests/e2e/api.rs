@@ -146,18 +146,6 @@ pub(crate) fn run_calls(etcd: &str, quorate: &str, calls: &[Call]) -> Vec<String
                 ));
                 return;
             }
-            let is_ok = |response: &Response| {
-                let trailers = response.trailers.iter().flatten();
-                trailers.into_iter().any(|line| line == "grpc-status: 0")
-            };
-            if !reference && (quorate.empty_message || is_ok(&etcd) && !etcd.empty_message) {
-                differences.push(format!(
-                    "{}: with status OK, etcd sends an empty grpc-message and quorate sends none",
-                    call.name
-                ));
-            }
-            etcd.empty_message = false;
-            quorate.empty_message = false;
             let as_sent = quorate.messages.clone();
             call.mask(&mut etcd);
             call.mask(&mut quorate);

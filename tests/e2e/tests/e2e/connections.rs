@@ -7,6 +7,7 @@
 mod cases;
 mod compared;
 mod floods;
+mod framing;
 mod keepalive;
 mod limits;
 pub(crate) mod raw;

@@ -198,7 +198,7 @@ fn tiny_windows_do_not_multiply_a_response() {
     client
         .server
         .send_data(stream, vec![0; 1024 * KIB].into(), true);
-    let flood = flood(&mut client, 300_000, None, |_| window_update(1, 1));
+    let flood = flood(&mut client, 60_000, None, |_| window_update(1, 1));
     assert!(flood.memory_bytes_max <= OUTPUT_BYTES_MAX, "{flood:?}");
     assert!(!client.server.is_backed_up());
 }

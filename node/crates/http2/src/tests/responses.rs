@@ -26,24 +26,28 @@ fn many_small_responses_are_one_slice() {
         assert_eq!(stream.slot(), 0);
     }
     assert_eq!(client.server.output(&mut [IoSlice::new(&[]); 4]), 1);
-    assert_eq!(client.read()[2..], ["headers 3 1", "data 3 103 end"]);
+    assert_eq!(
+        client.read()[3..],
+        ["headers 3 1", "data 3 3", "data 3 100 end"]
+    );
 }
 
 #[test]
-fn small_messages_of_a_stream_share_a_frame_until_its_write_starts() {
+fn each_part_has_its_own_frame_also_after_a_wait_for_the_window() {
     let mut client = Client::new(CONFIG);
-    let (stream, other) = (client.open(1, true), client.open(3, true));
-    for _ in 0..1000 {
+    client.send(&settings(setting::INITIAL_WINDOW_SIZE, 35));
+    client.read();
+    let stream = client.open(1, true);
+    for _ in 0..3 {
         client
             .server
-            .send_with(stream, |buffer| buffer.extend([0; 20]));
+            .send_with(stream, |buffer| buffer.extend([0; 10]));
+        client.server.send_data(stream, zeros(20), false);
     }
-    client.server.send_data(other, zeros(20), false);
-    assert_eq!(client.read(), ["data 1 16380", "data 1 3620", "data 3 20"]);
-    client.server.send_data(stream, zeros(20), false);
-    write(&mut client.server, 3);
-    client.server.send_data(stream, zeros(20), false);
-    assert_eq!(write(&mut client.server, usize::MAX).len(), 2 * 29 - 3);
+    assert_eq!(client.read(), ["data 1 10", "data 1 20", "data 1 5"]);
+    client.send(&window_update(1, 100));
+    let expected = ["data 1 5", "data 1 20", "data 1 10", "data 1 20"];
+    assert_eq!(client.read(), expected);
 }
 
 #[test]

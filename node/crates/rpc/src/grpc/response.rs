@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
+use api::Code;
 use bytes::Bytes;
 use http::StatusCode;
 use http2::Block;
@@ -29,7 +30,7 @@ const ENCODE_INLINE_BYTES_MAX: usize = 1 << 20;
 const COMPRESS_INLINE_BYTES_MAX: usize = 32 * 1024;
 
 static USUAL_HEADERS: LazyLock<Block> = LazyLock::new(|| begin(StatusCode::OK, None));
-static SUCCESS: LazyLock<Block> = LazyLock::new(|| Block::default().with("grpc-status", "0"));
+static SUCCESS: LazyLock<Block> = LazyLock::new(|| with_code(Block::default(), Code::OK, ""));
 
 /// The headers of a response with messages. `subtype` is that of the request's content type.
 pub(super) fn headers(
@@ -72,14 +73,19 @@ fn begin(http: StatusCode, subtype: Option<&str>) -> Block {
 }
 
 fn with_status(block: Block, status: &Status) -> Block {
-    let mut block = block.with("grpc-status", (status.code as i32).to_string());
-    if !status.message.is_empty() {
-        block = block.with("grpc-message", percent_encode(&status.message));
-    }
+    let block = with_code(block, status.code, &status.message);
     match &status.reason {
         Some(reason) => block.with("quorate-reason", metadata::printable(reason)),
         None => block,
     }
+}
+
+/// The message is sent even if it is empty, as by grpc-go: simple clients expect exactly these two
+/// trailers, in this order.
+fn with_code(block: Block, code: Code, message: &str) -> Block {
+    block
+        .with("grpc-status", (code as i32).to_string())
+        .with("grpc-message", percent_encode(message))
 }
 
 /// gRPC's percent-encoding: the characters from space to `~` except `%` are kept.

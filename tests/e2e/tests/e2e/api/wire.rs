@@ -65,8 +65,6 @@ pub(crate) struct Response {
     pub messages: Vec<(u8, Bytes)>,
     /// `None` if the stream was still open after the last step.
     pub trailers: Option<Vec<String>>,
-    /// Whether the trailers contain an empty `grpc-message`.
-    pub empty_message: bool,
 }
 
 /// An HTTP/2 connection with prior knowledge.
@@ -165,11 +163,7 @@ impl Wire {
                             take_messages(&mut buffer, &mut response.messages);
                         }
                         Err(frame) => {
-                            let trailers = frame.trailers_ref();
-                            response.empty_message = trailers
-                                .and_then(|trailers| trailers.get("grpc-message"))
-                                .is_some_and(|message| message.is_empty());
-                            response.trailers = trailers.map(compared);
+                            response.trailers = frame.trailers_ref().map(compared);
                         }
                     },
                     Some(Err(error)) => {
@@ -195,8 +189,7 @@ impl Wire {
 fn compared(headers: &HeaderMap) -> Vec<String> {
     let mut compared: Vec<String> = headers
         .iter()
-        // With status OK, grpc-go sends an empty message, which means the same as none.
-        .filter(|(name, value)| COMPARED.contains(&name.as_str()) && !value.is_empty())
+        .filter(|(name, _)| COMPARED.contains(&name.as_str()))
         .map(|(name, value)| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes())))
         .collect();
     compared.sort();
