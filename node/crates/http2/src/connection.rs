@@ -233,14 +233,7 @@ impl Connection {
     pub(crate) fn remove(&mut self, stream: Stream) -> bool {
         let state = self.streams.remove(stream);
         self.lingering -= usize::from(state.response == Response::Ended);
-        self.release_connection(state.held_bytes);
         state.response == Response::Open
-    }
-
-    pub(crate) fn release_connection(&mut self, bytes: usize) {
-        if let Some(increment) = self.window.release(bytes) {
-            self.output.window_update(0, increment);
-        }
     }
 
     /// The heap memory, without the data that the caller has queued.

@@ -80,8 +80,8 @@ impl Connection {
         is_valid
     }
 
-    /// Lets the client send `bytes` more, after the application has consumed as many of
-    /// [`Event::Data`]. The end of a stream releases all of its bytes.
+    /// Lets the client send `bytes` more on the stream, after the application has consumed as many of
+    /// [`Event::Data`].
     pub fn release(&mut self, stream: Stream, bytes: usize) {
         if self.streams.get(stream).is_none() {
             return;
@@ -95,7 +95,20 @@ impl Connection {
         {
             self.output.window_update(stream.id, increment);
         }
-        self.release_connection(bytes);
+    }
+
+    /// Lets the client send the next `bytes` that the application will consume without waiting for a
+    /// round trip, even if they exceed the window of the stream. After them the window has its usual
+    /// size again.
+    pub fn expect(&mut self, stream: Stream, bytes: usize) {
+        if !self.is_open(stream) || self.streams[stream].has_request_ended {
+            return;
+        }
+        let state = &mut self.streams[stream];
+        let missing = bytes.saturating_sub(state.held_bytes);
+        if let Some(increment) = state.window.open_for(missing) {
+            self.output.window_update(stream.id, increment);
+        }
     }
 
     pub(crate) fn on_headers(&mut self, header: Header, mut payload: &[u8]) -> Outcome {
@@ -232,9 +245,13 @@ impl Connection {
             return violation("the padding of DATA is longer than the frame");
         };
         self.reader.skipped_bytes = length + padding;
+        // As in grpc-go, the window of the connection opens when data arrives. If it waited for the
+        // application, streams that are blocked would keep all others from sending.
         self.window.open_bytes -= header.length as i64;
+        if let Some(increment) = self.window.release(header.length) {
+            self.output.window_update(0, increment);
+        }
         let Some(stream) = self.streams.find(header.id) else {
-            self.release_connection(header.length);
             self.check_not_idle(header.id)?;
             if self.config.strict && !self.resets.contains(&header.id) {
                 self.reset_id(header.id, Code::STREAM_CLOSED);
@@ -248,7 +265,7 @@ impl Connection {
         if state.has_request_ended {
             return Ok(self.reset_id(stream.id, Code::STREAM_CLOSED));
         }
-        if state.window.open_bytes < 0 || self.window.open_bytes < 0 {
+        if state.window.open_bytes < 0 {
             return Ok(self.reset_id(stream.id, Code::FLOW_CONTROL_ERROR));
         }
         if let Some(left) = &mut state.length_left {

@@ -230,9 +230,7 @@ impl Connection {
             self.remove(stream);
         } else if end {
             state.response = Response::Ended;
-            let held_bytes = std::mem::take(&mut state.held_bytes);
             self.lingering += 1;
-            self.release_connection(held_bytes);
             self.stop_request(stream);
         }
     }

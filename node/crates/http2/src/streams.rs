@@ -8,6 +8,7 @@ use std::ops::{Index, IndexMut};
 
 use bytes::Bytes;
 
+use crate::frame::U31_MAX;
 use crate::{Block, Stream};
 
 /// A stream that is not closed.
@@ -56,7 +57,7 @@ pub(crate) enum Queued {
 pub(crate) struct ReceiveWindow {
     /// What the client may still send.
     pub(crate) open_bytes: i64,
-    /// Released, but not yet announced.
+    /// Released, but not yet announced. Negative after [`open_for`](Self::open_for).
     released_bytes: i64,
 }
 
@@ -72,11 +73,23 @@ impl ReceiveWindow {
     /// sooner if the caller holds most of it.
     pub(crate) fn release(&mut self, bytes: usize) -> Option<u32> {
         self.released_bytes += bytes as i64;
-        if self.released_bytes == 0 || 3 * self.released_bytes < self.open_bytes {
+        if self.released_bytes <= 0 || 3 * self.released_bytes < self.open_bytes {
             return None;
         }
         self.open_bytes += self.released_bytes;
         Some(std::mem::take(&mut self.released_bytes) as u32)
+    }
+
+    /// Returns the increment that lets the client send `bytes`, if it needs one. Later releases pay
+    /// it back.
+    pub(crate) fn open_for(&mut self, bytes: usize) -> Option<u32> {
+        let increment = bytes.min(U31_MAX as usize) as i64 - self.open_bytes;
+        if increment <= 0 {
+            return None;
+        }
+        self.open_bytes += increment;
+        self.released_bytes -= increment;
+        Some(increment as u32)
     }
 }
 

@@ -9,7 +9,8 @@ pub struct Config {
     pub streams_max: u32,
     /// The receive window of a stream; at least 65,535.
     pub stream_window_bytes: u32,
-    /// The receive window of the connection; at least 65,535.
+    /// The receive window of the connection; at least 65,535. It limits the data in transit, and not
+    /// what the caller has received: the caller must limit the sum of that.
     pub connection_window_bytes: u32,
     /// The decoded headers of a request, with 32 bytes more for each field. Beyond it the response has
     /// the status 431.

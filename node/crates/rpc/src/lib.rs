@@ -24,7 +24,7 @@
 //! - `invoke`: the steps of a call in any protocol: admit, permit, call.
 //! - `methods`: the table of all methods, with their rules, handlers and counters.
 //! - `metadata`, `counted`: the metadata of a call from its headers, and the counting of a call.
-//! - `link`, `body`: the streams of an HTTP/2 connection, and the bodies of plain HTTP.
+//! - `inbox`, `link`, `body`: the streams of an HTTP/2 connection, and the bodies of plain HTTP.
 //! - `grpc`: gRPC's framing, deadlines and compression.
 //! - `http`: the Host check, CORS, and the routes of plain HTTP.
 //! - `gateway`: the methods in JSON, over HTTP and websockets.
@@ -56,6 +56,7 @@ mod gateway;
 mod grpc;
 mod handlers;
 mod http;
+mod inbox;
 mod invoke;
 mod limits;
 mod link;

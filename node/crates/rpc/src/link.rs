@@ -4,7 +4,6 @@
 //! while it is locked. The socket is always polled with the waker of the connection's task, which
 //! therefore continues a write that another thread could not finish.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -18,11 +17,9 @@ use http2::{Block, Stream};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::io::AsyncWrite as _;
 
+use crate::inbox::Inbox;
 use crate::status::Status;
-
-/// A call takes its request in parts of at most this size, or of one frame. What it has not taken
-/// counts against the windows of HTTP/2.
-const PART_BYTES_MAX: usize = 16 * 1024;
+use crate::unread::Recipient;
 
 /// The slices of one write; a frame of a large message needs two.
 const SLICES_MAX: usize = 32;
@@ -58,10 +55,7 @@ pub(crate) struct State {
 /// A stream that has a call.
 struct Open {
     stream: Stream,
-    /// The received parts of the request, except for the last.
-    parts: VecDeque<Vec<u8>>,
-    /// Small frames are appended to it, so that they need no more memory than their bytes.
-    last_part: Vec<u8>,
+    inbox: Inbox,
     is_complete: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -117,8 +111,7 @@ impl State {
         }
         self.streams[stream.slot()] = Some(Open {
             stream,
-            parts: VecDeque::new(),
-            last_part: Vec::new(),
+            inbox: Inbox::default(),
             is_complete,
             reader: None,
             writer: None,
@@ -130,18 +123,13 @@ impl State {
         let Some(open) = self.get(stream) else {
             return;
         };
-        if open.last_part.is_empty() {
-            open.last_part = data.to_vec();
-        } else if data.is_empty() || open.last_part.len() + data.len() <= PART_BYTES_MAX {
-            open.last_part.extend_from_slice(data);
-        } else {
-            let full = std::mem::replace(&mut open.last_part, data.to_vec());
-            open.parts.push_back(full);
-        }
+        open.inbox.push(data);
         open.is_complete = is_complete;
         if let Some(reader) = open.reader.take() {
             reader.wake();
         }
+        let is_counted = open.inbox.is_counted();
+        self.has_grown |= is_counted;
     }
 
     /// Removes the stream of a call that has ended, and resets it if it has no complete response.
@@ -169,8 +157,11 @@ impl State {
         result
     }
 
-    /// Frees the buffers that are not in use.
-    pub(crate) fn shrink(&mut self) {
+    /// Frees the buffers that are not in use. Input that waits makes `connection` closable.
+    pub(crate) fn shrink(&mut self, connection: &Recipient) {
+        for open in self.streams.iter_mut().flatten() {
+            open.inbox.mark_closable(connection);
+        }
         self.protocol.shrink();
         while self.streams.pop_if(|open| open.is_none()).is_some() {}
         self.streams.shrink_to_fit();
@@ -334,15 +325,22 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
-    /// Whether [`Inbound::next`] has returned the last part.
-    pub(crate) fn has_ended(&self) -> bool {
-        self.has_ended
+    /// Lets the client send the next `bytes` at once. The caller will read them without a pause.
+    pub(crate) fn expect(&self, bytes: usize) {
+        let Some(mut state) = self.link.lock() else {
+            return;
+        };
+        let had_output = state.protocol.has_output();
+        state.protocol.expect(self.stream, bytes);
+        if !had_output && state.protocol.has_output() {
+            self.link.task.wake_by_ref();
+        }
     }
 
     /// The next part of the request; `None` after the last.
     ///
     /// # Errors
-    /// `Canceled` if the stream or the connection has ended.
+    /// `Canceled` if the stream or the connection has ended, and the error of [`Inbox::pop`].
     pub(crate) fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Status>> {
         poll_fn(|cx| self.poll_next(cx))
     }
@@ -354,8 +352,8 @@ impl Inbound {
         let cancelled = || Status::new(Code::Canceled, "context canceled");
         let mut state = self.link.lock().ok_or_else(cancelled)?;
         let open = state.get(self.stream).ok_or_else(cancelled)?;
-        let part = (open.parts.pop_front()).unwrap_or_else(|| std::mem::take(&mut open.last_part));
-        self.has_ended = open.is_complete && open.last_part.is_empty();
+        let part = open.inbox.pop()?;
+        self.has_ended = open.is_complete && open.inbox.is_empty();
         if part.is_empty() {
             if self.has_ended {
                 return Poll::Ready(Ok(None));

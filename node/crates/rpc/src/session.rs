@@ -21,14 +21,15 @@ use crate::connections::{Connection, OpenConnection};
 use crate::context::Context;
 use crate::link::{Link, Outbound, Socket, State, without_budget};
 use crate::router::{self, Accepted};
+use crate::unread::Recipient;
 use crate::{grpc, limits};
 
-/// The HTTP/2 receive window of a stream. A request of the default size limit needs a few round
-/// trips.
+/// The HTTP/2 receive window of a stream: what a call that does not read its requests can hold. It
+/// grows for a larger message while that is read.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 
-/// The HTTP/2 receive window of a connection: the request bytes of one client that this member
-/// buffers at most. grpc-go's window grows up to the same size.
+/// The HTTP/2 receive window of a connection: the request bytes of one client that can be in transit.
+/// grpc-go's window grows up to the same size.
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// A larger header list gets the HTTP status 431, which gRPC clients report without a cause. So this
@@ -242,7 +243,7 @@ impl<'a> Session<'a> {
         state.protocol.tick(now.duration_since(self.link.began));
         self.calls.expire(now);
         if self.shrink_at.take_if(|at| *at <= now).is_some() {
-            state.shrink();
+            state.shrink(&Recipient::from(&self.client.activity));
             self.calls.shrink();
         }
         Ok(())

@@ -12,6 +12,7 @@ mod keepalive;
 mod limits;
 pub(crate) mod raw;
 mod stopping;
+mod windows;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -97,6 +97,7 @@ impl Application {
             6 => server.send_headers(stream, &Block::status(200), end),
             7 if end => server.reset(stream, Code::INTERNAL_ERROR),
             8..14 => return server.release(stream, length),
+            14 => return server.expect(stream, 10 * length),
             _ => return,
         }
         assert!(!fits || server.queued(stream) == 0);

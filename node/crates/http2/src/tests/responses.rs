@@ -126,11 +126,11 @@ fn the_window_opens_for_padding_and_for_released_data() {
     });
     let stream = client.open(1, false);
     client.send(&frame(kind::DATA, flag::PADDED, 1, &[255; 256]).repeat(64));
-    assert_eq!(client.read(), ["window 1 16384", "window 0 16384"]);
+    assert_eq!(client.read(), ["window 0 16384", "window 1 16384"]);
     client.send(&data(1, &[0; 13_107], false).repeat(5));
-    assert_eq!(client.read(), [""; 0]);
+    assert_eq!(client.read(), ["window 0 26214"; 2]);
     client.server.release(stream, 1);
-    assert_eq!(client.read(), ["window 1 1", "window 0 1"]);
+    assert_eq!(client.read(), ["window 1 1"]);
     assert_eq!(
         client.send(&cancel(1)),
         [Event::Reset {
@@ -139,7 +139,24 @@ fn the_window_opens_for_padding_and_for_released_data() {
         }]
     );
     client.server.release(stream, 100);
-    assert_eq!(client.read(), ["window 0 65534"]);
+    assert_eq!(client.read(), [""; 0]);
+}
+
+#[test]
+fn the_window_of_a_stream_grows_for_one_expected_message() {
+    const FRAME: [u8; 16_384] = [0; 16_384];
+    let mut client = Client::new(CONFIG);
+    let stream = client.open(1, false);
+    client.send(&data(1, &FRAME, false));
+    client.server.expect(stream, 16 * FRAME.len());
+    assert_eq!(client.read(), [""; 0]);
+    for _ in 0..2 {
+        client.server.expect(stream, 64 * FRAME.len());
+    }
+    assert_eq!(client.read(), [format!("window 1 {}", 48 * FRAME.len())]);
+    assert_eq!(client.send(&data(1, &FRAME, false).repeat(63)).len(), 63);
+    client.server.release(stream, 64 * FRAME.len());
+    assert_eq!(client.read(), [format!("window 1 {}", 16 * FRAME.len())]);
 }
 
 #[test]

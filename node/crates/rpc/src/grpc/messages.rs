@@ -5,6 +5,7 @@ use api::Code;
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message;
 
+use super::gunzip::gunzip;
 use super::headers::Encoding;
 use super::response::PREFIX_BYTES;
 use crate::arrival::{self, REQUEST_ARRIVAL_MAX};
@@ -51,19 +52,26 @@ impl Messages {
         })
     }
 
-    /// Reads a request that has only one message to its end. The message stays encoded meanwhile,
-    /// because only these bytes are counted.
+    /// Reads the request of a method that has only one. As in grpc-go, a unary call begins after its
+    /// first message and ignores further ones, while a stream of responses needs the end of the
+    /// request. The message stays encoded meanwhile, because only these bytes are counted.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
         let reading = std::pin::pin!(async {
             let payload = self.next_payload().await?;
-            let payload = payload.ok_or_else(|| Status::new(Code::Unknown, "EOF"))?;
-            // Further messages are ignored, as by grpc-go.
-            while !self.body.has_ended() {
-                self.body.next().await?;
+            if self.is_unary() {
+                return payload.ok_or_else(|| Status::new(Code::Unknown, "EOF"));
             }
-            Ok(payload)
+            let payload = payload.ok_or_else(|| wrong_count("no request message from"))?;
+            match self.next_payload().await? {
+                None => Ok(payload),
+                Some(_) => Err(wrong_count("multiple request messages for")),
+            }
         });
         arrival::in_time(reading, REQUEST_ARRIVAL_MAX).await
+    }
+
+    fn is_unary(&self) -> bool {
+        self.stats.is_none_or(Counters::is_unary)
     }
 
     async fn next_payload(&mut self) -> Result<Option<Bytes>, Status> {
@@ -84,12 +92,12 @@ impl Messages {
                         self.held.grow_to(self.buffer.len())?;
                     }
                 }
-                None if self.buffer.is_empty() => return Ok(None),
-                // The texts of grpc-go for an end within the prefix and within the message.
-                None if self.buffer.len() < PREFIX_BYTES => {
-                    return Err(Status::new(Code::Unknown, "EOF"));
+                // grpc-go takes an end within a prefix for a regular one.
+                None if self.buffer.len() < PREFIX_BYTES => return Ok(None),
+                None if self.is_unary() => {
+                    return Err(Status::new(Code::Unknown, "unexpected EOF"));
                 }
-                None => return Err(Status::new(Code::Unknown, "unexpected EOF")),
+                None => return Err(Status::new(Code::Internal, "unexpected EOF")),
             }
         }
     }
@@ -112,6 +120,9 @@ impl Messages {
             // Not everything at once, because a client may announce more than it sends.
             let step = self.buffer.len().max(RECEIVE_STEP_BYTES);
             self.buffer.reserve(missing.min(step));
+            if missing > RECEIVE_STEP_BYTES {
+                self.body.expect(missing);
+            }
             return Ok(None);
         }
         let compressed = self.buffer[0];
@@ -142,7 +153,7 @@ impl Messages {
     fn payload(&self, compressed: u8, payload: Bytes) -> Result<Bytes, Status> {
         let payload = match (compressed, self.gzip) {
             (0, _) => payload,
-            (1, true) => self.gunzip(&payload)?,
+            (1, true) => gunzip(&payload, self.message_bytes_max)?,
             (1, false) => {
                 return Err(Status::new(
                     Code::Internal,
@@ -178,36 +189,12 @@ impl Messages {
             }
         })
     }
+}
 
-    fn gunzip(&self, payload: &[u8]) -> Result<Bytes, Status> {
-        use std::io::Read as _;
-        let mut out = Vec::new();
-        // One byte more than the limit shows that the message is too large.
-        let limit = self.message_bytes_max as u64 + 1;
-        flate2::read::GzDecoder::new(payload)
-            .take(limit)
-            .read_to_end(&mut out)
-            .map_err(|error| {
-                // Go's texts where they are known.
-                let text = match error.kind() {
-                    std::io::ErrorKind::UnexpectedEof => "unexpected EOF".to_owned(),
-                    std::io::ErrorKind::InvalidInput => "gzip: invalid header".to_owned(),
-                    _ => error.to_string(),
-                };
-                let text = format!("grpc: failed to decompress the message: {text}");
-                Status::new(Code::Internal, text)
-            })?;
-        if out.len() > self.message_bytes_max {
-            return Err(Status::new(
-                Code::ResourceExhausted,
-                format!(
-                    "grpc: received message after decompression larger than max {}",
-                    self.message_bytes_max
-                ),
-            ));
-        }
-        Ok(out.into())
-    }
+/// grpc-go's error for a stream of responses that has not exactly one request.
+fn wrong_count(received: &str) -> Status {
+    let text = format!("cardinality violation: received {received} non-client-streaming RPC");
+    Status::new(Code::Internal, text)
 }
 
 impl Requests for Messages {

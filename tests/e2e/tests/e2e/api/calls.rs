@@ -1811,7 +1811,7 @@ fn transport() -> Vec<Call> {
     let plain = move || Step::Send(framed_bytes(0, &request));
     let call = |name: &str, steps: Vec<Step>| Call::new(name, RANGE, steps);
     use Step::Close;
-    vec![
+    let mut calls = vec![
         Call::unary("unknown method", "/etcdserverpb.KV/NoSuch", &range("a", "")),
         Call::unary(
             "unknown service",
@@ -1857,6 +1857,7 @@ fn transport() -> Vec<Call> {
             vec![Step::Send(Bytes::from_static(b"\0\0\0\0\x09abc")), Close],
         ),
         call("two messages", vec![plain(), plain(), Close]),
+        call("no end of the request", vec![plain(), Step::Expect(1)]).patient(),
         call(
             "invalid message",
             vec![Step::Send(framed_bytes(0, b"\xff\xff\xff\xff")), Close],
@@ -1906,5 +1907,61 @@ fn transport() -> Vec<Call> {
         ),
         Call::new("bad api version", WATCH, vec![create(on("k", "")), Close])
             .header("client-api-version", b"\xff\xfe"),
-    ]
+    ];
+    calls.extend(gzip_members());
+    calls.extend(incomplete_streams());
+    calls
+}
+
+/// No byte of a compressed message is ignored.
+fn gzip_members() -> Vec<Call> {
+    let request = range("k", "l").encode_to_vec();
+    let (key, range_end) = request.split_at(3);
+    let whole = gzip(&request);
+    let mut damaged = whole.clone();
+    damaged[whole.len() - 5] ^= 1;
+    let payloads = [
+        ("two members", [gzip(key), gzip(range_end)].concat()),
+        ("an empty member", [gzip(b""), whole.clone()].concat()),
+        ("one more byte", [&whole[..], b"x"].concat()),
+        ("more bytes", [&whole[..], &[0; 20]].concat()),
+        ("a wrong checksum", damaged),
+        ("half a checksum", whole[..whole.len() - 6].to_vec()),
+        ("half of the data", whole[..12].to_vec()),
+        ("another header", vec![7; 20]),
+        ("no bytes", Vec::new()),
+    ];
+    let call = |(name, payload): (&str, Vec<u8>)| {
+        let steps = vec![Step::Send(framed_bytes(1, &payload)), Step::Close];
+        Call::new(&format!("gzip with {name}"), RANGE, steps).header("grpc-encoding", "gzip")
+    };
+    payloads.into_iter().map(call).collect()
+}
+
+/// Streams whose requests are too few, too many, or end early.
+fn incomplete_streams() -> Vec<Call> {
+    const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+    const HALF_A_MESSAGE: &[u8] = b"\0\0\0\0\x09abc";
+    let call = |name, path, body: &'static [u8]| {
+        Call::new(name, path, vec![Step::Send(body.into()), Step::Close])
+    };
+    let mut calls = vec![
+        call("half a message", WATCH, HALF_A_MESSAGE),
+        call("half a message", KEEP_ALIVE, HALF_A_MESSAGE),
+        call("half a prefix", KEEP_ALIVE, b"\0\0"),
+    ];
+    for path in [
+        "/etcdserverpb.Maintenance/Snapshot",
+        "/etcdserverpb.KV/RangeStream",
+        "/v3electionpb.Election/Observe",
+        "/grpc.health.v1.Health/Watch",
+    ] {
+        calls.extend([
+            call("no request", path, b""),
+            call("two requests", path, &[0; 10]),
+            call("half a prefix", path, b"\0\0"),
+            call("half a message", path, HALF_A_MESSAGE),
+        ]);
+    }
+    calls
 }
