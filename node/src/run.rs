@@ -28,8 +28,9 @@ use crate::ports::{self, Ports};
 use crate::process_limits;
 use crate::starting::Starting;
 
-/// How long a stopping member waits for open requests.
-const DRAIN: Duration = Duration::from_secs(5);
+/// How long a stopping member waits for open requests and their responses: as long as etcd does with
+/// the default election timeout.
+const DRAIN: Duration = Duration::from_secs(7);
 
 /// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Weak;
 use std::task::{Context, Poll};
 
 use api::Code;
@@ -12,7 +13,10 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
 use crate::arrival::REFUSED_READ;
+use crate::connections::Activity;
+use crate::delivery::Delivery;
 use crate::link::Inbound;
+use crate::memory::SMALL_BYTES_MAX;
 use crate::status::Status;
 
 /// The body of a request.
@@ -61,6 +65,27 @@ pub(crate) enum ReplyBody {
     Full(Option<Bytes>),
     /// Of unknown length.
     Pieces(BoxStream<'static, Bytes>),
+}
+
+impl ReplyBody {
+    /// Makes a large body a [`Delivery`] on `connection`.
+    pub(crate) fn delivered_on(self, connection: &Weak<Activity>) -> Self {
+        let begin = || connection.upgrade().map(Delivery::on);
+        match self {
+            Self::Full(Some(data)) if data.len() > SMALL_BYTES_MAX => match begin() {
+                Some(delivery) => delivery.attach_to(data).into(),
+                None => data.into(),
+            },
+            Self::Pieces(pieces) => {
+                let delivery = begin();
+                let keep_delivery = move |_: &Bytes| {
+                    let _kept = &delivery;
+                };
+                Self::Pieces(pieces.inspect(keep_delivery).boxed())
+            }
+            small @ Self::Full(_) => small,
+        }
+    }
 }
 
 impl From<Bytes> for ReplyBody {

@@ -95,19 +95,28 @@ pub(crate) struct Connection {
     pub lasting_calls: Arc<()>,
 }
 
-/// The activity of a connection. Each call has a reference to this value until its response begins.
+/// The activity of a connection. Each call has a reference to this value until its response begins,
+/// or until a large one is written.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     /// Each response that is a stream has a reference to this value.
     streams: Arc<()>,
     close: Notify,
     is_closing: AtomicBool,
+    /// When the socket last took the end of a large response.
+    written: Mutex<Option<Instant>>,
 }
 
 impl Activity {
     /// Returns a value that marks the connection as used until it is dropped.
     pub(crate) fn stream(&self) -> Arc<()> {
         self.streams.clone()
+    }
+
+    /// Records that the socket has taken the end of a large response. The buffers of the kernel and of
+    /// the network can hold megabytes, so the client may not have it yet.
+    pub(crate) fn note_written(&self) {
+        *self.written.lock() = Some(Instant::now());
     }
 
     /// Asks the connection to close. Returns false if it was asked before.
@@ -186,9 +195,14 @@ impl OpenConnection {
         self.activity.close.notified().await;
     }
 
-    /// Returns when no call waits for its response. Only used while the member stops.
-    pub(crate) async fn calls_ended(&self) {
-        while has_calls(&self.activity) {
+    /// Returns when no call waits for its response, and the last large one has had `receipt` to reach
+    /// the client. Only used while the member stops.
+    pub(crate) async fn calls_ended(&self, receipt: Duration) {
+        let is_in_transit = || {
+            let written = *self.activity.written.lock();
+            written.is_some_and(|at| at.elapsed() < receipt)
+        };
+        while has_calls(&self.activity) || is_in_transit() {
             tokio::time::sleep(CALLS_POLL).await;
         }
     }

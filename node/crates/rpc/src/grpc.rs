@@ -33,6 +33,7 @@ use crate::config::Config;
 use crate::connections::{Activity, Connection};
 use crate::context::{ChangeOptions, Context};
 use crate::counted::Counted;
+use crate::delivery::Delivery;
 use crate::invoke::Front;
 use crate::link::Outbound;
 use crate::memory::{self, Held};
@@ -111,10 +112,12 @@ pub(crate) async fn answer(
                 data = unread::until_received(data, Recipient::of(&activity));
             }
             let headers = response::headers(subtype, gzip, digest);
-            to.respond(&headers, data, &response::trailers(&Ok(())));
+            to.respond(&headers, data, &response::trailers(&Ok(())), activity);
         }
         Ok(Reply::Stream(responses, first)) => {
             let _mark = activity.stream();
+            let is_finite = counters.is_some_and(|method| !method.is_endless());
+            let _delivery = is_finite.then(|| Delivery::on(activity.clone()));
             drop(activity);
             let mut call = counted.and_then(Counted::into_stream);
             to.headers(&response::headers(subtype, gzip, None), false);

@@ -13,8 +13,8 @@
 //!
 //! - `config`, `status`: the configuration, and the error of a call.
 //! - `limits`, `spans`, `stats`, `request_stats`: the metrics, the traces and the log of calls.
-//! - `connections`, `unread`, `memory`, `arrival`: the file descriptors, the memory and the time that
-//!   clients may use.
+//! - `connections`, `delivery`, `unread`, `memory`, `arrival`: the file descriptors, the memory and the
+//!   time that clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
 //! - `meter`: the calls and the watchers of each client.
@@ -49,6 +49,7 @@ mod config;
 mod connections;
 mod context;
 mod counted;
+mod delivery;
 mod disconnect;
 #[cfg(test)]
 mod fuzz;

@@ -17,7 +17,10 @@ use http2::{Block, Stream};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::io::AsyncWrite as _;
 
+use crate::connections::Activity;
+use crate::delivery::Delivery;
 use crate::inbox::Inbox;
+use crate::memory::SMALL_BYTES_MAX;
 use crate::status::Status;
 use crate::unread::Recipient;
 
@@ -259,9 +262,19 @@ impl Outbound {
         }
     }
 
-    /// Sends a whole response. Only for the connection's task.
-    pub(crate) fn respond(&self, headers: &Block, data: Bytes, trailers: &Block) {
+    /// Sends a whole response. If it is large or has to wait, it is a [`Delivery`] on `connection`. Only
+    /// for the connection's task.
+    pub(crate) fn respond(
+        &self,
+        headers: &Block,
+        mut data: Bytes,
+        trailers: &Block,
+        connection: Arc<Activity>,
+    ) {
         if let Some(mut state) = self.link.lock() {
+            if data.len() > SMALL_BYTES_MAX || !state.protocol.can_send(self.stream, data.len()) {
+                data = Delivery::on(connection).attach_to(data);
+            }
             state.protocol.send_headers(self.stream, headers, false);
             state.protocol.send_data(self.stream, data, false);
             state.protocol.send_headers(self.stream, trailers, true);

@@ -178,6 +178,8 @@ async fn answer(
         return full(refusal);
     }
     let origin = plain_http::allowed_origin(config, serves, &request);
+    let is_endless =
+        matches!(target, Some(gateway::Target::Method(route)) if route.counters.is_endless());
     let mut response = match target {
         _ if request.method() == Method::OPTIONS => full(Response::new(Bytes::new())),
         Some(target) => gateway::answer(context, connection, target, request).await,
@@ -186,7 +188,10 @@ async fn answer(
     if let Some(origin) = origin {
         plain_http::allow_origin(response.headers_mut(), origin);
     }
-    response
+    if is_endless {
+        return response;
+    }
+    response.map(|body| body.delivered_on(&connection.activity))
 }
 
 fn headers_too_large(status: &Status) -> Response<ReplyBody> {

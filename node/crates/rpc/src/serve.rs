@@ -25,9 +25,9 @@ use crate::link::Socket;
 use crate::router;
 use crate::session::Session;
 
-/// At shutdown, the time for the last responses to reach the client after all calls have ended. A
-/// client that does not read its stream would otherwise delay the shutdown for the whole grace
-/// period.
+/// At shutdown, the time for small responses and the ends of streams to reach the client after all
+/// calls have ended. A client that does not read its watch would otherwise delay the shutdown for the
+/// whole grace period.
 const FLUSH: Duration = Duration::from_millis(500);
 
 /// The bytes in which [`detect`] looks for the protocol. hyper rejects a longer line that is invalid.
@@ -48,9 +48,9 @@ const HTTP1_BUFFER_BYTES_MAX: usize = 128 * 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves `listener` on the current runtime until the member stops. Then it accepts no new
-/// connections, sends GOAWAY on the open ones, and waits up to `grace` for their calls.
+/// connections, sends GOAWAY on the open ones, and waits up to `grace` for their calls and responses.
 ///
-/// Streams end at the same signal. GOAWAY must precede their end: a client would otherwise open them
+/// Endless streams end at the same signal. GOAWAY must precede their end: a client would otherwise open them
 /// again on the same connection instead of at another member.
 pub async fn serve(
     listener: tls::Listener,
@@ -197,7 +197,7 @@ async fn serve_http1(
         Some(Err(error)) => {
             tracing::debug!(%error, peer = %client.remote, "client connection ended")
         }
-        Some(Ok(())) => Box::pin(serve_upgraded(client, open, stop)).await,
+        Some(Ok(())) => Box::pin(serve_upgraded(client, open, stop, grace)).await,
         None => {}
     }
 }
@@ -215,13 +215,9 @@ async fn drive<C: Future>(
         biased;
         () = stopped(stop) => {
             shut_down(connection.as_mut());
-            let answered = async {
-                let _ = tokio::time::timeout(grace, open.calls_ended()).await;
-                tokio::time::sleep(FLUSH).await;
-            };
             tokio::select! {
                 result = connection => Some(result),
-                () = answered => None,
+                () = answered(open, grace) => None,
             }
         }
         () = open.must_close() => {
@@ -238,6 +234,7 @@ async fn serve_upgraded(
     client: &Connection,
     open: &OpenConnection,
     stop: &mut watch::Receiver<Option<String>>,
+    grace: Duration,
 ) {
     let Some(mut websocket) = client.after_upgrade.lock().take() else {
         return;
@@ -245,9 +242,18 @@ async fn serve_upgraded(
     tokio::select! {
         () = &mut websocket => {}
         () = open.must_close() => {}
-        // A stream ends at the same signal, with an error for the client.
-        () = stopped(stop) => drop(tokio::time::timeout(FLUSH, websocket).await),
+        // An endless stream ends at the same signal, with an error for the client.
+        () = stopped(stop) => tokio::select! {
+            () = websocket => {}
+            () = answered(open, grace) => {}
+        },
     }
+}
+
+/// Returns when a stopping member has no more reason to wait for the client to close a connection.
+async fn answered(open: &OpenConnection, grace: Duration) {
+    let _ = tokio::time::timeout(grace, open.calls_ended(grace)).await;
+    tokio::time::sleep(FLUSH).await;
 }
 
 /// Returns when the member stops.

@@ -57,6 +57,10 @@ const SHRINK_DELAY: Duration = Duration::from_secs(5);
 /// unread input, the kernel would reset the connection, and the client might lose the last frames.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// The same after a graceful shutdown, when the client may still be receiving responses. Only its
+/// close shows that it has them all. The owner of the session has a shorter limit.
+const LINGER_AFTER_SHUTDOWN: Duration = Duration::from_secs(60);
+
 thread_local! {
     /// All connections of a thread read into this buffer, so that an idle one needs none.
     static INPUT: RefCell<Box<[u8]>> = RefCell::new(vec![0; TURN_READ_BYTES_MAX].into());
@@ -240,7 +244,10 @@ impl<'a> Session<'a> {
         if self.close_at.is_some_and(|at| at <= now) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        state.protocol.tick(now.duration_since(self.link.began));
+        // After the end of the protocol, the socket may be closed for writing.
+        if self.close_at.is_none() {
+            state.protocol.tick(now.duration_since(self.link.began));
+        }
         self.calls.expire(now);
         if self.shrink_at.take_if(|at| *at <= now).is_some() {
             state.shrink(&Recipient::from(&self.client.activity));
@@ -278,7 +285,11 @@ impl<'a> Session<'a> {
             }
         }
         self.calls.cancel_all();
-        self.close_at = Some(now + LINGER);
+        let linger = match close {
+            Close::Drained => LINGER_AFTER_SHUTDOWN,
+            _ => LINGER,
+        };
+        self.close_at = Some(now + linger);
         Ok(true)
     }
 

@@ -100,6 +100,11 @@ impl Counters {
         self.kind == Kind::Unary
     }
 
+    /// Whether the response is a stream that only its client, an error or a stop ends.
+    pub(crate) fn is_endless(&self) -> bool {
+        !self.is_unary() && !matches!(self.name, "Snapshot" | "RangeStream")
+    }
+
     /// Counts a call from a client of this version; with `timed` also its duration.
     pub(crate) fn start(
         &'static self,

@@ -37,6 +37,7 @@ use super::{headers, split, to_json};
 use crate::arrival::{self, REQUEST_ARRIVAL_MAX};
 use crate::connections::{Activity, Connection};
 use crate::context::Context;
+use crate::delivery::Delivery;
 use crate::http::response::error;
 use crate::memory::Held;
 use crate::status::Status;
@@ -56,6 +57,10 @@ const CONTROL_HEADER_BYTES: usize = 6;
 
 /// The time for the last frames in each direction, after the call or the client has ended.
 const LINGER: Duration = Duration::from_secs(1);
+
+/// The time for a client to receive the end of a finite response, which may be large, and to close
+/// the connection.
+const RECEIPT_MAX: Duration = Duration::from_secs(10);
 
 type Input = ReadHalf<TokioIo<Upgraded>>;
 type Output = Mutex<WriteHalf<TokioIo<Upgraded>>>;
@@ -154,6 +159,9 @@ async fn serve(
         return;
     };
     let _in_use = client.activity.upgrade().as_deref().map(Activity::stream);
+    let is_finite = route.is_some_and(|route| !route.counters.is_endless());
+    let connection = client.activity.upgrade().filter(|_| is_finite);
+    let _delivery = connection.map(Delivery::on);
     let (mut input, output) = tokio::io::split(TokioIo::new(socket));
     let output = Mutex::new(output);
     let (queue, messages) = mpsc::channel(1);
@@ -166,19 +174,30 @@ async fn serve(
                 let _ = queue.send(Err(status)).await;
                 std::future::pending::<()>().await;
             };
-            let _ = timeout(LINGER, reported).await;
+            // A client that has disconnected must not get a lock meanwhile.
+            tokio::select! {
+                _ = timeout(LINGER, reported) => {}
+                _ = discard(&mut input) => {}
+            }
         }
     };
     tokio::select! {
+        biased;
         () = receiving => {}
         _ = respond(&context, &client, route, Source::Messages(messages), &output) => {}
     }
     // Closing a socket with unread input would reset it, and the last frames might be lost.
     let closing = async {
         output.lock().await.shutdown().await?;
-        tokio::io::copy(&mut input, &mut tokio::io::sink()).await
+        discard(&mut input).await
     };
-    let _ = timeout(LINGER, closing).await;
+    let linger = if is_finite { RECEIPT_MAX } else { LINGER };
+    let _ = timeout(linger, closing).await;
+}
+
+/// Drops the input until the client has closed the connection.
+async fn discard(input: &mut Input) -> io::Result<u64> {
+    tokio::io::copy(input, &mut tokio::io::sink()).await
 }
 
 async fn respond(

@@ -204,21 +204,12 @@ pub(crate) async fn snapshot(
     // A long stream keeps its pages of the database, but no thread between two reads.
     tokio::spawn(async move {
         let began = std::time::Instant::now();
-        let mut stopping = context.member.lifecycle.stopping();
         let bytes = source.len();
+        // A stopping member completes it, or closes the connection at the end of its grace period.
         let sending = send_database(source, version, permit, &sender);
-        let result = tokio::select! {
-            result = server::logging_slow_transfer(bytes, sending) => result,
-            _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
-        };
+        let result = server::logging_slow_transfer(bytes, sending).await;
         context.member.stats.snapshots.observe(began.elapsed());
-        // The channel may be full if the client does not read; it is then closed without this
-        // message.
-        tokio::select! {
-            biased;
-            () = sender.end(result) => {}
-            _ = stopping.wait_for(Option::is_some) => {}
-        }
+        sender.end(result).await;
     });
     Ok(responses)
 }

@@ -1,4 +1,4 @@
-//! The streams of a member that is removed or stopped continue on another member.
+//! A member that is removed or stopped completes its responses, and its streams continue on another.
 
 use std::process::{Child, Command, Stdio};
 
@@ -119,4 +119,70 @@ fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
             watcher.wait_for(step);
         }
     }
+}
+
+/// Each client has only the beginning of its response when the member is stopped.
+#[test]
+fn a_stopping_member_completes_large_responses_and_snapshots() {
+    const VALUE_BYTES: usize = 200_000;
+    let Some(mut cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+        return report_skipped_test("stopped_responses", raw::MISSING);
+    };
+    let member = &mut cluster.members[0];
+    let endpoint = member.endpoint();
+    // More than a snapshot queues.
+    runtime().block_on(async {
+        let mut client = client(std::slice::from_ref(&endpoint));
+        for key in 0..5 {
+            let put = pb::PutRequest {
+                key: format!("k{key}").into(),
+                value: vec![b'v'; VALUE_BYTES].into(),
+                ..Default::default()
+            };
+            client.put(put).await.expect("the put succeeds");
+        }
+    });
+    let range = pb::RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        ..Default::default()
+    };
+    let gateway = |path, json: &str| {
+        let headers = Burst::default().headers(1, &call_headers(path)[..4]);
+        headers.frame(DATA, END_STREAM, 1, json.as_bytes())
+    };
+    let begin = |request: Burst| {
+        let mut connection = Connection::open(&endpoint, 0);
+        connection.send(request);
+        while connection.next().kind != HEADERS {}
+        connection
+    };
+    let finite = [
+        Burst::default().unary(1, RANGE, &range),
+        Burst::default().unary(1, "/etcdserverpb.KV/RangeStream", &range),
+        Burst::default().unary(1, "/etcdserverpb.Maintenance/Snapshot", &()),
+        gateway("/v3/kv/range", r#"{"key":"aw==","range_end":"bA=="}"#),
+        gateway("/v3/maintenance/snapshot", "{}"),
+    ];
+    let connections = finite.map(begin);
+    let mut unread_watch = begin(Burst::default().call(1, WATCH).message(1, &watch_of("k")));
+
+    member.signal(SIGTERM);
+    // The member does not wait for this client, so the others now have had the same time.
+    let _ = unread_watch.0.read_to_end(&mut Vec::new());
+    for (number, mut connection) in connections.into_iter().enumerate() {
+        connection.send(Burst::default().window(1, 1 << 30));
+        let mut bytes = 0;
+        loop {
+            let frame = connection.next();
+            if frame.kind == DATA {
+                bytes += frame.payload.len();
+            }
+            if frame.stream == 1 && frame.flags & END_STREAM != 0 {
+                break;
+            }
+        }
+        assert!(bytes > 5 * VALUE_BYTES, "response {number}: {bytes} bytes");
+    }
+    assert_eq!(member.terminate(), Some(0));
 }

@@ -235,3 +235,33 @@ fn a_listener_for_http_serves_the_gateway() {
         base64("v")
     );
 }
+
+#[test]
+fn a_waiter_that_leaves_without_a_close_frame_does_not_get_the_lock() {
+    let Some((_cluster, endpoint)) = small_member(&[]) else {
+        return;
+    };
+    let lock = |lease: i64| json!({"name": base64("l"), "lease": lease});
+    let wait_for_keys = |expected: Value| {
+        let keys = json!({"key": base64("l/"), "range_end": base64("l0")});
+        eventually("the keys of the lock", TIMEOUT, || {
+            let count = succeed(&endpoint, "/v3/kv/range", &keys)["count"].clone();
+            (count == expected).then_some(()).ok_or(count.to_string())
+        });
+    };
+    for lease in [1, 2] {
+        let grant = json!({"ID": lease, "TTL": 300});
+        succeed(&endpoint, "/v3/lease/grant", &grant);
+    }
+    // Nothing, half a frame, and an invalid one.
+    for last_bytes in [&b""[..], b"\x81\x85", b"\xf3\x80\0\0\0\0"] {
+        let held = succeed(&endpoint, "/v3/lock/lock", &lock(1));
+        let mut waiter = open(&endpoint, "/v3/lock/lock", &[]);
+        waiter.send(Message::text(lock(2).to_string())).unwrap();
+        wait_for_keys(json!("2"));
+        waiter.get_mut().write_all(last_bytes).unwrap();
+        drop(waiter);
+        succeed(&endpoint, "/v3/lock/unlock", &json!({"key": held["key"]}));
+        wait_for_keys(Value::Null);
+    }
+}

@@ -85,6 +85,18 @@ fn an_abandoned_call_deletes_its_key_unless_another_call_uses_it() {
     assert_eq!(newer.ok().key, "l/2");
     client.unlock("l/2").ok();
 
+    // The newer call is abandoned, and its member has no knowledge of the older one.
+    client.lock("l", 1).ok();
+    let older = client.queued("l", || client.lock("l", 2));
+    let newer = clients[1].lock("l", 2);
+    eventually("the write of the newer call", TIMEOUT, || {
+        let kv = &client.keys("l/")[1];
+        (kv.version == 2).then_some(()).ok_or(format!("{kv:?}"))
+    });
+    drop(newer);
+    assert_eq!(older.error(), unknown("mutex: session is expired"));
+    client.unlock("l/1").ok();
+
     // The lock is released at about the time at which the calls replace each other.
     for round in 0..24 {
         let (first, second) = (&clients[round % 2], &clients[round / 2 % 2]);
