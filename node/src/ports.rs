@@ -91,9 +91,8 @@ impl Protection {
     /// A port of clients.
     fn client(&self, bound: &Bound, serves: Serves) -> Result<Port> {
         let protocols = match serves {
-            Serves::All => Protocols::Both,
+            Serves::All | Serves::Http | Serves::Metrics => Protocols::Both,
             Serves::Grpc => Protocols::Http2,
-            Serves::Http | Serves::Metrics => Protocols::Http1,
         };
         port(Endpoint::Client, bound, &self.client, protocols)
     }

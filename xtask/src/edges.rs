@@ -35,6 +35,7 @@ pub(crate) const CRATES: &[Crate] = &[
     pure("quorum", &[]),
     pure("migration", &["quorum"]),
     pure("http2", &[]),
+    pure("servemux", &[]),
     pure("usage", &[]),
     normal("platform", &[]),
     normal("metrics", &[]),
@@ -69,7 +70,10 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     // consensus and peers
     pure("raftnode", &["platform", "raftpb"]),
-    normal("rafthttp", &["metrics", "raftpb", "tls", "workers"]),
+    normal(
+        "rafthttp",
+        &["metrics", "raftpb", "servemux", "tls", "workers"],
+    ),
     // the member and its command-line tools
     normal(
         "server",
@@ -106,6 +110,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "membership",
             "metrics",
             "mvcc",
+            "servemux",
             "server",
             "telemetry",
             "tls",

@@ -19,8 +19,8 @@ use crate::sender::Sender;
 use crate::server;
 use crate::transport::{Handle, Shared};
 
-/// Headers of a request: etcd sends about ten.
-const HEADERS_MAX: usize = 64;
+/// Header lines of a request; more get the status 431. etcd sends about ten, and proxies add theirs.
+const HEADERS_MAX: usize = 1024;
 
 /// The first byte and the handshake of a TLS connection; each has a timeout of 10 s in `tls`.
 const TLS_OPEN_TIME_MAX: Duration = Duration::from_secs(20);
@@ -108,6 +108,7 @@ async fn connection(
         .timer(TokioTimer::new())
         .header_read_timeout(timeouts.read)
         .max_headers(HEADERS_MAX)
+        .title_case_headers(true)
         .keep_alive(true);
     let is_stream = Arc::new(Notify::new());
     let service = service_fn({

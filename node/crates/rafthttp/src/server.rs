@@ -9,10 +9,11 @@ use std::sync::Arc;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use raftpb::MemberId;
+use servemux::Found;
 
 use crate::raft_intake;
 use crate::request::number_in;
-use crate::response::{Answer, text};
+use crate::response::{Answer, PeerBody, text};
 use crate::sender::{OTHER_MEMBER, Sender};
 use crate::transport::Shared;
 use crate::version::header;
@@ -32,7 +33,10 @@ pub(crate) async fn answer(
 }
 
 async fn dispatch(shared: &Arc<Shared>, sender: Sender, request: Request<Incoming>) -> Answer {
-    let path = request.uri().path().to_owned();
+    let path = match servemux::find(&request) {
+        Found::Path(path) => path,
+        Found::Moved(redirect) => return redirect.map(|body| PeerBody::Whole(Some(body))),
+    };
     let stream_of = path
         .strip_prefix("/raft/stream/")
         .and_then(|rest| rest.split_once('/'));

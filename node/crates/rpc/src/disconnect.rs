@@ -3,6 +3,9 @@
 //! hyper stops reading once it has bytes that follow the current request: a newline after the body, or
 //! a pipelined request. It would then grant a lock to a client that has left, and keep an idle watch
 //! forever. But it flushes whenever it is polled, so during such a call a flush also reads ahead.
+//!
+//! Conversely, hyper drops a request at the end of the input. A probe such as `nc -N` closes its side
+//! after the request, and Go answers it. So during a brief request the end is hidden from hyper.
 
 use std::io;
 use std::pin::Pin;
@@ -19,21 +22,46 @@ pub(crate) struct ReadAhead<T> {
     inner: T,
     /// See [`Connection::lasting_calls`](crate::connections::Connection::lasting_calls).
     lasting_calls: Weak<()>,
+    /// Each request that is answered even after the end of the input has a clone of this value.
+    brief_requests: Weak<()>,
+    /// The input has ended during such a request, whose response is not flushed yet.
+    is_end_hidden: bool,
     ahead: Vec<u8>,
 }
 
 impl<T> ReadAhead<T> {
-    /// Reads ahead while `lasting_calls` has a clone. `ahead` was read from `inner` already.
-    pub(crate) fn new(inner: T, ahead: Vec<u8>, lasting_calls: &Arc<()>) -> Self {
+    /// Reads ahead while `lasting_calls` has a clone, and hides the end of the input while
+    /// `brief_requests` has one. `ahead` was read from `inner` already.
+    pub(crate) fn new(
+        inner: T,
+        ahead: Vec<u8>,
+        lasting_calls: &Arc<()>,
+        brief_requests: &Arc<()>,
+    ) -> Self {
         Self {
             inner,
             lasting_calls: Arc::downgrade(lasting_calls),
+            brief_requests: Arc::downgrade(brief_requests),
+            is_end_hidden: false,
             ahead,
         }
     }
 }
 
 impl<T: Read + Unpin> ReadAhead<T> {
+    /// Reads into `ahead`. At the end of the input it stays pending, and a flush wakes the task.
+    fn poll_without_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut bytes = [0; AHEAD_BYTES_MAX];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        ready!(Pin::new(&mut self.inner).poll_read(cx, buffer.unfilled()))?;
+        if buffer.filled().is_empty() {
+            self.is_end_hidden = true;
+            return Poll::Pending;
+        }
+        self.ahead.extend_from_slice(buffer.filled());
+        Poll::Ready(Ok(()))
+    }
+
     fn read_ahead(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let mut bytes = [0; AHEAD_BYTES_MAX];
         while self.ahead.len() < AHEAD_BYTES_MAX {
@@ -60,6 +88,9 @@ impl<T: Read + Unpin> Read for ReadAhead<T> {
         cx: &mut Context<'_>,
         mut buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.ahead.is_empty() && (self.is_end_hidden || self.brief_requests.strong_count() > 1) {
+            ready!(self.poll_without_end(cx))?;
+        }
         if self.ahead.is_empty() {
             return Pin::new(&mut self.inner).poll_read(cx, buf);
         }
@@ -92,6 +123,10 @@ impl<T: Read + Write + Unpin> Write for ReadAhead<T> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
+        if self.is_end_hidden && self.brief_requests.strong_count() <= 1 {
+            self.is_end_hidden = false;
+            cx.waker().wake_by_ref();
+        }
         if self.lasting_calls.strong_count() > 1 {
             self.read_ahead(cx)?;
         }

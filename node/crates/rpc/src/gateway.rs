@@ -24,7 +24,6 @@ use std::sync::Arc;
 use api::Code;
 use bytes::Bytes;
 use futures::StreamExt as _;
-use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 
 use self::call::{Client, Reply};
@@ -67,7 +66,7 @@ pub(crate) async fn answer(
         Target::Unknown => None,
         Target::Moved(path) => {
             body.discard();
-            return redirect(path, &head).map(ReplyBody::from);
+            return servemux::redirect(&head.method, &head.uri, &path).map(ReplyBody::from);
         }
     };
     if websocket::is_requested(&head.headers) {
@@ -162,18 +161,5 @@ fn with_status(status: &Status, body: Bytes) -> Response<Bytes> {
     *response.status_mut() = headers::http_status(status.code);
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);
     headers::write_reason(response.headers_mut(), status);
-    response
-}
-
-fn redirect(path: String, head: &Parts) -> Response<Bytes> {
-    let location = match head.uri.query() {
-        Some(query) => format!("{path}?{query}"),
-        None => path,
-    };
-    let mut response = Response::new(Bytes::new());
-    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
-    if let Ok(location) = HeaderValue::try_from(location) {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
     response
 }

@@ -4,12 +4,15 @@
 //! arm of [`metrics_or_health`].
 
 mod debug;
+mod exposition;
 mod health;
+pub(crate) mod over_http2;
 pub(crate) mod response;
 mod scrapes;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use servemux::Found;
 
 use self::health::{LIVEZ, READYZ};
 use self::response::{JSON, error, method_not_allowed, plain};
@@ -19,9 +22,8 @@ use crate::context::Context;
 use crate::handlers::usage;
 use crate::{limits, memory, methods, spans, stats, unread};
 
-/// The text format of Prometheus, with the parameters that its Go library sends.
-const METRICS: HeaderValue =
-    HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
+/// The prefix of the paths of profiles.
+const PROFILES: &str = "/debug/pprof/";
 
 /// The response to a request whose Host header is not allowed (etcd `accessController`). With TLS, the
 /// certificate protects against DNS rebinding.
@@ -79,31 +81,52 @@ fn is_listed(list: &[String], name: &str) -> bool {
     list.is_empty() || list.iter().any(|listed| listed == "*" || listed == name)
 }
 
-/// The routes of the client port.
-pub(crate) async fn route<B>(context: &Context, request: Request<B>) -> Response<Bytes> {
-    match request.uri().path() {
+/// The routes of the client port, or with [`Serves::Metrics`] those of a metrics port.
+pub(crate) async fn route(
+    context: &Context,
+    serves: Serves,
+    request: Request<()>,
+) -> Response<Bytes> {
+    let path = match servemux::find(&request) {
+        Found::Path(path) => path,
+        Found::Moved(redirect) => return redirect,
+    };
+    if serves == Serves::Metrics {
+        return metrics_or_health(context, &path, &request).await;
+    }
+    let has_profiles = context.config.has_profiles;
+    match path.as_str() {
         "/version" => version(context, &request),
         "/debug/vars" => debug::vars(context, request.method()),
-        path => match debug::profile_name(path).filter(|_| context.config.has_profiles) {
+        "/debug/pprof" if has_profiles => {
+            servemux::redirect(request.method(), request.uri(), PROFILES)
+        }
+        path => match path.strip_prefix(PROFILES).filter(|_| has_profiles) {
             Some(name) => debug::pprof(context, name, request.uri().query().unwrap_or("")).await,
-            None => metrics_or_health(context, request).await,
+            None => metrics_or_health(context, path, &request).await,
         },
     }
 }
 
-/// The routes that every listener for HTTP has. A metrics port has only these, and does not check the
-/// Host header (etcd `serveMetrics`).
-pub(crate) async fn metrics_or_health<B>(
+/// Whether a request ends within the request timeout and changes nothing, so that it need not be
+/// cancelled when its client leaves.
+pub(crate) fn is_brief(path: &str) -> bool {
+    let path = servemux::percent_decode(path);
+    !path.starts_with("/v3") && !path.starts_with(PROFILES)
+}
+
+/// The routes that every listener for HTTP has.
+async fn metrics_or_health(
     context: &Context,
-    request: Request<B>,
+    path: &str,
+    request: &Request<()>,
 ) -> Response<Bytes> {
-    let path = request.uri().path();
     let query = request.uri().query().unwrap_or("");
     let get = request.method() == Method::GET;
     match path {
         "/health" | "/livez" | "/readyz" if !get => method_not_allowed(),
         "/health" => health::health(context, query).await,
-        "/metrics" => metrics(context),
+        "/metrics" => exposition::response(request.headers(), metrics(context)).await,
         "/livez" => health::checks(context, "livez", LIVEZ, query).await,
         "/readyz" => health::checks(context, "readyz", READYZ, query).await,
         _ => match health::single_check(path) {
@@ -114,8 +137,8 @@ pub(crate) async fn metrics_or_health<B>(
     }
 }
 
-/// `/metrics`
-fn metrics(context: &Context) -> Response<Bytes> {
+/// The text of `/metrics`.
+fn metrics(context: &Context) -> String {
     let scrape = scrapes::Scrape::begin();
     let methods = methods::all_counters();
     let mut text = metrics::Text::default();
@@ -136,10 +159,7 @@ fn metrics(context: &Context) -> Response<Bytes> {
     if context.config.extensive_metrics {
         stats::write_took(&mut text, &methods);
     }
-    let text = context.member.metrics_text() + &text.finish();
-    let mut response = plain(StatusCode::OK, text);
-    response.headers_mut().insert(header::CONTENT_TYPE, METRICS);
-    response
+    context.member.metrics_text() + &text.finish()
 }
 
 /// `/version` (etcd `etcdhttp/version.go`)

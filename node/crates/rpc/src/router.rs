@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use http2::{Block, Code, Stream};
+use http2::{Code, Stream};
 use hyper::body::Incoming;
 
 use crate::body::{ReplyBody, RequestBody};
@@ -19,6 +19,7 @@ use crate::config::Serves;
 use crate::connections::{self, Activity, Connection};
 use crate::context::Context;
 use crate::grpc::headers::{self, Head, Refusal};
+use crate::http::over_http2;
 use crate::link::Outbound;
 use crate::status::Status;
 use crate::{gateway, http as plain_http};
@@ -51,7 +52,7 @@ pub(crate) fn accept(
 ) -> Option<Accepted> {
     let size = connections::check_headers(protocol.fields());
     let is_grpc_type = |(name, value)| name == b"content-type" && headers::is_grpc(value);
-    if serves == Serves::Grpc || protocol.fields().any(is_grpc_type) {
+    if serves == Serves::Grpc || serves == Serves::All && protocol.fields().any(is_grpc_type) {
         let head = size
             .map_err(|status| Refusal::status(StatusCode::OK, &status, None))
             .and_then(|()| Head::parse(protocol.fields(), serves.is_grpc_go(is_tls), now));
@@ -80,7 +81,7 @@ fn http_head<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<B
     for (name, value) in fields {
         match name {
             b":method" => head.method = Method::from_bytes(value).ok()?,
-            b":path" => head.uri = PathAndQuery::try_from(value).ok()?.into(),
+            b":path" => head.uri = over_http2::target(value)?.into(),
             b":authority" => authority = Some(HeaderValue::from_bytes(value).ok()?),
             [b':', ..] => {}
             _ => {
@@ -109,16 +110,19 @@ pub(crate) async fn answer_http2(
     let omits_body = head.as_ref().is_ok_and(|head| head.method == Method::HEAD);
     let response = match head {
         Ok(head) => {
-            let request = Request::from_parts(*head, RequestBody::Http2(to.inbound()));
+            let bytes_max = gateway::split::json_bytes_max(&context.config);
+            let body = over_http2::invite_body(&to, &head.headers, bytes_max);
+            let request = Request::from_parts(*head, RequestBody::Http2(body));
             answer(context, serves, connection, request).await
         }
         Err(status) => headers_too_large(&status),
     };
     drop(activity);
     let (head, body) = response.into_parts();
-    let block = (head.headers.iter()).fold(Block::status(head.status.as_u16()), |block, field| {
-        block.with(field.0, field.1)
-    });
+    let block = (head.headers.iter())
+        .fold(over_http2::begin_response(head.status), |block, field| {
+            block.with(field.0, field.1)
+        });
     match body {
         ReplyBody::Full(data) => {
             let data = data.unwrap_or_default();
@@ -154,10 +158,7 @@ pub(crate) async fn answer_http1(
     if let Err(status) = connections::check_headers(headers.chain(line)) {
         return headers_too_large(&status);
     }
-    match serves {
-        Serves::Metrics => full(plain_http::metrics_or_health(context, request).await),
-        _ => answer(context, serves, connection, request.map(RequestBody::Http1)).await,
-    }
+    answer(context, serves, connection, request.map(RequestBody::Http1)).await
 }
 
 /// Answers a request that is not gRPC, in the order of etcd's `accessController`.
@@ -167,6 +168,11 @@ async fn answer(
     connection: &Connection,
     request: Request<RequestBody>,
 ) -> Response<ReplyBody> {
+    // A metrics port has no gateway, no Host check and no CORS (etcd `serveMetrics`).
+    if serves == Serves::Metrics {
+        let response = plain_http::route(context, serves, request.map(RequestBody::discard)).await;
+        return full(response).map(|body| body.delivered_on(&connection.activity));
+    }
     let config = &context.config;
     let target =
         (config.enable_gateway.then_some(request.uri().path())).and_then(gateway::Target::of);
@@ -183,7 +189,7 @@ async fn answer(
     let mut response = match target {
         _ if request.method() == Method::OPTIONS => full(Response::new(Bytes::new())),
         Some(target) => gateway::answer(context, connection, target, request).await,
-        None => full(plain_http::route(context, request.map(RequestBody::discard)).await),
+        None => full(plain_http::route(context, serves, request.map(RequestBody::discard)).await),
     };
     if let Some(origin) = origin {
         plain_http::allow_origin(response.headers_mut(), origin);

@@ -44,6 +44,10 @@ const HTTP1_HEADERS_TIME_MAX: Duration = Duration::from_secs(300);
 /// without a cause, so this too is well above the limit of [`connections::check_headers`].
 const HTTP1_BUFFER_BYTES_MAX: usize = 128 * 1024;
 
+/// The header lines of an HTTP/1 request; more get the status 431 without a cause. So many exceed the
+/// limit of [`connections::check_headers`] anyway.
+const HTTP1_HEADERS_MAX: usize = 1024;
+
 /// The pause after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -133,15 +137,15 @@ pub async fn serve(
 }
 
 /// Returns whether the client uses HTTP/2, and the bytes that were read to find that out. As in etcd, a
-/// listener for one protocol closes a connection with the other, and a plain one for both closes a
-/// connection with neither.
+/// listener without gRPC serves HTTP/2 only if TLS has negotiated it, and a plain one for both closes a
+/// connection with neither protocol.
 async fn detect(socket: &mut Socket, serves: Serves) -> std::io::Result<(bool, Vec<u8>)> {
     let has_chosen_http2 = match &socket {
         tls::Stream::Tls(stream) => stream.get_ref().1.alpn_protocol() == Some(b"h2"),
         tls::Stream::Plain(_) => false,
     };
     if serves != Serves::All || has_chosen_http2 {
-        return Ok((matches!(serves, Serves::All | Serves::Grpc), Vec::new()));
+        return Ok((has_chosen_http2 || serves == Serves::Grpc, Vec::new()));
     }
     let (mut first, mut length) = ([0; FIRST_READ_BYTES], 0);
     while length < http2::PREFACE.len() && http2::PREFACE.starts_with(&first[..length]) {
@@ -177,20 +181,30 @@ async fn serve_http1(
     stop: &mut watch::Receiver<Option<String>>,
     grace: Duration,
 ) {
-    let service = hyper::service::service_fn(|request| {
+    let brief_requests = Arc::new(());
+    let service = hyper::service::service_fn(|request: http::Request<_>| {
         let activity = open.activity();
+        let brief = crate::http::is_brief(request.uri().path()).then(|| brief_requests.clone());
         // hyper moves the future several times, and it has the size of the largest handler.
         Box::pin(async move {
             let response = router::answer_http1(context, serves, client, request).await;
-            drop(activity);
+            drop((activity, brief));
             Ok::<_, Infallible>(response)
         })
     });
-    let socket = ReadAhead::new(TokioIo::new(socket), unread, &client.lasting_calls);
+    let socket = ReadAhead::new(
+        TokioIo::new(socket),
+        unread,
+        &client.lasting_calls,
+        &brief_requests,
+    );
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HTTP1_HEADERS_TIME_MAX)
         .max_buf_size(HTTP1_BUFFER_BYTES_MAX)
+        .max_headers(HTTP1_HEADERS_MAX)
+        // As Go writes them: scripts search for `Content-Length`.
+        .title_case_headers(true)
         .serve_connection(socket, service)
         .with_upgrades();
     match drive(connection, |it| it.graceful_shutdown(), open, stop, grace).await {

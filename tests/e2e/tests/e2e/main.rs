@@ -33,6 +33,7 @@ mod migrate_check;
 mod migration;
 mod model;
 mod permissions;
+mod plain_http;
 mod procedures;
 mod profiles;
 mod proxies;

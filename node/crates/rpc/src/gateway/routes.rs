@@ -65,7 +65,7 @@ impl Target {
         if let Some(route) = rest.and_then(|rest| ROUTES.get(rest)) {
             return Some(Self::Method(route));
         }
-        let clean = clean(path);
+        let clean = servemux::clean(path);
         if clean == "/v3" {
             return Some(Self::Moved("/v3/".to_owned()));
         }
@@ -75,7 +75,7 @@ impl Target {
                 false => clean,
             }));
         }
-        let decoded = percent_decode(path);
+        let decoded = servemux::percent_decode(path);
         // etcd looks for the old prefix in the decoded path.
         let rest = decoded.strip_prefix("/v3beta/");
         let route = ROUTES.get(rest.or_else(|| after_prefix(path).and(after_prefix(&decoded)))?);
@@ -91,36 +91,6 @@ pub(super) fn not_found() -> Status {
 fn after_prefix(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/")
         .or_else(|| path.strip_prefix("/v3beta/"))
-}
-
-fn clean(path: &str) -> String {
-    let mut segments = Vec::new();
-    for segment in path.split('/') {
-        match segment {
-            "" | "." => {}
-            ".." => drop(segments.pop()),
-            _ => segments.push(segment),
-        }
-    }
-    let end = if path.ends_with('/') { "/" } else { "" };
-    format!("/{}{end}", segments.join("/"))
-}
-
-/// Only for ASCII, since no route has other characters.
-fn percent_decode(path: &str) -> String {
-    let mut parts = path.split('%');
-    let mut decoded = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let escape = part.split_at_checked(2);
-        match escape.and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest))) {
-            Some((byte, rest)) => {
-                decoded.push(byte.into());
-                decoded.push_str(rest);
-            }
-            None => decoded.push('%'),
-        }
-    }
-    decoded
 }
 
 /// The route of a path that has one.

@@ -67,7 +67,7 @@ pub(crate) struct Splitter {
 }
 
 /// The size limit of a request in JSON.
-pub(super) fn json_bytes_max(config: &Config) -> usize {
+pub(crate) fn json_bytes_max(config: &Config) -> usize {
     config.message_bytes_max().saturating_mul(JSON_BYTES_FACTOR)
 }
 

@@ -9,7 +9,6 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use metrics::Text;
 use telemetry::profile::{self, PROFILE_DURATION_MAX, PROFILE_MEMORY_BYTES_MIN};
 
-use super::health::values;
 use super::response::{NO_SNIFF, error, method_not_allowed, plain};
 use crate::context::Context;
 use crate::{connections, memory};
@@ -49,14 +48,6 @@ pub(super) fn vars(context: &Context, method: &Method) -> Response<Bytes> {
     response
 }
 
-/// The rest of a path below `/debug/pprof/`.
-pub(super) fn profile_name(path: &str) -> Option<&str> {
-    match path.strip_prefix("/debug/pprof")? {
-        "" => Some(""),
-        rest => rest.strip_prefix('/'),
-    }
-}
-
 /// `/debug/pprof/NAME`
 pub(super) async fn pprof(context: &Context, name: &str, query: &str) -> Response<Bytes> {
     match name {
@@ -74,7 +65,7 @@ async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
         REJECTED.fetch_add(1, Ordering::Relaxed);
         pprof_error(status, &format!("Could not enable CPU profiling: {reason}"))
     };
-    let seconds = values(query, "seconds").next();
+    let seconds = servemux::values(query, "seconds").next();
     let seconds = seconds.and_then(|text| text.parse().ok());
     let seconds = seconds.filter(|seconds| *seconds > 0);
     let duration = seconds.map_or(PROFILE_DURATION_DEFAULT, Duration::from_secs);

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use http::{Response, StatusCode, header};
+use servemux::values;
 
 use super::response::{NO_SNIFF, error, plain};
 use crate::context::Context;
@@ -75,18 +76,10 @@ pub(super) fn single_check(path: &str) -> Option<(&'static str, Check)> {
     })
 }
 
-/// The values of a parameter in a query.
-pub(super) fn values<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
-    query.split('&').filter_map(move |pair| {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (key == name).then_some(value)
-    })
-}
-
 /// `/health`
 pub(super) async fn health(context: &Context, query: &str) -> Response<Bytes> {
-    let serializable = values(query, "serializable").next() == Some("true");
-    let excluded: Vec<&str> = values(query, "exclude").filter(|v| !v.is_empty()).collect();
+    let serializable = values(query, "serializable").next().as_deref() == Some("true");
+    let excluded: Vec<String> = values(query, "exclude").collect();
     let reason = health_failure(context, serializable, &excluded).await;
     let healthy = reason.is_none();
     context.member.stats.count_health(healthy);
@@ -106,11 +99,11 @@ pub(super) async fn health(context: &Context, query: &str) -> Response<Bytes> {
 async fn health_failure(
     context: &Context,
     serializable: bool,
-    excluded: &[&str],
+    excluded: &[String],
 ) -> Option<String> {
     for alarm in context.member.state.get().alarms.get(0) {
         let name = alarm.alarm().as_str_name();
-        if !excluded.contains(&name) {
+        if !excluded.iter().any(|other| other == name) {
             return Some(match name {
                 "NOSPACE" | "CORRUPT" => format!("ALARM {name}"),
                 _ => "ALARM UNKNOWN".to_owned(),
@@ -159,11 +152,14 @@ pub(super) async fn checks(
     all: &[Check],
     query: &str,
 ) -> Response<Bytes> {
-    let excluded: Vec<&str> = values(query, "exclude").collect();
+    let is_excluded = |check: &Check| values(query, "exclude").any(|name| name == check.name());
     let verbose = values(query, "verbose").next().is_some();
     let mut lines = String::new();
     let mut failed = false;
-    for check in all.iter().filter(|check| !excluded.contains(&check.name())) {
+    for check in all {
+        if is_excluded(check) {
+            continue;
+        }
         let result = check.run(context).await;
         context
             .member

@@ -138,3 +138,30 @@ fn connect(server: &Server) -> Client {
     assert_eq!(client.probe(1), Outcome::Served);
     client
 }
+
+#[test]
+fn a_request_over_http2_may_wait_for_100_continue_and_have_any_query() {
+    let Some(servers) = Server::pair(Port::Tls, &[]) else {
+        return report_skipped_test("continue", MISSING);
+    };
+    for server in &servers {
+        let mut client = server.connect();
+        let post = [
+            (":method", "POST"),
+            (":scheme", "https"),
+            (":path", "/v3/kv/range?{\"a\"}|<>"),
+            (":authority", "x"),
+            ("expect", "100-continue"),
+        ];
+        client.send(&Burst::default().headers(1, &post));
+        let mut next_kind = |frames: Burst| {
+            client.send(&frames);
+            let frame = client.next_of(&[HEADERS, DATA, RST_STREAM]);
+            frame.expect("the connection is open").kind
+        };
+        assert_eq!(next_kind(Burst::default()), HEADERS);
+        let body = Burst::default().frame(DATA, END_STREAM, 1, br#"{"key":"aw=="}"#);
+        assert_eq!(next_kind(body), HEADERS);
+        assert_eq!(next_kind(Burst::default()), DATA);
+    }
+}
