@@ -31,8 +31,12 @@ use self::symbols::Symbols;
 /// The longest profile. Each different stack takes 4 KiB until the profile ends.
 pub const PROFILE_DURATION_MAX: Duration = Duration::from_secs(300);
 
-/// The memory of a process that may be profiled. The table of `pprof` takes about 70 MiB and exists
-/// twice for a moment, which could get a small container killed.
+/// The memory that a profile may need for a moment. The table of `pprof` takes about 70 MiB and exists
+/// twice, and a program with debug information needs about 100 MiB to load that.
+pub const PROFILE_PEAK_BYTES: usize = 256 * 1024 * 1024;
+
+/// The memory of a process that may be profiled. Its clients can take much at any moment, so the peak
+/// of a profile must not be more than half.
 pub const PROFILE_MEMORY_BYTES_MIN: usize = 512 * 1024 * 1024;
 
 /// Samples per second of CPU time, as in Go. `/proc` reports CPU time in the same unit.
@@ -111,6 +115,16 @@ pub async fn cpu(
         .map_err(Error::Failed)
 }
 
+/// The memory of this process that the kernel cannot drop, unlike pages of the database; 0 if unknown.
+pub fn anonymous_bytes() -> usize {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("RssAnon:"));
+    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
+    kilobytes.unwrap_or(0_usize) * 1024
+}
+
 /// Takes samples while `wait` runs.
 fn record(folder: PathBuf, wait: impl FnOnce()) -> Result<Vec<u8>, String> {
     let symbols = Symbols::of_this_program()
@@ -119,6 +133,10 @@ fn record(folder: PathBuf, wait: impl FnOnce()) -> Result<Vec<u8>, String> {
     let start = || {
         let builder = pprof::ProfilerGuardBuilder::default().frequency(FREQUENCY);
         let guard = builder.blocklist(&BLOCKLIST).build();
+        // `pprof` resolves one backtrace at each start, and would keep all debug information of the
+        // program in memory for that, which is more than its table.
+        backtrace::clear_symbol_cache();
+        platform::release_unused_memory();
         guard.map_err(|error| format!("cannot start the profiler: {error}; restart the member"))
     };
     // `pprof` creates the file for a profile when the previous one ends, and that file was removed

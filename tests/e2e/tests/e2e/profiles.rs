@@ -82,6 +82,32 @@ fn a_profile_ends_when_its_client_leaves_or_the_member_stops() {
     assert!(!member.data_dir.join("profile.tmp").exists());
 }
 
+/// The figures of docs/profiling.md.
+#[test]
+fn profiles_need_no_more_memory_than_documented() {
+    let cluster = start("--enable-pprof", &[]).expect("quorate is built");
+    let member = &cluster.members[0];
+    let mebibytes = |field: &str| -> u64 {
+        let path = format!("/proc/{}/status", member.pid().expect("the member runs"));
+        let status = std::fs::read_to_string(path).expect("the member runs");
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
+        let number = line.expect("the field").trim().trim_end_matches(" kB");
+        number.parse::<u64>().expect("a number") / 1024
+    };
+    let before = mebibytes("VmRSS:");
+    for _ in 0..2 {
+        let url = format!("{}/debug/pprof/profile?seconds=1", member.client_url);
+        let mut socket = TcpStream::connect(member.endpoint()).expect("the member listens");
+        write!(socket, "GET {url} HTTP/1.0\r\n\r\n").expect("a connection");
+        let mut response = Vec::new();
+        socket.read_to_end(&mut response).expect("a response");
+        assert!(response.starts_with(b"HTTP/1.0 200 "));
+    }
+    let kept = mebibytes("VmRSS:").saturating_sub(before);
+    let peak = mebibytes("VmHWM:") - before;
+    assert!(kept <= 100 && peak <= 256, "{kept} MiB stay, of {peak}");
+}
+
 #[test]
 fn a_member_with_little_memory_refuses_a_profile() {
     let cluster = start("--enable-pprof", &[("GOMEMLIMIT", "128MiB")]);

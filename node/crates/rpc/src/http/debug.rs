@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use metrics::Text;
-use telemetry::profile::{self, PROFILE_DURATION_MAX, PROFILE_MEMORY_BYTES_MIN};
+use telemetry::profile::{
+    self, PROFILE_DURATION_MAX, PROFILE_MEMORY_BYTES_MIN, PROFILE_PEAK_BYTES,
+};
 
 use super::response::{NO_SNIFF, error, method_not_allowed, plain};
 use crate::context::Context;
@@ -81,6 +83,15 @@ async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
         );
         let reason = format!(
             "this member may use {given} MiB of memory, and a profile is safe only from {min} MiB on; raise the limit"
+        );
+        return reject(StatusCode::SERVICE_UNAVAILABLE, reason);
+    }
+    let free_bytes = memory::process_bytes().saturating_sub(profile::anonymous_bytes());
+    if free_bytes < PROFILE_PEAK_BYTES {
+        let free = free_bytes >> 20;
+        let needed = PROFILE_PEAK_BYTES >> 20;
+        let reason = format!(
+            "this member has {free} MiB of its memory left, and a profile may need {needed} MiB; raise the limit, or use perf"
         );
         return reject(StatusCode::SERVICE_UNAVAILABLE, reason);
     }

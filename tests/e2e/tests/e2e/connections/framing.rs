@@ -159,3 +159,17 @@ fn message<M: Message + Default>(client: &mut Client) -> M {
     assert_eq!(rest.len(), length as usize, "a frame is not one message");
     M::decode(rest).expect("a valid message")
 }
+
+#[test]
+fn a_failed_call_has_one_block_of_headers_on_every_port() {
+    let Some([etcd, quorate]) = Server::pair(Port::Tls, &[]) else {
+        return report_skipped_test("failed_call", MISSING);
+    };
+    let has_one_block = |server: &Server| {
+        let mut client = server.connect();
+        client.send(&Burst::default().unary(1, PUT, &pb::PutRequest::default()));
+        let first = client.next_of(&[HEADERS]).expect("the connection is open");
+        first.flags & END_STREAM != 0
+    };
+    assert!(has_one_block(&quorate) && !has_one_block(&etcd));
+}

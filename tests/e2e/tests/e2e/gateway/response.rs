@@ -89,16 +89,6 @@ impl Response {
 
     /// Everything that must be equal in the responses of two members to a request for `path`.
     pub(super) fn comparable(&self, path: &str, without_message: bool) -> Value {
-        // Go adds a link in HTML for people.
-        if self.status == 307 {
-            let is_about_body = |header: &&String| header.starts_with("content-type");
-            let headers: Vec<_> = self
-                .headers
-                .iter()
-                .filter(|one| !is_about_body(one))
-                .collect();
-            return json!({"status": self.status, "headers": headers});
-        }
         let mut lines = self.lines();
         for line in &mut lines {
             let member = line["header"]["member_id"].as_str();
