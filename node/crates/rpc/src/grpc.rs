@@ -120,6 +120,15 @@ pub(crate) async fn answer(
             let _delivery = is_finite.then(|| Delivery::on(activity.clone()));
             drop(activity);
             let mut call = counted.and_then(Counted::into_stream);
+            // As in grpc-go, a stream without messages has its status in the headers.
+            if let Some(Outgoing::End(Ok(()))) = first {
+                if let Some(call) = &mut call {
+                    call.end(Code::OK);
+                }
+                let success = Status::new(Code::OK, "");
+                let only = response::trailers_only(http::StatusCode::OK, &success, subtype);
+                return to.headers(&only, true);
+            }
             to.headers(&response::headers(subtype, gzip, None), false);
             let mut sending = Box::pin(streaming::send(&to, responses, first, counters, gzip));
             let result = before(head.deadline, sending.as_mut()).await;
