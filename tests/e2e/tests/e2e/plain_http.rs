@@ -35,6 +35,15 @@ struct Ports {
     metrics_with_tls: String,
 }
 
+/// When a client closes its side of the connection.
+#[derive(Clone, Copy, PartialEq)]
+enum Close {
+    Never,
+    AfterRequest,
+    /// etcd's peer port would often keep the connection for five seconds.
+    AtResponse,
+}
+
 fn start(kind: Kind) -> Option<Ports> {
     let [http, metrics, http_with_tls, metrics_with_tls] =
         [(); 4].map(|()| format!("127.0.0.1:{}", ports::free()));
@@ -68,14 +77,14 @@ fn unusual_http_requests_are_answered_as_by_etcd() {
         return report_skipped_test("plain_http", MISSING);
     };
     let mut differences = Vec::new();
-    for (port, etcd, quorate) in [
-        ("client", &etcd.http, &quorate.http),
-        ("metrics", &etcd.metrics, &quorate.metrics),
-        ("peer", &etcd.peer, &quorate.peer),
+    for (port, etcd, quorate, close) in [
+        ("client", &etcd.http, &quorate.http, Close::Never),
+        ("metrics", &etcd.metrics, &quorate.metrics, Close::Never),
+        ("peer", &etcd.peer, &quorate.peer, Close::AtResponse),
     ] {
         for request in requests() {
-            let expected = summary(&exchange(etcd, &request, false));
-            let found = summary(&exchange(quorate, &request, false));
+            let expected = summary(&exchange(etcd, &request, close));
+            let found = summary(&exchange(quorate, &request, close));
             if found != expected {
                 differences.push(format!("{port}: {request:.99?}\n{expected:?}\n{found:?}"));
             }
@@ -145,11 +154,11 @@ fn requests() -> Vec<String> {
 /// A probe such as `nc -N` closes its side after the request, and Prometheus asks for gzip.
 fn closed_side_and_gzip(ports: &Ports) {
     let version = "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let response = summary(&exchange(&ports.http, version, true));
+    let response = summary(&exchange(&ports.http, version, Close::AfterRequest));
     assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
     // With HTTP/1.0 the body has no chunks.
     let scrape = "GET /metrics HTTP/1.0\r\nAccept-Encoding: gzip\r\n\r\n";
-    let response = exchange(&ports.metrics, scrape, true);
+    let response = exchange(&ports.metrics, scrape, Close::AfterRequest);
     let text = std::io::read_to_string(flate2::read::GzDecoder::new(split(&response).1));
     assert!(text.expect("gzip").contains("etcd_server_has_leader 1"));
 }
@@ -203,7 +212,7 @@ fn known_differences(etcd: &Ports, quorate: &Ports) {
         (request("GET /livez", "").replace("Host", "X"), 400, 200),
     ] {
         for (ports, status) in [(etcd, of_etcd), (quorate, of_quorate)] {
-            let response = summary(&exchange(&ports.http, &request, false));
+            let response = summary(&exchange(&ports.http, &request, Close::Never));
             let expected = format!("HTTP/1.1 {status} ");
             assert!(response.starts_with(&expected), "{request:.99}: {response}");
         }
@@ -211,17 +220,21 @@ fn known_differences(etcd: &Ports, quorate: &Ports) {
     let protobuf = "Accept: application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited\r\n";
     let scrape = request("GET /metrics", protobuf);
     for (ports, expected) in [(etcd, "protobuf"), (quorate, "text/plain")] {
-        assert!(summary(&exchange(&ports.metrics, &scrape, false)).contains(expected));
+        assert!(summary(&exchange(&ports.metrics, &scrape, Close::Never)).contains(expected));
     }
 }
 
 /// Sends a request, and reads until the member closes the connection.
-fn exchange(address: &str, request: &str, closes_its_side: bool) -> Vec<u8> {
+fn exchange(address: &str, request: &str, close: Close) -> Vec<u8> {
     let mut socket = TcpStream::connect(address).expect("the member listens");
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.write_all(request.as_bytes()).unwrap();
-    if closes_its_side {
-        socket.shutdown(Shutdown::Write).unwrap();
+    if close == Close::AtResponse {
+        socket.peek(&mut [0]).unwrap();
+    }
+    if close != Close::Never {
+        // It fails if the member has closed the connection already.
+        let _ = socket.shutdown(Shutdown::Write);
     }
     let mut response = Vec::new();
     // A member that rejects a request may reset the connection after its response.
