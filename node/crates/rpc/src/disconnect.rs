@@ -24,8 +24,8 @@ pub(crate) struct ReadAhead<T> {
     lasting_calls: Weak<()>,
     /// Each request that is answered even after the end of the input has a clone of this value.
     brief_requests: Weak<()>,
-    /// The input has ended during such a request, whose response is not flushed yet.
-    is_end_hidden: bool,
+    /// From such a request until its response is flushed.
+    hides_end: bool,
     ahead: Vec<u8>,
 }
 
@@ -42,7 +42,7 @@ impl<T> ReadAhead<T> {
             inner,
             lasting_calls: Arc::downgrade(lasting_calls),
             brief_requests: Arc::downgrade(brief_requests),
-            is_end_hidden: false,
+            hides_end: false,
             ahead,
         }
     }
@@ -55,7 +55,6 @@ impl<T: Read + Unpin> ReadAhead<T> {
         let mut buffer = ReadBuf::new(&mut bytes);
         ready!(Pin::new(&mut self.inner).poll_read(cx, buffer.unfilled()))?;
         if buffer.filled().is_empty() {
-            self.is_end_hidden = true;
             return Poll::Pending;
         }
         self.ahead.extend_from_slice(buffer.filled());
@@ -88,7 +87,8 @@ impl<T: Read + Unpin> Read for ReadAhead<T> {
         cx: &mut Context<'_>,
         mut buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.ahead.is_empty() && (self.is_end_hidden || self.brief_requests.strong_count() > 1) {
+        self.hides_end |= self.brief_requests.strong_count() > 1;
+        if self.ahead.is_empty() && self.hides_end {
             ready!(self.poll_without_end(cx))?;
         }
         if self.ahead.is_empty() {
@@ -123,8 +123,8 @@ impl<T: Read + Write + Unpin> Write for ReadAhead<T> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.inner).poll_flush(cx))?;
-        if self.is_end_hidden && self.brief_requests.strong_count() <= 1 {
-            self.is_end_hidden = false;
+        if self.hides_end && self.brief_requests.strong_count() <= 1 {
+            self.hides_end = false;
             cx.waker().wake_by_ref();
         }
         if self.lasting_calls.strong_count() > 1 {
