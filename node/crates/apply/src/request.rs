@@ -170,7 +170,7 @@ impl Applier {
         if request.range.is_some() && !is_awaited {
             return Ok(());
         }
-        let result = match self.dispatch(&request, &caller, is_awaited, now) {
+        let result = match self.dispatch(&request, &caller, is_awaited, now, outcome) {
             Ok(Some(response)) => Ok(response),
             Ok(None) => {
                 outcome.ignored = Some("a request that this version does not support".to_owned());
@@ -195,6 +195,7 @@ impl Applier {
         caller: &Identity,
         is_awaited: bool,
         now: Duration,
+        outcome: &mut Outcome,
     ) -> Result<Option<Response>, Failure> {
         if let Some(range) = &request.range {
             self.reject_if_corrupt()?;
