@@ -52,6 +52,7 @@ const COUNTED: &[&str] = &[
     "received and saved database snapshot",
     "applying snapshot",
     "applied snapshot",
+    "finished scheduled compaction",
     "defragmenting",
     "finished defragmenting directory",
     "sending database snapshot to client",
