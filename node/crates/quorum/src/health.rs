@@ -4,7 +4,7 @@
 use std::fmt::{Display, Formatter, Result};
 use std::time::Duration;
 
-use crate::Role;
+use crate::{Fault, Role};
 
 /// How long a voter must have been connected to count as healthy: etcd's `HealthInterval`. A member
 /// in a crash loop is connected most of the time, but never for long.
@@ -48,6 +48,8 @@ pub enum UnhealthyReason {
     ProbeUnanswered,
     /// It answers, but is being stopped. Only the operator, which stops members, sets this.
     Leaving,
+    /// It is connected and answers, but cannot store entries.
+    Fault(Fault),
 }
 
 impl Health {
@@ -85,6 +87,24 @@ impl Health {
         }
     }
 
+    /// Adds the result of [`Fault::of`]. A member that is already unhealthy keeps its reason: one
+    /// without a connection cannot store entries either.
+    #[must_use]
+    pub fn with_fault(self, fault: Option<Fault>) -> Health {
+        match (self, fault) {
+            (Health::Healthy, Some(fault)) => Health::Unhealthy(UnhealthyReason::Fault(fault)),
+            _ => self,
+        }
+    }
+
+    /// Returns the fault of a member that is unhealthy because of one.
+    pub fn fault(self) -> Option<Fault> {
+        match self {
+            Health::Unhealthy(UnhealthyReason::Fault(fault)) => Some(fault),
+            _ => None,
+        }
+    }
+
     fn connected(role: Role, connected_for: Option<Duration>) -> Option<UnhealthyReason> {
         match connected_for {
             None => Some(UnhealthyReason::NotConnected),
@@ -109,6 +129,7 @@ impl Display for UnhealthyReason {
             UnhealthyReason::NoMessageInTerm => f.write_str("has sent no message in this term"),
             UnhealthyReason::ProbeUnanswered => f.write_str("did not answer the last probe"),
             UnhealthyReason::Leaving => f.write_str("is terminating"),
+            UnhealthyReason::Fault(fault) => write!(f, "{fault}"),
         }
     }
 }

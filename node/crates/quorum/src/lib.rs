@@ -31,12 +31,13 @@
 //! properties of the rule. With etcd's rule, the same search finds four kinds of step that make a
 //! crash fatal.
 //!
-//! This crate does not determine whether a member is healthy, and contains no raft, authorization
-//! or error codes. The rule applies only before a change is in the log: when an entry is applied,
+//! This crate derives health from what an observer has seen ([`Health`], [`Fault`]), but observes
+//! nothing itself, and contains no raft, authorization or error codes. The rule applies only before a change is in the log: when an entry is applied,
 //! it must mean the same on every member.
 #![forbid(unsafe_code)]
 
 pub mod etcd;
+mod fault;
 mod health;
 mod rule;
 #[cfg(test)]
@@ -45,6 +46,9 @@ mod verdict;
 
 use std::time::Duration;
 
+pub use fault::{
+    DATABASE_STALL_MIN, DISK_TEST_TIME_MAX, Fault, LOG_STALL_MIN, TEST_DISKS_METADATA, is_own_error,
+};
 pub use health::{HEALTH_INTERVAL, Health, LEARNER_INTERVAL, UnhealthyReason, interval};
 pub use rule::{check_step, need};
 pub use verdict::{Advice, Answer, Arithmetic, Reason, Verdict, Warning};
@@ -78,7 +82,7 @@ pub struct Member {
     /// connected. etcd's check uses this. An observer without peer streams sets `Duration::MAX` for
     /// a member that has answered it.
     pub connected_for: Option<Duration>,
-    /// Always healthy for the observer itself.
+    /// The observer itself is healthy unless it has a [`Fault`].
     pub health: Health,
     /// Index up to which its log is known to match the leader's; `None` if unknown.
     pub matched: Option<u64>,
@@ -129,7 +133,8 @@ pub enum Step {
     /// Make a learner a voter.
     Promote(MemberId),
     Remove(MemberId),
-    /// Change the peer URLs of a member. Only the operator checks this step; etcd does not.
+    /// Change the peer URLs of a member. etcd does not check this step, and a member checks it
+    /// only while a voter has a [`Fault`].
     UpdateUrls(MemberId),
     /// Restart the process of a member. Only the operator checks this step.
     Restart(MemberId),
