@@ -86,6 +86,13 @@ impl Backend {
         self.shared.work.notify_one();
     }
 
+    /// Requests a commit that writes to the file even if nothing has changed, to test the disk. It
+    /// stores the consistent index again.
+    pub fn request_write(&self) {
+        self.shared.handover.lock().rewrites_index = true;
+        self.request_commit();
+    }
+
     /// Whether the writer may continue. False while the pending batch has reached
     /// `Options::pending_bytes_max` and the previous one is still being written: memory must stay
     /// bounded if the disk is full or slower than the log.
@@ -157,6 +164,16 @@ pub(crate) struct Handover {
     pub(crate) applied: Applied,
     /// The last entry of the frozen batch if there is one, otherwise of the tree.
     pub(crate) frozen_applied: Applied,
+    /// See [`Backend::request_write`].
+    rewrites_index: bool,
+}
+
+impl Handover {
+    /// Whether the next batch must contain the consistent index. Before the first entry there is
+    /// none.
+    pub(crate) fn must_write_index(&self) -> bool {
+        self.applied != self.frozen_applied || self.rewrites_index && self.applied.index > 0
+    }
 }
 
 impl Shared {
@@ -194,10 +211,10 @@ impl Shared {
     }
 
     /// Returns what a commit of the pending batch would write: the number of changes, and whether
-    /// the index has changed.
+    /// it writes the index.
     pub(crate) fn pending(&self, handover: &Handover) -> (usize, bool) {
         let changes = self.layers.read().pending.changes();
-        (changes, handover.applied != handover.frozen_applied)
+        (changes, handover.must_write_index())
     }
 
     /// Freezes the pending batch. The caller holds the lock on `handover`, and must ensure that no
@@ -215,7 +232,7 @@ impl Shared {
         );
         let batch = Arc::clone(&layers.pending);
         failpoint!("commitBeforePreCommitHook");
-        if handover.applied != handover.frozen_applied {
+        if handover.must_write_index() {
             let number = |number: u64| Some(Bytes::copy_from_slice(&number.to_be_bytes()));
             batch.insert(
                 Bucket::Meta,
@@ -224,6 +241,7 @@ impl Shared {
             );
             batch.insert(Bucket::Meta, TERM_KEY, number(handover.applied.term));
             handover.frozen_applied = handover.applied;
+            handover.rewrites_index = false;
         }
         failpoint!("commitAfterPreCommitHook");
         handover.requested = false;
@@ -378,6 +396,22 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+
+    #[test]
+    fn a_requested_write_commits_once_without_a_change() {
+        let disk = Arc::new(platform::MemDisk::new());
+        let (backend, mut writer, mut committer) =
+            Backend::open(disk, Path::new("/db"), Options::default()).expect("a database");
+        writer.end_entry(7, 1);
+        let mut commit = || {
+            let before = Arc::clone(&backend.shared.layers().tree);
+            assert_eq!(committer.commit().expect("a commit"), 7);
+            !Arc::ptr_eq(&before, &backend.shared.layers().tree)
+        };
+        assert_eq!([commit(), commit()], [true, false]);
+        backend.request_write();
+        assert_eq!([commit(), commit()], [true, false]);
+    }
 
     #[test]
     fn open_reads_counts_the_readers_of_all_trees() {

@@ -129,7 +129,7 @@ impl Writer {
             self.shared.full.store(full, Ordering::Relaxed);
             return;
         }
-        if changes > 0 || handover.applied != handover.frozen_applied {
+        if changes > 0 || handover.must_write_index() {
             self.shared.freeze(&mut handover);
             self.shared.work.notify_one();
         }
