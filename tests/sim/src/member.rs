@@ -689,7 +689,7 @@ impl Running {
         // queued already.
         let snapshots = self.wal_batch.iter().filter_map(|job| match job {
             WalJob::Snapshot(own) => Some(own.snapshot.index()),
-            WalJob::Persist(_) => None,
+            WalJob::Persist(_) | WalJob::Test => None,
         });
         let released_to = snapshots.max().unwrap_or_default();
         let mut compact_to = None;
@@ -1087,7 +1087,7 @@ fn conf_changes(entries: &[Entry]) -> impl DoubleEndedIterator<Item = u64> {
 fn entries_of(job: &WalJob) -> Vec<Entry> {
     match job {
         WalJob::Persist(persist) => persist.entries.clone(),
-        WalJob::Snapshot(_) => Vec::new(),
+        WalJob::Snapshot(_) | WalJob::Test => Vec::new(),
     }
 }
 

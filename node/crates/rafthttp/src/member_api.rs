@@ -90,6 +90,18 @@ impl MemberApi {
         with_cluster_id(self.cluster_id, answer)
     }
 
+    /// `POST /quorate/disks`
+    pub(crate) async fn test_disks(&self, method: &Method) -> Answer {
+        if let Err(refused) = allow(method, Method::POST) {
+            return *refused;
+        }
+        let answer = match self.api.test_disks().await {
+            Ok(errors) => json(serde_json::json!({ "errors": errors }).to_string().into()),
+            Err(refusal) => refused(&refusal),
+        };
+        with_cluster_id(self.cluster_id, answer)
+    }
+
     /// `GET /members/hashkv`
     pub(crate) async fn hash_kv(&self, request: Request<Incoming>) -> Answer {
         if let Err(refused) = allow(request.method(), Method::GET) {

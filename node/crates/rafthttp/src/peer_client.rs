@@ -43,6 +43,11 @@ pub struct Versions {
     pub max_learners: Option<usize>,
 }
 
+#[derive(Deserialize)]
+struct DisksAnswer {
+    errors: Vec<String>,
+}
+
 /// A client for the peer port, cheap to clone.
 #[derive(Clone)]
 pub struct PeerClient {
@@ -201,6 +206,28 @@ impl PeerClient {
         let answer = self.once(&peer, PATH, request).await?;
         expect_ok(&peer, PATH, &answer)?;
         Ok(answer.body)
+    }
+
+    /// `POST /quorate/disks` at the first URL of a member that answers. Returns the errors of its
+    /// disks. [`Error::Status`]: 404 from etcd.
+    pub async fn test_disks(&self, urls: &[String]) -> Result<Vec<String>, Error> {
+        const PATH: &str = "/quorate/disks";
+        let mut last = Error::NoUrl {
+            what: "the test of the disks",
+        };
+        for url in urls {
+            let peer = PeerUrl::parse(url)?;
+            let request = request(&peer, Method::POST, PATH, Bytes::new())?;
+            match self.once(&peer, PATH, request).await {
+                Ok(answer) => {
+                    expect_ok(&peer, PATH, &answer)?;
+                    let tested: DisksAnswer = read_json(url, PATH, &answer.body)?;
+                    return Ok(tested.errors);
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
     }
 
     /// `GET /members/hashkv`: the hash at a revision. [`Error::Status`]: 400 with the store's error

@@ -59,6 +59,7 @@ async fn dispatch(shared: &Arc<Shared>, sender: Sender, request: Request<Incomin
         "/raft/probing" => raft_intake::probing(),
         "/members" => api.members(request.method()),
         "/quorate/membership" => api.membership(request).await,
+        "/quorate/disks" => api.test_disks(request.method()).await,
         "/members/hashkv" => api.hash_kv(request).await,
         "/leases" | "/leases/internal" => api.leases(request).await,
         "/downgrade/enabled" => api.downgrade_enabled(request.method()).await,

@@ -72,6 +72,12 @@ pub trait PeerApi: Send + Sync + 'static {
     /// follower has authorized the call.
     fn membership(&self, request: Bytes) -> BoxFuture<'static, Answer<Bytes>>;
 
+    /// `POST /quorate/disks`: writes the log and the database, and returns the errors that `Status`
+    /// would report about this member. etcd has no such path.
+    fn test_disks(&self) -> BoxFuture<'static, Answer<Vec<String>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// `GET /members/hashkv`: the hash of all keys at `revision`.
     fn hash_kv(&self, revision: i64) -> BoxFuture<'static, Answer<HashKv>>;
 

@@ -30,13 +30,15 @@ pub(crate) struct Call {
     pub remote: Remote,
 }
 
-/// The additional metadata of a call that changes the membership.
+/// The additional metadata of a call that changes the membership, or of the `Status` before one.
 #[derive(Debug)]
 pub(crate) struct ChangeOptions {
     /// The change is made only if the membership has this digest.
     pub expected: Option<Digest>,
     /// For `MemberAdd`: promote the learner as soon as it is ready.
     pub promote_when_ready: bool,
+    /// For `Status`: test the disks first.
+    pub tests_disks: bool,
 }
 
 impl Context {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use server::TEST_DISKS_METADATA;
 use server::member::access::Credentials;
 use server::reconfig_check::digest::Digest;
 use telemetry::trace::Span;
@@ -65,6 +66,7 @@ impl Metadata {
             b"grpcgateway-accept" => self.is_forwarded = true,
             b"traceparent" | b"tracestate" if telemetry::trace::is_on() => self.keep(name, value),
             _ if name == DIGEST.as_bytes() || name == PROMOTE.as_bytes() => self.keep(name, value),
+            _ if name == TEST_DISKS_METADATA.as_bytes() => self.keep(name, value),
             _ => {}
         }
     }
@@ -74,7 +76,7 @@ impl Metadata {
         (self.version).map_or_else(|| ClientVersion::of(None), |(version, _)| version)
     }
 
-    /// The fields of tracing and of membership changes.
+    /// The fields of tracing, of membership changes and of `Status`.
     pub(crate) fn rare(&self) -> &HeaderMap {
         static NONE: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
         self.rare.as_deref().unwrap_or_else(|| &NONE)
@@ -99,7 +101,7 @@ impl Metadata {
         })
     }
 
-    /// The metadata of a membership change.
+    /// The metadata of a membership change, or of `Status`.
     ///
     /// # Errors
     /// The condition is invalid. The call must not be executed without it.
@@ -107,6 +109,9 @@ impl Metadata {
         let headers = self.rare();
         Ok(ChangeOptions {
             expected: expected(headers)?,
+            tests_disks: headers
+                .get(TEST_DISKS_METADATA)
+                .is_some_and(|value| value == "true"),
             promote_when_ready: headers.get(PROMOTE).is_some_and(|value| value == "true"),
         })
     }

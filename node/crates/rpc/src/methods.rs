@@ -179,7 +179,7 @@ methods! {
                 },
                 is_write: |alarm| alarm.action() != AlarmAction::Get;
             "Status" [diagnosis] at "/v3/maintenance/status":
-                unary(pb::StatusRequest) => maintenance::status,
+                unary_with_options(pb::StatusRequest) => maintenance::status,
                 needs: |_| User(Own), served_by_learner: |_| true;
             "Defragment" at "/v3/maintenance/defragment":
                 unary(pb::DefragmentRequest) => maintenance::defragment,

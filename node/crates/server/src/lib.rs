@@ -45,4 +45,5 @@ pub use self::metrics::process::count_dropped_log_lines;
 pub use loops::raft_client::RaftClient;
 pub use member::{Member, from_mvcc};
 pub use platform::give_way;
+pub use quorum::TEST_DISKS_METADATA;
 pub use rafthttp::logging_slow_transfer;

@@ -40,6 +40,7 @@ use crate::loops::applier::publisher::Publisher;
 use crate::loops::applier::storage_version::StorageVersion;
 use crate::loops::background_pool::BackgroundPool;
 use crate::loops::committer::{self, CommitterThread};
+use crate::loops::disks::Disks;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::log_hold::LogHold;
 use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
@@ -54,6 +55,7 @@ use crate::member::access::{PasswordHashing, VerifiedTokens};
 use crate::member::peer_api::MemberApi;
 use crate::metrics::stats::Stats;
 use crate::peers::Peers;
+use crate::peers::changes_to_test::ChangesToTest;
 use crate::peers::inbound::Inbound;
 use crate::peers::outbound::RaftOutbound;
 use crate::peers::snapshots::ReceivedSnapshots;
@@ -175,12 +177,14 @@ pub fn start(
         snapshots,
     )?;
 
+    let (changes, forwarded_changes) = ChangesToTest::new(checker.rule(), shared.progress.clone());
     let peers = start_transport(
         &config.cluster,
         &config.raft,
         &config.transport,
         &shared,
         received.clone(),
+        changes,
     )?;
     checker.set_transport(peers.handle());
     let raft_loop = start_raft_loop(&config.raft, &shared, node, &peers, wal_reader, received)?;
@@ -194,7 +198,7 @@ pub fn start(
     }
     shared.runtime.spawn(shared.own_client.clone().run());
     if !was_removed {
-        background::start(&member, &shared.own_client, no_space);
+        background::start(&member, &shared.own_client, no_space, forwarded_changes);
     }
     Ok(Running {
         member,
@@ -454,6 +458,7 @@ fn start_transport(
     transport: &config::Transport,
     shared: &Shared,
     databases: Arc<ReceivedDatabases>,
+    changes: ChangesToTest,
 ) -> anyhow::Result<Peers> {
     let inbound = Inbound {
         id: shared.id,
@@ -463,6 +468,7 @@ fn start_transport(
         peer_diagnostics: shared.peer_diagnostics.clone(),
         runtime: shared.runtime.clone(),
         stats: shared.stats.clone(),
+        changes,
         rejected: Mutex::default(),
         snapshot_failures: Mutex::default(),
         removal_reported: AtomicBool::new(false),
@@ -563,6 +569,13 @@ fn create_member(
         committer: shared.committer.clone(),
         stats: shared.stats.clone(),
         wal_metrics: shared.wal_metrics.clone(),
+        disks: Arc::new(Disks {
+            wal: shared.wal_inbox.clone(),
+            wal_metrics: shared.wal_metrics.clone(),
+            committer: shared.committer.clone(),
+            state: shared.state.clone(),
+            progress: shared.progress.clone(),
+        }),
         password_hashing: PasswordHashing::default(),
         verified_tokens: VerifiedTokens::default(),
         caught_up_with: 0.into(),

@@ -11,7 +11,7 @@ use server::loops::snapshots::Pinned;
 use server::member::access::Credentials;
 use sha2::{Digest as _, Sha256};
 
-use crate::context::Context;
+use crate::context::{ChangeOptions, Context};
 use crate::rules::{Basis, Needs};
 use crate::status::Status;
 use crate::stream::{Encode, Responses, Sender};
@@ -34,8 +34,10 @@ pub(crate) async fn status(
     context: Arc<Context>,
     _: Credentials,
     _: pb::StatusRequest,
+    options: ChangeOptions,
 ) -> Result<pb::StatusResponse, Status> {
     let member = &context.member;
+    let own_errors = member.own_errors(options.tests_disks).await;
     let state = member.state.get();
     let cluster = state.cluster.get();
     let leader = member.progress.leader();
@@ -44,7 +46,7 @@ pub(crate) async fn status(
         errors.push(api::Error::NoLeader.to_string());
     }
     errors.extend(state.alarms.get(0).iter().map(alarm_text));
-    errors.extend(member.apply_failure());
+    errors.extend(own_errors);
     Ok(pb::StatusResponse {
         header: Some(context.header(state.mvcc.revision())),
         version: ANNOUNCED_VERSION.to_owned(),

@@ -6,6 +6,7 @@ mod agreement;
 mod compactor;
 pub mod corrupt;
 mod forecast;
+mod forwarded_changes;
 mod index_cache;
 mod reclaim;
 mod versions;
@@ -29,17 +30,19 @@ use crate::member::Member;
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 
 /// Starts all tasks in the current runtime. `no_space` receives the replies that wait for the
-/// NOSPACE alarm.
+/// NOSPACE alarm, and `changes` the membership changes that etcd followers forward.
 pub fn start(
     member: &Arc<Member>,
     raft_client: &Arc<RaftClient>,
     no_space: mpsc::UnboundedReceiver<(u64, Reply)>,
+    changes: mpsc::Receiver<raftpb::Message>,
 ) {
     let (m, c) = (|| member.clone(), || raft_client.clone());
     spawn(member, follow_membership(m()));
     spawn(member, advance_ticks(m()));
     spawn(member, publish(m(), c()));
     spawn(member, agreement::compare_members(m(), c()));
+    spawn(member, forwarded_changes::run(m(), c(), changes));
     spawn(member, demote_lessor(m()));
     spawn(member, m().warn_of_conflicting_permissions());
     spawn(member, end_leases(m(), c()));

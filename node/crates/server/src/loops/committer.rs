@@ -104,13 +104,18 @@ impl Control {
 
     /// The reason why the database cannot be written now, if there is one.
     pub fn failure(&self) -> Option<String> {
+        self.failure_after(COMMIT_TIME_MAX)
+    }
+
+    /// The same, where a commit hangs if it takes longer than `time_max`.
+    pub(crate) fn failure_after(&self, time_max: Duration) -> Option<String> {
         let progress = self.progress.lock();
         if let Some((failure, since)) = &progress.failure {
             let seconds = since.elapsed().as_secs();
             return Some(format!("{failure} (for {seconds} s)"));
         }
         let took = progress.began?.elapsed();
-        (took > COMMIT_TIME_MAX).then(|| {
+        (took > time_max).then(|| {
             format!(
                 "a commit of the database has not returned for {} s: its disk does not answer",
                 took.as_secs()

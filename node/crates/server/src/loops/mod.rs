@@ -24,6 +24,7 @@
 pub(crate) mod applier;
 pub(crate) mod background_pool;
 pub(crate) mod committer;
+pub(crate) mod disks;
 pub mod inbox;
 pub(crate) mod lifecycle;
 pub(crate) mod log_hold;
@@ -35,4 +36,5 @@ pub mod snapshot_writer;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;
+mod wal_activity;
 pub mod wal_writer;

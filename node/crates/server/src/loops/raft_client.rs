@@ -251,14 +251,14 @@ impl RaftClient {
 
     /// The same as [`RaftClient::propose_conf_change`], but only this member may append the change,
     /// as the leader, and only if the reconfiguration check accepts `condition` in the same turn.
-    /// If another member is the leader, the reply is `not leader`, and nothing was appended.
+    /// If another member is the leader, the reply is `not leader`, and nothing was appended. The
+    /// change must have an ID from [`RaftClient::next_id`].
     pub(crate) async fn propose_conf_change_here(
         &self,
-        mut change: raftpb::ConfChange,
+        change: raftpb::ConfChange,
         condition: Option<u64>,
     ) -> Reply {
-        let id = self.next_id();
-        change.id = id;
+        let id = change.id;
         self.submit(id, Payload::ConfChangeHere { change, condition })
             .await
     }

@@ -19,6 +19,7 @@ use crate::loops::inbox::Inbox;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_inbox::RaftInbox;
 use crate::loops::snapshot_writer::OwnSnapshot;
+use crate::loops::wal_activity::WalActivity;
 use metrics::Histogram;
 
 /// A sync of the log that takes longer is logged (etcd `warnSyncDuration`).
@@ -40,6 +41,8 @@ pub enum WalJob {
     Persist(Persist),
     /// A snapshot of this member, whose file is written.
     Snapshot(OwnSnapshot),
+    /// Writes the hard state again and syncs it, to test the disk.
+    Test,
 }
 
 /// The queue of the WAL writer. It needs no limit: raft limits the uncommitted bytes of a leader,
@@ -81,6 +84,7 @@ pub struct WalMetrics {
     pub(crate) snap_save_seconds: Histogram,
     /// `etcd_disk_wal_write_bytes_total`
     pub written_bytes: AtomicU64,
+    pub(crate) activity: WalActivity,
 }
 
 impl WalMetrics {
@@ -130,6 +134,12 @@ impl WalWriter {
                     must_sync |= persist.must_sync || persist.snapshot.is_some();
                     number = Some(persist.number);
                 }
+                WalJob::Test => {
+                    self.metrics.activity.test_began();
+                    let state = self.wal.hard_state();
+                    self.wal.save(Some(&state), &[])?;
+                    must_sync = true;
+                }
                 // A received snapshot has overtaken it, and etcd starts from the last record.
                 WalJob::Snapshot(own) if self.wal.has_snapshot_after(own.snapshot.index()) => {}
                 WalJob::Snapshot(own) => {
@@ -178,8 +188,11 @@ impl WalWriter {
     /// request should wait. A full disk is noticed here, before an entry needs the space.
     fn preallocate(&self) {
         let preallocation = self.wal.preallocation();
+        let metrics = self.metrics.clone();
         let run = move || {
-            if let Err(error) = preallocation.run() {
+            let error = preallocation.run().err().map(|error| error.to_string());
+            metrics.activity.set_preallocation_error(error.clone());
+            if let Some(error) = error {
                 tracing::warn!(%error, "the next log segment cannot be created in advance; free disk space or repair the disk, or this member stops when the current segment is full");
             }
         };
@@ -223,11 +236,14 @@ impl WalWriter {
         let mut segment_at: Option<Instant> = None;
         loop {
             let until = segment_at.map_or(purge_at, |at| at.min(purge_at));
+            self.metrics.activity.set_began(None);
             inbox.wait(&mut timer, until).await;
             if inbox.take(&mut jobs) && jobs.is_empty() {
                 break;
             }
-            if Instant::now() >= purge_at {
+            let now = Instant::now();
+            self.metrics.activity.set_began(Some(now));
+            if now >= purge_at {
                 purge_at = Instant::now() + PURGE_INTERVAL;
                 // A stop or an error may have left segments behind.
                 segment_at.get_or_insert_with(Instant::now);

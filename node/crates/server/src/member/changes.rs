@@ -10,6 +10,9 @@
 //!   the proposal as etcd does.
 //! - None: it checks etcd's part of the rule with its own view, then waits for a leader.
 //!
+//! The rule of the member that the client has called applies, as in etcd, and travels with the
+//! request. If the check needs a test of the members, [`Member::with_test`] makes it.
+//!
 //! Raft never forwards a change that this member proposes as the leader, because the condition of
 //! the change would be lost. The reply is `not leader` instead, and this member looks for the
 //! leader again.
@@ -29,6 +32,8 @@ use crate::member::Member;
 use crate::member::access::Credentials;
 use crate::peers::Program;
 use crate::reconfig_check::digest::Digest;
+use crate::reconfig_check::terms::Terms;
+use crate::reconfig_check::untested;
 
 /// A learner can be promoted when it has this part of the leader's log (etcd
 /// `readyPercentThreshold`).
@@ -164,7 +169,8 @@ impl Member {
         raft_client: &RaftClient,
         id: MemberId,
     ) -> Result<Vec<MemberInfo>, api::Error> {
-        self.change_here(raft_client, &Change::Promote(id), None)
+        let rule = self.reconfig_checker.rule();
+        self.change_here(raft_client, &Change::Promote(id), None, rule)
             .await
     }
 
@@ -175,8 +181,9 @@ impl Member {
         raft_client: &RaftClient,
         request: &[u8],
     ) -> Option<String> {
-        let (change, expected) = read_request(request)?;
-        let result = self.change_here(raft_client, &change, expected).await;
+        let (change, expected, rule) = read_request(request)?;
+        let rule = rule.unwrap_or(self.reconfig_checker.rule());
+        let result = self.change_here(raft_client, &change, expected, rule).await;
         Some(write_response(result))
     }
 
@@ -209,7 +216,8 @@ impl Member {
                 self.require_root_at(raft_client, leader, caller).await?;
             }
             let result = if leader == self.id {
-                self.change_here(raft_client, change, expected).await
+                let rule = self.reconfig_checker.rule();
+                self.change_here(raft_client, change, expected, rule).await
             } else {
                 match self.peers.program(leader, deadline).await {
                     Some(Program::Quorate) => {
@@ -246,11 +254,14 @@ impl Member {
         raft_client: &RaftClient,
         change: &Change,
         expected: Option<Digest>,
+        rule: Rule,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         if !self.progress.is_leader() {
             return Err(api::Error::NotLeader);
         }
-        let result = self.check_and_append(raft_client, change, expected).await;
+        let result = self
+            .check_and_append(raft_client, change, expected, rule)
+            .await;
         if matches!(change, Change::Promote(_)) {
             let stats = &self.stats;
             stats.count_promotion(result.as_ref().err());
@@ -263,23 +274,57 @@ impl Member {
         raft_client: &RaftClient,
         change: &Change,
         expected: Option<Digest>,
+        rule: Rule,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         self.wait_version().await?;
         if let Change::Promote(id) = change {
             self.wait_applied(raft_client).await?;
-            self.learner_is_ready(*id).await?;
+            self.learner_is_ready(*id, rule).await?;
             let deadline = Instant::now() + self.config.raft.request_timeout();
             self.reconfig_checker
-                .wait_until_trusted(*id, deadline)
+                .wait_until_trusted(*id, rule, deadline)
                 .await;
         }
         let of_etcd = self.state.get().cluster.get().learners_max_of_etcd();
-        let change =
-            change.to_conf_change_limited(0, of_etcd.min(self.config.cluster.max_learners));
-        raft_client
-            .propose_conf_change_here(change, expected.map(u64::from))
-            .await?;
+        let learners_max = of_etcd.min(self.config.cluster.max_learners);
+        let propose = |terms| async move {
+            let id = raft_client.next_id();
+            let mut conf_change = change.to_conf_change_limited(0, learners_max);
+            conf_change.id = id;
+            let proposed = &self.reconfig_checker.proposed;
+            proposed.insert((None, id), terms);
+            let reply = raft_client
+                .propose_conf_change_here(conf_change, expected.map(u64::from))
+                .await;
+            // Raft may have dropped the change before the check.
+            proposed.take((None, id));
+            reply.map(drop)
+        };
+        self.with_test(raft_client, change, rule, propose).await?;
         Ok(self.members_now())
+    }
+
+    /// Runs a check, and repeats it after a test of the members as long as it needs one.
+    async fn with_test<Checked: Future<Output = Result<(), api::Error>>>(
+        &self,
+        raft_client: &RaftClient,
+        change: &Change,
+        rule: Rule,
+        check: impl Fn(Terms) -> Checked,
+    ) -> Result<(), api::Error> {
+        let deadline = Instant::now() + self.config.raft.request_timeout();
+        let mut tested = None;
+        loop {
+            let result = check(Terms { rule, tested }).await;
+            if result != Err(untested()) {
+                return result;
+            }
+            if Instant::now() >= deadline {
+                return Err(api::Error::Timeout);
+            }
+            // Boxed, because the tasks of all client requests are as large as the largest.
+            tested = Some(Box::pin(self.test_members(raft_client, change)).await?);
+        }
     }
 
     /// Waits for the cluster version, which the first leader decides soon after its election. A
@@ -305,7 +350,7 @@ impl Member {
         expected: Option<Digest>,
         deadline: Instant,
     ) -> Result<Vec<MemberInfo>, api::Error> {
-        let request = write_request(change, expected);
+        let request = write_request(change, expected, self.reconfig_checker.rule());
         let response = self.peers.membership(leader, request, deadline).await?;
         let members = read_response(&response).unwrap_or_else(|| {
             tracing::warn!(%leader, "the leader's response to a membership request cannot be read");
@@ -328,14 +373,19 @@ impl Member {
         token: Option<&str>,
         deadline: Instant,
     ) -> Result<Vec<MemberInfo>, api::Error> {
-        if self.reconfig_checker.rule() != Rule::Off || expected.is_some() {
+        let rule = self.reconfig_checker.rule();
+        if rule != Rule::Off || expected.is_some() {
             raft_client.linearizable_read().await?;
             if let Change::Promote(id) = change {
                 self.reconfig_checker
-                    .wait_until_trusted(*id, deadline)
+                    .wait_until_trusted(*id, rule, deadline)
                     .await;
             }
-            self.reconfig_checker.check_as_follower(change, expected)?;
+            let check = |terms| {
+                let checker = &self.reconfig_checker;
+                std::future::ready(checker.check_as_follower(change, expected, &terms))
+            };
+            self.with_test(raft_client, change, rule, check).await?;
         }
         if let Change::Promote(id) = change {
             return match self.peers.promote(leader, *id, token, deadline).await {
@@ -358,7 +408,7 @@ impl Member {
     }
 
     /// As in etcd, a learner must be ready even if the strict check is disabled.
-    async fn learner_is_ready(&self, id: MemberId) -> Result<(), api::Error> {
+    async fn learner_is_ready(&self, id: MemberId, rule: Rule) -> Result<(), api::Error> {
         if self.state.get().cluster.get().member(id).is_none() {
             return Err(api::Error::MemberNotFound);
         }
@@ -387,17 +437,24 @@ impl Member {
             }
             let matched = |id| known(&status, id).map_or(0, |member| member.matched);
             let (matched, ours) = (matched(id), matched(self.id));
-            return Err(self.why_not_ready(id, matched, ours, may_log.is_some()));
+            return Err(self.why_not_ready(id, matched, ours, rule, may_log.is_some()));
         }
         Ok(())
     }
 
     /// Returns etcd's error, because clients stop retrying after any other. If something prevents
     /// the learner from catching up, the error contains it as the reason.
-    fn why_not_ready(&self, id: MemberId, matched: u64, ours: u64, may_log: bool) -> api::Error {
+    fn why_not_ready(
+        &self,
+        id: MemberId,
+        matched: u64,
+        ours: u64,
+        rule: Rule,
+        may_log: bool,
+    ) -> api::Error {
         let cluster = self.state.get().cluster.get();
         let started = cluster.member(id).is_some_and(membership::is_started);
-        if self.reconfig_checker.rule() != Rule::Strict || !(started || matched > 0) {
+        if rule != Rule::Strict || !(started || matched > 0) {
             return api::Error::LearnerNotReady;
         }
         let obstacle = self.peer_diagnostics.obstacle(id);
@@ -448,22 +505,28 @@ fn ready_part(status: &Status, leader: MemberId, learner: MemberId) -> f64 {
     matched(learner) as f64 / matched(leader).max(1) as f64
 }
 
-// The body of `POST /quorate/membership` is a conf change with the same fields as in the log, and
-// its condition. The response has a gRPC status code: 0 with all members, or another one with the
-// error's text.
+// The body of `POST /quorate/membership` is a conf change with the same fields as in the log, its
+// condition, and the rule of the sender. The response has a gRPC status code: 0 with all members, or
+// another one with the error's text.
 
-fn write_request(change: &Change, expected: Option<Digest>) -> String {
+fn write_request(change: &Change, expected: Option<Digest>, rule: Rule) -> String {
     let change = change.to_conf_change(0);
+    let rule = match rule {
+        Rule::Off => "off",
+        Rule::Etcd => "etcd",
+        Rule::Strict => "strict",
+    };
     json!({
         "type": change.change_type,
         "member": change.node_id,
         "context": String::from_utf8_lossy(&change.context),
         "expected": expected.map(|digest| digest.to_string()),
+        "rule": rule,
     })
     .to_string()
 }
 
-fn read_request(request: &[u8]) -> Option<(Change, Option<Digest>)> {
+fn read_request(request: &[u8]) -> Option<(Change, Option<Digest>, Option<Rule>)> {
     let request: Value = serde_json::from_slice(request).ok()?;
     let change = ConfChange {
         id: 0,
@@ -475,7 +538,14 @@ fn read_request(request: &[u8]) -> Option<(Change, Option<Digest>)> {
         Value::Null => None,
         expected => Some(Digest::parse(expected.as_str()?)?),
     };
-    Some((Change::from_conf_change(&change).ok()?, expected))
+    // Earlier versions send no rule, and later ones may have more.
+    let rule = match request["rule"].as_str() {
+        Some("off") => Some(Rule::Off),
+        Some("etcd") => Some(Rule::Etcd),
+        Some("strict") => Some(Rule::Strict),
+        _ => None,
+    };
+    Some((Change::from_conf_change(&change).ok()?, expected, rule))
 }
 
 fn write_response(result: Result<Vec<MemberInfo>, api::Error>) -> String {
@@ -554,16 +624,33 @@ mod tests {
         let expected = Digest::parse("00ff00ff00ff00ff");
         for change in changes() {
             for expected in [None, expected] {
-                let request = write_request(&change, expected);
-                let read = read_request(request.as_bytes());
-                assert_eq!(read, Some((change.clone(), expected)), "{request}");
+                for rule in [Rule::Off, Rule::Etcd, Rule::Strict] {
+                    let request = write_request(&change, expected, rule);
+                    let read = read_request(request.as_bytes());
+                    assert_eq!(
+                        read,
+                        Some((change.clone(), expected, Some(rule))),
+                        "{request}"
+                    );
+                }
             }
         }
     }
 
     #[test]
+    fn a_request_of_an_earlier_version_has_no_rule() {
+        let request = br#"{"context":"","expected":null,"member":7,"type":1}"#;
+        let read = read_request(request);
+        assert_eq!(read, Some((Change::Remove(MemberId(7)), None, None)));
+    }
+
+    #[test]
     fn invalid_requests_are_rejected() {
-        let whole = write_request(&changes()[0], Digest::parse("00ff00ff00ff00ff"));
+        let whole = write_request(
+            &changes()[0],
+            Digest::parse("00ff00ff00ff00ff"),
+            Rule::Strict,
+        );
         for end in 0..whole.len() {
             assert_eq!(read_request(&whole.as_bytes()[..end]), None);
         }

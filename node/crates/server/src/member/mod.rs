@@ -8,6 +8,7 @@ mod leases;
 mod metrics;
 pub(crate) mod peer_api;
 pub mod removed_member;
+mod storage_test;
 mod timeout_reason;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use crate::config::{ANNOUNCED_VERSION, Config, QUORATE_VERSION, QUOTA_BYTES_DEFAULT};
 use crate::index_cache::IndexCache;
 use crate::loops::committer;
+use crate::loops::disks::Disks;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_client::{RaftClient, RaftClients, Reply};
 use crate::loops::raft_inbox::RaftInbox;
@@ -56,6 +58,7 @@ pub struct Member {
     pub committer: Arc<committer::Control>,
     pub stats: Arc<Stats>,
     pub(crate) wal_metrics: Arc<WalMetrics>,
+    pub(crate) disks: Arc<Disks>,
     pub quota: Quota,
     pub(crate) index_cache: IndexCache,
     pub(crate) password_hashing: PasswordHashing,
@@ -178,16 +181,18 @@ impl Member {
     /// The reason why this member cannot write its database or apply entries, if there is one.
     /// Other members can serve clients meanwhile.
     pub fn apply_failure(&self) -> Option<String> {
-        if let Some(failure) = self.committer.failure() {
-            return Some(failure);
+        let failure = self.committer.failure();
+        failure.or_else(|| self.progress.apply_stall())
+    }
+
+    /// The errors of `Status` about this member itself. With `tests_disks` it first writes its log
+    /// and its database, so that an idle member notices a disk that hangs.
+    pub async fn own_errors(&self, tests_disks: bool) -> Vec<String> {
+        if tests_disks {
+            self.disks.test().await
+        } else {
+            self.disks.errors()
         }
-        let status = self.progress.status();
-        status.apply_stalled.then(|| {
-            format!(
-                "entries up to {} are committed, none after {} has been applied for several election timeouts: a disk of this member does not answer",
-                status.committed, status.applied
-            )
-        })
     }
 
     /// Rejects a request that exceeds the space quota. Also raises the NOSPACE alarm, which stops the

@@ -9,6 +9,7 @@
 //! | `POST /leases/internal` | `LeaseTimeToLive` | the sender, which must check the attached keys against the client's permissions before it responds |
 //! | `POST /members/promote/<id>` | `MemberPromote` | this member, with the client's token in the header `Authorization`, as in etcd |
 //! | `POST /quorate/membership` | `MemberAdd`, `MemberRemove`, `MemberUpdate`, `MemberPromote` | the sender, before it forwards the request |
+//! | `POST /quorate/disks` | the test before a membership change | not checked, because it changes nothing |
 //! | `GET /members/hashkv` | no client: members compare their data | not checked, because the response is a hash |
 //!
 //! Without TLS, anyone who can reach the peer port can therefore change the membership. `SECURITY.md`
@@ -109,6 +110,14 @@ impl PeerApi for MemberApi {
                     "error unmarshalling request",
                 )),
             }
+        })
+    }
+
+    fn test_disks(&self) -> BoxFuture<'static, Answer<Vec<String>>> {
+        let found = self.get();
+        Box::pin(async move {
+            let (member, _) = found?;
+            Ok(member.disks.test().await)
         })
     }
 

@@ -13,6 +13,7 @@ use crate::log_window::LogWindow;
 use crate::loops::lifecycle::Lifecycle;
 use crate::loops::raft_inbox::RaftInbox;
 use crate::metrics::stats::Stats;
+use crate::peers::changes_to_test::ChangesToTest;
 use crate::state::CurrentState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 
@@ -36,6 +37,7 @@ pub struct Inbound {
     pub(crate) peer_diagnostics: Arc<PeerDiagnostics>,
     pub runtime: tokio::runtime::Handle,
     pub stats: Arc<Stats>,
+    pub(crate) changes: ChangesToTest,
     /// Limits the log lines about rejected proposals.
     pub rejected: Mutex<LogWindow>,
     /// Databases in a row that did not arrive, by peer.
@@ -81,7 +83,7 @@ impl Inbound {
 
 impl Raft for Inbound {
     fn process(&self, mut batch: Vec<Message>) -> bool {
-        batch.retain_mut(|message| self.keeps(message));
+        batch.retain_mut(|message| self.keeps(message) && !self.changes.takes(message));
         if !batch.is_empty() {
             self.inbox.messages(batch);
         }
@@ -89,7 +91,7 @@ impl Raft for Inbound {
     }
 
     fn process_posted(&self, mut message: Message) -> bool {
-        if self.keeps(&mut message) {
+        if self.keeps(&mut message) && !self.changes.takes(&mut message) {
             self.inbox.posted(message);
         }
         true

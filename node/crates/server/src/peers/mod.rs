@@ -2,10 +2,12 @@
 //! ([`inbound`]) and to them ([`outbound`]), databases from them ([`snapshots`]). `rafthttp`
 //! implements the protocol.
 
+pub(crate) mod changes_to_test;
 pub(crate) mod inbound;
 mod metrics;
 pub(crate) mod outbound;
 pub(crate) mod snapshots;
+mod storage_test;
 
 use std::io;
 use std::sync::Arc;

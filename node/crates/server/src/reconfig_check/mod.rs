@@ -6,26 +6,33 @@
 //!  an etcd leads:      request ─▶ linearizable read ─▶ check_as_follower ─▶ forward as etcd does
 //! ```
 //!
+//! Contact does not show whether a member can store entries. A change that would be allowed is
+//! therefore returned with `untested` at first; its caller tests the members, and proposes it
+//! again with the result in its `Terms`. A change that is refused anyway costs no test.
+//!
 //! A change that an etcd follower forwards to this leader is checked in the same place. If it is
 //! rejected, the client receives etcd's timeout; the log and a metric of this member contain the
 //! reason. There is no such check when an entry is applied, because an entry of the log must have
 //! the same effect on every member.
 
 pub mod digest;
+pub(crate) mod terms;
+mod view;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use membership::{Membership, is_started};
+use membership::Membership;
 use parking_lot::Mutex;
-use quorum::{Answer, Health, Policy, Reason, Role, Rule, Step, UnhealthyReason, Verdict, View};
-use raftnode::{MemberStatus, Status};
+use quorum::{Answer, Policy, Reason, Rule, Step, Verdict, View};
+use raftnode::Status;
 use raftpb::conf::Change;
 use raftpb::{ConfChange, MemberId};
 
 use crate::log_window::LogWindow;
 use crate::reconfig_check::digest::Digest;
+use crate::reconfig_check::terms::{Proposed, Terms};
 use crate::state::CurrentState;
 use crate::state::peer_diagnostics::PeerDiagnostics;
 use crate::state::progress::RaftProgress;
@@ -40,6 +47,7 @@ pub struct ReconfigChecker {
     progress: Arc<RaftProgress>,
     peer_diagnostics: Arc<PeerDiagnostics>,
     transport: OnceLock<rafthttp::Handle>,
+    pub(crate) proposed: Proposed,
     /// The first index is an [`Outcome`], the second whether an etcd member forwarded the step.
     counts: [[AtomicU64; 2]; Outcome::ALL.len()],
     /// Limits the lines about accepted steps. They have their own limit, because they show how the
@@ -78,12 +86,24 @@ impl raftnode::ConfChangeChecker for Leader {
         let reconfig_checker = &self.0;
         let cluster = reconfig_checker.state.get().cluster.get();
         let asked = Change::from_conf_change(change).map_err(|error| error.to_string())?;
+        let terms = reconfig_checker.proposed.take((from, change.id));
+        let terms = terms.unwrap_or(Terms {
+            rule: reconfig_checker.rule,
+            tested: None,
+        });
         let checked = reconfig_checker
             .expected(&cluster, &asked, condition.map(Digest::from), LEADER)
             .and_then(|()| {
                 let view = reconfig_checker.view_of_leader(&cluster, status);
-                reconfig_checker.check(&view, &asked, from, LEADER)
+                reconfig_checker.check(view, &asked, &terms, from, LEADER)
             });
+        if checked == Err(untested()) {
+            match from {
+                Some(from) => reconfig_checker.note_untested(&asked, from),
+                // An invalid change is not worth a test.
+                None => valid(change, &cluster).map_err(|error| error.to_string())?,
+            }
+        }
         checked.map_err(|error| error.to_lines())?;
         if from.is_some() {
             // A client of an etcd follower receives errors about invalid changes when they are
@@ -113,6 +133,7 @@ impl ReconfigChecker {
             progress,
             peer_diagnostics,
             transport: OnceLock::new(),
+            proposed: Proposed::default(),
             counts: Default::default(),
             accepted: Mutex::default(),
             refused: Mutex::default(),
@@ -133,9 +154,14 @@ impl ReconfigChecker {
     /// Waits until a learner that has just connected can be promoted. etcd would promote it
     /// immediately, so a rejection would be a surprise. If the wait would exceed the deadline, it
     /// is omitted.
-    pub(crate) async fn wait_until_trusted(&self, learner: MemberId, deadline: Instant) {
+    pub(crate) async fn wait_until_trusted(
+        &self,
+        learner: MemberId,
+        rule: Rule,
+        deadline: Instant,
+    ) {
         let connected = self.connected_for(learner, Instant::now());
-        let (Rule::Strict, Some(connected)) = (self.rule, connected) else {
+        let (Rule::Strict, Some(connected)) = (rule, connected) else {
             return;
         };
         // The rule requires a longer time than the interval.
@@ -154,16 +180,17 @@ impl ReconfigChecker {
     ///
     /// # Errors
     ///
-    /// The change is rejected and must not be forwarded.
+    /// The change is rejected, or is [`untested`], and must not be forwarded.
     pub(crate) fn check_as_follower(
         &self,
         change: &Change,
         expected: Option<Digest>,
+        terms: &Terms,
     ) -> Result<(), api::Error> {
         let cluster = self.state.get().cluster.get();
         self.expected(&cluster, change, expected, FOLLOWER)?;
         let view = self.view_of_follower(&cluster);
-        self.check(&view, change, None, FOLLOWER)
+        self.check(view, change, terms, None, FOLLOWER)
     }
 
     /// Checks etcd's part of the rule with this member's view while there is no leader. An etcd
@@ -256,22 +283,28 @@ impl ReconfigChecker {
 
     fn check(
         &self,
-        view: &View,
+        mut view: View,
         change: &Change,
+        terms: &Terms,
         from: Option<MemberId>,
         how: &'static str,
     ) -> Result<(), api::Error> {
         let step = step(change);
-        // As in etcd, a user may change URLs without a check. The operator has its own check in the
-        // planner.
-        if matches!(step, Step::UpdateUrls(_)) {
-            return Ok(());
-        }
+        let is_tested = terms.rule != Rule::Strict || view::add_faults(&mut view, step, terms);
         let policy = Policy {
-            rule: self.rule,
+            rule: terms.rule,
             ..Policy::default()
         };
-        let verdict = quorum::check_step(view, step, policy);
+        let verdict = quorum::check_step(&view, step, policy);
+        if !is_tested && depends_on_test(&view, &verdict) {
+            return Err(untested());
+        }
+        // As in etcd, URLs may change while members are down: that is how they are repaired. A
+        // voter with a fault looks as if it ran, so the user may not know of the risk.
+        let has_fault = view.voters().any(|voter| voter.health.fault().is_some());
+        if matches!(step, Step::UpdateUrls(_)) && !(has_fault && is_healthy_target(&view, step)) {
+            return Ok(());
+        }
         self.note(&verdict, from, how);
         match verdict.answer {
             Answer::Allow | Answer::Warn(_) => Ok(()),
@@ -298,6 +331,15 @@ impl ReconfigChecker {
         }
     }
 
+    /// The leader has changed during the test, or too many forwarded changes wait for one.
+    fn note_untested(&self, change: &Change, from: MemberId) {
+        self.count(Outcome::Other, Some(from));
+        if let Some(suppressed) = self.may_log() {
+            let step = step(change);
+            tracing::warn!(forwarded_by = %from, suppressed, "membership: {step}: refused, {UNTESTED}");
+        }
+    }
+
     fn count(&self, outcome: Outcome, from: Option<MemberId>) {
         self.counts[outcome as usize][usize::from(from.is_some())].fetch_add(1, Ordering::Relaxed);
     }
@@ -306,86 +348,33 @@ impl ReconfigChecker {
     fn may_log(&self) -> Option<u64> {
         self.refused.lock().line(Instant::now())
     }
+}
 
-    fn view_of_leader(&self, cluster: &Membership, status: &Status) -> View {
-        let now = Instant::now();
-        self.view(
-            cluster,
-            status,
-            status.conf_change_pending,
-            |id, role, known| {
-                let connected = self.connected_for(id, now);
-                let ticks = known.and_then(|known| known.last_contact_ticks);
-                let ticks = ticks.map(|ticks| u32::try_from(ticks).unwrap_or(u32::MAX));
-                let last_message = ticks.map(|ticks| self.tick.saturating_mul(ticks));
-                Health::seen_by_leader(role, connected, last_message, self.election_timeout)
-            },
-        )
-    }
+const UNTESTED: &str = "the members have not been tested for this change; retry it";
 
-    fn view_of_follower(&self, cluster: &Membership) -> View {
-        let now = Instant::now();
-        let peers = self
-            .transport
-            .get()
-            .map_or_else(Vec::new, rafthttp::Handle::peers);
-        let answered = |id| {
-            let peer = peers.iter().find(|peer| peer.id == id && !peer.remote);
-            peer.is_some_and(|peer| peer.probe.answered.is_some() && peer.probe.failure.is_none())
-        };
-        self.view(cluster, &self.progress.status(), false, |id, role, _| {
-            Health::seen_by_follower(role, self.connected_for(id, now), answered(id))
-        })
-    }
+/// The error of a check that needs a recent test of the members.
+pub(crate) fn untested() -> api::Error {
+    api::Error::refused(UNTESTED)
+}
 
-    fn view(
-        &self,
-        cluster: &Membership,
-        status: &Status,
-        unapplied_change: bool,
-        health: impl Fn(MemberId, Role, Option<&MemberStatus>) -> Health,
-    ) -> View {
-        let itself = cluster.local_id();
-        let leads = status.leader == Some(itself);
-        let now = Instant::now();
-        let members = cluster.members().map(|member| {
-            let known = status.members.iter().find(|known| known.id == member.id);
-            let started = is_started(member);
-            let connected_for = self.connected_for(member.id, now);
-            let role = if member.is_learner {
-                Role::Learner
-            } else {
-                Role::Voter
-            };
-            let health = match (member.id == itself, health(member.id, role, known)) {
-                (true, _) => Health::Healthy,
-                (_, Health::Unhealthy(UnhealthyReason::NotConnected)) if !started => {
-                    Health::Unhealthy(UnhealthyReason::NotStarted)
-                }
-                (_, health) => health,
-            };
-            quorum::Member {
-                id: quorum::MemberId(member.id.0),
-                role,
-                started,
-                connected_for,
-                health,
-                matched: known.filter(|_| leads).map(|known| known.matched),
-            }
-        });
-        View {
-            observer: Some(quorum::MemberId(itself.0)),
-            leader: status.leader.map(|leader| quorum::MemberId(leader.0)),
-            members: members.collect(),
-            committed: status.committed,
-            unapplied_change,
-        }
+/// Whether the faults that a test may find could change a verdict. They can forbid any step, and
+/// they can allow the removal of the member that has one.
+fn depends_on_test(view: &View, verdict: &Verdict) -> bool {
+    match (verdict.step, &verdict.answer) {
+        (Step::UpdateUrls(_), _) => is_healthy_target(view, verdict.step),
+        (_, Answer::Allow | Answer::Warn(_)) => true,
+        (_, Answer::Refuse(Reason::Etcd(_))) => false,
+        (step, Answer::Refuse(_)) => is_healthy_target(view, step),
     }
+}
 
-    fn connected_for(&self, id: MemberId, now: Instant) -> Option<Duration> {
-        let since = self.transport.get()?.active_since(id)?;
-        Some(now.saturating_duration_since(since))
-    }
+/// Whether a step removes a healthy voter or changes its URLs.
+fn is_healthy_target(view: &View, step: Step) -> bool {
+    let (Step::Remove(id) | Step::UpdateUrls(id)) = step else {
+        return false;
+    };
+    view.member(id)
+        .is_some_and(quorum::Member::is_healthy_voter)
 }
 
 /// The role in which a member has made a check, for the log.
@@ -506,6 +495,7 @@ mod tests {
         .map(etcd_error)
         .to_vec();
         errors.push(api::Error::refused("promote 1: refused"));
+        errors.push(untested());
         errors.push(etcd_error(Refusal::Unhealthy).with_reason("add a voter: refused"));
         for error in errors {
             assert_eq!(api::Error::from_lines(&error.to_lines()), error);

@@ -47,12 +47,23 @@ pub struct RaftProgress {
     /// The pauses after which this member was confirmed as the leader.
     pauses_confirmed: AtomicU64,
     turns_since_status: AtomicU32,
+    /// The number of [`EveryTurn`] guards.
+    every_turn: AtomicU32,
     /// As of the last status, the applier has stopped or is behind by too many bytes.
     overloaded: AtomicBool,
     status: RwLock<Arc<Status>>,
     leadership: watch::Sender<SoftState>,
     elected: Mutex<Option<Instant>>,
     leader_lost: Mutex<Option<Instant>>,
+}
+
+/// While it exists, the raft loop publishes its status after each turn.
+pub(crate) struct EveryTurn<'a>(&'a RaftProgress);
+
+impl Drop for EveryTurn<'_> {
+    fn drop(&mut self) {
+        self.0.every_turn.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl RaftProgress {
@@ -73,6 +84,7 @@ impl RaftProgress {
             pauses: AtomicU64::new(0),
             pauses_confirmed: AtomicU64::new(0),
             turns_since_status: AtomicU32::new(0),
+            every_turn: AtomicU32::new(0),
             overloaded: AtomicBool::new(false),
             status: RwLock::default(),
             leadership: watch::Sender::new(SoftState {
@@ -169,6 +181,23 @@ impl RaftProgress {
         self.status.read().clone()
     }
 
+    /// For a caller that waits for a change of [`RaftProgress::status`], and not for a whole tick.
+    pub(crate) fn publish_every_turn(&self) -> EveryTurn<'_> {
+        self.every_turn.fetch_add(1, Ordering::Relaxed);
+        EveryTurn(self)
+    }
+
+    /// The error of a member that has stopped applying its committed entries.
+    pub(crate) fn apply_stall(&self) -> Option<String> {
+        let status = self.status();
+        status.apply_stalled.then(|| {
+            format!(
+                "entries up to {} are committed, none after {} has been applied for several election timeouts: a disk of this member does not answer",
+                status.committed, status.applied
+            )
+        })
+    }
+
     /// `Ok` if the raft loop has ticked without a pause since this member was last confirmed as the
     /// leader. Otherwise the number of pauses, for [`RaftProgress::confirm_leadership`].
     pub fn pauses(&self) -> Result<(), u64> {
@@ -210,7 +239,7 @@ impl RaftProgress {
     /// Called by the raft loop after each turn. `make` is only called if a new status is due.
     pub(crate) fn offer_status(&self, ticked: bool, make: impl FnOnce() -> Status) {
         let turns = self.turns_since_status.load(Ordering::Relaxed) + 1;
-        if ticked || turns >= TURNS_PER_STATUS {
+        if ticked || turns >= TURNS_PER_STATUS || self.every_turn.load(Ordering::Relaxed) > 0 {
             self.turns_since_status.store(0, Ordering::Relaxed);
             let status = make();
             let overloaded = status.apply_stalled || status.unapplied_bytes > UNAPPLIED_BYTES_MAX;

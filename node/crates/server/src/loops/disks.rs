@@ -1,0 +1,81 @@
+//! The state of this member's disks: whether a write of the log or of the database hangs or fails,
+//! and a test that makes an idle member write both.
+//!
+//! The test needs no leader, and adds no entry: it writes the hard state and the consistent index
+//! again, with their present values.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorum::DATABASE_STALL_MIN;
+
+use crate::loops::committer;
+use crate::loops::wal_writer::{WalInbox, WalJob, WalMetrics};
+use crate::state::CurrentState;
+use crate::state::progress::RaftProgress;
+
+/// The pause between two looks at a running test: about one sync of a fast disk.
+pub(crate) const TEST_PAUSE: Duration = Duration::from_millis(2);
+
+/// A test ends after this time. A write that hangs has been reported by then.
+const TEST_TIME_MAX: Duration = DATABASE_STALL_MIN.saturating_add(Duration::from_millis(250));
+
+/// Reads the state of the WAL writer and of the committer, and never waits for them.
+pub(crate) struct Disks {
+    pub(crate) wal: Arc<WalInbox>,
+    pub(crate) wal_metrics: Arc<WalMetrics>,
+    pub(crate) committer: Arc<committer::Control>,
+    pub(crate) state: Arc<CurrentState>,
+    pub(crate) progress: Arc<RaftProgress>,
+}
+
+impl Disks {
+    /// The known failures, as errors of `Status`.
+    pub(crate) fn errors(&self) -> Vec<String> {
+        let mut errors = Vec::new();
+        errors.extend(self.wal_metrics.activity.failure());
+        errors.extend(self.committer.failure_after(DATABASE_STALL_MIN));
+        if errors.is_empty() {
+            errors.extend(self.progress.apply_stall());
+        }
+        errors
+    }
+
+    /// Writes the log and the database, and returns the failures. Any write that ends after the
+    /// call counts, so the test of a busy member does not wait behind its other writes.
+    pub(crate) async fn test(&self) -> Vec<String> {
+        let deadline = Instant::now() + TEST_TIME_MAX;
+        let syncs = self.wal_metrics.fsync_seconds.count();
+        let commits = self.committer.commit_seconds.count();
+        if self.wal_metrics.activity.request_test() {
+            self.wal.push(WalJob::Test);
+        }
+        let errors = self.errors();
+        if !errors.is_empty() {
+            return errors;
+        }
+        // The committer does not go idle while it has this request.
+        let _request = self.committer.commit();
+        self.state.get().backend.request_write();
+        loop {
+            tokio::time::sleep(TEST_PAUSE).await;
+            let mut errors = self.errors();
+            let has_synced = self.wal_metrics.fsync_seconds.count() > syncs;
+            let has_committed = self.committer.commit_seconds.count() > commits;
+            if !errors.is_empty() || has_synced && has_committed {
+                return errors;
+            }
+            if Instant::now() >= deadline {
+                // A step of a defragmentation can keep the committer busy for longer.
+                if !has_synced || !self.committer.is_defragmenting() {
+                    let file = if has_synced { "database" } else { "log" };
+                    errors.push(format!(
+                        "a test write to the {file} has not returned for {} s: its disk does not answer",
+                        TEST_TIME_MAX.as_secs()
+                    ));
+                }
+                return errors;
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The activity of the WAL writer, for other threads: a write that hangs cannot report itself.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use quorum::LOG_STALL_MIN;
+
+#[derive(Debug, Default)]
+pub(crate) struct WalActivity {
+    /// The start of the current batch of writes.
+    began: Mutex<Option<Instant>>,
+    /// Why the next segment could not be created in advance.
+    preallocation_error: Mutex<Option<String>>,
+    /// A test waits in the queue. One is enough, and more would pile up before a disk that hangs.
+    is_test_queued: AtomicBool,
+}
+
+impl WalActivity {
+    /// The reason why the log cannot be written now or soon, if there is one.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let began = *self.began.lock();
+        let took = began.map(|began| began.elapsed());
+        if let Some(took) = took.filter(|took| *took >= LOG_STALL_MIN) {
+            return Some(format!(
+                "a write of the log has not returned for {} s: its disk does not answer",
+                took.as_secs()
+            ));
+        }
+        let error = self.preallocation_error.lock().clone()?;
+        Some(format!("the next log segment cannot be created: {error}"))
+    }
+
+    /// Returns whether the caller must queue a test; false if one already waits.
+    pub(crate) fn request_test(&self) -> bool {
+        !self.is_test_queued.swap(true, Ordering::AcqRel)
+    }
+
+    /// Called by the WAL writer before the write of a test.
+    pub(super) fn test_began(&self) {
+        self.is_test_queued.store(false, Ordering::Release);
+    }
+
+    /// Called by the WAL writer with a time before it uses the disk, and with `None` before it
+    /// waits for jobs.
+    pub(super) fn set_began(&self, began: Option<Instant>) {
+        *self.began.lock() = began;
+    }
+
+    /// Records the result of creating the next segment.
+    pub(super) fn set_preallocation_error(&self, error: Option<String>) {
+        *self.preallocation_error.lock() = error;
+    }
+}
