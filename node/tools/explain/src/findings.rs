@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorum::{Health, UnhealthyReason};
+use quorum::{Fault, Health, UnhealthyReason};
 
 use crate::observed::{Disk, Found, Stopped};
 use crate::report::{Cluster, Member, Report};
@@ -162,7 +162,16 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
         cluster.quorum.healthy.len(),
         cluster.quorum.need(),
     );
-    if healthy < need {
+    let faulty = cluster.faulty_voters;
+    if healthy < need && healthy + faulty >= need {
+        findings.push(finding(
+            Severity::Critical,
+            "no_quorum",
+            None,
+            format!("there is no quorum: {healthy} of {voters} voters are healthy, {need} are needed, and {faulty} more cannot store entries; writes have stopped or will stop"),
+            "repair the disks of these members or free space on them, and restart no other member until then",
+        ));
+    } else if healthy < need {
         let missing = need - healthy;
         findings.push(finding(
             Severity::Critical,
@@ -241,6 +250,15 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
                 "check whether its process runs and read the end of its log; if it runs, check the network from this machine to it",
             ));
         }
+        (Some(_), Health::Unhealthy(UnhealthyReason::Fault(fault @ Fault::Log))) => findings.push(finding(
+            Severity::Warning,
+            "member_stalled",
+            id,
+            format!("{name} is behind the other members, and {fault}"),
+            "check its disk, and whether large packets from the leader reach it; if it receives a snapshot or runs a defragmentation, wait",
+        )),
+        // Its errors follow.
+        (Some(_), Health::Unhealthy(UnhealthyReason::Fault(_))) => {}
         (Some(_), Health::Unhealthy(reason)) => findings.push(finding(
             Severity::Warning,
             "member_disconnected",
@@ -251,6 +269,15 @@ fn of_member(cluster: &Cluster, member: &Member, findings: &mut Vec<Finding>) {
         (Some(_), Health::Healthy) => {}
     }
     let Some(answer) = &member.answer else { return };
+    for error in &answer.errors {
+        findings.push(finding(
+            Severity::Warning,
+            "member_error",
+            id,
+            format!("{name} reports: {error}"),
+            "check its disk and its log: free space or repair the disk, or replace the member",
+        ));
+    }
     let behind = member.behind.unwrap_or(0);
     let furthest = answer.applied + behind;
     if member.listed.is_learner && answer.applied * 10 < furthest * READY_TENTHS {

@@ -111,6 +111,7 @@ fn of_member(member: &Member) -> Value {
             "database_bytes": answer.database_bytes,
             "database_used_bytes": answer.database_used_bytes,
             "quota_bytes": answer.quota_bytes,
+            "errors": answer.errors,
         })
     });
     value

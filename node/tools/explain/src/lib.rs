@@ -16,7 +16,7 @@
 //! deadline. A login does; without one, `access` reports what the metrics show. The
 //! client URLs in the member lists are queried too. Data directories are only read; for that
 //! of a running member, the report has only its IDs. The crate changes nothing, neither in a cluster
-//! nor on a disk.
+//! nor in a data directory; a Quorate member writes unchanged values to test its disks.
 //!
 //! A report is a pure function of the observations, so that each scenario can be a test.
 #![forbid(unsafe_code)]
@@ -28,6 +28,7 @@ mod login;
 mod observed;
 mod poll;
 mod report;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -42,6 +42,10 @@ pub struct Answer {
     /// The member's estimate of when old revisions fill the quota; zero without a warning.
     pub history_full_seconds: i64,
     pub alarms: Vec<Alarm>,
+    /// The errors of `Status` that are about the member itself, such as a disk that hangs.
+    pub errors: Vec<String>,
+    /// It is behind, and has applied no entry while this command waited.
+    pub log_is_stalled: bool,
     /// etcd 3.5 does not report it.
     pub is_downgrading: bool,
     /// `--hold-cluster-version` of the member keeps the cluster at its version.

@@ -62,6 +62,7 @@ pub(crate) async fn all(
             one.answer = Err(text.to_owned());
         }
     }
+    crate::storage::test_all(&mut polled, target).await;
     polled
 }
 
@@ -175,6 +176,7 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         // Learners and joining members return only their status.
         list => list.unwrap_or_default(),
     };
+    let errors = crate::storage::own_errors(&status);
     let header = status.header.unwrap_or_default();
     Ok(Answer {
         cluster: header.cluster_id,
@@ -195,6 +197,8 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
             .iter()
             .filter_map(|text| alarm(text))
             .collect(),
+        errors,
+        log_is_stalled: false,
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
         holds_version: false,
         history_full_seconds: 0,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorum::{Arithmetic, Health, MemberId, Policy, Role, Step, UnhealthyReason, Verdict, View};
+use quorum::{
+    Arithmetic, Fault, Health, MemberId, Policy, Role, Step, UnhealthyReason, Verdict, View,
+};
 
 use crate::findings::{self, Finding};
 use crate::observed::{Alarm, Answer, Disk, Listed, Observed, PolledEndpoint, Program};
@@ -33,7 +35,7 @@ pub(crate) struct Cluster {
     pub(crate) leader: Option<u64>,
     pub(crate) term: u64,
     /// Whether the cluster can commit: the leader has answered, or a majority of the voters follow
-    /// it.
+    /// it, and the voters with a fault leave a quorum.
     pub(crate) can_commit: bool,
     /// The leader's software; unknown if the leader did not answer.
     pub(crate) leader_program: Program,
@@ -45,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) quorum: Arithmetic,
     /// How many healthy voters may fail before the quorum is lost.
     pub(crate) failures_tolerated: usize,
+    /// Voters that answer, but cannot store entries.
+    pub(crate) faulty_voters: usize,
     pub(crate) alarms: BTreeSet<Alarm>,
     /// The answer of the strict reconfiguration check to each possible step.
     pub(crate) verdicts: Vec<Verdict>,
@@ -170,7 +174,10 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
     let need = quorum::need(voters.count());
     let can_commit = leader.is_some() && (leaders_answer.is_some() || following >= need);
     for member in &mut members {
-        member.health = health(member, leader.filter(|_| can_commit), leaders_answer);
+        let answer = member.answer.as_ref();
+        let fault = answer.and_then(|answer| Fault::of(&answer.errors, answer.log_is_stalled));
+        let contact = health(member, leader.filter(|_| can_commit), leaders_answer);
+        member.health = contact.with_fault(fault);
     }
 
     let view = view(
@@ -182,11 +189,17 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
     let now = verdicts
         .first()
         .map_or_else(|| arithmetic(&view), |verdict| verdict.before.clone());
+    let faulty_voters = view
+        .voters()
+        .filter(|voter| voter.health.fault().is_some())
+        .count();
+    let lost_by_faults = faulty_voters > 0 && now.healthy.len() < now.need();
     Cluster {
         id,
         leader,
         term,
-        can_commit,
+        can_commit: can_commit && !lost_by_faults,
+        faulty_voters,
         leader_program: leaders_answer.map_or(Program::Unknown, |answer| answer.program),
         failures_tolerated: now.healthy.len().saturating_sub(now.need()),
         alarms: answers
@@ -225,9 +238,9 @@ fn lists(answers: &[(&str, &Answer)], leaders: Option<&Answer>) -> Vec<(Vec<u64>
     lists
 }
 
-/// A member is healthy if it answers this command, follows the leader, and is connected to it
-/// according to the leader's metrics. The leader itself checks a membership change by its own
-/// connections, so its answer may differ.
+/// Apart from its faults, a member is healthy if it answers this command, follows the leader,
+/// and is connected to it according to the leader's metrics. The leader itself checks a membership
+/// change by its own connections, so its answer may differ.
 fn health(member: &Member, leader: Option<u64>, leaders_answer: Option<&Answer>) -> Health {
     let id = member.listed.id;
     let Some(answer) = &member.answer else {
@@ -263,6 +276,7 @@ fn view(members: &[Member], leader: Option<u64>, committed: u64) -> View {
                 committed - behind.min(committed)
             }
         });
+        let is_connected = member.health == Health::Healthy || member.health.fault().is_some();
         quorum::Member {
             id: MemberId(member.listed.id),
             role: if member.listed.is_learner {
@@ -271,7 +285,7 @@ fn view(members: &[Member], leader: Option<u64>, committed: u64) -> View {
                 Role::Voter
             },
             started: !member.listed.name.is_empty(),
-            connected_for: (member.health == Health::Healthy).then_some(Duration::MAX),
+            connected_for: is_connected.then_some(Duration::MAX),
             health: member.health,
             matched,
         }

@@ -50,6 +50,8 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         database_used_bytes: 18_000_000,
         quota_bytes: 2 << 30,
         alarms: Vec::new(),
+        errors: Vec::new(),
+        log_is_stalled: false,
         is_downgrading: false,
         holds_version: false,
         largest_prefixes: None,
@@ -186,6 +188,40 @@ fn one_of_three_is_down() {
     let observed = observed(endpoints);
     expect("one_down", &observed);
     compare("one_down.json", &json::render(&report(&observed)));
+}
+
+const HUNG: &str = "a write of the log has not returned for 37 s: its disk does not answer";
+
+#[test]
+fn the_disk_of_one_of_three_hangs() {
+    let mut endpoints = healthy(&[A, B, C]);
+    change(&mut endpoints, C, |answer| {
+        answer.errors.push(HUNG.to_owned())
+    });
+    let observed = observed(endpoints);
+    expect("disk_hangs", &observed);
+    assert_eq!(codes(&observed), ["no_margin", "member_error"]);
+}
+
+/// etcd reports no error, so only its log shows the fault.
+#[test]
+fn the_leader_and_a_follower_cannot_store_entries() {
+    let mut endpoints = healthy(&[A, B, C]);
+    change(&mut endpoints, A, |answer| {
+        answer.errors.push(HUNG.to_owned())
+    });
+    change(&mut endpoints, C, |answer| {
+        answer.program = Program::Etcd;
+        answer.applied -= 1;
+        answer.log_is_stalled = true;
+    });
+    let observed = observed(endpoints);
+    expect("disks_hang", &observed);
+    assert_eq!(
+        codes(&observed),
+        ["no_quorum", "member_error", "member_stalled"]
+    );
+    assert!(!report(&observed).clusters[0].can_commit);
 }
 
 /// The remaining member has no leader.
