@@ -19,6 +19,7 @@ use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use parking_lot::Mutex;
+use quorum::{DISK_TEST_TIME_MAX, Fault, TEST_DISKS_METADATA};
 use sha2::{Digest as _, Sha256};
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
@@ -151,6 +152,14 @@ pub(crate) struct MemberStatus {
     pub status: pb::StatusResponse,
     /// whether it served a read: linearizable from a voter, serializable from a learner
     pub served: bool,
+}
+
+impl MemberStatus {
+    /// Whether it served a read and reports no fault. A member whose disk is full, or hangs while
+    /// nothing is written, still serves reads.
+    pub(crate) fn is_good(&self) -> bool {
+        self.served && Fault::of(&self.status.errors, false).is_none()
+    }
 }
 
 /// Why a member has returned no status.
@@ -346,6 +355,18 @@ impl Members {
             Err(error) => error.is(&api::Error::AuthOldRevision),
         };
         Ok(MemberStatus { status, served })
+    }
+
+    /// Reads a member's status after it has tested its disks. etcd ignores the request for a test.
+    pub(crate) async fn test_disks(&self, url: &str) -> Result<pb::StatusResponse, Error> {
+        let call = || async {
+            let mut request = bounded(pb::StatusRequest {}, DISK_TEST_TIME_MAX);
+            let test = AsciiMetadataValue::from_static("true");
+            request.metadata_mut().insert(TEST_DISKS_METADATA, test);
+            let mut client = self.maintenance(url)?;
+            answer("disk test", DISK_TEST_TIME_MAX, client.status(request)).await
+        };
+        self.logged_in(url, call).await
     }
 
     /// The member list and the alarms; `None`: they could not be read.

@@ -13,6 +13,7 @@
 pub(crate) mod backup_pods;
 pub(crate) mod default_image;
 pub(crate) mod desired;
+mod disk_test;
 mod member_facts;
 mod membership;
 pub(crate) mod migration;

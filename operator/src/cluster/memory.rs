@@ -128,7 +128,7 @@ impl Memory {
             };
             let health = match responses.by_member.get(&name) {
                 None => ObservedHealth::Silent,
-                Some(response) if response.served && ours(response) => ObservedHealth::Good,
+                Some(response) if response.is_good() && ours(response) => ObservedHealth::Good,
                 Some(_) => ObservedHealth::Bad,
             };
             times.insert(name, old.next(now_ms, health));

@@ -118,6 +118,12 @@ pub(super) fn probe(
         term: status.raft_term,
         raft_index: status.raft_index,
         applied_index: status.raft_applied_index,
+        errors: status
+            .errors
+            .iter()
+            .filter(|error| quorum::is_own_error(error))
+            .cloned()
+            .collect(),
         version,
         db_size: u64::try_from(status.db_size).unwrap_or_default(),
         db_in_use: u64::try_from(status.db_size_in_use).unwrap_or_default(),

@@ -12,6 +12,7 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Client, ResourceExt as _};
 use manifests::{budget_name, selector_text};
 
+use super::disk_test::test_disks;
 use super::migration::objects::read_migration;
 use super::poll::poll_members;
 use crate::cluster::objects::{ClusterObjects, Part};
@@ -48,7 +49,7 @@ pub(crate) fn cached_objects(
 }
 
 /// Reads the objects of a plan again from the API server, and polls the members again if their
-/// responses may be outdated. `None`: the cluster does not exist.
+/// responses may be outdated. Then the members test their disks. `None`: the cluster does not exist.
 pub(crate) async fn read_again(
     scope: &Scope<'_>,
     cached: Reconciliation,
@@ -68,6 +69,8 @@ pub(crate) async fn read_again(
     {
         responses = poll_members(scope, &fresh).await;
     }
+    let members = scope.members().and_etcd(&responses.etcd_urls);
+    test_disks(&members, &mut responses).await;
     fresh.lacks_certificates = cached.objects.lacks_certificates;
     Ok(Some((fresh, responses)))
 }

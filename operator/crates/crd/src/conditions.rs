@@ -130,6 +130,8 @@ names! {
         MemberStarting,
         /// A member's Pod cannot start.
         MemberCannotStart,
+        /// A member reports that its disk hangs or is full.
+        DiskFailing,
         /// A member is healthy, but another container of its Pod is not ready.
         SidecarNotReady,
         /// A member is healthy, but Kubernetes does not report its Pod as ready.

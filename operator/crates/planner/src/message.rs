@@ -21,6 +21,14 @@ impl WaitingOn {
         let sentence = match self {
             WaitingOn::MemberStarting { member, .. } => found(member)
                 .and_then(|object| no_node(object).or_else(|| starting(object, observed))),
+            WaitingOn::DiskFailing { member } => found(member)
+                .and_then(|object| crate::facts::answer(object)?.errors.first())
+                .map(|error| {
+                    format!(
+                        "{member} runs, but reports: {error}; repair or grow its volume, or \
+                         replace the member with `kubectl delete quoratemember {member}`"
+                    )
+                }),
             WaitingOn::MemberUnreachable { member } => found(member)
                 .and_then(|object| failing_ms(object, observed))
                 .map(|for_ms| {
@@ -49,9 +57,9 @@ impl WaitingOn {
                 node_silent: true,
             } => found(member).and_then(node).map(|node| {
                 format!(
-                    "the pod of {member} is being deleted, but its node {node} does not report, so \
-                     it may still run; {}",
-                    delete_nodes(&[node])
+                    "the pod of {member} is being deleted, but does not end: its process hangs on \
+                     its disk, or its node {node} does not report, so it may still run; only if \
+                     {node} is not ready and is lost for good, run `kubectl delete node {node}`"
                 )
             }),
             WaitingOn::OthersMayDecide { members, .. } => others_may_decide(members, observed),

@@ -443,7 +443,8 @@ pub struct Answer {
     pub id: MemberId,
     pub cluster_id: ClusterId,
     /// Since when every probe has succeeded: it served a linearizable read (a learner: a
-    /// serializable one) and reported the recorded cluster ID. `None`: the last probe failed.
+    /// serializable one), and reported the recorded cluster ID and no `errors`. `None`: the last
+    /// probe failed.
     pub good_since_ms: Option<u64>,
     /// Since when probes have failed. `None`: the last one succeeded.
     pub bad_since_ms: Option<u64>,
@@ -453,6 +454,8 @@ pub struct Answer {
     /// Its commit index. Its log is at least that long.
     pub raft_index: u64,
     pub applied_index: u64,
+    /// The errors of its status that are about itself, such as a disk that hangs.
+    pub errors: Vec<String>,
     /// Quorate's version, from the Pod's label: members report only etcd's version.
     pub version: Option<Version>,
     /// In bytes.

@@ -517,6 +517,9 @@ impl<'a> Planner<'a> {
             let pending = Some(pending);
             return self.wait(WaitingOn::MemberStarting { member, pending });
         }
+        if crate::facts::answer(object).is_some_and(|answer| !answer.errors.is_empty()) {
+            return self.wait(WaitingOn::DiskFailing { member });
+        }
         let good_since = crate::facts::answer(object).and_then(|answer| answer.good_since_ms);
         let Some(good_since) = good_since else {
             // The Pod of a member that has just ended is still reported as ready.

@@ -84,6 +84,8 @@ pub enum WaitingOn {
     },
     /// A member's Pod cannot start. A new revision that may repair it is applied at once.
     MemberCannotStart { member: String, how: Broken },
+    /// A member answers, but reports that its disk hangs or is full.
+    DiskFailing { member: String },
     /// A member is healthy, but another container of its Pod is not ready.
     SidecarNotReady { member: String, container: String },
     /// A member is healthy, but Kubernetes does not report its Pod as ready.
@@ -392,6 +394,7 @@ impl WaitingOn {
             WaitingOn::UnhealthyVoter { .. } => "QuorumUnsafe",
             WaitingOn::MemberStarting { .. } => "MemberStarting",
             WaitingOn::MemberCannotStart { .. } => "MemberCannotStart",
+            WaitingOn::DiskFailing { .. } => "DiskFailing",
             WaitingOn::SidecarNotReady { .. } => "SidecarNotReady",
             WaitingOn::PodNotReady { .. } => "PodNotReady",
             WaitingOn::MemberSettling { .. } => "MemberSettling",
@@ -436,6 +439,7 @@ impl WaitingOn {
             | WaitingOn::MemberUnreachable { member }
             | WaitingOn::MemberStarting { member, .. }
             | WaitingOn::MemberCannotStart { member, .. }
+            | WaitingOn::DiskFailing { member }
             | WaitingOn::SidecarNotReady { member, .. }
             | WaitingOn::PodNotReady { member }
             | WaitingOn::MemberSettling { member, .. }
@@ -521,7 +525,8 @@ impl WaitingOn {
         // While clients write, the other voter is behind at most moments.
         let passes = matches!(self, WaitingOn::SurvivorNotReady { .. });
         let is_removed = matches!(self, WaitingOn::RemovedByOthers { .. });
-        self.is_stalled() || self.is_blocked() && !passes || is_removed
+        let has_fault = matches!(self, WaitingOn::DiskFailing { .. });
+        self.is_stalled() || self.is_blocked() && !passes || is_removed || has_fault
     }
 
     /// A step was refused to protect the quorum. Listed in `status.blocked`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorum::{Health, MemberId, UnhealthyReason};
+use quorum::{Fault, Health, MemberId, UnhealthyReason};
 
 use super::{Facts, answer, has_usable_volume, is_starting, is_terminating};
 use crate::{AlarmKind, Answer, ClusterMember, MemberObject, Pending, Pod, PodPhase, Probe};
@@ -21,6 +21,11 @@ impl<'a> Facts<'a> {
         }
         if self.has_alarm(member.id, AlarmKind::Corrupt) {
             return unhealthy(UnhealthyReason::Unknown);
+        }
+        if let Probe::Answered(answer) = probe
+            && let Some(fault) = Fault::of(&answer.errors, false)
+        {
+            return unhealthy(UnhealthyReason::Fault(fault));
         }
         match probe {
             Probe::Unknown => unhealthy(UnhealthyReason::Unknown),

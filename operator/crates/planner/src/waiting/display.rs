@@ -132,6 +132,7 @@ impl Display for WaitingOn {
                  reaches none of them on port 2379; check for a NetworkPolicy or service mesh that blocks the \
                  operator"
             ),
+            WaitingOn::DiskFailing { member } => write!(f, "the disk of {member} hangs or is full"),
             WaitingOn::MemberUnreachable { member } => write!(
                 f,
                 "{member} is ready, but the operator does not reach its port 2379; check for a \

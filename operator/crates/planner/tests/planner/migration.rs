@@ -223,6 +223,7 @@ impl World {
         Probe::Answered(Answer {
             id: id(number),
             cluster_id: self.cluster_id,
+            errors: Vec::new(),
             good_since_ms: is_good.then_some(process.since),
             bad_since_ms: (!is_good).then_some(process.since),
             leader: self.leader.map(id),

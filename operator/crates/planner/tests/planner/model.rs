@@ -764,6 +764,7 @@ fn counts_named_members_as_healthy(observed: &Observed, policy: &Policy) -> Plan
             member.probe = Probe::Answered(planner::Answer {
                 id: crate::world::id(member.number),
                 cluster_id: planner::ClusterId(0xc1),
+                errors: Vec::new(),
                 good_since_ms: Some(0),
                 bad_since_ms: None,
                 leader,

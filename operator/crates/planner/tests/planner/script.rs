@@ -482,6 +482,12 @@ impl Scenario {
             }
             "term" => world.members.get_mut(&target()).unwrap().term = words[1].parse().unwrap(),
             "behind" => world.members.get_mut(&target()).unwrap().caught_up = false,
+            "fail-disk" => {
+                world.failing_disks.insert(target());
+            }
+            "repair-disk" => {
+                world.failing_disks.remove(&target());
+            }
             "corrupt" => {
                 world.alarms.insert((target(), AlarmKind::Corrupt));
             }

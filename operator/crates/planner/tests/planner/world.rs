@@ -51,6 +51,8 @@ pub(crate) struct World {
     pub isolated: BTreeSet<String>,
     /// Revisions whose members serve, but not the operator.
     pub locks_out: BTreeSet<String>,
+    /// Members that serve reads and whose Pods are ready, but that report an error of their disk.
+    pub failing_disks: BTreeSet<u64>,
     pub versions: BTreeMap<String, Version>,
     /// Members that the operator did not add.
     pub unknown_members: Vec<Role>,
@@ -315,6 +317,7 @@ impl World {
             bad_gates: BTreeSet::new(),
             isolated: BTreeSet::new(),
             locks_out: BTreeSet::new(),
+            failing_disks: BTreeSet::new(),
             versions: BTreeMap::from([("r1".to_owned(), version)]),
             unknown_members: Vec::new(),
             cut_off: None,
@@ -538,6 +541,7 @@ impl World {
             let up = self.up(number);
             let peer = self.config.get(&number).copied();
             let probed = match (up, leads && peer.is_some() && self.connected(number)) {
+                (true, true) if self.failing_disks.contains(&number) => ProbeResult::Bad,
                 (true, true) => ProbeResult::Good,
                 (true, false) => ProbeResult::Bad,
                 (false, _) => ProbeResult::Silent,
@@ -644,7 +648,8 @@ impl World {
                     }),
                     Phase::Stuck(why) => PodPhase::Pending(pending(why)),
                     Phase::Running => PodPhase::Running {
-                        ready: member.probed == ProbeResult::Good
+                        ready: (member.probed == ProbeResult::Good
+                            || self.failing_disks.contains(&number))
                             && !self.bad_gates.contains(&pod.revision),
                     },
                     Phase::Crashing => PodPhase::CrashLooping { restarts: 6 },
@@ -713,6 +718,11 @@ impl World {
                 (None, good_or_bad) => Probe::Answered(Answer {
                     id: id(number),
                     cluster_id: self.cluster_id,
+                    errors: Vec::from_iter(
+                        self.failing_disks
+                            .get(&number)
+                            .map(|_| "its disk does not answer".to_owned()),
+                    ),
                     good_since_ms: (good_or_bad == ProbeResult::Good).then_some(member.since),
                     bad_since_ms: (good_or_bad == ProbeResult::Bad).then_some(member.since),
                     leader: self.leader.map(id),
