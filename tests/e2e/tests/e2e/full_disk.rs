@@ -95,6 +95,22 @@ fn a_leader_with_a_full_database_disk_hands_over_and_catches_up() {
     let took = began.elapsed();
     assert!(took < Duration::from_secs(4), "the calls took {took:?}");
 
+    // The member does not count as healthy, although its log advances.
+    let report = crate::explain::json(&["--endpoints", &endpoints[1]]);
+    assert_eq!(report["findings"][0]["code"], "no_margin", "{report}");
+    assert_eq!(report["findings"][1]["code"], "member_error", "{report}");
+    let healthy = crate::membership::id_of(&etcdctl, &cluster.members[2].peer_url);
+    eventually("a refused removal", Duration::from_secs(20), || {
+        let output = etcdctl.run(&["member", "remove", &healthy]);
+        assert!(!output.status.success(), "a healthy voter was removed");
+        let error = String::from_utf8_lossy(&output.stderr).into_owned();
+        if error.contains("has a disk that hangs or is full") {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    });
+
     // With free space it catches up by itself.
     assert!(mount(disk.path(), 3 * DISK_MIB, true));
     eventually("a healthy member", Duration::from_secs(20), || {

@@ -4,6 +4,7 @@
 mod bad;
 mod calls;
 mod digest;
+mod hung_disks;
 mod identity;
 mod learners;
 mod mixed;

@@ -15,19 +15,21 @@ use crate::load::{client, read_all, runtime};
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 
 /// Delays the fsyncs of one member.
-struct SyncDelay(File);
+pub(crate) struct SyncDelay(File);
 
 impl SyncDelay {
     /// Must be called before the member starts. Affects files whose paths end with `suffix`.
-    fn of(member: &mut Member, suffix: &str, dir: &Path) -> Self {
+    pub(crate) fn of(member: &mut Member, suffix: &str, dir: &Path) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/sync.c");
         let shim = dir.join("sync.so");
-        let mut cc = Command::new("cc");
-        cc.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&shim);
-        let status = cc.arg(source).status();
-        let status = status.expect("cc starts; the build needs it too");
-        assert!(status.success(), "cc: {status}");
-        let path = dir.join("sync-delay");
+        if !shim.exists() {
+            let mut cc = Command::new("cc");
+            cc.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&shim);
+            let status = cc.arg(source).status();
+            let status = status.expect("cc starts; the build needs it too");
+            assert!(status.success(), "cc: {status}");
+        }
+        let path = dir.join(format!("sync-delay-{}", member.name));
         let delay = Self(File::create(&path).expect("the file can be created"));
         delay.set(Duration::ZERO);
         member.env.push(("LD_PRELOAD".into(), shim.into()));
@@ -36,7 +38,7 @@ impl SyncDelay {
         delay
     }
 
-    fn set(&self, delay: Duration) {
+    pub(crate) fn set(&self, delay: Duration) {
         let ms = delay.as_millis() as i64;
         let written = self.0.write_all_at(&ms.to_ne_bytes(), 0);
         written.expect("the file is writable");

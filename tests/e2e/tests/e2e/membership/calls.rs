@@ -87,6 +87,9 @@ fn invalid_calls_return_the_errors_of_etcd() {
         super::mixed::HANGS,
         super::mixed::NOT_PROBED,
         super::mixed::JUST_BACK,
+        super::hung_disks::VOTER_HANGS,
+        super::hung_disks::LEARNER_HANGS,
+        super::hung_disks::URLS,
         QUORUM_LOST,
         ADDED_BY_ANOTHER,
     ];
