@@ -472,7 +472,7 @@ impl Running {
             WalJob::Persist(persist) => {
                 persist.snapshot.is_none() && conf_changes(&persist.entries).count() >= 2
             }
-            WalJob::Snapshot(_) => false,
+            WalJob::Snapshot(_) | WalJob::Test => false,
         };
         let Some(position) = self.wal_batch.iter().position(has_two_changes) else {
             return false;
