@@ -7,9 +7,13 @@ use api::mvccpb::{self, KeyValue};
 use backend::Bucket;
 use bytes::Bytes;
 
+use super::budget::{Budget, Charge};
 use super::wire::{self, Prefix};
 use crate::record::{self, RecordHead};
 use crate::{Error, Mvcc, Revision};
+
+/// The memory of an event in addition to its records: its fields, and what the allocator adds.
+pub(super) const EVENT_BYTES: usize = size_of::<Event>() + 96;
 
 /// One change of a transaction.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,6 +34,7 @@ pub struct Event {
     before_kv: Prefix,
     /// The previous pair, once a watcher has requested it.
     prior: OnceLock<Option<Prior>>,
+    charge: Charge,
 }
 
 /// The pair that a change replaced, and the encoding of the event with it.
@@ -39,18 +44,26 @@ struct Prior {
     record: Bytes,
     before_kv: Prefix,
     before_record: Prefix,
+    _charge: Charge,
 }
 
 impl Event {
-    pub(crate) fn new(mut change: Change) -> Arc<Self> {
+    pub(super) fn new(mut change: Change, budget: &Arc<Budget>) -> Arc<Self> {
         if change.encoded.is_empty() {
             change.encoded = record::encode(&change.kv);
         }
         Arc::new(Self {
             before_kv: wire::before_kv(change.tombstone, change.encoded.len(), None),
+            charge: budget.charge(EVENT_BYTES + change.encoded.len()),
             change,
             prior: OnceLock::new(),
         })
+    }
+
+    /// Its size in a response. It reads the previous pair; an error is left to the encoding.
+    pub(super) fn encoded_bytes(&self, mvcc: &Mvcc, prev_kv: bool) -> usize {
+        let parts = self.parts(mvcc, prev_kv).unwrap_or_default();
+        parts.iter().map(|part| part.len()).sum()
     }
 
     /// Returns the encoded event as a field of a response. Parts may be empty.
@@ -76,6 +89,7 @@ impl Event {
             at,
             before_kv: wire::before_kv(change.tombstone, change.encoded.len(), Some(record.len())),
             before_record: wire::before_prior(record.len()),
+            _charge: self.charge.budget().charge(record.len()),
             record,
         });
         Ok(self.prior.get_or_init(|| prior).as_ref())
@@ -116,7 +130,8 @@ pub enum Response {
     /// A watcher was created.
     Created {
         watch_id: i64,
-        /// The current revision of the store.
+        /// The current revision of the store, even if the watcher starts before it: etcd's tests
+        /// require that.
         revision: i64,
     },
     /// A watcher was not created.
@@ -129,7 +144,7 @@ pub enum Response {
     /// A watcher was cancelled at the client's request.
     Canceled {
         watch_id: i64,
-        /// The current revision of the store.
+        /// The watcher has received all its events up to this revision.
         revision: i64,
     },
     /// A watcher was cancelled because its next revision has been compacted.
@@ -145,7 +160,7 @@ pub enum Response {
     },
     Events {
         watch_id: i64,
-        /// The revision of the events for a synced watcher, otherwise the current one.
+        /// With this response, the watcher has received all its events up to this revision.
         revision: i64,
         /// In order; the events of one revision are never split.
         events: Events,
@@ -180,6 +195,28 @@ impl Response {
         single(self).is_some() && single(self) == single(other)
     }
 
+    /// Whether it answers a request to create or cancel a watcher.
+    pub(super) fn is_control(&self) -> bool {
+        matches!(
+            self,
+            Response::Created { .. } | Response::Refused { .. } | Response::Canceled { .. }
+        )
+    }
+
+    /// The size of its events in a message, with the previous pairs, which it reads.
+    pub fn events_bytes(&self, mvcc: &Mvcc) -> usize {
+        let Response::Events {
+            events, prev_kv, ..
+        } = self
+        else {
+            return 0;
+        };
+        let sizes = events
+            .iter()
+            .map(|event| event.encoded_bytes(mvcc, *prev_kv));
+        sizes.sum()
+    }
+
     /// The number of its events.
     pub fn event_count(&self) -> usize {
         match self {
@@ -188,7 +225,7 @@ impl Response {
         }
     }
 
-    /// Whether the client accepts this response in fragments, see [`fragments`].
+    /// Whether the client accepts this response in fragments, see [`fragments`](super::fragments).
     pub fn may_fragment(&self) -> bool {
         matches!(self, Response::Events { fragment: true, .. })
     }
@@ -338,33 +375,4 @@ impl Mvcc {
             None => self.check_missing_record(at, before).map(|()| None),
         }
     }
-}
-
-/// Splits a response into fragments smaller than `bytes_max`, but with at least one event in each.
-/// All but the last have `fragment` set. A response that is smaller, or has only one event, is not
-/// split.
-pub fn fragments(response: pb::WatchResponse, bytes_max: usize) -> Vec<pb::WatchResponse> {
-    use prost::Message;
-    if response.encoded_len() < bytes_max || response.events.len() < 2 {
-        return vec![response];
-    }
-    let mut empty = response;
-    let events = std::mem::take(&mut empty.events);
-    empty.fragment = true;
-    let base = empty.encoded_len();
-    let mut parts = Vec::new();
-    let (mut part, mut size) = (empty.clone(), base);
-    for event in events {
-        let len = event.encoded_len();
-        let field = 1 + prost::length_delimiter_len(len) + len;
-        if !part.events.is_empty() && size + field >= bytes_max {
-            parts.push(std::mem::replace(&mut part, empty.clone()));
-            size = base;
-        }
-        size += field;
-        part.events.push(event);
-    }
-    part.fragment = false;
-    parts.push(part);
-    parts
 }

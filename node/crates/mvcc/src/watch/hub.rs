@@ -2,31 +2,32 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb as pb;
 use parking_lot::{Mutex, MutexGuard};
 use pb::watch_create_request::FilterType;
 
+use super::budget::Budget;
 use super::direct::Deferred;
-use super::event::{Change, Event, Events, NO_WATCH_ID, Response};
+use super::event::{Change, Event, Events, Response};
 use super::group::{Group, Watched, WatcherKey};
 use super::queue::{Pushed, Queue, Wake};
 
 /// Transactions kept while any watcher is unsynced: a watcher that has almost caught up gets the
 /// rest from here, so that it becomes synced however fast writes arrive.
 const RECENT_MAX: usize = 128;
-/// Bytes of their keys and values.
+/// Bytes of their changes.
 const RECENT_BYTES_MAX: usize = 1 << 20;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct StreamKey(u64);
 
 /// All watchers of a store.
 pub struct WatchHub {
     hub: Mutex<Hub>,
-    sync_waker: OnceLock<Wake>,
+    pub(super) budget: Arc<Budget>,
     pub(super) deferred: Deferred,
     has_streams: AtomicBool,
 }
@@ -57,7 +58,12 @@ pub(super) struct Hub {
     pub(super) current: i64,
     /// Incremented when the store is replaced: records read from the old one are then dropped.
     pub(super) epoch: u64,
-    streams: HashMap<StreamKey, Stream>,
+    pub(super) streams: HashMap<StreamKey, Stream>,
+    /// The streams that can be shed. May contain streams that are no longer stalled.
+    pub(super) stalled: BTreeSet<StreamKey>,
+    /// The streams whose progress request is examined before the hub is unlocked.
+    pub(super) progress_due: BTreeSet<StreamKey>,
+    pub(super) budget: Arc<Budget>,
     /// Not a hash map: the growth of one with a million entries would stop all writes.
     pub(super) watchers: BTreeMap<WatcherKey, Box<Watcher>>,
     /// The memory of `watchers`.
@@ -103,14 +109,16 @@ impl Recent {
 fn bytes_of(changes: &[Change]) -> usize {
     changes
         .iter()
-        .map(|change| change.kv.key.len() + change.kv.value.len())
+        .map(|change| size_of::<Change>() + change.kv.key.len() + change.kv.value.len())
         .sum()
 }
 
 #[derive(Debug)]
-struct Stream {
-    queue: Arc<Queue>,
-    watchers: BTreeMap<i64, WatcherKey>,
+pub(super) struct Stream {
+    pub(super) queue: Arc<Queue>,
+    pub(super) watchers: BTreeMap<i64, WatcherKey>,
+    /// Whether a progress request waits for its answer.
+    pub(super) wants_progress: bool,
     next_id: i64,
     blocked: Vec<WatcherKey>,
 }
@@ -122,12 +130,12 @@ pub(super) struct Watcher {
     pub(super) id: i64,
     pub(super) watched: Watched,
     pub(super) filter: Filter,
-    start: i64,
+    pub(super) start: i64,
     prev_kv: bool,
     fragment: bool,
-    progress_notify: bool,
+    pub(super) progress_notify: bool,
     /// Whether it got no event since the last progress tick.
-    quiet: bool,
+    pub(super) quiet: bool,
     pub(super) state: WatcherState,
     /// Whether `sync_queue` contains it.
     pub(super) in_sync_queue: bool,
@@ -205,10 +213,14 @@ pub(super) struct Wakes {
 
 impl WatchHub {
     pub(crate) fn new(current: i64) -> Self {
+        let budget = Budget::new();
         let hub = Hub {
             current,
             epoch: 0,
             streams: HashMap::new(),
+            stalled: BTreeSet::new(),
+            progress_due: BTreeSet::new(),
+            budget: budget.clone(),
             watchers: BTreeMap::new(),
             watcher_bytes: 0,
             synced: Group::default(),
@@ -219,7 +231,7 @@ impl WatchHub {
         };
         Self {
             hub: Mutex::new(hub),
-            sync_waker: OnceLock::new(),
+            budget,
             deferred: Deferred::default(),
             has_streams: AtomicBool::new(false),
         }
@@ -229,7 +241,17 @@ impl WatchHub {
     /// once; it may be called from any thread and must not call the hub.
     pub fn set_sync_waker(&self, wake: Wake) {
         // A second call is a mistake that must not replace the working one.
-        let _ = self.sync_waker.set(wake);
+        let _ = self.budget.sync_waker.set(wake);
+    }
+
+    /// Limits the memory of the events that wait for their streams; without this call it has no limit.
+    pub fn set_event_bytes_max(&self, bytes_max: usize) {
+        self.budget.set_bytes_max(bytes_max);
+    }
+
+    /// The memory of the events that wait for their streams.
+    pub fn event_bytes(&self) -> usize {
+        self.budget.bytes()
     }
 
     pub fn counts(&self) -> WatchCounts {
@@ -291,6 +313,7 @@ impl WatchHub {
             Stream {
                 queue,
                 watchers: BTreeMap::new(),
+                wants_progress: false,
                 next_id: 0,
                 blocked: Vec::new(),
             },
@@ -326,6 +349,7 @@ impl WatchHub {
         let Some(stream) = hub.streams.remove(&key) else {
             return;
         };
+        hub.stalled.remove(&key);
         self.has_streams
             .store(!hub.streams.is_empty(), Ordering::Relaxed);
         for watcher in stream.watchers.into_values() {
@@ -363,73 +387,21 @@ impl WatchHub {
                 return;
             };
             own.queue.set_watchers(own.watchers.len());
+            let watcher = &hub.watchers[&found];
+            let revision = match watcher.state {
+                WatcherState::Synced => hub.current,
+                _ => hub.current.min(watcher.filter.min_revision - 1),
+            };
             hub.remove_watcher(found);
-            hub.answer(
-                stream,
-                Response::Canceled {
-                    watch_id,
-                    revision: hub.current,
-                },
-                wakes,
-            );
-        });
-    }
-
-    pub(super) fn request_progress(&self, stream: StreamKey) {
-        self.with(|hub, wakes| {
-            let Some(stream) = hub.streams.get(&stream) else {
-                return;
-            };
-            let mut active = stream
-                .watchers
-                .values()
-                .map(|key| &hub.watchers[key])
-                .filter(|watcher| watcher.is_active());
-            let Some(first) = active.next() else { return };
-            if first.has_all_up_to(hub.current)
-                && active.all(|watcher| watcher.has_all_up_to(hub.current))
-            {
-                wakes.push(
-                    &stream.queue,
-                    Response::Progress {
-                        watch_id: NO_WATCH_ID,
-                        revision: hub.current,
-                    },
-                );
-            }
-        });
-    }
-
-    pub(super) fn progress_tick(&self, stream: StreamKey) {
-        self.with(|hub, wakes| {
-            let Some(stream) = hub.streams.get(&stream) else {
-                return;
-            };
-            for (watch_id, key) in &stream.watchers {
-                let watcher = hub
-                    .watchers
-                    .get_mut(key)
-                    .expect("the hub has all watchers of a stream");
-                if !watcher.progress_notify {
-                    continue;
-                }
-                if watcher.quiet && watcher.has_all_up_to(hub.current) {
-                    wakes.push(
-                        &stream.queue,
-                        Response::Progress {
-                            watch_id: *watch_id,
-                            revision: hub.current,
-                        },
-                    );
-                }
-                watcher.quiet = true;
-            }
+            hub.answer(stream, Response::Canceled { watch_id, revision }, wakes);
+            hub.review_progress(stream);
         });
     }
 
     /// Lets the blocked watchers of a stream continue, now that its queue has space again.
     pub(super) fn unblock(&self, stream: StreamKey) {
         self.with(|hub, wakes| {
+            hub.review_progress(stream);
             let Some(stream) = hub.streams.get_mut(&stream) else {
                 return;
             };
@@ -443,7 +415,10 @@ impl WatchHub {
     /// Runs `work` under the lock, then wakes streams without it.
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut Hub, &mut Wakes) -> T) -> T {
         let mut wakes = Wakes::default();
-        let result = work(&mut self.hub.lock(), &mut wakes);
+        let mut hub = self.hub.lock();
+        let result = work(&mut hub, &mut wakes);
+        hub.answer_due_progress(&mut wakes);
+        drop(hub);
         self.wake(wakes);
         result
     }
@@ -452,10 +427,8 @@ impl WatchHub {
         for queue in wakes.queues {
             queue.wake();
         }
-        if wakes.sync
-            && let Some(wake) = self.sync_waker.get()
-        {
-            wake();
+        if wakes.sync {
+            self.budget.wake_sync();
         }
     }
 }
@@ -477,6 +450,7 @@ impl HubGuard<'_> {
     pub(crate) fn notify(&mut self, revision: i64, changes: &[Change]) {
         if let Some(hub) = &mut self.hub {
             hub.notify(revision, changes, &mut self.wakes);
+            self.wakes.sync |= hub.must_shed();
         }
     }
 }
@@ -615,6 +589,7 @@ impl Hub {
         }
         let mut full = Vec::new();
         let (synced, watchers) = (&self.synced, &mut self.watchers);
+        let budget = &self.budget;
         match changes {
             [change] => {
                 let mut event = None;
@@ -623,7 +598,7 @@ impl Hub {
                         .get_mut(&key)
                         .expect("the hub has all watchers of a group");
                     if watcher.filter.passes(revision, change.tombstone) {
-                        let event = event.get_or_insert_with(|| Event::new(change.clone()));
+                        let event = event.get_or_insert_with(|| Event::new(change.clone(), budget));
                         if !watcher.push(revision, Events::One([event.clone()]), wakes) {
                             full.push(key);
                         }
@@ -644,7 +619,7 @@ impl Hub {
                 for own in matches.chunk_by(|a, b| a.0 == b.0) {
                     let own_events = own.iter().map(|(_, place)| {
                         events[*place]
-                            .get_or_insert_with(|| Event::new(changes[*place].clone()))
+                            .get_or_insert_with(|| Event::new(changes[*place].clone(), budget))
                             .clone()
                     });
                     let watcher = watchers
@@ -711,6 +686,8 @@ impl Hub {
         self.unsynced.remove(&(watcher.filter.min_revision, key));
         watcher.state = WatcherState::Synced;
         self.synced.add(&watcher.watched, key);
+        let stream = watcher.stream;
+        self.review_progress(stream);
         self.forget_recent();
     }
 
@@ -736,6 +713,8 @@ impl Hub {
         }
         self.unsynced.remove(&(watcher.filter.min_revision, key));
         watcher.state = WatcherState::Compacted;
+        let stream = watcher.stream;
+        self.review_progress(stream);
         self.forget_recent();
         true
     }
@@ -773,16 +752,6 @@ impl Watcher {
         );
         self.quiet &= !pushed;
         pushed
-    }
-
-    /// Whether it can still receive events.
-    fn is_active(&self) -> bool {
-        self.state != WatcherState::Compacted
-    }
-
-    /// Whether progress may be reported at `current`: not if the watcher starts later.
-    fn has_all_up_to(&self, current: i64) -> bool {
-        self.state == WatcherState::Synced && self.start <= current
     }
 }
 

@@ -16,21 +16,27 @@
 //! the events of a few streams itself, see `direct.rs`; the others have a task that does. If a queue
 //! is full, its watcher becomes unsynced. Unlike a victim in etcd, it keeps no events, only the
 //! next revision that it needs, and catches up from the store after its client has read. No watcher
-//! waits for another.
+//! waits for another. The events in all queues have one limit (`budget.rs`); near it, the streams that
+//! cannot send give theirs up (`shed.rs`).
 //!
 //! A watcher gets the events of one revision in one response. The order in a queue is: the creation
-//! of a watcher before its events, and progress after all events up to its revision.
+//! of a watcher before its events, and progress after all events up to its revision. Except for
+//! that of the creation, no header has a revision up to which the watcher still lacks an event.
 //!
 //! The hub has no clock and no sockets. The server calls [`Mvcc::sync_watchers`] after the function
 //! set with [`WatchHub::set_sync_waker`] was called, [`Mvcc::flush_watches`] after each batch of
 //! transactions, and [`WatchStream::progress_tick`] at regular intervals.
 
+mod budget;
 mod direct;
 mod event;
 mod group;
 mod hub;
 mod interval;
+mod progress;
 mod queue;
+mod shed;
+mod split;
 mod sync;
 mod wire;
 
@@ -42,9 +48,10 @@ use std::sync::Arc;
 use api::etcdserverpb as pb;
 
 pub use direct::Sink;
-pub use event::{Change, Event, Events, Response, fragments};
+pub use event::{Change, Event, Events, Response};
 pub use hub::{StreamLag, WatchCounts, WatchHub};
 pub use queue::Wake;
+pub use split::fragments;
 pub use sync::{SYNC_STEP_RECORDS, SyncStep};
 
 use crate::Mvcc;
@@ -63,7 +70,7 @@ impl Mvcc {
     /// Creates a watch stream. `wake` is called when [`WatchStream::next`] has a response again
     /// after returning `None`; it may be called from any thread and must not call the hub.
     pub fn watch_stream(self: &Arc<Self>, wake: Wake) -> WatchStream {
-        self.add_stream(Queue::new(wake, None))
+        self.add_stream(wake, None)
     }
 
     /// Like [`Mvcc::watch_stream`], but [`Mvcc::flush_watches`] may pass events to `sink` instead.
@@ -73,11 +80,11 @@ impl Mvcc {
         wake: Wake,
         sink: Box<dyn Sink>,
     ) -> WatchStream {
-        self.add_stream(Queue::new(wake, Some(sink)))
+        self.add_stream(wake, Some(sink))
     }
 
-    fn add_stream(self: &Arc<Self>, queue: Queue) -> WatchStream {
-        let queue = Arc::new(queue);
+    fn add_stream(self: &Arc<Self>, wake: Wake, sink: Option<Box<dyn Sink>>) -> WatchStream {
+        let queue = Arc::new(Queue::new(wake, sink, &self.watch_hub().budget));
         let key = self.watch_hub().add_stream(queue.clone());
         WatchStream {
             mvcc: self.clone(),
@@ -108,8 +115,8 @@ impl WatchStream {
         self.hub().cancel(self.key, watch_id);
     }
 
-    /// Sends a progress notification for the whole stream if all its watchers are synced, otherwise
-    /// nothing.
+    /// Sends a progress notification for the whole stream as soon as all its watchers are synced.
+    /// Requests that wait for that get one answer.
     pub fn request_progress(&self) {
         self.hub().request_progress(self.key);
     }
@@ -127,7 +134,23 @@ impl WatchStream {
         if unblock {
             self.hub().unblock(self.key);
         }
-        response
+        let mut response = response?;
+        if let Some(rest) = response.split_off(&self.mvcc) {
+            self.queue.push_front(rest);
+        }
+        Some(response)
+    }
+
+    /// Takes back the last response, which the caller cannot send yet. The caller calls
+    /// [`WatchStream::next`] again when it can, without a wake-up. Until then, the hub may drop the
+    /// events of the stream, and reads them again afterwards.
+    pub fn put_back(&self, response: Response) {
+        self.hub().stall(self.key, Some(response));
+    }
+
+    /// Like [`WatchStream::put_back`], for a caller that keeps the rest of the last response.
+    pub fn stall(&self) {
+        self.hub().stall(self.key, None);
     }
 
     /// The number of responses to requests in the queue. The queue accepts any number, so the

@@ -13,11 +13,13 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::budget::{Budget, Charge};
 use super::direct::Sink;
-use super::event::Response;
+use super::event::{Event, Response};
 
 /// Maximum number of responses. If a client does not read fast enough to stay below it, its
 /// watchers become unsynced and catch up from the store.
@@ -27,7 +29,11 @@ const RESPONSES_MAX: usize = 1024;
 const RESPONSES_PER_WATCHER: usize = 2;
 /// Maximum bytes of events. Streams share events, but a slow stream may be the last one to hold
 /// them. An empty queue accepts a single larger response.
-const BYTES_MAX: usize = 2 << 20;
+const QUEUE_BYTES_MAX: usize = 2 << 20;
+/// An empty queue keeps room for this many responses, which is part of the fixed cost of a stream.
+const KEPT_RESPONSES: usize = 32;
+/// References to events are counted in steps of this number, so that few pushes change the budget.
+const COUNTED_EVENTS_STEP: usize = 256;
 
 /// Called when a queue has responses for its task. It must not call back into the hub.
 pub type Wake = Box<dyn Fn() + Send + Sync>;
@@ -38,7 +44,7 @@ pub(super) struct Queue {
     pub(super) sink: Option<Box<dyn Sink>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     /// Each with its part of `bytes`.
     responses: VecDeque<(Response, usize)>,
@@ -50,6 +56,19 @@ struct State {
     /// Whether a response was rejected: the blocked watchers of the stream wait for space.
     rejected: bool,
     turn: Turn,
+    flow: Flow,
+    /// The memory of `responses`, without the events.
+    charge: Charge,
+}
+
+/// Whether the task can send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Sending,
+    /// The task waits for its client or for memory, and has taken no response since.
+    Stalled,
+    /// The queue was shed while it was stalled, and accepts no events.
+    Shed,
 }
 
 /// Which thread takes the next response.
@@ -77,9 +96,20 @@ pub(super) enum Pushed {
 }
 
 impl Queue {
-    pub(super) fn new(wake: Wake, sink: Option<Box<dyn Sink>>) -> Self {
+    pub(super) fn new(wake: Wake, sink: Option<Box<dyn Sink>>, budget: &Arc<Budget>) -> Self {
+        let state = State {
+            responses: VecDeque::new(),
+            bytes: 0,
+            events: 0,
+            controls: 0,
+            watchers: 0,
+            rejected: false,
+            turn: Turn::default(),
+            flow: Flow::Sending,
+            charge: budget.charge(0),
+        };
         Self {
-            state: Mutex::default(),
+            state: Mutex::new(state),
             wake,
             sink,
         }
@@ -100,9 +130,11 @@ impl Queue {
             Some((last, _)) if last.has_the_event_of(&response) => 0,
             _ => response.bytes(),
         };
-        let full =
-            state.responses.len() >= state.responses_max() || state.bytes + bytes > BYTES_MAX;
-        if full && !state.responses.is_empty() {
+        let is_full = !state.responses.is_empty()
+            && (state.responses.len() >= state.responses_max()
+                || state.bytes + bytes > QUEUE_BYTES_MAX
+                || bytes > 0 && state.charge.budget().is_exhausted());
+        if is_full || state.flow == Flow::Shed {
             state.rejected = true;
             return Pushed::Full;
         }
@@ -111,9 +143,42 @@ impl Queue {
 
     /// Adds the response to a request of the client.
     pub(super) fn push_control(&self, response: Response) -> Pushed {
+        self.state.lock().add(response, 0)
+    }
+
+    /// Adds a part of the response that the task has just taken, to be taken next.
+    pub(super) fn push_front(&self, response: Response) {
+        self.state.lock().add_first(response);
+    }
+
+    /// Notes that the task cannot send, and takes back the response that it has just taken.
+    pub(super) fn stall(&self, response: Option<Response>) {
         let mut state = self.state.lock();
-        state.controls += 1;
-        state.add(response, 0)
+        if let Some(response) = response {
+            state.add_first(response);
+        }
+        if state.flow == Flow::Sending {
+            state.flow = Flow::Stalled;
+        }
+    }
+
+    /// If the queue is stalled, passes its responses to `visit` in order, and keeps only the answers
+    /// to requests.
+    pub(super) fn shed(&self, mut visit: impl FnMut(&mut Response)) {
+        let mut state = self.state.lock();
+        if state.flow != Flow::Stalled {
+            return;
+        }
+        state.responses.retain_mut(|(response, _)| {
+            visit(response);
+            response.is_control()
+        });
+        state.responses.shrink_to(KEPT_RESPONSES);
+        state.bytes = 0;
+        state.events = 0;
+        state.rejected = true;
+        state.flow = Flow::Shed;
+        state.count_memory();
     }
 
     /// Returns the next response to the task, and whether blocked watchers can continue because the
@@ -123,16 +188,16 @@ impl Queue {
         if state.turn == Turn::Applier {
             return (None, false);
         }
+        state.flow = Flow::Sending;
         let response = state.remove();
         let responses_max = state.responses_max();
         if response.is_some() {
             state.turn = Turn::Task;
         } else {
             state.turn = Turn::Waiting;
-            // Frees the capacity for watchers that were cancelled.
-            state.responses.shrink_to(2 * responses_max);
         }
-        let has_space = state.responses.len() <= responses_max / 2 && state.bytes <= BYTES_MAX / 2;
+        let has_space =
+            state.responses.len() <= responses_max / 2 && state.bytes <= QUEUE_BYTES_MAX / 2;
         let unblock = state.rejected && has_space;
         if unblock {
             state.rejected = false;
@@ -199,9 +264,9 @@ impl State {
     }
 
     fn add(&mut self, response: Response, bytes: usize) -> Pushed {
-        self.bytes += bytes;
-        self.events += response.event_count();
+        self.count(&response, bytes);
         self.responses.push_back((response, bytes));
+        self.count_memory();
         match self.turn {
             Turn::Waiting | Turn::Deferred => {
                 self.turn = Turn::Due;
@@ -211,15 +276,37 @@ impl State {
         }
     }
 
+    /// Only for the task, which has the turn.
+    fn add_first(&mut self, response: Response) {
+        let bytes = response.bytes();
+        self.count(&response, bytes);
+        self.responses.push_front((response, bytes));
+        self.count_memory();
+    }
+
+    fn count(&mut self, response: &Response, bytes: usize) {
+        self.controls += usize::from(response.is_control());
+        self.bytes += bytes;
+        self.events += response.event_count();
+    }
+
     fn remove(&mut self) -> Option<Response> {
         let (response, bytes) = self.responses.pop_front()?;
-        match response {
-            Response::Events { .. } | Response::Progress { .. } | Response::Compacted { .. } => {}
-            _ => self.controls -= 1,
-        }
+        self.controls -= usize::from(response.is_control());
         self.bytes -= bytes;
         self.events -= response.event_count();
+        if self.responses.is_empty() {
+            self.responses.shrink_to(KEPT_RESPONSES);
+        }
+        self.count_memory();
         Some(response)
+    }
+
+    fn count_memory(&mut self) {
+        let slots = self.responses.capacity().saturating_sub(KEPT_RESPONSES);
+        let references = self.events - self.events % COUNTED_EVENTS_STEP;
+        let bytes = slots * size_of::<(Response, usize)>() + references * size_of::<Arc<Event>>();
+        self.charge.resize(bytes);
     }
 }
 

@@ -2,16 +2,19 @@
 //!
 //! One step takes the watcher that has waited longest and up to 511 others that need the same
 //! revisions or later ones. It reads the records from the first watcher's next revision on, without
-//! the hub's lock, and then pushes the events. The batch of a watcher never splits a revision.
+//! the hub's lock, and then pushes the events. The batch of a watcher never splits a revision, and
+//! its header has the last revision that it covers, so that a client can resume from there.
 //! Watchers that have received everything become synced.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use backend::Bucket;
 use bytes::Bytes;
 
-use super::event::{Change, Event};
+use super::budget::Budget;
+use super::event::{Change, EVENT_BYTES, Event};
 use super::group::{Group, Watched, WatcherKey};
 use super::hub::{Filter, Hub, Wakes, WatcherState};
 use crate::record::{self, RecordHead};
@@ -29,13 +32,15 @@ const BATCH_REVISIONS_MAX: usize = 1000;
 /// Bytes in the batch of one watcher. A batch ends with a revision, so one transaction may exceed
 /// it.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Bytes of all events in one step.
+/// Memory of all events in one step.
 const STEP_BYTES_MAX: usize = 8 << 20;
+/// One step may use this share of the limit for all events, if that is less.
+const STEP_SHARE: usize = 4;
 
 /// The result of [`Mvcc::sync_watchers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncStep {
-    /// No watcher is waiting. The sync waker is called when one is.
+    /// No watcher is waiting, or memory is short. The sync waker is called when that changes.
     Idle,
     /// There is more to do.
     More,
@@ -57,6 +62,13 @@ struct Chosen {
     batch: Batch,
 }
 
+/// The events of recent transactions that the batches of one step have.
+struct SharedEvents {
+    /// By revision and place in the transaction.
+    events: BTreeMap<(i64, usize), Arc<Event>>,
+    budget: Arc<Budget>,
+}
+
 #[derive(Default)]
 struct Batch {
     events: Vec<Arc<Event>>,
@@ -72,6 +84,13 @@ impl Mvcc {
     /// Lets some unsynced watchers catch up, reading up to `records_max` records, and the rest of a
     /// transaction. Must not run on the applier's thread.
     pub fn sync_watchers(&self, records_max: usize) -> Result<SyncStep, Error> {
+        let hub = self.watch_hub();
+        if hub.shed_some() {
+            return Ok(SyncStep::More);
+        }
+        if hub.budget.delays_sync() {
+            return Ok(SyncStep::Idle);
+        }
         let Some(mut round) = Round::begin(self) else {
             return Ok(SyncStep::Idle);
         };
@@ -103,7 +122,7 @@ impl Round {
                     .for_each(|chosen| hub.set_waiting(chosen.key, WatcherState::Syncing)),
             }
             read.map(|_| {
-                if hub.sync_queue.is_empty() {
+                if hub.sync_queue.is_empty() && !hub.must_shed() {
                     SyncStep::Idle
                 } else {
                     SyncStep::More
@@ -179,6 +198,8 @@ impl Round {
         let mut outcome = Ok(self.to);
         let from = Revision::new(self.from, 0).to_bytes();
         let end = (self.to + 1).to_be_bytes();
+        let budget = &mvcc.watch_hub().budget;
+        let bytes_max = STEP_BYTES_MAX.min(budget.bytes_max() / STEP_SHARE);
         let (group, chosen) = (&self.group, &mut self.chosen);
         mvcc.view()
             .scan(Bucket::Key, &from, Some(&end), &mut |key, value| {
@@ -193,7 +214,7 @@ impl Round {
                     }
                 };
                 if revision.main > reading
-                    && (records >= records_max || bytes >= STEP_BYTES_MAX || open == 0)
+                    && (records >= records_max || bytes >= bytes_max || open == 0)
                 {
                     outcome = Ok(reading);
                     return ControlFlow::Break(());
@@ -213,7 +234,7 @@ impl Round {
                         }
                         let event = match &event {
                             Some(event) => event,
-                            None => match read_event(revision, tombstone, value) {
+                            None => match read_event(revision, tombstone, value, budget) {
                                 Ok(read) => event.insert(read),
                                 Err(error) => {
                                     failed = Err(error);
@@ -223,7 +244,9 @@ impl Round {
                         };
                         batch.add(event.clone(), revision.main, value.len());
                     });
-                    bytes += if event.is_some() { value.len() } else { 0 };
+                    if event.is_some() {
+                        bytes += EVENT_BYTES + value.len();
+                    }
                     failed
                 });
                 if let Err(error) = found {
@@ -243,6 +266,10 @@ impl Round {
 
     fn hand_out(self, hub: &mut Hub, through: i64, compacted: i64, wakes: &mut Wakes) {
         let current = hub.current;
+        let mut shared = SharedEvents {
+            events: BTreeMap::new(),
+            budget: hub.budget.clone(),
+        };
         for Chosen {
             key,
             filter,
@@ -252,6 +279,12 @@ impl Round {
             let Some(watcher) = hub.watchers.get_mut(&key) else {
                 continue;
             };
+            // Its stream was shed in the meantime.
+            if watcher.state != WatcherState::Syncing
+                || watcher.filter.min_revision != filter.min_revision
+            {
+                continue;
+            }
             if filter.min_revision < compacted {
                 if !hub.set_compacted(key, compacted, wakes) {
                     hub.set_blocked(key);
@@ -265,11 +298,11 @@ impl Round {
                 && let Some(rest) = hub.recent.since(next)
             {
                 next = batch
-                    .add_recent(rest, &watcher.watched, filter)
+                    .add_recent(rest, &watcher.watched, filter, &mut shared)
                     .unwrap_or(current + 1);
             }
             if !batch.events.is_empty()
-                && !watcher.push(current, batch.events.into_iter().collect(), wakes)
+                && !watcher.push(next - 1, batch.events.into_iter().collect(), wakes)
             {
                 hub.set_blocked(key);
                 continue;
@@ -310,14 +343,17 @@ impl Batch {
         rest: impl Iterator<Item = &'a (i64, Vec<Change>)>,
         watched: &Watched,
         filter: Filter,
+        shared: &mut SharedEvents,
     ) -> Option<i64> {
         for (revision, changes) in rest {
-            for change in changes {
+            for (place, change) in changes.iter().enumerate() {
                 if watched.contains(&change.kv.key)
                     && filter.passes(*revision, change.tombstone)
                     && self.has_space(*revision)
                 {
-                    self.add(Event::new(change.clone()), *revision, change.kv.value.len());
+                    let event = shared.events.entry((*revision, place));
+                    let event = event.or_insert_with(|| Event::new(change.clone(), &shared.budget));
+                    self.add(event.clone(), *revision, change.kv.value.len());
                 }
             }
         }
@@ -325,7 +361,12 @@ impl Batch {
     }
 }
 
-fn read_event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Arc<Event>, Error> {
+fn read_event(
+    revision: Revision,
+    tombstone: bool,
+    value: &[u8],
+    budget: &Arc<Budget>,
+) -> Result<Arc<Event>, Error> {
     let mut encoded = Bytes::copy_from_slice(value);
     let mut kv = record::decode(revision, encoded.clone())?;
     if tombstone {
@@ -333,10 +374,11 @@ fn read_event(revision: Revision, tombstone: bool, value: &[u8]) -> Result<Arc<E
         kv.mod_revision = revision.main;
         encoded.clear();
     }
-    Ok(Event::new(Change {
+    let change = Change {
         kv,
         tombstone,
         encoded,
         replaced: None,
-    }))
+    };
+    Ok(Event::new(change, budget))
 }

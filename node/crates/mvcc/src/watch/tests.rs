@@ -1,6 +1,7 @@
 //! Tests of watches: every watcher gets exactly its events, in order.
 
 mod direct;
+mod resume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -327,7 +328,11 @@ fn only_synced_watchers_get_progress_notifications() {
     sync(&store);
     store.put("b", "1");
     stream.request_progress();
-    assert_eq!(progress(&stream), [(-1, 3)]);
+    assert_eq!(
+        progress(&stream),
+        [(-1, 2), (-1, 3)],
+        "the first request is answered after the catch-up"
+    );
     store.put("a", "2");
     stream.progress_tick();
     assert_eq!(
@@ -540,7 +545,7 @@ struct Expected {
     filters: Vec<i32>,
     prev_kv: bool,
     seen: Vec<(i64, Bytes, bool)>,
-    /// The highest revision in a header so far; later responses must not be below it.
+    /// The highest revision in a header since the creation; later responses must not be below it.
     header: i64,
     compacted: Option<i64>,
     /// The current revision when the watcher was created.
@@ -749,7 +754,10 @@ fn read(
         };
         if message.watch_id == NO_WATCH_ID {
             // Progress of the stream: all its watchers have seen everything up to this revision.
-            for expected in watchers.values_mut() {
+            for expected in watchers
+                .values_mut()
+                .filter(|watcher| watcher.compacted.is_none())
+            {
                 assert!(expected.header <= revision(&message));
                 expected.header = revision(&message);
             }
@@ -758,6 +766,10 @@ fn read(
         let Some(expected) = watchers.get_mut(&message.watch_id) else {
             continue;
         };
+        if message.created {
+            expected.header = 0;
+            continue;
+        }
         if message.compact_revision != 0 {
             expected.compacted = Some(message.compact_revision);
             continue;

@@ -1210,13 +1210,24 @@ fn fragments() -> Vec<Call> {
             fragment,
             ..since(1, "fragment", "")
         };
-        calls.push(Call::new(
-            name,
-            WATCH,
-            vec![create(request), Step::Expect(messages)],
-        ));
+        let call = Call::new(name, WATCH, vec![create(request), Step::Expect(messages)]);
+        // The parts are those of etcd, but each is a response of its own, with its own revision.
+        calls.push(if fragment {
+            call.masked(only_events)
+        } else {
+            call
+        });
     }
     calls
+}
+
+fn only_events(payload: &Bytes) -> Bytes {
+    let response = pb::WatchResponse::decode(payload.clone()).expect("a valid response");
+    let events = pb::WatchResponse {
+        events: response.events,
+        ..Default::default()
+    };
+    events.encode_to_vec().into()
 }
 
 fn compactions() -> Vec<Call> {
