@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::memory::Limit;
 use crate::ports;
 use crate::tools::{Etcdctl, quorate, tool};
 use crate::wait::eventually;
@@ -101,6 +102,7 @@ pub struct Member {
     log: PathBuf,
     child: Option<Child>,
     read_from: u64,
+    memory: Option<Limit>,
 }
 
 impl Member {
@@ -120,7 +122,24 @@ impl Member {
             log: dir.join(format!("{name}.log")),
             child: None,
             read_from: 0,
+            memory: None,
         }
+    }
+
+    /// Limits the memory of the next starts, see [`crate::memory`]. The test fails if the process needs
+    /// more.
+    pub fn limit_memory(&mut self, bytes: u64) {
+        let dir = self.data_dir.parent().unwrap_or(&self.data_dir);
+        let limit = Limit::new(bytes, dir);
+        self.launcher.splice(..0, limit.launcher());
+        self.memory = Some(limit);
+    }
+
+    /// The most anonymous memory that the process has had under [`Member::limit_memory`].
+    pub fn peak_memory_bytes(&self) -> u64 {
+        let limit = self.memory.as_ref().expect("the member has a limit");
+        let now = self.pid().and_then(crate::memory::anonymous_bytes);
+        limit.peak_bytes().max(now.unwrap_or(0))
     }
 
     /// Starts the process without waiting for it.
@@ -151,6 +170,9 @@ impl Member {
             .stderr(log)
             .spawn()
             .unwrap_or_else(|error| panic!("{:?} does not start: {error}", self.kind));
+        if let Some(limit) = &self.memory {
+            limit.observe(child.id());
+        }
         self.child = Some(child);
     }
 
@@ -303,6 +325,18 @@ impl Drop for Member {
                 self.kind,
                 self.log_tail()
             );
+        }
+        if let Some(limit) = self.memory.take()
+            && limit.was_exceeded()
+        {
+            let text = format!(
+                "{} has exceeded its limit of {} bytes; {} were measured",
+                self.name,
+                limit.bytes,
+                limit.peak_bytes()
+            );
+            assert!(std::thread::panicking(), "{text}");
+            eprintln!("{text}");
         }
     }
 }

@@ -6,6 +6,7 @@
 //! If a program is missing, a test reports this with [`report_skipped_test`] and returns.
 
 pub mod cluster;
+pub mod memory;
 pub mod pki;
 pub mod ports;
 pub mod released;
