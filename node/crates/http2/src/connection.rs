@@ -236,12 +236,14 @@ impl Connection {
         state.response == Response::Open
     }
 
+    /// The memory of the buffers for frames and headers, without the data that the caller has queued.
+    pub fn buffer_bytes(&self) -> usize {
+        self.reader.memory_bytes() + self.decoder.memory_bytes() + self.output.memory_bytes()
+    }
+
     /// The heap memory, without the data that the caller has queued.
     #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.reader.memory_bytes()
-            + self.decoder.memory_bytes()
-            + self.output.memory_bytes()
-            + self.streams.memory_bytes()
+        self.buffer_bytes() + self.streams.memory_bytes()
     }
 }

@@ -232,7 +232,6 @@ impl Decoder {
         self.text = kept;
     }
 
-    #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.text.capacity() + (self.table.capacity() + self.fields.capacity()) * size_of::<Field>()
     }

@@ -192,7 +192,6 @@ impl Output {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.buffer.capacity() + self.shared.capacity() * size_of::<(usize, Bytes)>()
     }

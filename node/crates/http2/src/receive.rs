@@ -297,7 +297,6 @@ impl Reader {
         Ok(())
     }
 
-    #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.partial.capacity() + self.continued.as_ref().map_or(0, |it| it.block.capacity())
     }

@@ -1,5 +1,6 @@
 //! The time that a request may take to arrive, in any protocol.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -33,7 +34,7 @@ pub(crate) async fn in_time<T>(
         return result;
     }
     // Boxed, so that the futures of other calls stay small.
-    Box::pin(with_timer(reading, arrival_max)).await
+    Box::pin(memory::WAS_PAUSED.scope(Cell::new(false), with_timer(reading, arrival_max))).await
 }
 
 async fn with_timer<T>(
@@ -50,7 +51,9 @@ async fn with_timer<T>(
             let text = format!("quorate: the request did not arrive within {arrival_max:?}");
             return Err(Status::new(Code::DeadlineExceeded, text));
         }
-        if let Some(status) = memory::end_slow_request() {
+        if !memory::WAS_PAUSED.with(Cell::take)
+            && let Some(status) = memory::end_slow_request()
+        {
             return Err(status);
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! Every connection needs a file descriptor. Without any left, the member could not open its own
 //! files, and would end. So clients may use only a part of them. If they have used their part, idle
-//! connections are closed, the oldest first, and new ones are accepted only when there is room.
+//! connections are closed, the oldest first, and new ones are accepted only when there is room. The
+//! same happens when connections have used up their memory (the module `footprint`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +17,9 @@ use parking_lot::Mutex;
 use tls::{Aborted, Endpoint, Remote};
 use tokio::sync::Notify;
 
+use crate::backlog::Backlog;
 use crate::config::Serves;
+use crate::footprint::{self, Charge, Footprint};
 use crate::limits::Limit;
 use crate::status::Status;
 
@@ -49,6 +52,7 @@ static CONNECTIONS_MAX: AtomicUsize = AtomicUsize::new(usize::MAX);
 static OPEN_FILES: AtomicU64 = AtomicU64::new(0);
 static LARGEST_HEADERS: AtomicUsize = AtomicUsize::new(0);
 static CLOSED: AtomicU64 = AtomicU64::new(0);
+static EVICTED: AtomicU64 = AtomicU64::new(0);
 static OPEN: Mutex<Open> = Mutex::new(Open {
     next: 0,
     connections: BTreeMap::new(),
@@ -89,6 +93,7 @@ pub(crate) struct Connection {
     /// without `--client-cert-auth`.
     pub common_name: Option<Arc<str>>,
     pub activity: Weak<Activity>,
+    pub footprint: Arc<Footprint>,
     /// The call that takes the socket over after the response to a websocket's handshake.
     pub after_upgrade: Mutex<Option<BoxFuture<'static, ()>>>,
     /// Each HTTP/1 call that may wait without limit has a clone of this value.
@@ -103,6 +108,9 @@ pub(crate) struct Activity {
     streams: Arc<()>,
     close: Notify,
     is_closing: AtomicBool,
+    /// The unsent messages of all its streams.
+    pub backlog: Arc<Backlog>,
+    footprint: Arc<Footprint>,
     /// When the socket last took the end of a large response.
     written: Mutex<Option<Instant>>,
 }
@@ -151,11 +159,11 @@ fn calls(activity: &Arc<Activity>) -> usize {
     waiting + Arc::strong_count(&activity.streams) - 1
 }
 
-/// Checks and records the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
+/// Checks, records and returns the size of a request's headers. As in HTTP/2, each counts 32 bytes more than
 /// its text; of a pseudo-header only the value counts.
 pub(crate) fn check_headers<'a>(
     fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-) -> Result<(), Status> {
+) -> Result<usize, Status> {
     let (mut bytes, mut pseudo) = (0, 0);
     for (name, value) in fields {
         match name {
@@ -175,19 +183,24 @@ pub(crate) fn check_headers<'a>(
     if bytes > LARGEST_HEADERS.load(Ordering::Relaxed) {
         LARGEST_HEADERS.fetch_max(bytes, Ordering::Relaxed);
     }
-    Ok(())
+    Ok(all)
 }
 
 /// An open connection; the value is dropped with it.
 pub(crate) struct OpenConnection {
     number: u64,
     activity: Arc<Activity>,
+    _memory: Charge,
 }
 
 impl OpenConnection {
     /// A reference for a new call.
     pub(crate) fn activity(&self) -> Arc<Activity> {
         self.activity.clone()
+    }
+
+    pub(crate) fn footprint(&self) -> &Arc<Footprint> {
+        &self.activity.footprint
     }
 
     /// Returns when this connection should be closed to make room.
@@ -214,7 +227,11 @@ impl OpenConnection {
         let number = open.next;
         open.next += 1;
         open.connections.insert(number, activity.clone());
-        Self { number, activity }
+        Self {
+            number,
+            _memory: activity.footprint.charge(footprint::CONNECTION_BYTES),
+            activity,
+        }
     }
 }
 
@@ -233,7 +250,7 @@ pub(crate) async fn room(serves: Serves) {
     let max = CONNECTIONS_MAX
         .load(Ordering::Relaxed)
         .saturating_add(extra);
-    while !has_room(max) {
+    while !has_room(max) || serves != Serves::Metrics && !has_memory() {
         tokio::time::sleep(ROOM_POLL).await;
     }
 }
@@ -245,16 +262,8 @@ fn has_room(max: usize) -> bool {
     if count < max {
         return true;
     }
-    let all = || open.connections.values();
-    let already = all().filter(|activity| activity.is_closing()).count();
-    let idle = all().filter(|activity| !activity.is_closing() && is_idle(activity));
-    let mut closed = 0;
-    for activity in idle.take((1 + max / CLOSED_SHARE).saturating_sub(already)) {
-        closed += u64::from(activity.close());
-    }
-    CLOSED.fetch_add(closed, Ordering::Relaxed);
-    if open.logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
-        open.logged = Some(Instant::now());
+    let closed = open.close_idle(max);
+    if open.may_log() {
         tracing::warn!(
             connections = count,
             closing_idle = closed,
@@ -263,6 +272,81 @@ fn has_room(max: usize) -> bool {
         );
     }
     false
+}
+
+/// Without memory for another connection, asks idle ones to close, or else a heavy one.
+fn has_memory() -> bool {
+    if !footprint::is_full() {
+        return true;
+    }
+    let mut open = OPEN.lock();
+    let count = open.connections.len();
+    let closed = open.close_idle(count);
+    let is_closing = |activity: &Arc<Activity>| activity.is_closing();
+    if !open.connections.values().any(is_closing) {
+        open.evict_heaviest(Footprint::is_heavy);
+    }
+    if open.may_log() {
+        tracing::warn!(
+            connections = count,
+            closing_idle = closed,
+            "client connections and their calls have used up their memory: idle connections are closed, and new ones wait; give the member more memory"
+        );
+    }
+    false
+}
+
+/// Closes the heaviest connection if all together exceed their memory, even without those that were
+/// closed for that reason before.
+pub(crate) fn evict() {
+    let excess_bytes = footprint::excess_bytes();
+    if excess_bytes == 0 {
+        return;
+    }
+    let open = OPEN.lock();
+    let footprints = open
+        .connections
+        .values()
+        .map(|activity| &activity.footprint);
+    let evicted = footprints.filter(|footprint| footprint.is_evicted());
+    if evicted.map(|footprint| footprint.bytes()).sum::<usize>() < excess_bytes {
+        open.evict_heaviest(|_| true);
+    }
+}
+
+impl Open {
+    /// Asks a share of `count` connections to close, if they are idle. Returns how many it has asked.
+    fn close_idle(&self, count: usize) -> u64 {
+        let all = || self.connections.values();
+        let already = all().filter(|activity| activity.is_closing()).count();
+        let idle = all().filter(|activity| !activity.is_closing() && is_idle(activity));
+        let mut closed = 0;
+        for activity in idle.take((1 + count / CLOSED_SHARE).saturating_sub(already)) {
+            closed += u64::from(activity.close());
+        }
+        CLOSED.fetch_add(closed, Ordering::Relaxed);
+        closed
+    }
+
+    fn evict_heaviest(&self, qualifies: fn(&Footprint) -> bool) {
+        let all = self.connections.values();
+        let remaining = all.filter(|activity| !activity.footprint.is_evicted());
+        if let Some(heaviest) = remaining.max_by_key(|activity| activity.footprint.bytes())
+            && qualifies(&heaviest.footprint)
+        {
+            heaviest.footprint.evict();
+            heaviest.close();
+            EVICTED.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn may_log(&mut self) -> bool {
+        let is_due = self.logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL);
+        if is_due {
+            self.logged = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 /// Writes the metrics.
@@ -289,8 +373,13 @@ pub(crate) fn write(text: &mut Text) {
     );
     text.counter(
         "quorate_client_connections_closed_idle_total",
-        "Idle client connections closed because clients had used up their share of the open files.",
+        "Idle client connections closed because clients had used up their share of the open files, or quorate_client_connection_bytes_max.",
         CLOSED.load(Ordering::Relaxed),
+    );
+    text.counter(
+        "quorate_client_connections_closed_heavy_total",
+        "Client connections closed because they had the most memory at quorate_client_connection_bytes_max.",
+        EVICTED.load(Ordering::Relaxed),
     );
     let handshakes: Vec<(String, u64)> = [("client", Endpoint::Client), ("peer", Endpoint::Peer)]
         .into_iter()

@@ -14,6 +14,12 @@ use std::task::{Context, Poll, ready};
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 
+use crate::connections;
+use crate::footprint::{Charge, HTTP1_BYTES};
+
+/// The first size of hyper's read buffer, which [`HTTP1_BYTES`] includes.
+const FIRST_BUFFER_BYTES: usize = 8192;
+
 /// The end of a connection is not noticed behind more bytes than these.
 const AHEAD_BYTES_MAX: usize = 1024;
 
@@ -27,6 +33,8 @@ pub(crate) struct ReadAhead<T> {
     /// From such a request until its response is flushed.
     hides_end: bool,
     ahead: Vec<u8>,
+    /// The memory of the connection, which grows with hyper's read buffer.
+    memory: Charge,
 }
 
 impl<T> ReadAhead<T> {
@@ -37,6 +45,7 @@ impl<T> ReadAhead<T> {
         ahead: Vec<u8>,
         lasting_calls: &Arc<()>,
         brief_requests: &Arc<()>,
+        memory: Charge,
     ) -> Self {
         Self {
             inner,
@@ -44,6 +53,7 @@ impl<T> ReadAhead<T> {
             brief_requests: Arc::downgrade(brief_requests),
             hides_end: false,
             ahead,
+            memory,
         }
     }
 }
@@ -87,6 +97,15 @@ impl<T: Read + Unpin> Read for ReadAhead<T> {
         cx: &mut Context<'_>,
         mut buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
+        // The buffer grows by doubling, so half of it is then free. It never shrinks.
+        let bytes = HTTP1_BYTES + 2 * buf.remaining().saturating_sub(FIRST_BUFFER_BYTES);
+        if bytes > self.memory.bytes() {
+            self.memory.resize(bytes);
+            connections::evict();
+        }
+        if self.memory.footprint().is_evicted() {
+            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+        }
         self.hides_end |= self.brief_requests.strong_count() > 1;
         if self.ahead.is_empty() && self.hides_end {
             ready!(self.poll_without_end(cx))?;

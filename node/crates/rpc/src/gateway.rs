@@ -34,6 +34,7 @@ use crate::body::{ReplyBody, RequestBody};
 use crate::connections::{Activity, Connection};
 use crate::context::Context;
 use crate::http::response::{JSON, error};
+use crate::metadata::Metadata;
 use crate::status::Status;
 
 /// etcd's text, which APISIX compares.
@@ -89,11 +90,13 @@ pub(crate) async fn answer(
         remote: connection.remote,
         local: connection.local,
         activity: connection.activity.clone(),
-        metadata: headers::metadata(&head.headers),
+        metadata: Metadata::of(&headers::metadata(&head.headers)),
         timeout,
     };
     let lasting = (head.version < Version::HTTP_2 && route.is_lasting())
         .then(|| connection.lasting_calls.clone());
+    // A stream may wait for its first request without limit.
+    drop(head);
     let reader = Reader::new(Source::Body(body), route, &context.config);
     let reply = call::run(context, &client, route, reader).await;
     respond(reply, &client, lasting)

@@ -150,7 +150,7 @@ fn metrics(context: &Context) -> String {
         "Passwords of logins and of new users that wait for their hash.",
         context.member.passwords_waiting(),
     );
-    memory::write(&mut text);
+    memory::write(&mut text, context.member.state.get().mvcc.watch_hub());
     unread::write(&mut text);
     scrape.write(&mut text);
     spans::write(&mut text);

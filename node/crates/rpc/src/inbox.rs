@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::memory::{self, Held};
+use crate::memory::{self, Held, Level};
 use crate::status::Status;
 use crate::unread::{self, Recipient};
 
@@ -34,14 +34,14 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Appends `data`.
-    pub(crate) fn push(&mut self, data: &[u8]) {
+    /// Appends `data`, unless clients would then hold more than `level`.
+    pub(crate) fn push(&mut self, data: &[u8], level: Level) {
         if self.failure.is_some() {
             return;
         }
         self.bytes += data.len();
         if self.is_counted()
-            && let Err(status) = self.held.grow_to(self.bytes)
+            && let Err(status) = self.held.grow_within(level, self.bytes)
         {
             *self = Self {
                 failure: Some(Box::new(status)),

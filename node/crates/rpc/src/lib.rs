@@ -13,8 +13,8 @@
 //!
 //! - `config`, `status`: the configuration, and the error of a call.
 //! - `limits`, `spans`, `stats`, `request_stats`: the metrics, the traces and the log of calls.
-//! - `connections`, `delivery`, `unread`, `memory`, `arrival`: the file descriptors, the memory and the
-//!   time that clients may use.
+//! - `backlog`, `footprint`, `connections`, `delivery`, `unread`, `memory`, `arrival`: the file
+//!   descriptors, the memory and the time that clients may use.
 //! - `context`, `stream`: what a handler works with: the member, the metadata of its call, and
 //!   streams of messages.
 //! - `meter`: the calls and the watchers of each client.
@@ -43,6 +43,7 @@
 
 mod admission;
 mod arrival;
+mod backlog;
 mod body;
 mod calls;
 mod config;
@@ -51,6 +52,7 @@ mod context;
 mod counted;
 mod delivery;
 mod disconnect;
+mod footprint;
 #[cfg(test)]
 mod fuzz;
 mod gateway;

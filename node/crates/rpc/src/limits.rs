@@ -21,10 +21,12 @@ pub(crate) enum Limit {
     JsonValues,
     /// A request to the gateway from a web page that `--cors` does not list.
     WebPage,
+    /// The memory of connections and calls.
+    Calls,
 }
 
 /// The values of the label `limit`, in the order of [`Limit`].
-const LABELS: [&str; 12] = [
+const LABELS: [&str; 13] = [
     "txn_size",
     "txn_keys",
     "txn_results",
@@ -37,6 +39,7 @@ const LABELS: [&str; 12] = [
     "json_depth",
     "json_values",
     "web_page",
+    "calls",
 ];
 
 static EXCEEDED: [AtomicU64; LABELS.len()] = [const { AtomicU64::new(0) }; LABELS.len()];

@@ -19,8 +19,9 @@ use tokio::io::AsyncWrite as _;
 
 use crate::connections::Activity;
 use crate::delivery::Delivery;
+use crate::footprint::{self, Charge, Footprint};
 use crate::inbox::Inbox;
-use crate::memory::SMALL_BYTES_MAX;
+use crate::memory::{Level, SMALL_BYTES_MAX};
 use crate::status::Status;
 use crate::unread::Recipient;
 
@@ -29,6 +30,18 @@ const SLICES_MAX: usize = 32;
 
 /// Buffers that have held at most this much are not worth a timer that frees them.
 const KEPT_BYTES_MAX: usize = 4096;
+
+/// A place in the tables of streams. They keep the size that the latest open stream needs.
+const SLOT_BYTES: usize = 768;
+
+/// The output that TLS keeps when the socket is full.
+const TLS_UNSENT_BYTES: usize = 64 * 1024;
+
+/// Smaller changes of a connection's memory are not counted, so that a single call costs nothing.
+const COUNT_STEP_BYTES: usize = 8 * 1024;
+
+/// While the memory of connections is tight, larger buffers are freed as soon as they are empty.
+const TIGHT_BUFFER_BYTES_MAX: usize = 16 * 1024;
 
 /// The socket of a client, with or without TLS.
 pub(crate) type Socket = tls::Stream<tls::Socket>;
@@ -53,11 +66,16 @@ pub(crate) struct State {
     streams: Vec<Option<Open>>,
     /// TLS may hold bytes that the socket did not accept.
     is_unflushed: bool,
+    /// The sum of [`Open::bytes`].
+    call_bytes: usize,
+    memory: Charge,
 }
 
 /// A stream that has a call.
 struct Open {
     stream: Stream,
+    /// What its call needs in addition to [`footprint::CALL_BYTES`].
+    bytes: usize,
     inbox: Inbox,
     is_complete: bool,
     reader: Option<Waker>,
@@ -66,13 +84,20 @@ struct Open {
 
 impl Link {
     /// `task` wakes the task that reads the socket.
-    pub(crate) fn new(protocol: http2::Connection, socket: Socket, task: Waker) -> Self {
+    pub(crate) fn new(
+        protocol: http2::Connection,
+        socket: Socket,
+        task: Waker,
+        footprint: &Arc<Footprint>,
+    ) -> Self {
         let state = State {
             protocol,
             socket,
             has_grown: false,
             streams: Vec::new(),
             is_unflushed: false,
+            call_bytes: 0,
+            memory: footprint.charge(0),
         };
         Self {
             state: Mutex::new(Some(state)),
@@ -106,14 +131,20 @@ impl Link {
 }
 
 impl State {
-    /// Registers the stream of a new call.
-    pub(crate) fn open(&mut self, stream: Stream, is_complete: bool) {
+    /// Registers the stream of a new call, which needs `bytes` more than the smallest.
+    pub(crate) fn open(&mut self, stream: Stream, is_complete: bool, bytes: usize) {
         if self.streams.len() <= stream.slot() {
             self.streams.resize_with(stream.slot() + 1, || None);
             self.has_grown |= self.streams.len() * size_of::<Open>() > KEPT_BYTES_MAX / 4;
         }
+        // The protocol reuses the slot of a complete response, whose call may not have returned yet.
+        if let Some(earlier) = &self.streams[stream.slot()] {
+            self.call_bytes -= earlier.bytes;
+        }
+        self.call_bytes += bytes;
         self.streams[stream.slot()] = Some(Open {
             stream,
+            bytes,
             inbox: Inbox::default(),
             is_complete,
             reader: None,
@@ -126,7 +157,13 @@ impl State {
         let Some(open) = self.get(stream) else {
             return;
         };
-        open.inbox.push(data);
+        // A client that sends without reading must leave room for the requests of others.
+        let level = if open.writer.is_some() {
+            Level::All
+        } else {
+            Level::Ceiling
+        };
+        open.inbox.push(data, level);
         open.is_complete = is_complete;
         if let Some(reader) = open.reader.take() {
             reader.wake();
@@ -140,8 +177,33 @@ impl State {
         if self.protocol.is_open(stream) {
             self.protocol.reset(stream, http2::Code::INTERNAL_ERROR);
         }
-        if self.get(stream).is_some() {
+        if let Some(bytes) = self.get(stream).map(|open| open.bytes) {
+            self.call_bytes -= bytes;
             self.streams[stream.slot()] = None;
+        }
+    }
+
+    /// Frees large buffers at once if connections lack memory. Only between two turns.
+    pub(crate) fn trim(&mut self) {
+        if self.protocol.buffer_bytes() > TIGHT_BUFFER_BYTES_MAX
+            && !self.protocol.has_output()
+            && footprint::is_tight()
+        {
+            self.protocol.shrink();
+        }
+    }
+
+    /// Updates the [`Footprint`] of the connection with its calls and buffers.
+    pub(crate) fn count_memory(&mut self) {
+        let mut bytes = self.protocol.buffer_bytes()
+            + self.protocol.streams() * footprint::CALL_BYTES
+            + self.streams.len() * SLOT_BYTES
+            + self.call_bytes;
+        if self.is_unflushed && matches!(self.socket, tls::Stream::Tls(_)) {
+            bytes += TLS_UNSENT_BYTES;
+        }
+        if bytes.abs_diff(self.memory.bytes()) >= COUNT_STEP_BYTES {
+            self.memory.resize(bytes);
         }
     }
 
@@ -305,6 +367,7 @@ impl Outbound {
         let can_send = state.protocol.can_send(self.stream, bytes);
         if can_send {
             state.protocol.send_with(self.stream, encode);
+            state.count_memory();
         }
         can_send
     }

@@ -3,29 +3,33 @@
 //!
 //! One counter for the process, [`HELD`], is compared with a share of the memory that the process
 //! may use. Unary requests and responses are counted only above [`SMALL_BYTES_MAX`], so that a small
-//! one costs nothing; the number of streams limits the rest.
+//! one costs nothing; the module `footprint` counts the rest with the call.
 //!
-//! | when clients hold | happens |
-//! |---|---|
-//! | half of the limit | streams whose clients do not read them wait, see [`admit`]; watchers read what they have missed from the database later; unary requests that have been arriving for seconds fail |
-//! | three quarters | reads and unary responses fail with `ResourceExhausted` |
-//! | all of it | requests that are still arriving fail with `ResourceExhausted` |
-//!
-//! So clients that do not read cannot prevent others from writing. After each failure, and while a
-//! stream waits, the connections of clients that have not received their responses for long are closed ([`unread`]).
+//! A peak of memory makes calls wait, and does not end them. The [`Level`]s are the order in which
+//! they begin to wait, so clients that do not read cannot prevent others from writing. While anything
+//! waits, the connections of clients that have not received their responses for long are closed
+//! ([`unread`]).
+
+mod locks;
+mod waiting;
 
 use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 
 use api::Code;
 use bytes::Bytes;
 use metrics::Text;
-use tokio::sync::Notify;
+use mvcc::watch::WatchHub;
 
-use crate::limits::Limit;
+pub(crate) use self::locks::LockMemory;
+use self::waiting::Pause;
+pub(crate) use self::waiting::{LARGE_MESSAGES, Line, MESSAGES, READS, UNREAD_POLL, WAS_PAUSED};
+use crate::backlog::Backlog;
 use crate::status::{Status, TRY_AGAIN};
-use crate::unread;
+use crate::{footprint, unread};
 
 /// Smaller unary requests and responses are not counted.
 pub(crate) const SMALL_BYTES_MAX: usize = 4096;
@@ -41,21 +45,15 @@ const CLIENTS_SHARE: usize = 4;
 /// of them must not prevent large requests.
 const WATCHERS_SHARE: usize = 4;
 
-/// Calls of locks and elections may have this share of the memory. They last, as watchers do.
-const LOCKS_SHARE: usize = 8;
+/// Connections and calls may have this share of the memory (the module `footprint`).
+const CONNECTIONS_SHARE: usize = 4;
 
-/// The memory of a waiting call of `Lock`, `Campaign` or `Observe`, with its HTTP/2 stream.
-const LOCK_CALL_BYTES: usize = 16 * 1024;
-
-/// Such a call holds its name this often: in its request, its key, and both ends of its range.
-const LOCK_NAME_COPIES: usize = 4;
+/// Events that wait for their watch streams may have this share of the memory. The member reads the
+/// others from the database when their streams can send them.
+const EVENTS_SHARE: usize = 16;
 
 /// A single response may have this share of the memory.
 const RESPONSE_SHARE: usize = 8;
-
-/// While clients hold much, a stream may have this many bytes that its client has not received. A
-/// client that reads its streams has hardly any.
-pub(crate) const UNSENT_BYTES_MAX: usize = 64 * 1024;
 
 /// gRPC's own limit of a message, which is also etcd's.
 const GRPC_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
@@ -65,8 +63,37 @@ const READ_STEP_BYTES: usize = 64 * 1024;
 
 static PROCESS_BYTES: AtomicUsize = AtomicUsize::new(PROCESS_BYTES_DEFAULT);
 static HELD: AtomicUsize = AtomicUsize::new(0);
-static LOCKS_HELD: AtomicUsize = AtomicUsize::new(0);
 static REFUSED: AtomicU64 = AtomicU64::new(0);
+
+/// Amounts of [`HELD`], in eighths of its limit, and what happens from each on.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Level {
+    /// A stream with a backlog waits for its client. Requests that arrive slowly fail.
+    Scarce = 4,
+    /// So does a stream whose connection has a backlog.
+    ConnectionBacklog = 5,
+    /// Large messages of all streams wait.
+    LargeMessages = 6,
+    /// Reads wait, unless their results are small.
+    Reads = 7,
+    /// All messages of streams wait, unless they are small. Large requests arrive one at a time.
+    All = 8,
+    /// That one request is delayed too.
+    Overdraft = 12,
+    /// What cannot wait fails: the part of a request that has arrived, and the response of a write.
+    Ceiling = 16,
+}
+
+impl Level {
+    /// Whether clients hold this much.
+    pub(crate) fn is_reached(self) -> bool {
+        HELD.load(Ordering::SeqCst) >= self.bytes()
+    }
+
+    fn bytes(self) -> usize {
+        clients_bytes_max() / 8 * self as usize
+    }
+}
 
 /// Sets the memory that this process may use.
 pub fn set_process_bytes(bytes: u64) {
@@ -89,14 +116,10 @@ pub(crate) fn watchers_bytes_max() -> usize {
     PROCESS_BYTES.load(Ordering::Relaxed) / WATCHERS_SHARE
 }
 
-/// Streams have to wait when clients hold more than this.
-fn streams_bytes_max() -> usize {
-    clients_bytes_max() / 2
-}
-
-/// Reads and responses fail when clients hold more than this.
-fn responses_bytes_max() -> usize {
-    clients_bytes_max() / 4 * 3
+/// Passes their shares of the memory to the parts that count their own.
+pub(crate) fn share_out(hub: &WatchHub) {
+    footprint::set_bytes_max(process_bytes() / CONNECTIONS_SHARE);
+    hub.set_event_bytes_max(process_bytes() / EVENTS_SHARE);
 }
 
 /// The size limit of a response.
@@ -104,41 +127,17 @@ fn response_bytes_max() -> usize {
     (PROCESS_BYTES.load(Ordering::Relaxed) / RESPONSE_SHARE).min(GRPC_MESSAGE_BYTES_MAX)
 }
 
-/// The messages of a stream that its client has not received yet.
-#[derive(Debug, Default)]
-pub(crate) struct Backlog {
-    bytes: AtomicUsize,
-    shrunk: Notify,
-}
-
-impl Backlog {
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Returns when the backlog has fallen to [`UNSENT_BYTES_MAX`] since the last call.
-    pub(crate) async fn shrunk(&self) {
-        self.shrunk.notified().await;
-    }
-
-    fn release(&self, bytes: usize) {
-        let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if before > UNSENT_BYTES_MAX && before - bytes <= UNSENT_BYTES_MAX {
-            self.shrunk.notify_one();
-        }
-    }
-}
-
 /// Bytes that a client makes this process hold, until this value is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     bytes: usize,
-    /// The backlog that includes these bytes.
-    stream: Option<Arc<Backlog>>,
+    /// The backlogs that include these bytes: of their stream, and of its connection.
+    backlogs: [Option<Arc<Backlog>>; 2],
+    pause: Option<Box<Pause>>,
 }
 
 impl Held {
-    /// Counts the memory of a response with this size.
+    /// Counts the memory of a response with this size. A read has waited for room before.
     ///
     /// # Errors
     /// `ResourceExhausted` if the response is too large, or if clients hold too much.
@@ -151,15 +150,17 @@ impl Held {
             return Err(Status::new(Code::ResourceExhausted, text));
         }
         let mut held = Self::default();
-        held.grow_up_to(responses_bytes_max(), bytes)?;
+        held.grow_or_fail(Level::Ceiling, bytes)?;
         Ok(held)
     }
 
-    /// Counts a message of a stream that [`admit`] has admitted.
-    pub(crate) fn in_stream(bytes: usize, backlog: Arc<Backlog>) -> Self {
-        backlog.bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Counts a message of a stream that has waited for room.
+    pub(crate) fn in_backlogs(bytes: usize, backlogs: [Option<Arc<Backlog>>; 2]) -> Self {
+        for backlog in backlogs.iter().flatten() {
+            backlog.add(bytes);
+        }
         let mut held = Self::without_limit(bytes);
-        held.stream = Some(backlog);
+        held.backlogs = backlogs;
         held
     }
 
@@ -168,12 +169,41 @@ impl Held {
         HELD.fetch_add(bytes, Ordering::Relaxed);
         Self {
             bytes,
-            stream: None,
+            backlogs: Default::default(),
+            pause: None,
         }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Waits until the request with these bytes may receive its next part.
+    pub(crate) fn room(&mut self) -> impl Future<Output = ()> {
+        poll_fn(|cx| self.poll_room(cx))
+    }
+
+    /// See [`Held::room`].
+    pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.bytes == 0 || !Level::All.is_reached() {
+            return Poll::Ready(());
+        }
+        let pause = self.pause.get_or_insert_with(|| Box::new(Pause::new()));
+        pause.poll(cx)
+    }
+
+    /// Lets another request exceed the limit, because this one has arrived.
+    pub(crate) fn end_arrival(&mut self) {
+        self.pause = None;
     }
 
     /// Counts `bytes` in total for a request that is arriving.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Status> {
+        self.grow_within(Level::Ceiling, bytes)
+    }
+
+    /// Like [`Held::grow_to`], but fails beyond `level`.
+    pub(crate) fn grow_within(&mut self, level: Level, bytes: usize) -> Result<(), Status> {
         let max = clients_bytes_max();
         if bytes > max {
             REFUSED.fetch_add(1, Ordering::Relaxed);
@@ -182,22 +212,30 @@ impl Held {
             );
             return Err(Status::new(Code::ResourceExhausted, text));
         }
-        self.grow_up_to(max, bytes)
+        self.grow_or_fail(level, bytes)
     }
 
-    fn grow_up_to(&mut self, max: usize, bytes: usize) -> Result<(), Status> {
-        let more = bytes.saturating_sub(self.bytes);
-        let before = HELD.fetch_add(more, Ordering::Relaxed);
-        if before.saturating_add(more) > max {
-            HELD.fetch_sub(more, Ordering::Relaxed);
-            return Err(exhausted(before));
+    fn grow_or_fail(&mut self, level: Level, bytes: usize) -> Result<(), Status> {
+        if self.grow_up_to(level.bytes(), bytes) {
+            Ok(())
+        } else {
+            Err(exhausted())
         }
-        self.bytes += more;
-        Ok(())
+    }
+
+    /// Returns false, and counts nothing more, if clients would then hold more than `max`.
+    fn grow_up_to(&mut self, max: usize, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.bytes);
+        let add = |held: usize| held.checked_add(more).filter(|sum| *sum <= max);
+        let has_grown = HELD.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        if has_grown.is_ok() {
+            self.bytes += more;
+        }
+        has_grown.is_ok()
     }
 
     /// Returns the same bytes, which are counted until the last reference to them is dropped.
-    pub(crate) fn attach_to(self, bytes: Bytes) -> Bytes {
+    pub(crate) fn attach_to(mut self, bytes: Bytes) -> Bytes {
         struct Counted(
             Bytes,
             #[expect(dead_code, reason = "dropped with the bytes")] Held,
@@ -207,6 +245,7 @@ impl Held {
                 &self.0
             }
         }
+        self.end_arrival();
         match self.bytes {
             0 => bytes,
             _ => Bytes::from_owner(Counted(bytes, self)),
@@ -216,16 +255,19 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        if self.bytes > 0 {
-            HELD.fetch_sub(self.bytes, Ordering::Relaxed);
+        if self.bytes == 0 {
+            return;
         }
-        if let Some(backlog) = &self.stream {
+        HELD.fetch_sub(self.bytes, Ordering::SeqCst);
+        for backlog in self.backlogs.iter().flatten() {
             backlog.release(self.bytes);
         }
+        waiting::notify();
     }
 }
 
-fn exhausted(held: usize) -> Status {
+fn exhausted() -> Status {
+    let held = HELD.load(Ordering::Relaxed);
     REFUSED.fetch_add(1, Ordering::Relaxed);
     unread::close_connections();
     let max = clients_bytes_max();
@@ -235,94 +277,10 @@ fn exhausted(held: usize) -> Status {
     Status::new(Code::ResourceExhausted, text)
 }
 
-/// Memory of locks and elections, until this value is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct LockMemory(usize);
-
-impl LockMemory {
-    /// Counts a call whose name and value have this size. The last quarter of the limit is for calls
-    /// that need not wait, so that the waiters of one lock do not make all others unusable.
-    pub(crate) fn for_call(bytes: usize, must_wait: impl FnOnce() -> bool) -> Result<Self, Status> {
-        let bytes = LOCK_CALL_BYTES + LOCK_NAME_COPIES * bytes;
-        let held = LOCKS_HELD.load(Ordering::Relaxed);
-        let max = locks_bytes_max() / 4 * 3;
-        if held + bytes > max && must_wait() {
-            return Err(too_many_waiters(held, bytes, max));
-        }
-        let mut memory = Self::default();
-        memory.resize(bytes)?;
-        Ok(memory)
-    }
-
-    /// Counts `bytes` in total. Only growth can fail.
-    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
-        if bytes <= self.0 {
-            LOCKS_HELD.fetch_sub(self.0 - bytes, Ordering::Relaxed);
-        } else {
-            let (more, max) = (bytes - self.0, locks_bytes_max());
-            let add = |held| Some(held + more).filter(|held| *held <= max);
-            LOCKS_HELD
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
-                .map_err(|held| too_many_waiters(held, more, max))?;
-        }
-        self.0 = bytes;
-        Ok(())
-    }
-}
-
-impl Drop for LockMemory {
-    fn drop(&mut self) {
-        LOCKS_HELD.fetch_sub(self.0, Ordering::Relaxed);
-    }
-}
-
-fn locks_bytes_max() -> usize {
-    PROCESS_BYTES.load(Ordering::Relaxed) / LOCKS_SHARE
-}
-
-fn too_many_waiters(held: usize, more: usize, max: usize) -> Status {
-    Limit::Locks.count();
-    let text = format!(
-        "quorate: the locks and elections of this member use {held} bytes and need {more} more, at most {max} are allowed: wait with fewer calls, keep other keys out of the prefix of a lock, or give the member more memory"
-    );
-    Status::new(Code::ResourceExhausted, text)
-}
-
 /// The error for a request that has been arriving for long, if clients hold so much that others are
 /// affected.
 pub(crate) fn end_slow_request() -> Option<Status> {
-    let held = HELD.load(Ordering::Relaxed);
-    (held > streams_bytes_max()).then(|| exhausted(held))
-}
-
-/// Whether clients hold so much that [`admit`] may delay or end a stream.
-pub(crate) fn is_scarce() -> bool {
-    HELD.load(Ordering::Relaxed) > streams_bytes_max()
-}
-
-/// Whether a stream may queue another message.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    Now,
-    /// When the client has received something.
-    Later,
-    /// The stream must end.
-    Never(Status),
-}
-
-/// Decides about a message of `length` bytes for a stream with `unsent` bytes.
-///
-/// While clients hold much, only streams whose clients read them continue. Beyond twice the limit of
-/// all clients, which needs very many streams, even these must have small messages.
-pub(crate) fn admit(unsent: usize, length: usize) -> Admission {
-    let (held, max) = (HELD.load(Ordering::Relaxed), clients_bytes_max());
-    if held > 2 * max && unsent + length > SMALL_BYTES_MAX {
-        Admission::Never(exhausted(held))
-    } else if held > streams_bytes_max() && unsent > UNSENT_BYTES_MAX {
-        Admission::Later
-    } else {
-        Admission::Now
-    }
+    Level::Scarce.is_reached().then(exhausted)
 }
 
 /// Counts the result of a read while it is collected.
@@ -333,25 +291,44 @@ pub(crate) struct ReadMeter {
     held: RefCell<Held>,
     /// The read ends when its caller has dropped the other side.
     caller: Option<Weak<()>>,
+    /// The read ends when clients would hold more than this.
+    held_max: usize,
+    lacks_room: Cell<bool>,
 }
 
 impl ReadMeter {
-    /// For a short read on a serving thread.
-    pub(crate) fn short(bytes_max: usize) -> Self {
+    /// For a short read on a serving thread. While reads must wait, it allows only a small result.
+    pub(crate) fn short(mut bytes_max: usize) -> Self {
+        if !READS.has_room() {
+            bytes_max = bytes_max.min(SMALL_BYTES_MAX);
+        }
         Self {
             bytes: Cell::new(0),
             bytes_max,
             held: RefCell::default(),
             caller: None,
+            held_max: usize::MAX,
+            lacks_room: Cell::new(false),
         }
     }
 
-    /// For a read on another thread.
-    pub(crate) fn long(caller: Weak<()>) -> Self {
+    /// For a read on another thread. Only the one that has the turn of [`READS`] may exceed its level.
+    pub(crate) fn long(caller: Weak<()>, has_turn: bool) -> Self {
         Self {
+            bytes_max: response_bytes_max(),
             caller: Some(caller),
-            ..Self::short(response_bytes_max())
+            held_max: if has_turn {
+                usize::MAX
+            } else {
+                Level::Reads.bytes()
+            },
+            ..Self::short(0)
         }
+    }
+
+    /// Whether the read has ended because other clients hold too much.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.lacks_room.get()
     }
 
     /// Forgets what was counted, for a read that begins again.
@@ -376,13 +353,23 @@ impl mvcc::Meter for ReadMeter {
             return true;
         };
         let mut held = self.held.borrow_mut();
-        counted - held.bytes < READ_STEP_BYTES
-            || caller.strong_count() > 0 && held.grow_up_to(responses_bytes_max(), counted).is_ok()
+        if counted - held.bytes < READ_STEP_BYTES {
+            return true;
+        }
+        self.lacks_room
+            .set(!held.grow_up_to(self.held_max, counted));
+        caller.strong_count() > 0 && !self.lacks_room()
     }
 }
 
 /// Writes the metrics.
-pub(crate) fn write(text: &mut Text) {
+pub(crate) fn write(text: &mut Text, hub: &WatchHub) {
+    footprint::write(text);
+    text.gauge(
+        "quorate_watch_event_bytes",
+        "Memory of the events that wait for watch streams.",
+        hub.event_bytes(),
+    );
     text.gauge(
         "quorate_client_held_bytes",
         "Memory of unfinished requests, reads and unread responses of clients; small ones are not counted.",
@@ -396,7 +383,12 @@ pub(crate) fn write(text: &mut Text) {
     text.gauge(
         "quorate_client_lock_bytes",
         "Memory of the calls of Lock, Campaign and Observe in progress, and of the keys that they wait for.",
-        LOCKS_HELD.load(Ordering::Relaxed),
+        locks::LOCKS_HELD.load(Ordering::Relaxed),
+    );
+    text.counter(
+        "quorate_client_memory_waits_total",
+        "Requests, reads and messages of streams that waited because of quorate_client_held_bytes_max.",
+        waiting::WAITS.load(Ordering::Relaxed),
     );
     text.counter(
         "quorate_client_memory_refused_total",
@@ -411,6 +403,7 @@ pub(crate) static TEST_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
     use mvcc::Meter as _;
 
     use super::*;
@@ -425,25 +418,19 @@ mod tests {
         request.grow_to(max / 4).expect("it does not shrink");
         assert_eq!(HELD.load(Ordering::Relaxed), max / 2);
         let response = Held::response(max / 4).expect("another quarter");
-        let error = Held::response(5000).expect_err("the rest is for requests");
+        request.grow_to(max).expect("what has arrived is accepted");
+        assert!(!READS.has_room() && !MESSAGES.has_room());
+        assert!(!ReadMeter::short(max).count(SMALL_BYTES_MAX + 1));
+        let error = Held::default().grow_to(max).expect_err("above the ceiling");
         assert_eq!(error.code, Code::ResourceExhausted);
-        request.grow_to(max / 4 * 3).expect("the last quarter");
-        let error = request.grow_to(max).expect_err("no memory is left");
         assert!(error.message.contains("at most 536870912"), "{error:?}");
-        // Streams continue, unless their clients do not read them.
-        let unsent = Arc::<Backlog>::default();
-        let message = Held::in_stream(UNSENT_BYTES_MAX + 1, unsent.clone());
-        let is_now = |unsent, length| admit(unsent, length) == Admission::Now;
-        assert!(is_now(0, max) && is_now(UNSENT_BYTES_MAX, max));
-        let unread = unsent.bytes();
-        assert_eq!(admit(unread, 1), Admission::Later);
-        let much = Held::without_limit(max);
-        assert!(is_now(0, 100));
-        assert!(matches!(admit(0, 5000), Admission::Never(_)));
-        assert!(matches!(admit(unread, 1), Admission::Never(_)));
-        drop((request, message, much));
-        assert!(is_now(unread, max));
-        assert_eq!(unsent.bytes(), 0);
+        let caller = Arc::new(());
+        for has_turn in [false, true] {
+            let meter = ReadMeter::long(Arc::downgrade(&caller), has_turn);
+            assert_eq!(meter.count(READ_STEP_BYTES), has_turn);
+            assert_eq!(meter.lacks_room(), !has_turn);
+        }
+        drop(request);
 
         let bytes = response.attach_to(Bytes::from_static(b"response"));
         let part = bytes.slice(2..4);
@@ -455,8 +442,7 @@ mod tests {
         let error = Held::response(max).expect_err("larger than a response may be");
         assert!(error.message.contains("larger than max"), "{error:?}");
 
-        let caller = Arc::new(());
-        let meter = ReadMeter::long(Arc::downgrade(&caller));
+        let meter = ReadMeter::long(Arc::downgrade(&caller), false);
         assert!(meter.count(READ_STEP_BYTES - 1));
         assert_eq!(HELD.load(Ordering::Relaxed), 0);
         assert!(meter.count(1));
@@ -467,5 +453,17 @@ mod tests {
         assert_eq!(HELD.load(Ordering::Relaxed), 0);
         let meter = ReadMeter::short(100);
         assert!(meter.count(100) && !meter.count(1));
+    }
+
+    #[tokio::test]
+    async fn at_the_limit_requests_arrive_one_at_a_time() {
+        let _alone = TEST_LOCK.lock().await;
+        let mut first = Held::without_limit(clients_bytes_max() / 2);
+        let mut second = Held::without_limit(clients_bytes_max() / 2);
+        assert!(first.room().now_or_never().is_some());
+        assert!(second.room().now_or_never().is_none());
+        assert!(Held::default().room().now_or_never().is_some());
+        first.end_arrival();
+        second.room().await;
     }
 }

@@ -21,13 +21,14 @@ use crate::context::Context;
 use crate::grpc::headers::{self, Head, Refusal};
 use crate::http::over_http2;
 use crate::link::Outbound;
+use crate::memory::SMALL_BYTES_MAX;
 use crate::status::Status;
-use crate::{gateway, http as plain_http};
+use crate::{footprint, gateway, http as plain_http};
 
 /// The headers of a request of HTTP/2 that needs a call.
 pub(crate) enum Accepted {
     Grpc(Head),
-    /// Or the error for headers that are too large.
+    /// Or the error for headers that are too large, or for a lack of memory.
     Http(Result<Box<Parts>, Status>),
 }
 
@@ -41,23 +42,31 @@ impl Accepted {
     }
 }
 
-/// Parses the headers that `protocol` has just received. Returns `None` if it has ended the stream
-/// because they are invalid.
+/// Parses the headers that `protocol` has just received. Returns the call, and the memory that it
+/// needs in addition to [`footprint::CALL_BYTES`]; `None` if it has ended the stream.
 pub(crate) fn accept(
     protocol: &mut http2::Connection,
     stream: Stream,
     serves: Serves,
-    is_tls: bool,
+    client: &Connection,
     now: Instant,
-) -> Option<Accepted> {
+) -> Option<(Accepted, usize)> {
     let size = connections::check_headers(protocol.fields());
+    let size = size.and_then(|size| client.footprint.admit_call().map(|()| size));
+    let headers_bytes = size.as_ref().copied().map_or(0, footprint::headers_bytes);
     let is_grpc_type = |(name, value)| name == b"content-type" && headers::is_grpc(value);
     if serves == Serves::Grpc || serves == Serves::All && protocol.fields().any(is_grpc_type) {
         let head = size
             .map_err(|status| Refusal::status(StatusCode::OK, &status, None))
-            .and_then(|()| Head::parse(protocol.fields(), serves.is_grpc_go(is_tls), now));
+            .and_then(|_| Head::parse(protocol.fields(), serves.is_grpc_go(client.is_tls), now));
         match head {
-            Ok(head) => return Some(Accepted::Grpc(head)),
+            Ok(head) => {
+                let mut bytes = headers_bytes;
+                if !head.is_simple() {
+                    bytes += footprint::STREAMING_BYTES;
+                }
+                return Some((Accepted::Grpc(head), bytes));
+            }
             Err(Refusal::Response(block)) => protocol.send_headers(stream, &block, true),
             Err(Refusal::Malformed) => protocol.reset(stream, Code::PROTOCOL_ERROR),
         }
@@ -66,11 +75,14 @@ pub(crate) fn accept(
     if !protocol.check_http(stream) {
         return None;
     }
-    let head = size.map(|()| http_head(protocol.fields())).transpose();
+    let head = size.map(|_| http_head(protocol.fields())).transpose();
     if head.is_none() {
         protocol.reset(stream, Code::PROTOCOL_ERROR);
     }
-    head.map(Accepted::Http)
+    Some((
+        Accepted::Http(head?),
+        headers_bytes + footprint::HTTP_CALL_BYTES,
+    ))
 }
 
 /// `None` if a field is invalid.
@@ -115,7 +127,7 @@ pub(crate) async fn answer_http2(
             let request = Request::from_parts(*head, RequestBody::Http2(body));
             answer(context, serves, connection, request).await
         }
-        Err(status) => headers_too_large(&status),
+        Err(status) => not_accepted(&status),
     };
     drop(activity);
     let (head, body) = response.into_parts();
@@ -156,7 +168,7 @@ pub(crate) async fn answer_http1(
     let headers = request.headers().iter();
     let headers = headers.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
     if let Err(status) = connections::check_headers(headers.chain(line)) {
-        return headers_too_large(&status);
+        return not_accepted(&status);
     }
     answer(context, serves, connection, request.map(RequestBody::Http1)).await
 }
@@ -170,8 +182,8 @@ async fn answer(
 ) -> Response<ReplyBody> {
     // A metrics port has no gateway, no Host check and no CORS (etcd `serveMetrics`).
     if serves == Serves::Metrics {
-        let response = plain_http::route(context, serves, request.map(RequestBody::discard)).await;
-        return full(response).map(|body| body.delivered_on(&connection.activity));
+        let response = plain(context, serves, connection, request).await;
+        return response.map(|body| body.delivered_on(&connection.activity));
     }
     let config = &context.config;
     let target =
@@ -189,7 +201,7 @@ async fn answer(
     let mut response = match target {
         _ if request.method() == Method::OPTIONS => full(Response::new(Bytes::new())),
         Some(target) => gateway::answer(context, connection, target, request).await,
-        None => full(plain_http::route(context, serves, request.map(RequestBody::discard)).await),
+        None => plain(context, serves, connection, request).await,
     };
     if let Some(origin) = origin {
         plain_http::allow_origin(response.headers_mut(), origin);
@@ -200,9 +212,31 @@ async fn answer(
     response.map(|body| body.delivered_on(&connection.activity))
 }
 
-fn headers_too_large(status: &Status) -> Response<ReplyBody> {
-    let too_large = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-    full(plain_http::response::error(too_large, &status.message))
+/// Answers a request of plain HTTP. A large response is memory of the connection until it is sent.
+async fn plain(
+    context: &Context,
+    serves: Serves,
+    connection: &Connection,
+    request: Request<RequestBody>,
+) -> Response<ReplyBody> {
+    let response = plain_http::route(context, serves, request.map(RequestBody::discard)).await;
+    if response.body().len() <= SMALL_BYTES_MAX {
+        return full(response);
+    }
+    let footprint = &connection.footprint;
+    match footprint.admit_call() {
+        Ok(()) => full(response.map(|body| footprint.attach_to(body))),
+        Err(status) => not_accepted(&status),
+    }
+}
+
+/// The response to headers that are too large, or to a request for which there is no memory.
+fn not_accepted(status: &Status) -> Response<ReplyBody> {
+    let code = match status.code {
+        api::Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+    };
+    full(plain_http::response::error(code, &status.message))
 }
 
 fn full(response: Response<Bytes>) -> Response<ReplyBody> {

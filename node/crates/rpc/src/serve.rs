@@ -22,8 +22,8 @@ use crate::connections::{self, Connection, OpenConnection};
 use crate::context::Context;
 use crate::disconnect::ReadAhead;
 use crate::link::Socket;
-use crate::router;
 use crate::session::Session;
+use crate::{footprint, memory, router};
 
 /// At shutdown, the time for small responses and the ends of streams to reach the client after all
 /// calls have ended. A client that does not read its watch would otherwise delay the shutdown for the
@@ -63,6 +63,7 @@ pub async fn serve(
     grace: Duration,
 ) -> std::io::Result<()> {
     let listener = listener.serve()?;
+    memory::share_out(context.member.state.get().mvcc.watch_hub());
     let mut stop = context.member.lifecycle.stopping();
     let tasks = tokio_util::task::TaskTracker::new();
     loop {
@@ -109,9 +110,13 @@ pub async fn serve(
                 is_tls: matches!(opened.stream, tls::Stream::Tls(_)),
                 common_name: opened.common_name,
                 activity: Arc::downgrade(&open.activity()),
+                footprint: open.footprint().clone(),
                 after_upgrade: Default::default(),
                 lasting_calls: Arc::default(),
             };
+            let _tls_memory = client
+                .is_tls
+                .then(|| client.footprint.charge(footprint::TLS_BYTES));
             let input = (opened.stream, unread);
             if !is_http2 {
                 let serving =
@@ -197,6 +202,7 @@ async fn serve_http1(
         unread,
         &client.lasting_calls,
         &brief_requests,
+        client.footprint.charge(footprint::HTTP1_BYTES),
     );
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

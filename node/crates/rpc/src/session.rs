@@ -17,7 +17,7 @@ use tokio::time::Sleep;
 
 use crate::calls::Calls;
 use crate::config::{Config, Serves};
-use crate::connections::{Connection, OpenConnection};
+use crate::connections::{self, Connection, OpenConnection};
 use crate::context::Context;
 use crate::link::{Link, Outbound, Socket, State, without_budget};
 use crate::router::{self, Accepted};
@@ -102,7 +102,7 @@ impl<'a> Session<'a> {
             client,
             open,
             calls: Calls::new(task.clone()),
-            link: Arc::new(Link::new(protocol, socket, task)),
+            link: Arc::new(Link::new(protocol, socket, task, &client.footprint)),
             unread,
             timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             timer_at: None,
@@ -137,6 +137,13 @@ impl<'a> Session<'a> {
 
         let mut state = link.lock().ok_or(io::ErrorKind::NotConnected)?;
         let written = state.write(&link.task, TURN_WRITE_BYTES_MAX)?;
+        state.trim();
+        state.count_memory();
+        connections::evict();
+        if self.client.footprint.is_evicted() {
+            let text = "it had the most memory when all connections together reached their limit";
+            return Err(io::Error::new(io::ErrorKind::OutOfMemory, text));
+        }
         while let Some(limit) = state.protocol.take_limit() {
             limits::count_http2(limit);
         }
@@ -193,9 +200,11 @@ impl<'a> Session<'a> {
         while let Some(event) = state.protocol.receive(&mut input, time) {
             match event {
                 Event::Request { stream, end } => {
-                    let (protocol, is_tls) = (&mut state.protocol, self.client.is_tls);
-                    if let Some(call) = router::accept(protocol, stream, self.serves, is_tls, now) {
-                        state.open(stream, end);
+                    state.count_memory();
+                    let protocol = &mut state.protocol;
+                    let accepted = router::accept(protocol, stream, self.serves, self.client, now);
+                    if let Some((call, bytes)) = accepted {
+                        state.open(stream, end, bytes);
                         let deadline = call.deadline();
                         self.calls.insert(stream.slot(), stream, call, deadline);
                     }

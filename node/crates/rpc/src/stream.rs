@@ -4,6 +4,9 @@
 //! encodes each at once, with the function of the protocol, so that the memory of unread responses is
 //! counted and limited in the same way for every protocol. A protocol may also offer an [`Outlet`],
 //! through which another thread sends without waking a task.
+//!
+//! While memory is short, a stream waits for [`Room`]. A handler with large messages waits for it
+//! before it produces one, so that a waiting stream holds none.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,13 +15,15 @@ use bytes::Bytes;
 use prost::Message;
 use tokio::sync::mpsc;
 
-use crate::memory::{self, Admission, Backlog, Held};
+use crate::backlog::{Backlog, UNSENT_BYTES_MAX};
+use crate::footprint;
+use crate::memory::{self, Held, Level, Line, SMALL_BYTES_MAX};
 use crate::status::Status;
 use crate::unread::{self, Recipient};
 
-/// How often a stream whose client receives nothing checks whether other clients have released
-/// memory.
-const UNREAD_POLL: Duration = Duration::from_secs(1);
+/// How often a small message that waits checks whether its client has received the earlier ones. It
+/// then passes whatever others hold: the renewal of a lease must not depend on them.
+const RECEIVED_POLL: Duration = Duration::from_millis(100);
 
 /// The messages that a client sends on a stream.
 pub(crate) trait Requests: Send + 'static {
@@ -93,6 +98,24 @@ pub(crate) struct Sender<R> {
     outlet: OutletSlot,
 }
 
+/// The right to queue one message without waiting: its place in the queue, and its memory.
+pub(crate) struct Room<'a> {
+    place: mpsc::Permit<'a, Outgoing>,
+    held: Held,
+}
+
+impl Room<'_> {
+    /// Whether it has the memory for a message of this size.
+    pub(crate) fn fits(&self, bytes: usize) -> bool {
+        bytes <= self.held.bytes().max(SMALL_BYTES_MAX)
+    }
+
+    /// Keeps only the memory, for data that becomes several messages.
+    pub(crate) fn into_held(self) -> Held {
+        Held::without_limit(self.held.bytes())
+    }
+}
+
 /// The [`Outlet`] of a [`Sender`], for any thread. It does not keep the stream open.
 #[derive(Clone)]
 pub(crate) struct Bypass {
@@ -109,8 +132,9 @@ impl Bypass {
     /// The outlet, if the next message may use it: it would overtake no message of the [`Sender`],
     /// and memory is not limited. The caller must not use the sender at the same time.
     pub(crate) fn free_outlet(&self) -> Option<&dyn Outlet> {
-        self.outlet()
-            .filter(|_| self.backlog.bytes() == 0 && !memory::is_scarce())
+        let is_free =
+            self.backlog.bytes() == 0 && !Level::Scarce.is_reached() && !footprint::is_tight();
+        self.outlet().filter(|_| is_free)
     }
 }
 
@@ -145,35 +169,90 @@ impl<R: Message> Sender<R> {
         }
     }
 
-    /// Queues a message. Returns false if the stream has ended.
-    ///
-    /// If clients hold too much memory, those that do not read their streams get no more messages;
-    /// see [`crate::memory`].
+    /// Waits for room and queues a message. Returns false if the stream has ended.
     pub(crate) async fn message(&self, message: &R) -> bool {
-        let length = message.encoded_len();
-        loop {
-            match memory::admit(self.backlog.bytes(), length) {
-                Admission::Now => break,
-                Admission::Later => {
-                    unread::close_connections();
-                    tokio::select! {
-                        () = self.backlog.shrunk() => {}
-                        () = tokio::time::sleep(UNREAD_POLL) => {}
-                        () = self.closed() => return false,
-                    }
-                }
-                Admission::Never(status) => {
-                    self.end(Err(status)).await;
-                    return false;
-                }
-            }
+        let Some(room) = self.room(message.encoded_len()).await else {
+            return false;
+        };
+        self.send(room, message);
+        true
+    }
+
+    /// Room for a message of about this size, unless the stream would have to wait or has ended.
+    pub(crate) fn try_room(&self, bytes: usize) -> Option<Room<'_>> {
+        let place = self.queue.try_reserve().ok()?;
+        self.has_memory(bytes).then(|| self.reserve(place, bytes))
+    }
+
+    /// Waits for room for a message of about this size. `None` if the stream has ended.
+    pub(crate) async fn room(&self, bytes: usize) -> Option<Room<'_>> {
+        if let Some(room) = self.try_room(bytes) {
+            return Some(room);
         }
-        let held = Held::in_stream(length, self.backlog.clone());
-        let mut data = (self.encode)(message, length, held);
-        if self.backlog.bytes() > memory::UNSENT_BYTES_MAX {
+        // Boxed, so that the tasks of idle streams stay small.
+        Box::pin(async {
+            tokio::select! {
+                room = self.wait_for_room(bytes) => room,
+                () = self.closed() => None,
+            }
+        })
+        .await
+    }
+
+    /// Queues a message.
+    pub(crate) fn send(&self, room: Room<'_>, message: &R) {
+        let length = message.encoded_len();
+        let backlogs = [Some(self.backlog.clone()), self.recipient.backlog()];
+        let mut data = (self.encode)(message, length, Held::in_backlogs(length, backlogs));
+        if self.backlog.bytes() > SMALL_BYTES_MAX || Level::Scarce.is_reached() {
             data = unread::until_received(data, self.recipient.clone());
         }
-        self.queue.send(Outgoing::Message(data)).await.is_ok()
+        room.place.send(Outgoing::Message(data));
+    }
+
+    fn has_memory(&self, bytes: usize) -> bool {
+        if self.backlog.bytes() + bytes <= SMALL_BYTES_MAX || !Level::Scarce.is_reached() {
+            return true;
+        }
+        let connection = self.recipient.backlog();
+        let line = line(bytes);
+        !must_shrink(&self.backlog, Level::Scarce)
+            && !connection.is_some_and(|backlog| must_shrink(&backlog, Level::ConnectionBacklog))
+            && line.has_room()
+            && !line.has_waiters()
+    }
+
+    async fn wait_for_room(&self, bytes: usize) -> Option<Room<'_>> {
+        let place = self.queue.reserve().await.ok()?;
+        wait_for_client(&self.backlog, Level::Scarce).await;
+        if self.has_memory(bytes) {
+            return Some(self.reserve(place, bytes));
+        }
+        // One stream of each connection is in line, so that connections take turns.
+        let connection = self.recipient.backlog().unwrap_or_default();
+        let in_line = async {
+            let of_connection = connection.turn().await;
+            wait_for_client(&connection, Level::ConnectionBacklog).await;
+            (of_connection, line(bytes).wait().await)
+        };
+        let received = async {
+            while self.backlog.bytes() + bytes > SMALL_BYTES_MAX {
+                tokio::time::sleep(RECEIVED_POLL).await;
+            }
+        };
+        tokio::select! {
+            _turns = in_line => Some(self.reserve(place, bytes)),
+            () = received, if bytes <= SMALL_BYTES_MAX => Some(self.reserve(place, bytes)),
+        }
+    }
+
+    fn reserve<'a>(&self, place: mpsc::Permit<'a, Outgoing>, bytes: usize) -> Room<'a> {
+        let held = if bytes > SMALL_BYTES_MAX {
+            Held::in_backlogs(bytes, [None, self.recipient.backlog()])
+        } else {
+            Held::default()
+        };
+        Room { place, held }
     }
 
     /// Ends the stream.
@@ -187,9 +266,30 @@ impl<R: Message> Sender<R> {
     }
 }
 
+fn line(bytes: usize) -> &'static Line {
+    if bytes > UNSENT_BYTES_MAX {
+        &memory::LARGE_MESSAGES
+    } else {
+        &memory::MESSAGES
+    }
+}
+
+fn must_shrink(backlog: &Backlog, level: Level) -> bool {
+    backlog.is_long() && level.is_reached()
+}
+
+/// Waits until the client has received its backlog, or others have released memory.
+async fn wait_for_client(backlog: &Backlog, level: Level) {
+    while must_shrink(backlog, level) {
+        unread::close_connections();
+        let _ = tokio::time::timeout(memory::UNREAD_POLL, backlog.shrunk()).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use api::etcdserverpb as pb;
+    use futures::FutureExt as _;
 
     use super::*;
 
@@ -224,5 +324,18 @@ mod tests {
         assert!(bypass.free_outlet().is_none(), "the protocol holds it");
         drop(message);
         assert!(bypass.free_outlet().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_stream_waits_for_memory_and_only_its_small_messages_pass() {
+        let _alone = memory::TEST_LOCK.lock().await;
+        let encode: Encode<pb::WatchResponse> = |_, _, held| held.attach_to(Bytes::new());
+        let (sender, _responses) = Sender::new(4, encode);
+        let peak = Held::without_limit(memory::process_bytes());
+        assert!(sender.try_room(SMALL_BYTES_MAX).is_some());
+        let mut waiting = Box::pin(sender.room(SMALL_BYTES_MAX + 1));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(peak);
+        assert!(waiting.await.is_some());
     }
 }

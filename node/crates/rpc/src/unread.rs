@@ -13,6 +13,7 @@ use bytes::Bytes;
 use metrics::Text;
 use parking_lot::Mutex;
 
+use crate::backlog::Backlog;
 use crate::connections::Activity;
 
 /// A client has at least this time to receive a response, however much memory others need. Within it
@@ -45,6 +46,11 @@ impl Recipient {
 
     pub(crate) fn set_weak(&self, connection: &Weak<Activity>) {
         let _ = self.0.set(connection.clone());
+    }
+
+    /// The backlog of the connection, if that is known and open.
+    pub(crate) fn backlog(&self) -> Option<Arc<Backlog>> {
+        Some(self.0.get()?.upgrade()?.backlog.clone())
     }
 }
 
@@ -119,6 +125,7 @@ mod tests {
 
     #[test]
     fn only_connections_with_old_unread_responses_are_closed() {
+        let _alone = crate::memory::TEST_LOCK.blocking_lock();
         let (reads, waits) = (Arc::default(), Arc::<Activity>::default());
         let received = until_received(Bytes::from_static(b"1"), Recipient::of(&reads));
         let unread = until_received(Bytes::from_static(b"2"), Recipient::of(&waits));

@@ -10,6 +10,7 @@ mod floods;
 mod framing;
 mod keepalive;
 mod limits;
+mod memory;
 pub(crate) mod raw;
 mod stopping;
 mod windows;

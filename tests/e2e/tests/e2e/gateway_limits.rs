@@ -31,8 +31,7 @@ fn small_member(flags: &[&str]) -> Option<(Cluster, String)> {
         report_skipped_test("gateway", MISSING);
         return None;
     };
-    let limit = ("GOMEMLIMIT".to_owned(), "128MiB".into());
-    cluster.members[0].env.push(limit);
+    cluster.members[0].limit_memory(128 << 20);
     cluster.start_all();
     let endpoint = cluster.members[0].endpoint();
     Some((cluster, endpoint))

@@ -1,5 +1,7 @@
 //! Watches over real connections: progress notifications, restarts, and clients that do not read.
 
+mod resume;
+
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;

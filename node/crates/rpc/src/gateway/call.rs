@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use api::Code;
 use bytes::Bytes;
-use http::HeaderMap;
 use prost::Message;
 use server::reconfig_check::digest::Digest;
 use tls::Remote;
@@ -36,7 +35,7 @@ pub(super) struct Client {
     pub remote: Remote,
     pub local: Option<SocketAddr>,
     pub activity: Weak<Activity>,
-    pub metadata: HeaderMap,
+    pub metadata: Metadata,
     pub timeout: Option<Duration>,
 }
 
@@ -66,7 +65,7 @@ pub(super) async fn run(
             Err(status) => return Reply::Failed(status),
         },
     };
-    let metadata = &Metadata::of(&client.metadata);
+    let metadata = &client.metadata;
     let (config, began) = (&context.config, std::time::Instant::now());
     let mut counted = Counted::start(route.counters, metadata, client.remote, config, began);
     let span = counted.trace(metadata, client.local);
@@ -167,10 +166,7 @@ impl Lines {
                     call.method().send(message.len());
                 }
                 let json = Json::new(&self.route.response, message);
-                match json.whole((r#"{"result":"#, "}\n"), &self.client).await {
-                    Ok(line) => return Some(line),
-                    Err(status) => status,
-                }
+                return Some(json.whole((r#"{"result":"#, "}\n"), &self.client).await);
             }
             Ok(Some(Outgoing::End(Ok(())))) => {
                 self.end(Code::OK);

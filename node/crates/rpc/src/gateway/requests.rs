@@ -131,6 +131,10 @@ impl Reader {
     async fn receive(&mut self) -> Result<bool, Status> {
         // Even when it is empty, it keeps the memory of the whole part.
         self.part = Bytes::new();
+        // A websocket has waited already, and must not wait for itself.
+        if matches!(self.source, Source::Body(_)) {
+            self.splitter.room().await;
+        }
         let next = match &mut self.source {
             Source::Body(body) => body.next().await.transpose(),
             Source::Messages(messages) => messages.recv().await,

@@ -99,6 +99,11 @@ impl Splitter {
         self.depth > 0
     }
 
+    /// Waits until there is memory for another part of the object that has begun.
+    pub(super) async fn room(&mut self) {
+        self.held.room().await;
+    }
+
     /// Takes bytes from `part` up to the end of the next object, or all if none ends in it.
     pub(crate) fn take(&mut self, part: &mut Bytes) -> Result<Option<Object>, Rejected> {
         if !self.is_within_object() {

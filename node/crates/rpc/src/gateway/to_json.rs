@@ -12,7 +12,7 @@ use prost::encoding::{self, DecodeContext};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
 
 use crate::connections::Activity;
-use crate::memory::{self, Admission, Held};
+use crate::memory::{self, Held};
 use crate::status::Status;
 use crate::unread::{self, Recipient};
 
@@ -57,27 +57,23 @@ impl Json {
         until_received(text, client)
     }
 
-    /// The whole text between `before` and `after`, which counts as an unread response of `client`.
+    /// The whole text between `before` and `after`, which counts as an unread response of `client`. It
+    /// does not wait for memory: it replaces the message, which has waited.
     pub(super) async fn whole(
         mut self,
         (before, after): (&str, &str),
         client: &Weak<Activity>,
-    ) -> Result<Bytes, Status> {
+    ) -> Bytes {
         let mut text = Vec::with_capacity(capacity(self.rest_bytes()));
         text.extend_from_slice(before.as_bytes());
         loop {
             self.write_piece(&mut text);
-            if text.len() > PIECE_BYTES {
-                let _held = Held::without_limit(text.len());
-                if let Admission::Never(status) = memory::admit(0, text.len()) {
-                    return Err(status);
-                }
-                tokio::task::yield_now().await;
-            }
             if self.is_complete() {
                 text.extend_from_slice(after.as_bytes());
-                return Ok(until_received(text, client));
+                return until_received(text, client);
             }
+            let _held = Held::without_limit(text.len());
+            tokio::task::yield_now().await;
         }
     }
 

@@ -40,6 +40,7 @@ use crate::context::Context;
 use crate::delivery::Delivery;
 use crate::http::response::error;
 use crate::memory::Held;
+use crate::metadata::Metadata;
 use crate::status::Status;
 use crate::unread::{self, Recipient};
 
@@ -89,16 +90,17 @@ pub(super) fn accept(
     ) else {
         return failed_handshake(StatusCode::BAD_REQUEST);
     };
-    let mut client = Client {
+    let mut metadata = headers::metadata(&head.headers);
+    if let Some(token) = token(&head.headers) {
+        metadata.insert(header::AUTHORIZATION, token);
+    }
+    let client = Client {
         remote: connection.remote,
         local: connection.local,
         activity: connection.activity.clone(),
-        metadata: headers::metadata(&head.headers),
+        metadata: Metadata::of(&metadata),
         timeout: None,
     };
-    if let Some(token) = token(&head.headers) {
-        client.metadata.insert(header::AUTHORIZATION, token);
-    }
     let session = serve(context.clone(), client, route, upgrade);
     *connection.after_upgrade.lock() = Some(Box::pin(session));
 
@@ -223,7 +225,6 @@ async fn respond(
         }
         Reply::Message(json, _) => {
             let text = json.whole(("", ""), &client.activity).await;
-            let text = text.unwrap_or_else(|status| to_json::error(&status).into());
             send_line(output, &text).await?;
         }
         Reply::Failed(status) => send_line(output, to_json::error(&status).as_bytes()).await?,
@@ -341,6 +342,11 @@ impl AsyncRead for Metered<'_> {
         cx: &mut std::task::Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.unfinished.load(Ordering::Relaxed) > UNCOUNTED_BYTES_MAX {
+            ready!(self.held.poll_room(cx));
+        } else {
+            self.held.end_arrival();
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut *self.input).poll_read(cx, buffer))?;
         let read = buffer.filled().len() - before;

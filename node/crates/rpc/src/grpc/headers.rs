@@ -68,6 +68,12 @@ impl Refusal {
 }
 
 impl Head {
+    /// Whether it is a unary call of the KV service, which needs the least memory.
+    pub(crate) fn is_simple(&self) -> bool {
+        let method = self.path.counters();
+        method.is_some_and(|method| method.is_unary() && method.service == "etcdserverpb.KV")
+    }
+
     /// Parses the fields of a request that has arrived `now`. The checks and their order are those of
     /// grpc-go's `operateHeaders`, which accepts any `:authority`, `:scheme` and `te`. Unless the
     /// port `is_grpc_go`, etcd uses Go's HTTP/2 server, which needs no authority, allows several

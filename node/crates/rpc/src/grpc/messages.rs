@@ -1,6 +1,8 @@
 //! Reads the messages of a request: framing, decompression, decoding, and the limits on their size
 //! and on the time that they take to arrive.
 
+use std::ops::ControlFlow;
+
 use api::Code;
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message;
@@ -74,31 +76,56 @@ impl Messages {
         self.stats.is_none_or(Counters::is_unary)
     }
 
+    /// A stream may pause between its messages, but not within one that holds memory.
+    async fn next_in_time(&mut self) -> Result<Option<Bytes>, Status> {
+        while self.held.bytes() == 0 {
+            if let ControlFlow::Break(payload) = self.step().await? {
+                return Ok(payload);
+            }
+        }
+        arrival::in_time(std::pin::pin!(self.next_payload()), REQUEST_ARRIVAL_MAX).await
+    }
+
     async fn next_payload(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            if let Some(payload) = self.take_buffered()? {
-                return Ok(Some(payload));
+            if let ControlFlow::Break(payload) = self.step().await? {
+                return Ok(payload);
             }
-            match self.body.next().await? {
-                Some(data) => {
-                    // Usually a part is exactly one message, which then needs no copy.
-                    if self.buffer.is_empty() && self.is_whole(&data)? {
-                        let (compressed, mut payload) = (data[0], data);
-                        payload.advance(PREFIX_BYTES);
-                        return self.payload(compressed, payload).map(Some);
-                    }
-                    self.buffer.extend_from_slice(&data);
-                    if self.buffer.len() > memory::SMALL_BYTES_MAX {
-                        self.held.grow_to(self.buffer.len())?;
-                    }
-                }
-                // grpc-go takes an end within a prefix for a regular one.
-                None if self.buffer.len() < PREFIX_BYTES => return Ok(None),
-                None if self.is_unary() => {
-                    return Err(Status::new(Code::Unknown, "unexpected EOF"));
-                }
-                None => return Err(Status::new(Code::Internal, "unexpected EOF")),
+        }
+    }
+
+    /// Receives one part, unless a message is complete. Breaks with that message, or at the end.
+    async fn step(&mut self) -> Result<ControlFlow<Option<Bytes>>, Status> {
+        let was_counted = self.held.bytes() > 0;
+        if let Some(payload) = self.take_buffered()? {
+            return Ok(ControlFlow::Break(Some(payload)));
+        }
+        // The time limit begins before the next wait.
+        if !was_counted && self.held.bytes() > 0 {
+            return Ok(ControlFlow::Continue(()));
+        }
+        // A message whose memory is reserved need not wait.
+        if self.held.bytes() <= self.buffer.len() {
+            self.held.room().await;
+        }
+        match self.body.next().await? {
+            // Usually a part is exactly one message, which then needs no copy.
+            Some(mut data) if self.buffer.is_empty() && self.is_whole(&data)? => {
+                let compressed = data[0];
+                data.advance(PREFIX_BYTES);
+                Ok(ControlFlow::Break(Some(self.payload(compressed, data)?)))
             }
+            Some(data) => {
+                self.buffer.extend_from_slice(&data);
+                if self.buffer.len() > memory::SMALL_BYTES_MAX {
+                    self.held.grow_to(self.buffer.len())?;
+                }
+                Ok(ControlFlow::Continue(()))
+            }
+            // grpc-go takes an end within a prefix for a regular one.
+            None if self.buffer.len() < PREFIX_BYTES => Ok(ControlFlow::Break(None)),
+            None if self.is_unary() => Err(Status::new(Code::Unknown, "unexpected EOF")),
+            None => Err(Status::new(Code::Internal, "unexpected EOF")),
         }
     }
 
@@ -120,7 +147,9 @@ impl Messages {
             // Not everything at once, because a client may announce more than it sends.
             let step = self.buffer.len().max(RECEIVE_STEP_BYTES);
             self.buffer.reserve(missing.min(step));
-            if missing > RECEIVE_STEP_BYTES {
+            // The client may then send all at once, so the request cannot wait for memory later.
+            if missing > RECEIVE_STEP_BYTES && !memory::Level::Scarce.is_reached() {
+                self.held.grow_to(PREFIX_BYTES + length)?;
                 self.body.expect(missing);
             }
             return Ok(None);
@@ -201,7 +230,7 @@ impl Requests for Messages {
     async fn next<Q: Message + Default>(&mut self) -> Result<Option<Q>, Status> {
         // Requests that have arrived together must not delay other clients.
         tokio::task::consume_budget().await;
-        match self.next_payload().await? {
+        match self.next_in_time().await? {
             Some(payload) => self.decode(payload).map(Some),
             None => Ok(None),
         }

@@ -4,6 +4,7 @@
 //! has nothing to do with the leader of raft.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::Code;
 use api::etcdserverpb as pb;
@@ -11,7 +12,9 @@ use api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use bytes::Bytes;
 use mvcc::watch::Response;
+use prost::Message as _;
 use server::member::access::Credentials;
 
 use super::kv;
@@ -22,10 +25,22 @@ use crate::admission;
 use crate::context::{Call, Context};
 use crate::memory::LockMemory;
 use crate::status::Status;
-use crate::stream::{Encode, Responses, Sender};
+use crate::stream::{Encode, Responses, Room, Sender};
 
 /// Responses of `Observe` that are queued for the client.
 const LEADERS_WAITING: usize = 4;
+
+/// `Observe` keeps the events of a leader for this long while it cannot send. Then it leaves their
+/// memory to others, and reads them again later.
+const EVENTS_WAITING_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// Why [`send_values`] has returned.
+enum Followed {
+    /// The key was deleted.
+    Resigned,
+    /// Its history is compacted, or the client has ended the stream.
+    Lost,
+}
 
 /// `Election.Campaign`: returns when the lease leads.
 pub(crate) async fn campaign(
@@ -135,9 +150,10 @@ pub(crate) async fn observe(
 ) -> Result<Responses, Status> {
     let memory = LockMemory::for_call(request.name.len(), || true)?;
     let (sender, responses) = Sender::new(LEADERS_WAITING, encode);
+    // A copy, so that the stream does not keep its request.
+    let prefix = Prefix::of(&request.name);
     tokio::spawn(async move {
         let _memory = memory;
-        let prefix = Prefix::of(&request.name);
         let mut stopping = context.member.lifecycle.stopping();
         let result = tokio::select! {
             result = send_leaders(&context, &call.credentials, &prefix, &sender) => match result {
@@ -171,11 +187,13 @@ async fn send_leaders(
 ) -> Result<(), Status> {
     // The mod revision of the last response. After a compaction, the same leader is read again.
     let mut sent = 0;
+    let mut awaited: Option<Room<'_>> = None;
     loop {
         let read = || read_leader(context, credentials, prefix);
         let mut leader = Box::pin(retry(context, None, read)).await?;
         let mut revision = leader.header.as_ref().map_or(0, |header| header.revision);
         if leader.kv.is_none() {
+            awaited = None;
             let watcher = Watcher::new(context, &prefix.key, &prefix.end, revision + 1);
             if let Response::Events { events, .. } = watcher.next().await
                 && let Some(event) = events.iter().find(|event| !event.change.tombstone)
@@ -186,29 +204,76 @@ async fn send_leaders(
             }
         }
         let Some(kv) = &leader.kv else { continue };
-        let watcher = Watcher::new(context, &kv.key, &[], revision + 1);
-        if kv.mod_revision != sent && !sender.message(&leader).await {
-            return Ok(());
-        }
-        sent = kv.mod_revision;
-        'key: while let Response::Events {
-            revision, events, ..
-        } = watcher.next().await
-        {
-            for event in events.iter() {
-                if event.change.tombstone {
-                    sent = 0;
-                    break 'key;
-                }
-                sent = event.change.kv.mod_revision;
-                let proclaimed = LeaderResponse {
-                    header: Some(context.header(revision)),
-                    kv: Some(event.change.kv.clone()),
-                };
-                if !sender.message(&proclaimed).await {
+        let key = Bytes::copy_from_slice(&kv.key);
+        let room = awaited.take();
+        if kv.mod_revision != sent {
+            let bytes = leader.encoded_len();
+            let room = room.filter(|room| room.fits(bytes));
+            let Some(room) = room.or_else(|| sender.try_room(bytes)) else {
+                // A stream that waits holds no value.
+                drop(leader);
+                awaited = sender.room(bytes).await;
+                if awaited.is_none() {
                     return Ok(());
                 }
+                continue;
+            };
+            sender.send(room, &leader);
+            sent = kv.mod_revision;
+        } else {
+            drop(room);
+        }
+        drop(leader);
+        let followed = Box::pin(send_values(context, &key, revision + 1, &mut sent, sender));
+        if let Followed::Resigned = followed.await {
+            sent = 0;
+        }
+    }
+}
+
+/// Sends each value of a leader's key from `start` on. `sent` is the mod revision of the last one.
+async fn send_values(
+    context: &Context,
+    key: &[u8],
+    mut start: i64,
+    sent: &mut i64,
+    sender: &Sender<LeaderResponse>,
+) -> Followed {
+    let mut awaited: Option<Room<'_>> = None;
+    loop {
+        let watcher = Watcher::new(context, key, &[], start);
+        let bytes = 'stalled: loop {
+            let Response::Events { events, .. } = watcher.next().await else {
+                return Followed::Lost;
+            };
+            let deadline = tokio::time::Instant::now() + EVENTS_WAITING_TIME_MAX;
+            for event in events.iter() {
+                if event.change.tombstone {
+                    return Followed::Resigned;
+                }
+                // Not the revision of the batch, whose later values the client does not have yet.
+                start = event.change.kv.mod_revision;
+                let proclaimed = LeaderResponse {
+                    header: Some(context.header(start)),
+                    kv: Some(event.change.kv.clone()),
+                };
+                let bytes = proclaimed.encoded_len();
+                let mut room = awaited.take();
+                if room.is_none() {
+                    let waiting = tokio::time::timeout_at(deadline, sender.room(bytes));
+                    room = waiting.await.ok().flatten();
+                }
+                let Some(room) = room else {
+                    break 'stalled bytes;
+                };
+                sender.send(room, &proclaimed);
+                *sent = start;
             }
+        };
+        drop(watcher);
+        awaited = sender.room(bytes).await;
+        if awaited.is_none() {
+            return Followed::Lost;
         }
     }
 }

@@ -141,7 +141,7 @@ async fn read_permitted(
 }
 
 fn short_read(mvcc: &Mvcc, request: &pb::RangeRequest) -> Result<pb::RangeResponse, mvcc::Error> {
-    if request.range_end.is_empty() {
+    if request.range_end.is_empty() && memory::READS.has_room() {
         return mvcc::range_request(mvcc, request);
     }
     let meter = &ReadMeter::short(READ_INLINE_BYTES_MAX);
@@ -149,14 +149,30 @@ fn short_read(mvcc: &Mvcc, request: &pb::RangeRequest) -> Result<pb::RangeRespon
 }
 
 /// Runs a long read. It ends early if the caller is dropped, because the client has cancelled.
+///
+/// While clients hold much memory, reads wait without a result, and then run one at a time.
 async fn on_another_thread<T: Send + 'static>(
-    read: impl FnOnce(&ReadMeter) -> Result<T, mvcc::Error> + Send + 'static,
+    read: impl Fn(&ReadMeter) -> Result<T, mvcc::Error> + Send + Sync + 'static,
 ) -> Result<Result<T, mvcc::Error>, api::Error> {
+    let read = Arc::new(read);
     let caller = Arc::new(());
-    let meter = Arc::downgrade(&caller);
-    let result = spawn_blocking(move || read(&ReadMeter::long(meter))).await;
-    drop(caller);
-    result.map_err(|_| api::Error::Stopped)
+    let mut has_turn = !memory::READS.has_room();
+    loop {
+        let _turn = if has_turn {
+            Some(Box::pin(memory::READS.wait()).await)
+        } else {
+            None
+        };
+        let meter = ReadMeter::long(Arc::downgrade(&caller), has_turn);
+        let read = read.clone();
+        // The meter returns too, so that the result counts until the caller encodes it.
+        let done = spawn_blocking(move || (read(&meter), meter)).await;
+        let (result, meter) = done.map_err(|_| api::Error::Stopped)?;
+        if !meter.lacks_room() {
+            return Ok(result);
+        }
+        has_turn = true;
+    }
 }
 
 /// Runs a read that has ended on the serving thread because its result is large. That attempt was

@@ -243,6 +243,10 @@ async fn send_database(
     let mut digest = Sha256::new();
     let mut sent = 0;
     while sent < total {
+        let Some(room) = sender.room(SNAPSHOT_READ_BYTES).await else {
+            return Ok(());
+        };
+        let _piece_memory = room.into_held();
         let (reading, hashing) = (source.clone(), digest);
         let read = move || read_and_hash(&reading, sent, hashing);
         let (mut piece, hashed) = tokio::task::spawn_blocking(read)
@@ -331,11 +335,13 @@ pub(crate) async fn health_watch(
     let (sender, responses) = Sender::new(1, encode);
     let mut stopping = context.member.lifecycle.stopping();
     let mut defragmenting = context.member.committer.defragmenting.subscribe();
+    // The stream must not keep the name, which may be as large as a request.
+    let is_unknown = !request.service.is_empty();
     tokio::spawn(async move {
         let mut sent = None;
         loop {
             let mut message = health(&context);
-            if !request.service.is_empty() {
+            if is_unknown {
                 message.status = ServingStatus::ServiceUnknown as i32;
             }
             let is_new = sent.replace(message.status) != Some(message.status);

@@ -1,8 +1,9 @@
 //! The Watch service (etcd `v3rpc/watch.go`).
 //!
 //! One task for each stream reads requests and sends responses. It takes responses from the
-//! stream's queue only as fast as the client reads; a slow client fills only its own queue. While
-//! the task is idle, the applier may send events instead (`direct`).
+//! stream's queue only as fast as the client reads; a slow client fills only its own queue. The
+//! task holds no events while it waits, so that the hub can drop them. While the task is idle, the
+//! applier may send events instead (`direct`).
 
 mod direct;
 mod relay;
@@ -26,7 +27,7 @@ use crate::limits::Limit;
 use crate::meter::{Chosen, Listed};
 use crate::spans;
 use crate::status::Status;
-use crate::stream::{Encode, Requests, Responses, Sender};
+use crate::stream::{Encode, Requests, Responses, Room, Sender};
 use crate::{admission, memory};
 
 /// Encoded responses between the stream's queue and the socket.
@@ -202,6 +203,8 @@ async fn send_responses(
     let interval = progress_interval(context.config.watch_progress_notify_interval);
     let mut progress = tokio::time::interval_at((Instant::now() + interval).into(), interval);
     progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    // Kept while the hub reads dropped events again, which are then sent without another wait.
+    let mut awaited: Option<Room<'_>> = None;
     loop {
         let Some(response) = stream.next() else {
             tokio::select! {
@@ -211,9 +214,20 @@ async fn send_responses(
             continue;
         };
         capacity.notify_one();
-        if direct.send_from_task(stream.mvcc(), &response).await {
+        let room = awaited.take();
+        if room.is_none() && direct.send_from_task(stream.mvcc(), &response).await {
             continue;
         }
+        let bytes = response.events_bytes(stream.mvcc());
+        let room = room.filter(|room| room.fits(bytes));
+        let Some(room) = room.or_else(|| sender.try_room(bytes)) else {
+            stream.put_back(response);
+            awaited = sender.room(bytes).await;
+            if awaited.is_none() {
+                return Ok(());
+            }
+            continue;
+        };
         unconfirmed.check()?;
         let may_fragment = response.may_fragment();
         let message = response
@@ -225,10 +239,16 @@ async fn send_responses(
         } else {
             vec![message]
         };
+        let mut room = Some(room);
         for mut part in parts {
             context.fill(&mut part.header);
             let events = &context.member.stats.events;
             events.fetch_add(part.events.len() as u64, Ordering::Relaxed);
+            if let Some(room) = room.take() {
+                sender.send(room, &part);
+                continue;
+            }
+            stream.stall();
             if !sender.message(&part).await {
                 return Ok(());
             }

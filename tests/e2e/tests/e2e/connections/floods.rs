@@ -112,7 +112,7 @@ fn floods(port: Port) -> Vec<Flood> {
         flood("streams", "streams", |frames, id| frames.call(id, WATCH)),
         Flood {
             start: |frames| frames.settings(&[(INITIAL_WINDOW_SIZE, 0)]),
-            metric: "quorate_client_memory_refused_total".to_owned(),
+            metric: "quorate_client_memory_waits_total".to_owned(),
             ..flood("windows that never open", "", |frames, id| {
                 let large = pb::RangeRequest {
                     key: "large".into(),
@@ -144,8 +144,7 @@ fn withstand(port: Port) {
     let Some(mut server) = Server::prepare(Kind::Quorate, port, &flags) else {
         return report_skipped_test("floods", MISSING);
     };
-    let limit = ("GOMEMLIMIT".to_owned(), "128MiB".into());
-    server.cluster.members[0].env.push(limit);
+    server.cluster.members[0].limit_memory(128 << 20);
     server.cluster.start_all();
     let mut other = server.connect();
     let mut streams = (1..).step_by(2);
@@ -268,5 +267,5 @@ fn put(client: &mut Client, streams: &mut impl Iterator<Item = u32>, key: &str, 
 }
 
 fn peak_memory_mib(server: &Server) -> u64 {
-    crate::tls::hostile::peak_memory(server.member().pid().expect("the member runs"))
+    server.member().peak_memory_bytes() >> 20
 }

@@ -13,7 +13,7 @@ const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 const HELD: &str = "quorate_client_held_bytes";
 const REFUSED: &str = "quorate_client_memory_refused_total";
 
-fn put(key: &str, value: impl Into<Bytes>) -> pb::PutRequest {
+pub(super) fn put(key: &str, value: impl Into<Bytes>) -> pb::PutRequest {
     pb::PutRequest {
         key: key.to_owned().into(),
         value: value.into(),
@@ -42,7 +42,12 @@ fn nested(depth: usize, key: &str) -> pb::TxnRequest {
     }
 }
 
-fn call(endpoint: &str, path: &str, headers: &[(&str, &[u8])], message: Bytes) -> Response {
+pub(super) fn call(
+    endpoint: &str,
+    path: &str,
+    headers: &[(&str, &[u8])],
+    message: Bytes,
+) -> Response {
     runtime().block_on(async {
         let steps = [Step::Send(message), Step::Close];
         let wire = Wire::connect(endpoint).await;
@@ -51,14 +56,14 @@ fn call(endpoint: &str, path: &str, headers: &[(&str, &[u8])], message: Bytes) -
 }
 
 /// The value of `grpc-status`, which is a header if the call has failed.
-fn status(response: &Response) -> Option<&str> {
+pub(super) fn status(response: &Response) -> Option<&str> {
     let trailers = response.trailers.iter().flatten();
     let mut lines = response.headers.iter().chain(trailers);
     lines.find_map(|line| line.strip_prefix("grpc-status: "))
 }
 
 /// The sum of all values of a metric.
-fn metric(endpoint: &str, name: &str) -> f64 {
+pub(super) fn metric(endpoint: &str, name: &str) -> f64 {
     metrics::total(&metrics::of(endpoint), name)
 }
 
@@ -67,11 +72,11 @@ fn requests_over_limit(endpoint: &str, limit: &str) -> f64 {
     metric(endpoint, &name)
 }
 
-/// A member that may use little memory: clients may hold 32 MiB, a response may have 16 MiB.
-fn small_member() -> Option<Cluster> {
+/// A member that may use little memory: clients may hold 32 MiB, a response may have 16 MiB. The
+/// test fails if its process needs more than 128 MiB.
+pub(super) fn small_member() -> Option<Cluster> {
     let mut cluster = Cluster::prepare(&Spec::of(Kind::Quorate, 1))?;
-    let limit = ("GOMEMLIMIT".to_owned(), "128MiB".into());
-    cluster.members[0].env.push(limit);
+    cluster.members[0].limit_memory(128 << 20);
     cluster.start_all();
     Some(cluster)
 }
@@ -182,12 +187,14 @@ fn unfinished_requests_hold_a_limited_amount_of_memory() {
         .collect();
     eventually("the limit", Duration::from_secs(20), || {
         let held = metric(&endpoint, HELD);
-        assert!(held <= f64::from(32 << 20), "{held} bytes are held");
         match metric(&endpoint, REFUSED) {
             0.0 => Err(format!("{held} bytes are held")),
             _ => Ok(()),
         }
     });
+    // What the windows have let in cannot wait, and may take twice the limit.
+    let memory = cluster.members[0].peak_memory_bytes();
+    assert!(memory < 80 << 20, "the process has {memory} bytes");
     let response = call(&endpoint, PUT, &[], framed(&put("small", "v")));
     assert_eq!(status(&response), Some("0"), "{response:?}");
     drop(connections);
@@ -369,19 +376,11 @@ fn responses_hold_a_limited_amount_of_memory() {
         burst = burst.unary(stream, RANGE, &range("", 0));
     }
     connection.send(burst);
-    let (mut answered, mut failed) = (0, 0);
-    while answered < CALLS {
-        let frame = connection.next_alive();
-        if frame.kind == HEADERS {
-            answered += 1;
-            failed += u32::from(frame.flags & END_STREAM != 0);
-        }
-    }
-    assert!(
-        failed >= CALLS - 24,
-        "only {failed} of {CALLS} calls failed"
-    );
-    assert!(failed < CALLS, "all calls failed");
+    eventually("reads that wait", Duration::from_secs(20), || {
+        let waits = metric(&endpoint, "quorate_client_memory_waits_total");
+        let expected = f64::from(CALLS - 30);
+        (waits >= expected).then_some(()).ok_or(waits.to_string())
+    });
     let response = call(
         &endpoint,
         RANGE,
@@ -393,14 +392,17 @@ fn responses_hold_a_limited_amount_of_memory() {
     );
     assert_eq!(status(&response), Some("0"), "{response:?}");
     // Others get large responses again, because the connection is closed after a while.
-    let room = Duration::from_secs(60);
-    eventually("room for another response", room, || {
-        let response = call(&endpoint, RANGE, &[], framed(&range("", 0)));
-        match status(&response) {
-            Some("0") => Ok(()),
-            _ => Err(format!("{:?}", response.headers)),
-        }
-    });
+    let closed_after = Duration::from_secs(60);
+    eventually(
+        "the close of the connection",
+        closed_after,
+        || match metric(&endpoint, "quorate_client_connections_closed_unread_total") {
+            0.0 => Err("it is open".to_owned()),
+            _ => Ok(()),
+        },
+    );
+    let response = call(&endpoint, RANGE, &[], framed(&range("", 0)));
+    assert_eq!(status(&response), Some("0"), "{:?}", response.headers);
     let closed = metric(&endpoint, "quorate_client_connections_closed_unread_total");
     assert_eq!(closed, 1.0);
     eventually("free memory", Duration::from_secs(20), || {
@@ -583,6 +585,8 @@ fn streams_that_are_not_read_do_not_use_up_the_memory() {
     }
     assert!(held_max > LIMIT / 2.0, "only {held_max} bytes were held");
     assert!(held_max < LIMIT, "{held_max} bytes were held");
+    let memory = cluster.members[0].peak_memory_bytes();
+    assert!(memory < 64 << 20, "the process has {memory} bytes");
 }
 
 #[test]

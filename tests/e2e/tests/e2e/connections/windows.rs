@@ -67,10 +67,9 @@ impl Sender {
     }
 }
 
-fn start(memory: &str) -> Option<Server> {
+fn start(memory_bytes: u64) -> Option<Server> {
     let mut server = Server::prepare(Kind::Quorate, Port::Plain, &[])?;
-    let limit = ("GOMEMLIMIT".to_owned(), memory.into());
-    server.cluster.members[0].env.push(limit);
+    server.cluster.members[0].limit_memory(memory_bytes);
     server.cluster.start_all();
     Some(server)
 }
@@ -80,7 +79,7 @@ fn start(memory: &str) -> Option<Server> {
 fn blocked_streams_hold_back_no_other_call_and_their_memory_is_limited() {
     const HELD: &str = "quorate_client_held_bytes";
     const MIB: f64 = (1 << 20) as f64;
-    let Some(server) = start("128MiB") else {
+    let Some(server) = start(128 << 20) else {
         return report_skipped_test("blocked_streams", MISSING);
     };
     let pid = server.member().pid().expect("the member runs");
@@ -109,7 +108,7 @@ fn blocked_streams_hold_back_no_other_call_and_their_memory_is_limited() {
 
 #[test]
 fn a_large_request_waits_for_its_window_only_once() {
-    let Some(server) = start("1GiB") else {
+    let Some(server) = start(1 << 30) else {
         return report_skipped_test("large_request", MISSING);
     };
     let put = pb::PutRequest {

@@ -193,6 +193,32 @@ fn websockets_that_never_read_hold_limited_memory_and_end_with_the_member() {
     assert!(reader.read().unwrap().is_close());
 }
 
+/// The lines need more memory at once than the process has.
+#[test]
+fn a_large_event_reaches_all_websockets_and_http_clients() {
+    const CLIENTS: usize = 50;
+    let Some((_cluster, endpoint)) = small_member(&[]) else {
+        return;
+    };
+    let watch = watch_of("k");
+    std::thread::scope(|scope| {
+        for _ in 0..CLIENTS {
+            let mut socket = watching(&endpoint, "k");
+            scope.spawn(move || {
+                let text = socket.read().unwrap().into_text().unwrap();
+                assert!(text.len() > MIB, "{text}");
+            });
+            let socket = begin(&endpoint, "/v3/watch", watch.len(), &watch);
+            assert_eq!(read_head(&socket).0, 200);
+            scope.spawn(move || {
+                let mut lines = BufReader::new(socket).lines();
+                assert!(lines.any(|line| line.unwrap().len() > MIB));
+            });
+        }
+        put(&endpoint, "k", vec![0; MIB]);
+    });
+}
+
 #[test]
 fn the_messages_of_a_websocket_are_limited_and_counted() {
     let Some((_cluster, endpoint)) = small_member(&[]) else {

@@ -73,8 +73,7 @@ fn waiters_hold_a_limited_amount_of_memory() {
     let Some(mut cluster) = Cluster::prepare(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("locks_memory", MISSING);
     };
-    let env = &mut cluster.members[0].env;
-    env.push(("GOMEMLIMIT".into(), "128MiB".into()));
+    cluster.members[0].limit_memory(128 << 20);
     cluster.start_all();
     let member = &cluster.members[0];
     let client = Client::of(member);
@@ -108,7 +107,8 @@ pub(super) fn lock_bytes(member: &Member) -> u64 {
 }
 
 fn resident_bytes(member: &Member) -> i64 {
-    metric(member, "process_resident_memory_bytes") as i64
+    let bytes = member.pid().and_then(testkit::memory::anonymous_bytes);
+    bytes.expect("the member runs") as i64
 }
 
 fn cpu_time(member: &Member) -> Duration {
