@@ -20,6 +20,9 @@ use crate::stream::{Encode, Responses, Sender};
 /// Chunks of a range stream that are queued for the client.
 const CHUNKS_WAITING: usize = 4;
 
+/// The memory for which a stream waits before it reads a chunk of a still unknown size.
+const CHUNK_ROOM_BYTES: usize = 1 << 20;
+
 /// The chunks that are not sent yet.
 enum Chunks {
     /// In key order, each is read when it is due.
@@ -57,40 +60,46 @@ pub(crate) async fn range_stream(
         .permit_read(&context.raft_client, &credentials, permits)
         .await?;
     let mut chunks = Chunks::open(&context, request).await?;
+    let (sender, responses) = Sender::new(CHUNKS_WAITING, encode);
     // The first chunk is read before the headers are sent, so that an invalid revision fails the
     // whole call, as in etcd.
-    let first = chunks.next(&context, &identity)?;
-    let (sender, responses) = Sender::new(CHUNKS_WAITING, encode);
+    let mut has_more = Ok(send_chunk(&context, &identity, &mut chunks, &sender).await?);
     tokio::spawn(async move {
-        let sent = send_chunks(&context, &identity, chunks, first, &sender).await;
-        sender.end(sent).await;
+        while matches!(has_more, Ok(true)) {
+            // Lets other requests of this runtime proceed during a long range.
+            tokio::task::yield_now().await;
+            has_more = send_chunk(&context, &identity, &mut chunks, &sender).await;
+        }
+        sender.end(has_more.map(drop)).await;
     });
     Ok(responses)
 }
 
-async fn send_chunks(
+/// Waits for room, and only then reads the next chunk. Returns whether another must follow.
+async fn send_chunk(
     context: &Context,
     identity: &Identity,
-    mut chunks: Chunks,
-    first: Option<pb::RangeResponse>,
+    chunks: &mut Chunks,
     sender: &Sender<pb::RangeStreamResponse>,
-) -> Result<(), Status> {
-    let mut next = first;
-    while let Some(mut chunk) = next {
-        if chunk.header.is_some() {
-            context.fill(&mut chunk.header);
-        }
-        let message = pb::RangeStreamResponse {
-            range_response: Some(chunk),
-        };
-        if !sender.message(&message).await {
-            return Ok(());
-        }
-        // Lets other requests of this runtime proceed during a long range.
-        tokio::task::yield_now().await;
-        next = chunks.next(context, identity)?;
+) -> Result<bool, Status> {
+    let bytes = match chunks {
+        Chunks::ByKey(_) => CHUNK_ROOM_BYTES,
+        // Its pairs are counted already, and it must not wait for their memory.
+        Chunks::Sorted { .. } => 0,
+    };
+    let Some(room) = sender.room(bytes).await else {
+        return Ok(false);
+    };
+    let Some(mut chunk) = chunks.next(context, identity)? else {
+        return Ok(false);
+    };
+    let is_last = chunk.header.is_some();
+    if is_last {
+        context.fill(&mut chunk.header);
     }
-    Ok(())
+    let range_response = Some(chunk);
+    sender.send(room, &pb::RangeStreamResponse { range_response });
+    Ok(!is_last)
 }
 
 impl Chunks {
