@@ -19,6 +19,12 @@ pub(crate) fn apply() {
     }
 }
 
+/// The size limit of a response, for the applier, which collects those of writes.
+pub(crate) fn response_bytes_max() -> usize {
+    let go_limit = std::env::var("GOMEMLIMIT").ok();
+    memory_bytes(Path::new("/"), go_limit.as_deref()).map_or(usize::MAX, rpc::response_bytes_max_of)
+}
+
 /// The memory of this process with its page cache, which `GOMEMLIMIT` does not limit.
 pub(crate) fn physical_bytes() -> u64 {
     memory_bytes(Path::new("/"), None).unwrap_or(u64::MAX)

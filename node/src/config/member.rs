@@ -231,6 +231,7 @@ pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
             limit => limit as usize,
         },
         memory_bytes: crate::process_limits::physical_bytes(),
+        results_bytes_max: crate::process_limits::response_bytes_max(),
     })
 }
 

@@ -23,6 +23,8 @@ pub struct Config {
     /// Whether checkpoints of leases are also saved in clusters older than 3.6 (etcd's feature gate
     /// `LeaseCheckpointPersist`).
     pub persist_checkpoints: bool,
+    /// The memory for the pairs that one entry returns. It changes only the response.
+    pub results_bytes_max: usize,
     /// The version of this program. It must not continue in a cluster with a newer version.
     pub server_version: Version,
 }

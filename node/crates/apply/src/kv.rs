@@ -7,6 +7,7 @@ use mvcc::{RangeOptions, ReadView, WriteTxn};
 
 use crate::error::Failure;
 use crate::outcome::header;
+use crate::results::Results;
 
 /// Checks that the lease of a put exists, and also its key if value or lease are to be kept.
 pub(crate) fn check_put(
@@ -82,14 +83,19 @@ pub(crate) fn delete_range(
     txn: &mut WriteTxn<'_>,
     moves: &mut Vec<KeyMove>,
     delete: &DeleteRangeRequest,
+    results: &Results,
 ) -> Result<DeleteRangeResponse, mvcc::Error> {
     let prev_kvs = if delete.prev_kv {
         let options = RangeOptions {
             key: &delete.key,
             end: &delete.range_end,
+            meter: Some(results),
             ..RangeOptions::default()
         };
-        txn.range(&options)?.kvs
+        match txn.range(&options) {
+            Err(mvcc::Error::TooLarge) => Vec::new(),
+            result => result?.kvs,
+        }
     } else {
         Vec::new()
     };

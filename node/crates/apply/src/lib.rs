@@ -43,6 +43,7 @@ mod permission;
 pub mod quota;
 mod received;
 mod request;
+mod results;
 #[cfg(test)]
 mod tests;
 mod txn;

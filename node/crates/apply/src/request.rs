@@ -16,6 +16,7 @@ use raftpb::Entry;
 use crate::error::{Failure, lease_error};
 use crate::outcome::header;
 use crate::permission::PermissionCheck;
+use crate::results::Results;
 use crate::users::without_effect;
 use crate::{Applier, Fatal, Hints, Outcome, Response, kv, quota, txn};
 
@@ -211,10 +212,11 @@ impl Applier {
             self.permission(caller).delete_range(delete)?;
             let mut txn = self.mvcc.txn(&mut self.writer);
             let mut moves = Vec::new();
-            let response = kv::delete_range(&mut txn, &mut moves, delete)?;
+            let results = Results::new(self.config.results_bytes_max);
+            let response = kv::delete_range(&mut txn, &mut moves, delete, &results)?;
             self.lessor.move_keys(moves);
             txn.end();
-            return Ok(Some(Response::DeleteRange(response)));
+            return Ok(Some(Response::DeleteRange(results.complete(response)?)));
         }
         if let Some(txn) = &request.txn {
             return self
@@ -282,7 +284,8 @@ impl Applier {
         self.permission(caller).txn(request)?;
         let fits = self.fits(cost);
         let mut txn = self.mvcc.txn(&mut self.writer);
-        let response = txn::txn(&mut txn, &self.lessor, request, is_awaited)?;
+        let results = Results::new(self.config.results_bytes_max);
+        let response = txn::txn(&mut txn, &self.lessor, request, is_awaited, results)?;
         txn.end();
         hints.raise_no_space = !fits;
         Ok(Response::Txn(response?))

@@ -55,6 +55,7 @@ fn config() -> Config {
             bcrypt_cost: 4,
         },
         persist_checkpoints: false,
+        results_bytes_max: usize::MAX,
         server_version: Version::new(3, 7),
     }
 }

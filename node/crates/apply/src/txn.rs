@@ -5,8 +5,6 @@
 //! compacted revision could fail after a change, and members that had compacted at different times
 //! would end up with different data.
 
-use std::cell::Cell;
-
 use api::etcdserverpb::{
     Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
     TxnResponse,
@@ -16,11 +14,12 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::KeyValue;
 use lease::{KeyMove, Lessor};
-use mvcc::{Meter, MeteredView, RangeOptions, ReadView, WriteTxn};
+use mvcc::{Meter as _, MeteredView, RangeOptions, ReadView, WriteTxn};
 
 use crate::error::Failure;
 use crate::kv;
 use crate::outcome::header;
+use crate::results::Results;
 
 /// The memory for the results of the ranges in one transaction with changes. Many ranges over a large
 /// store would otherwise use up the memory. Beyond the limit the client gets an error although the
@@ -110,6 +109,7 @@ pub(crate) fn txn(
     lessor: &Lessor,
     request: &TxnRequest,
     answer_ranges: bool,
+    results: Results,
 ) -> Result<Result<TxnResponse, api::Error>, Failure> {
     let mut path = Vec::new();
     decide(txn, request, &mut path)?;
@@ -118,7 +118,8 @@ pub(crate) fn txn(
     let mut executor = Executor {
         moves: Vec::new(),
         answer_ranges,
-        ranges: RangesMeter::default(),
+        ranges: Results::new(results.bytes_max().min(RANGES_BYTES_MAX)),
+        priors: results,
     };
     // Every possible error of the client was checked. Any other error leaves part of the
     // transaction behind, and the member must stop.
@@ -127,10 +128,8 @@ pub(crate) fn txn(
         .map_err(Failure::Node)?;
     lessor.move_keys(executor.moves);
     response.header = header(txn.revision());
-    Ok(match executor.ranges.is_exceeded() {
-        true => Err(api::Error::ResponseTooLarge),
-        false => Ok(response),
-    })
+    let response = executor.ranges.complete(response);
+    Ok(response.and_then(|response| executor.priors.complete(response)))
 }
 
 /// Evaluates the comparisons of a transaction, then those of the transactions nested in the chosen
@@ -195,24 +194,8 @@ fn check_range(view: &dyn ReadView, range: &RangeRequest) -> Result<(), mvcc::Er
 struct Executor {
     moves: Vec<KeyMove>,
     answer_ranges: bool,
-    ranges: RangesMeter,
-}
-
-/// Counts the results of ranges up to [`RANGES_BYTES_MAX`].
-#[derive(Debug, Default)]
-struct RangesMeter(Cell<usize>);
-
-impl RangesMeter {
-    fn is_exceeded(&self) -> bool {
-        self.0.get() > RANGES_BYTES_MAX
-    }
-}
-
-impl Meter for RangesMeter {
-    fn count(&self, bytes: usize) -> bool {
-        self.0.update(|counted| counted.saturating_add(bytes));
-        !self.is_exceeded()
-    }
+    ranges: Results,
+    priors: Results,
 }
 
 impl Executor {
@@ -232,15 +215,14 @@ impl Executor {
                 }
                 Some(Request::RequestPut(put)) => {
                     let prior = kv::prior(txn, put)?;
-                    Some(Response::ResponsePut(kv::put(
-                        txn,
-                        &mut self.moves,
-                        put,
-                        prior,
-                    )?))
+                    let mut response = kv::put(txn, &mut self.moves, put, prior)?;
+                    response
+                        .prev_kv
+                        .take_if(|kv| !self.priors.count(kv.key.len() + kv.value.len()));
+                    Some(Response::ResponsePut(response))
                 }
                 Some(Request::RequestDeleteRange(delete)) => Some(Response::ResponseDeleteRange(
-                    kv::delete_range(txn, &mut self.moves, delete)?,
+                    kv::delete_range(txn, &mut self.moves, delete, &self.priors)?,
                 )),
                 Some(Request::RequestTxn(nested)) => {
                     Some(Response::ResponseTxn(self.run(txn, nested, path)?))

@@ -132,6 +132,7 @@ impl Member {
                 bcrypt_cost: 4,
             },
             persist_checkpoints: false,
+            results_bytes_max: usize::MAX,
             server_version: Version::new(3, 7),
         };
         let applier = Applier::open(backend, writer, Arc::new(Cluster::new(membership)), config)

@@ -81,5 +81,5 @@ mod unread;
 pub use config::{Config, Serves};
 pub use connections::set_open_files;
 pub use context::Context;
-pub use memory::set_process_bytes;
+pub use memory::{response_bytes_max_of, set_process_bytes};
 pub use serve::serve;

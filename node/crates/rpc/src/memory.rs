@@ -124,7 +124,12 @@ pub(crate) fn share_out(hub: &WatchHub) {
 
 /// The size limit of a response.
 fn response_bytes_max() -> usize {
-    (PROCESS_BYTES.load(Ordering::Relaxed) / RESPONSE_SHARE).min(GRPC_MESSAGE_BYTES_MAX)
+    response_bytes_max_of(process_bytes() as u64)
+}
+
+/// The size limit of a response in a process that may use this much memory.
+pub fn response_bytes_max_of(process_bytes: u64) -> usize {
+    (process_bytes / RESPONSE_SHARE as u64).min(GRPC_MESSAGE_BYTES_MAX as u64) as usize
 }
 
 /// Bytes that a client makes this process hold, until this value is dropped.

@@ -129,6 +129,8 @@ pub struct Storage {
     pub backend_batch_limit: usize,
     /// The memory of the machine or the container; no flag sets it.
     pub memory_bytes: u64,
+    /// The memory for the pairs that one write returns.
+    pub results_bytes_max: usize,
 }
 
 /// The limits and intervals for requests of clients.
@@ -345,6 +347,7 @@ impl Default for Storage {
             backend_batch_interval: Duration::from_millis(100),
             backend_batch_limit: 10_000,
             memory_bytes: u64::MAX,
+            results_bytes_max: usize::MAX,
         }
     }
 }

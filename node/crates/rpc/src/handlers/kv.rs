@@ -242,7 +242,8 @@ pub(crate) async fn delete_range(
     match context
         .member
         .propose_as(&context.raft_client, &credentials, raft)
-        .await?
+        .await
+        .map_err(write_failure)?
     {
         apply::Response::DeleteRange(mut response) => {
             context.fill(&mut response.header);
@@ -308,20 +309,24 @@ pub(crate) async fn txn(
         .member
         .propose_as(&context.raft_client, &credentials, raft)
         .await
-        .map_err(|error| match error {
-            api::Error::ResponseTooLarge => {
-                Limit::TxnResults.count();
-                let text = "the results of its ranges are too large";
-                Status::new(error.code(), text).after_write()
-            }
-            error => error.into(),
-        })? {
+        .map_err(write_failure)?
+    {
         apply::Response::Txn(mut response) => {
             context.fill(&mut response.header);
             Ok(response)
         }
         other => Err(unexpected("txn", &other)),
     }
+}
+
+/// The status of a write that returns pairs, which is applied even if they are too large.
+fn write_failure(error: api::Error) -> Status {
+    if !matches!(error, api::Error::ResponseTooLarge) {
+        return error.into();
+    }
+    Limit::TxnResults.count();
+    let text = "the results of its ranges, or its previous values, are too large";
+    Status::new(error.code(), text).after_write()
 }
 
 async fn read_only_txn(

@@ -65,6 +65,7 @@ pub(crate) fn apply_config(config: &Config) -> Result<apply::Config, Error> {
             bcrypt_cost: config.auth.bcrypt_cost,
         },
         persist_checkpoints: config.features.lease_checkpoint_persist,
+        results_bytes_max: config.storage.results_bytes_max,
         server_version,
     })
 }

@@ -673,7 +673,7 @@ fn the_error_for_the_response_of_a_write_states_that_it_was_applied() {
         })
     };
     assert!(!error(TXN, txn(vec![range.clone()])).contains("applied"));
-    // Above the limit of a response, and above that of the applier.
+    // Above the limit of a response, and above the memory of the process.
     for (ranges, key) in [(1, "a"), (8, "b")] {
         let ops = [
             vec![range.clone(); ranges],
@@ -689,6 +689,8 @@ fn the_error_for_the_response_of_a_write_states_that_it_was_applied() {
     };
     let text = error("/etcdserverpb.KV/DeleteRange", framed(&delete));
     assert!(text.contains("the request was applied"), "{text}");
+    // The applier has stopped reading each time.
+    assert_eq!(requests_over_limit(&endpoint, "txn_results"), 3.0);
     let keys = cluster
         .etcdctl()
         .ok(&["get", "", "--prefix", "--keys-only"]);
