@@ -60,7 +60,21 @@ impl Release {
             "--owner=0",
             "--group=0",
         ];
-        tar(&archive, dir, &[&flags[..], &["--create", "."]].concat());
+        // tar looks for holes only in a file with fewer blocks than its length needs.
+        let sparse = tempfile::tempdir().expect("a temporary directory");
+        let mut copy = Command::new("cp");
+        copy.args(["-a", "--sparse=always"])
+            .arg(dir.join("."))
+            .arg(sparse.path());
+        assert!(
+            copy.status().expect("cp is installed").success(),
+            "{copy:?}"
+        );
+        tar(
+            &archive,
+            sparse.path(),
+            &[&flags[..], &["--create", "."]].concat(),
+        );
         let text = format!("{description:#}\n");
         std::fs::write(self.file(name, "json"), text).expect("the workspace is writable");
     }

@@ -55,6 +55,7 @@ pub(crate) struct Pods {
     selected: Arc<Mutex<Vec<String>>>,
     program: PathBuf,
     dir: PathBuf,
+    host: Option<&'static str>,
     scheme: &'static str,
     flags: Vec<String>,
     etcdctl_flags: Vec<(&'static str, String)>,
@@ -68,10 +69,24 @@ impl Source {
         replicas: usize,
         access: Access,
     ) -> Source {
-        let dir = cluster
-            .world()
-            .dir()
-            .join(format!("etcd-{}", cluster.ns.name));
+        Self::start_at(cluster, program, replicas, access, None)
+    }
+
+    /// The directory with the data of all members. A start keeps what it contains.
+    pub(crate) fn dir(cluster: &Cluster) -> PathBuf {
+        let name = format!("etcd-{}", cluster.ns.name);
+        cluster.world().dir().join(name)
+    }
+
+    /// With a `host`, the members have the same URLs in each run.
+    pub(crate) fn start_at(
+        cluster: &Cluster,
+        program: &str,
+        replicas: usize,
+        access: Access,
+        host: Option<&'static str>,
+    ) -> Source {
+        let dir = Self::dir(cluster);
         std::fs::create_dir_all(&dir).unwrap();
         let authority = Authority::new(&dir, "ca");
         let mut pods = Pods {
@@ -83,6 +98,7 @@ impl Source {
             program: tool(program)
                 .unwrap_or_else(|| panic!("{program} is missing; run `make tools`")),
             dir,
+            host,
             scheme: if access == Access::Tls {
                 "https"
             } else {
@@ -245,9 +261,13 @@ impl Drop for Source {
 
 impl Pods {
     pub(crate) fn add_machine(&mut self) {
-        let url = || format!("{}://127.0.0.1:{}", self.scheme, ports::free());
-        let name = format!("etcd-{}", self.members.len());
-        let mut member = Member::new(Kind::Etcd, &name, url(), url(), &self.dir);
+        let number = self.members.len();
+        let url = |first_port: usize| match self.host {
+            Some(host) => format!("{}://{host}:{}", self.scheme, first_port + 2 * number),
+            None => format!("{}://127.0.0.1:{}", self.scheme, ports::free()),
+        };
+        let name = format!("etcd-{number}");
+        let mut member = Member::new(Kind::Etcd, &name, url(12379), url(12380), &self.dir);
         member.program = Some(self.program.clone());
         self.members.push(member);
     }

@@ -33,26 +33,33 @@ fn the_objects_of_the_first_release_are_taken_over() {
 }
 
 #[test]
+fn the_objects_of_the_second_release_are_taken_over() {
+    take_over(Release::SECOND, use_backups);
+}
+
+#[test]
 fn the_objects_of_the_latest_release_are_taken_over() {
-    take_over(Release::LATEST, |cluster| {
-        cluster.etcdctl().ok(&["put", "key", "after the backup"]);
-        let mut restored = spec(1);
-        restored["bootstrap"] = json!({"restoreFrom": {"backupName": "saved"}});
-        apply(cluster, "QuorateCluster", "restored", &restored);
-        wait_until_ready(cluster, "quoratecluster/restored");
-        let etcdctl = testkit::Etcdctl::new(&[format!("{}:2379", cluster.address("restored-0"))]);
-        assert_eq!(etcdctl.unwrap().ok(&["get", "key"]), "key\nvalue\n");
-        let patch = r#"{"spec": {"retention": {"count": 5}}}"#;
-        cluster.kubectl(&[
-            "patch",
-            "quoratebackupschedule/rare",
-            "--type=merge",
-            "-p",
-            patch,
-        ]);
-        let kinds = "quoratebackupschedules,quoratebackups";
-        cluster.kubectl(&["delete", kinds, "--all", "--timeout=120s"]);
-    });
+    take_over(Release::LATEST, use_backups);
+}
+
+fn use_backups(cluster: &Cluster) {
+    cluster.etcdctl().ok(&["put", "key", "after the backup"]);
+    let mut restored = spec(1);
+    restored["bootstrap"] = json!({"restoreFrom": {"backupName": "saved"}});
+    apply(cluster, "QuorateCluster", "restored", &restored);
+    wait_until_ready(cluster, "quoratecluster/restored");
+    let etcdctl = testkit::Etcdctl::new(&[format!("{}:2379", cluster.address("restored-0"))]);
+    assert_eq!(etcdctl.unwrap().ok(&["get", "key"]), "key\nvalue\n");
+    let patch = r#"{"spec": {"retention": {"count": 5}}}"#;
+    cluster.kubectl(&[
+        "patch",
+        "quoratebackupschedule/rare",
+        "--type=merge",
+        "-p",
+        patch,
+    ]);
+    let kinds = "quoratebackupschedules,quoratebackups";
+    cluster.kubectl(&["delete", kinds, "--all", "--timeout=120s"]);
 }
 
 fn take_over(release: Release, more: impl FnOnce(&Cluster)) {
@@ -104,7 +111,7 @@ fn identity(cluster: &Cluster) -> Value {
     })
 }
 
-fn store_objects(world: &World, cluster: &Cluster, dir: &Path) {
+pub(super) fn store_objects(world: &World, cluster: &Cluster, dir: &Path) {
     let objects: Value =
         serde_json::from_slice(&fs::read(dir.join("objects.json")).unwrap()).unwrap();
     for (plural, _) in KINDS {
@@ -132,7 +139,7 @@ fn store_objects(world: &World, cluster: &Cluster, dir: &Path) {
     }
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp")
         .args(["-R", "--sparse=always"])
         .args([from, to])
@@ -156,7 +163,8 @@ fn wait_until_ready(cluster: &Cluster, object: &str) {
 }
 
 /// Installs the CRDs of the release, so no other test may run in this process.
-fn record(world: &'static World, release: Release) {
+pub(super) fn start_released_operator(cluster: &Cluster, release: Release) -> Operator {
+    let world = cluster.world();
     let crds = release.tree().join("crds");
     world.kubectl(&["apply", "--server-side", "-f", crds.to_str().unwrap()]);
     assert_eq!(
@@ -164,18 +172,19 @@ fn record(world: &'static World, release: Release) {
         release.program("quorate"),
         "set QUORATE_BIN"
     );
+    let options = Options {
+        program: Some(release.program("quorate-operator")),
+        ..Options::of(&cluster.ns.name)
+    };
+    Operator::start(world, &options)
+}
+
+fn record(world: &'static World, release: Release) {
     let cluster = namespace(world, release);
+    let operator = start_released_operator(&cluster, release);
     let mut wanted = spec(3);
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
     cluster.apply(&wanted);
-    let program = Some(release.program("quorate-operator"));
-    let operator = Operator::start(
-        world,
-        &Options {
-            program,
-            ..Options::of(&cluster.ns.name)
-        },
-    );
     cluster.until_ready(3, STEP * 3);
     cluster.etcdctl().ok(&["put", "key", "value"]);
     if release != Release::FIRST {
@@ -195,9 +204,16 @@ fn record(world: &'static World, release: Release) {
     let description = identity(&cluster);
     drop(operator);
     let dir = tempfile::tempdir().unwrap();
+    save_objects(&cluster, dir.path());
+    release.record(FIXTURE, dir.path(), &description);
+}
+
+/// Stops the members, and writes the objects and the volumes into a directory.
+pub(super) fn save_objects(cluster: &Cluster, dir: &Path) {
+    let world = cluster.world();
     fs::write(
-        dir.path().join("objects.json"),
-        stored_objects(&cluster).to_string(),
+        dir.join("objects.json"),
+        stored_objects(cluster).to_string(),
     )
     .unwrap();
     for pod in names(&cluster.list("pods")) {
@@ -207,8 +223,7 @@ fn record(world: &'static World, release: Release) {
         let left = world.kubelet.processes(&cluster.ns.name);
         left.is_empty().then_some(()).ok_or(format!("{left:?}"))
     });
-    copy(&world.kubelet.volume(""), &dir.path().join("volumes"));
-    release.record(FIXTURE, dir.path(), &description);
+    copy(&world.kubelet.volume(""), &dir.join("volumes"));
 }
 
 fn stored_objects(cluster: &Cluster) -> Value {

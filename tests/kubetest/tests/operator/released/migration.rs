@@ -1,0 +1,95 @@
+//! A migration that a released operator has begun: a learner with a held cluster version has joined
+//! a member of etcd 3.5.
+
+use serde_json::{Value, json};
+use testkit::Release;
+
+use super::objects::{copy, save_objects, start_released_operator, store_objects};
+use crate::cluster::{Cluster, spec};
+use crate::migration::source::{Access, Source, is_taken};
+use crate::migration::{PATIENCE, service};
+use crate::operator::{Operator, Options, get};
+use crate::world::{Ns, world};
+
+const FIXTURE: &str = "migration";
+const RELEASE: Release = Release::LATEST;
+
+#[test]
+fn a_migration_that_a_release_has_begun_is_completed() {
+    let Some(world) = world("a_migration_that_a_release_has_begun_is_completed") else {
+        return;
+    };
+    let _addresses = RELEASE.lock(FIXTURE);
+    // The addresses of the members depend on the name of the namespace.
+    let cluster = Cluster::planned_in(world, Ns::named(world, format!("migration-{}", RELEASE.0)));
+    if RELEASE.is_recorded_now() {
+        return record(&cluster);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    RELEASE.unpack(FIXTURE, dir.path());
+    copy(&dir.path().join("etcd"), &Source::dir(&cluster));
+    store_objects(world, &cluster, dir.path());
+    let source = start_source(&cluster);
+    assert_eq!(content(&source), RELEASE.description(FIXTURE));
+    source
+        .pods()
+        .etcdctl()
+        .ok(&["put", "during", "the upgrade"]);
+
+    let operator = Operator::start(world, &Options::of(&cluster.ns.name));
+    cluster.patch(&json!({"migration": {"until": "Replaced"}}));
+    until_phase(&cluster, "Replaced");
+    cluster.until_ready(1, PATIENCE);
+    assert_eq!(cluster.members(), ["q-0"]);
+    assert!(is_taken(&service(&cluster)));
+    let version = get(&cluster.endpoints()[0], "/version");
+    assert!(version.contains(r#""etcdcluster":"3.5.0""#), "{version}");
+    let keys = cluster.etcdctl().ok(&["get", "", "--from-key"]);
+    assert_eq!(keys, "before\nthe migration\nduring\nthe upgrade\n");
+    operator.assert_permissions_suffice();
+}
+
+fn record(cluster: &Cluster) {
+    let operator = start_released_operator(cluster, RELEASE);
+    let source = start_source(cluster);
+    source
+        .pods()
+        .etcdctl()
+        .ok(&["put", "before", "the migration"]);
+    let mut wanted = spec(1);
+    wanted["membership"]["replaceFailedAfter"] = json!("10m");
+    wanted["migration"] = json!({
+        "from": {"endpoints": [source.endpoint()], "statefulSetName": "etcd"},
+        "services": ["etcd"],
+        "until": "Joined",
+    });
+    cluster.apply(&wanted);
+    until_phase(cluster, "Joined");
+    drop(operator);
+    let description = content(&source);
+    let dir = tempfile::tempdir().unwrap();
+    save_objects(cluster, dir.path());
+    let mut pods = source.pods();
+    pods.is_manual = true;
+    pods.members[0].terminate();
+    let data_dir = &pods.members[0].data_dir;
+    std::fs::create_dir(dir.path().join("etcd")).unwrap();
+    copy(data_dir, &dir.path().join("etcd"));
+    RELEASE.record(FIXTURE, dir.path(), &description);
+}
+
+fn start_source(cluster: &Cluster) -> Source {
+    Source::start_at(cluster, "etcd-3.5.35", 1, Access::Open, Some("127.63.1.1"))
+}
+
+fn content(source: &Source) -> Value {
+    let members = source.member_names();
+    let keys = source.pods().etcdctl().json(&["get", "", "--from-key"]);
+    json!({"members": members, "cluster": keys["header"]["cluster_id"], "keys": keys["kvs"]})
+}
+
+fn until_phase(cluster: &Cluster, phase: &str) {
+    cluster.until(phase, PATIENCE, |object| {
+        object["status"]["migration"]["phase"] == phase
+    });
+}
