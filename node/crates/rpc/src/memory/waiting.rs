@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::Sleep;
 
-use super::Level;
+use super::{HELD, Level};
 use crate::unread;
 
 /// How often a waiter looks for connections that do not receive their responses.
@@ -23,7 +23,7 @@ const PAUSE_POLL: Duration = Duration::from_millis(20);
 
 /// The request that may exceed the limit waits at most this long for [`Level::Overdraft`]. The
 /// memory may all belong to paused requests, one of which must then end.
-const OVERDRAFT_DELAY_MAX: Duration = Duration::from_millis(50);
+const OVERDRAFT_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Messages of streams above [`UNSENT_BYTES_MAX`](crate::backlog::UNSENT_BYTES_MAX).
 pub(crate) static LARGE_MESSAGES: Line = Line::new(Level::LargeMessages);
@@ -34,7 +34,8 @@ pub(crate) static READS: Line = Line::new(Level::Reads);
 
 pub(super) static WAITS: AtomicU64 = AtomicU64::new(0);
 static RELEASED: Notify = Notify::const_new();
-static OVERDRAFT: Mutex<()> = Mutex::const_new(());
+/// The right to exceed the limit, with the memory in use when a request last began to use it.
+static OVERDRAFT: Mutex<usize> = Mutex::const_new(0);
 
 tokio::task_local! {
     /// Set when a request is paused, so that its slowness is not taken for that of its client.
@@ -62,7 +63,8 @@ pub(crate) struct Turn {
 pub(super) struct Pause {
     timer: Pin<Box<Sleep>>,
     /// The right to exceed the limit, and since when this request has it.
-    overdraft: Option<(MutexGuard<'static, ()>, Instant)>,
+    overdraft: Option<(MutexGuard<'static, usize>, Instant)>,
+    is_overdrawing: bool,
 }
 
 /// Wakes the first waiter of each line, after memory was released.
@@ -126,21 +128,29 @@ impl Pause {
         Self {
             timer: Box::pin(tokio::time::sleep(PAUSE_POLL)),
             overdraft: None,
+            is_overdrawing: false,
         }
     }
 
     /// Ready when the request may receive its next part. Unfinished requests could together take all
     /// the memory and wait for each other, so one at a time may exceed the limit.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while Level::All.is_reached() {
+        while !self.is_overdrawing && Level::All.is_reached() {
             if self.overdraft.is_none() {
                 let right = OVERDRAFT.try_lock().ok();
                 self.overdraft = right.map(|right| (right, Instant::now()));
             }
-            if let Some((_, since)) = &self.overdraft
-                && (!Level::Overdraft.is_reached() || since.elapsed() > OVERDRAFT_DELAY_MAX)
-            {
-                break;
+            if let Some((held_before, since)) = &mut self.overdraft {
+                // Less than before means that the previous request has ended, and none pile up.
+                let held = HELD.load(Ordering::Relaxed);
+                if !Level::Overdraft.is_reached()
+                    || held < **held_before
+                    || since.elapsed() > OVERDRAFT_DELAY_MAX
+                {
+                    **held_before = held;
+                    self.is_overdrawing = true;
+                    break;
+                }
             }
             let _ = WAS_PAUSED.try_with(|was_paused| was_paused.set(true));
             ready!(self.timer.as_mut().poll(cx));

@@ -87,7 +87,7 @@ impl Connection {
     }
 }
 
-/// Each step needs more memory at once than the process has.
+/// Each step needs much more memory at once than clients may hold.
 #[test]
 fn a_peak_of_events_reads_or_requests_ends_no_call() {
     const CLIENTS: usize = 140;
@@ -137,7 +137,8 @@ fn a_peak_of_events_reads_or_requests_ends_no_call() {
         key: vec![b'x'; VALUE_BYTES].into(),
         ..Default::default()
     };
-    on_all(connect(CLIENTS, 1000), |mut connection| {
+    // What their windows let in cannot wait, and must fit between the limit and twice as much.
+    on_all(connect(80, 1000), |mut connection| {
         connection.send_large(1, RANGE, &large);
         connection.expect_data(1, 0);
     });
