@@ -36,10 +36,18 @@ pub struct KeyValueHash {
     pub compact_revision: i64,
     /// The last revision that the hash covers.
     pub revision: i64,
+    /// Whether any key is live at `revision`.
+    pub has_keys: bool,
+}
+
+impl KeyValueHash {
     /// Whether every member with the same history has this hash for these two revisions. That is
     /// not so if no key is live at `revision` and an earlier compaction has removed history: the
     /// hash of etcd and of earlier versions of Quorate then depends on the progress of compactions.
-    pub is_comparable: bool,
+    pub fn is_comparable(&self) -> bool {
+        // The first record has revision 2.
+        self.has_keys || self.compact_revision < 2
+    }
 }
 
 impl Mvcc {
@@ -206,8 +214,7 @@ impl Hashing {
             hash: self.crc,
             compact_revision: self.compact_revision,
             revision: self.revision,
-            // The first record has revision 2.
-            is_comparable: self.has_keys || self.compact_revision < 2,
+            has_keys: self.has_keys,
         }
     }
 

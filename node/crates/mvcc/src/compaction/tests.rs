@@ -139,7 +139,7 @@ fn the_hash_of_a_store_without_keys_does_not_change_during_a_compaction() {
     store.delete("k", "");
     schedule(&mut store, revision);
     let (first, _) = store.mvcc.hash_by_revision(0).unwrap();
-    assert!(!first.is_comparable);
+    assert!(!first.is_comparable());
     while store.mvcc.is_compacting() {
         store.mvcc.compaction_hash_step(5).unwrap();
         step(&mut store);
@@ -152,10 +152,10 @@ fn the_hash_of_a_store_without_keys_does_not_change_during_a_compaction() {
 fn a_compaction_at_the_deletion_of_the_last_key_has_the_hash_of_etcd() {
     let mut store = Fixture::new();
     let revision = store.put("k", "v");
-    assert!(store.compact(revision).is_comparable);
+    assert!(store.compact(revision).is_comparable());
     store.delete("k", "");
     let (before, _) = store.mvcc.hash_by_revision(revision + 1).unwrap();
     let stored = store.compact(revision + 1);
     assert_eq!((before.hash, stored.hash), (1_405_952_939, 2_962_135_447));
-    assert!(!before.is_comparable && !stored.is_comparable);
+    assert!(!before.is_comparable() && !stored.is_comparable());
 }

@@ -19,6 +19,7 @@ use raftpb::MemberId;
 
 use crate::loops::raft_client::RaftClient;
 use crate::member::Member;
+use crate::peers::NO_KEYS_TO_HASH;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PeerHash {
@@ -30,9 +31,22 @@ struct PeerHash {
 }
 
 impl PeerHash {
+    /// A peer sends no hash of a revision without keys. If this member has keys there, that proves a
+    /// difference, because no compaction changes which keys are live. Returns a hash that shows it.
+    fn of_refusal(id: MemberId, error: &rafthttp::Error, ours: KeyValueHash) -> Option<PeerHash> {
+        let has_no_keys =
+            matches!(error, rafthttp::Error::Status { body, .. } if body.contains(NO_KEYS_TO_HASH));
+        (has_no_keys && ours.has_keys).then_some(PeerHash {
+            id,
+            revision: ours.revision,
+            hash: !ours.hash,
+            compact_revision: ours.compact_revision,
+        })
+    }
+
     /// Whether this hash of the same revision must be equal to `ours`.
     fn is_comparable(&self, ours: KeyValueHash) -> bool {
-        ours.is_comparable && self.compact_revision == ours.compact_revision
+        ours.is_comparable() && self.compact_revision == ours.compact_revision
     }
 }
 
@@ -149,12 +163,13 @@ impl Member {
         const PEER_SLOWER: u32 = 4;
         let began = Instant::now();
         let (ours, _) = self.hash_kv(0).await?;
-        let peers = self.peer_hashes(ours.revision, PEER_SLOWER * began.elapsed());
+        let peers = self.peer_hashes(ours, PEER_SLOWER * began.elapsed());
         Ok((ours, peers.await))
     }
 
     /// `reading`: the time that a peer may need to read its database.
-    async fn peer_hashes(&self, revision: i64, reading: Duration) -> Vec<PeerHash> {
+    async fn peer_hashes(&self, ours: KeyValueHash, reading: Duration) -> Vec<PeerHash> {
+        let revision = ours.revision;
         let cluster = self.state.get().cluster.get();
         let others = || cluster.members().filter(|other| other.id != self.id);
         // Each peer has its share of the time, so that one without a response does not use all of
@@ -176,7 +191,8 @@ impl Member {
                     compact_revision: response.compact_revision,
                 }),
                 Err(error) => {
-                    tracing::warn!(peer = %other.id, revision, %error, "a peer returned no hash")
+                    tracing::warn!(peer = %other.id, revision, %error, "a peer returned no hash");
+                    hashes.extend(PeerHash::of_refusal(other.id, &error, ours));
                 }
             }
         }
@@ -317,13 +333,13 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
         let members = member.state.get().cluster.get().members().count();
         let mut hashes = member.state.get().mvcc.stored_hashes();
         hashes.sort_by_key(|hash| std::cmp::Reverse(hash.revision));
-        hashes.retain(|hash| hash.revision > checked && hash.is_comparable);
+        hashes.retain(|hash| hash.revision > checked && hash.is_comparable());
         incomplete.retain(&hashes);
         hashes.retain(|hash| incomplete.may_retry(hash.revision));
         let mut compared = 0;
         for ours in hashes {
             compared += 1;
-            let peers = member.peer_hashes(ours.revision, Duration::ZERO).await;
+            let peers = member.peer_hashes(ours, Duration::ZERO).await;
             match compare_compaction(member.id, ours, &peers, members) {
                 Compared::Incomplete => {
                     // A member that did not respond may have the hash.
@@ -394,7 +410,7 @@ mod tests {
             hash,
             compact_revision,
             revision,
-            is_comparable: true,
+            has_keys: true,
         }
     }
 
@@ -432,7 +448,7 @@ mod tests {
     #[test]
     fn a_hash_without_keys_is_no_evidence_in_any_check() {
         let ours = KeyValueHash {
-            is_comparable: false,
+            has_keys: false,
             ..hash(7, 5, 10)
         };
         let peers = [peer(2, 10, hash(8, 5, 10)), peer(3, 10, hash(8, 5, 10))];
@@ -442,6 +458,40 @@ mod tests {
             Compared::Incomplete
         );
         assert_eq!(compare_at_start(ours, &peers, 3), (vec![], Start::Allowed));
+    }
+
+    #[test]
+    fn a_peer_that_has_lost_all_keys_differs() {
+        let of_refusal = |text: &str, ours| {
+            let error = rafthttp::Error::Status {
+                url: String::new(),
+                status: 400,
+                body: text.to_owned(),
+            };
+            PeerHash::of_refusal(MemberId(2), &error, ours)
+        };
+        let ours = hash(7, 5, 10);
+        let peers = [
+            of_refusal(NO_KEYS_TO_HASH, ours).expect("a difference"),
+            peer(3, 10, ours),
+        ];
+        assert_eq!(
+            compare_periodic(LEADER, ours, ours, 10, &peers),
+            Some(MemberId(2))
+        );
+        assert_eq!(
+            compare_compaction(LEADER, ours, &peers, 3),
+            Compared::Differ(vec![MemberId(2)])
+        );
+        assert_eq!(
+            of_refusal("mvcc: required revision has been compacted", ours),
+            None
+        );
+        let never_compacted = KeyValueHash {
+            has_keys: false,
+            ..hash(7, -1, 10)
+        };
+        assert_eq!(of_refusal(NO_KEYS_TO_HASH, never_compacted), None);
     }
 
     #[test]

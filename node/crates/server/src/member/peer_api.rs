@@ -135,9 +135,7 @@ impl PeerApi for MemberApi {
                 );
             }
             match member.hash_kv(revision).await {
-                Ok((hash, _)) if !hash.is_comparable => {
-                    refusal("no key exists at this revision, so its hash is not compared")
-                }
+                Ok((hash, _)) if !hash.is_comparable() => refusal(crate::peers::NO_KEYS_TO_HASH),
                 Ok((hash, current)) => Ok(HashKv {
                     revision: current,
                     hash: hash.hash,

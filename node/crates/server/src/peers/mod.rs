@@ -351,6 +351,10 @@ fn with_deadlines(urls: &[String], now: Instant, deadline: Instant) -> Vec<(Stri
 /// The text of the 503 with which a member rejects the requests of its peers.
 pub(crate) const STARTING_OR_STOPPING: &str = "the member is starting or stopping";
 
+/// The text of the 400 with which a member refuses the hash of a revision without keys.
+pub(crate) const NO_KEYS_TO_HASH: &str =
+    "no key exists at this revision, so its hash is not compared";
+
 /// A proxy responds with 5xx also after the peer has received the request.
 fn was_not_processed(error: &rafthttp::Error) -> bool {
     matches!(error, rafthttp::Error::Status { status, body, .. }
