@@ -91,7 +91,7 @@ fn free_pages_raise_no_alarm_and_are_given_back_unless_that_is_switched_off() {
 /// `cp` reads the file without a lock. etcdutl opens it, and then waits for its lock.
 #[test]
 fn a_replaced_file_can_be_copied_but_not_used_by_a_tool_that_waits_for_its_lock() {
-    let Some(mut cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
+    let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("replaced_file", MISSING);
     };
     let (path, etcdctl) = (cluster.members[0].database(), cluster.etcdctl());
@@ -100,19 +100,23 @@ fn a_replaced_file_can_be_copied_but_not_used_by_a_tool_that_waits_for_its_lock(
         file.read_exact(&mut metas).expect("two pages");
         metas == [0; 8192]
     };
-    let [mut copied, waiting] = [(); 2].map(|()| fs::File::open(&path).expect("the database"));
+    overwrite(&cluster.members[0], 200);
+    // This commits.
     etcdctl.ok(&["defrag"]);
-    let mut copy = Vec::new();
+    let [mut copied, waiting] = [(); 2].map(|()| fs::File::open(&path).expect("the database"));
+    let mut copy = vec![0; 8192];
+    copied.read_exact(&mut copy).expect("the meta pages");
+    etcdctl.ok(&["defrag"]);
+    eventually("the lock of the replaced file", PATIENCE, || {
+        waiting.try_lock().map_err(|error| error.to_string())
+    });
+    assert!(is_zeroed(waiting));
     copied.read_to_end(&mut copy).expect("the replaced file");
     let copy_path = cluster.dir().join("copy");
     fs::write(&copy_path, copy).expect("a copy");
     let mut check = Command::new(tool("bbolt").expect("bbolt is built with etcd"));
     let checked = check.arg("check").arg(copy_path).output();
     assert!(checked.expect("bbolt starts").status.success());
-    assert!(waiting.try_lock().is_err());
-    cluster.members[0].terminate();
-    assert!(is_zeroed(waiting));
-    cluster.members[0].start();
 
     let backup = cluster.dir().join("backup");
     fs::hard_link(&path, &backup).expect("a link");

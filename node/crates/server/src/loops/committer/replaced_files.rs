@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 /// A program that copies the file has this long to read its meta pages; the rest stays readable.
 /// Until then, a kill of this member would pass the lock of a valid file to a tool that waits for it.
-const OTHER_READERS_TIME: Duration = Duration::from_secs(60);
+const OTHER_READERS_TIME: Duration = Duration::from_secs(1);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
