@@ -18,9 +18,10 @@ const PEER_LOOKUPS_MAX: usize = 64;
 
 type Found = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
+type Lookup = watch::Receiver<Option<Found>>;
+
 /// The running lookups, by name and port.
-static RUNNING: Mutex<BTreeMap<(String, u16), watch::Receiver<Option<Found>>>> =
-    Mutex::new(BTreeMap::new());
+static RUNNING: Mutex<BTreeMap<(String, u16), Lookup>> = Mutex::new(BTreeMap::new());
 
 /// Returns the addresses of a host, which is a name or an IP address.
 pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {

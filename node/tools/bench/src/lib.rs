@@ -74,7 +74,7 @@ struct Bench {
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
-    Case(Case),
+    Case(Box<Case>),
     Compare(compare::Flags),
     Size(size::Flags),
 }

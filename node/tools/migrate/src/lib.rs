@@ -26,8 +26,8 @@ struct Flags {
 
 #[derive(Subcommand)]
 enum Command {
-    Check(check::Flags),
-    Mirror(mirror::Flags),
+    Check(Box<check::Flags>),
+    Mirror(Box<mirror::Flags>),
 }
 
 /// Runs the command with the arguments after `migrate`, and returns its exit code.
@@ -36,7 +36,7 @@ enum Command {
 /// Invalid flags, or a file that cannot be used. A problem of the cluster is part of the report.
 pub fn main(arguments: &[String], review: Review) -> Result<ExitCode> {
     match cli::parse::<Flags>(arguments)?.command {
-        Command::Check(flags) => check::run(flags, review),
+        Command::Check(flags) => check::run(*flags, review),
         Command::Mirror(flags) => mirror::run(&flags).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -20,7 +20,7 @@ const UNIMPLEMENTED: u32 = 12;
 /// Returns the first decision of one of the given endpoints. Only they receive the password.
 pub(super) async fn find(target: &Target, timeout: Duration) -> Access {
     let mut attempts = JoinSet::new();
-    for endpoint in target.endpoints.iter().cloned() {
+    for endpoint in target.endpoints.clone() {
         let target = target.clone();
         attempts.spawn(async move {
             let access = within(timeout, ask(&endpoint, &target)).await;
