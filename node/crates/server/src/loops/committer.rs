@@ -86,7 +86,7 @@ impl Default for Control {
 
 #[derive(Default)]
 struct Progress {
-    /// The start of the current commit.
+    /// The start of the current commit or step of a defragmentation.
     began: Option<Instant>,
     /// Why the last commit failed, and since when commits fail.
     failure: Option<(String, Instant)>,
@@ -422,7 +422,10 @@ fn run(
         if stop {
             return true;
         }
+        // No commit can begin during a step, so one that hangs counts like a commit.
+        control.progress.lock().began = Some(Instant::now());
         defragmentation.step(&mut committer);
+        control.progress.lock().began = None;
     }
 }
 

@@ -54,9 +54,12 @@ impl Disks {
         if !errors.is_empty() {
             return errors;
         }
+        // First, so that the commit is not empty.
+        let backend = self.state.get().backend.clone();
+        backend.request_write();
         // The committer does not go idle while it has this request.
         let _request = self.committer.commit();
-        self.state.get().backend.request_write();
+        backend.request_commit();
         loop {
             tokio::time::sleep(TEST_PAUSE).await;
             let mut errors = self.errors();
@@ -66,14 +69,11 @@ impl Disks {
                 return errors;
             }
             if Instant::now() >= deadline {
-                // A step of a defragmentation can keep the committer busy for longer.
-                if !has_synced || !self.committer.is_defragmenting() {
-                    let file = if has_synced { "database" } else { "log" };
-                    errors.push(format!(
+                let file = if has_synced { "database" } else { "log" };
+                errors.push(format!(
                         "a test write to the {file} has not returned for {} s: its disk does not answer",
                         TEST_TIME_MAX.as_secs()
                     ));
-                }
                 return errors;
             }
         }

@@ -51,4 +51,8 @@ impl WalActivity {
     pub(super) fn set_preallocation_error(&self, error: Option<String>) {
         *self.preallocation_error.lock() = error;
     }
+
+    pub(super) fn has_preallocation_error(&self) -> bool {
+        self.preallocation_error.lock().is_some()
+    }
 }

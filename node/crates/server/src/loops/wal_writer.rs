@@ -35,6 +35,9 @@ const SEGMENT_PAUSE: Duration = Duration::from_millis(50);
 /// The least time between two attempts to create the next segment.
 const PREALLOCATION_PAUSE: Duration = Duration::from_millis(100);
 
+/// The same after a failure, while nothing is written.
+const IDLE_PREALLOCATION_PAUSE: Duration = Duration::from_secs(2);
+
 /// Work for the WAL writer, done in order.
 pub enum WalJob {
     /// The entries, hard state and snapshot of one turn of raft.
@@ -200,6 +203,16 @@ impl WalWriter {
         let _ = std::thread::Builder::new().spawn(run);
     }
 
+    /// Ends the report of a full disk when there is space again, also without a write.
+    fn preallocate_again(&self) {
+        let activity = &self.metrics.activity;
+        if !self.wal.should_preallocate() {
+            activity.set_preallocation_error(None);
+        } else if activity.has_preallocation_error() {
+            self.preallocate();
+        }
+    }
+
     /// Writes the index of a snapshot as the commit index, since everything in a snapshot is
     /// committed. A restart ignores snapshot records above the commit index in the log, and raft
     /// would write that index only with its next write or tick.
@@ -235,7 +248,10 @@ impl WalWriter {
         let mut preallocate_at = Instant::now();
         let mut segment_at: Option<Instant> = None;
         loop {
-            let until = segment_at.map_or(purge_at, |at| at.min(purge_at));
+            let mut until = segment_at.map_or(purge_at, |at| at.min(purge_at));
+            if self.metrics.activity.has_preallocation_error() {
+                until = until.min(preallocate_at + IDLE_PREALLOCATION_PAUSE);
+            }
             self.metrics.activity.set_began(None);
             inbox.wait(&mut timer, until).await;
             if inbox.take(&mut jobs) && jobs.is_empty() {
@@ -252,6 +268,10 @@ impl WalWriter {
                 segment_at = self.purge_segment().then(|| Instant::now() + SEGMENT_PAUSE);
             }
             if jobs.is_empty() {
+                if now >= preallocate_at + IDLE_PREALLOCATION_PAUSE {
+                    preallocate_at = now;
+                    self.preallocate_again();
+                }
                 continue;
             }
             let compacted = |index| {

@@ -114,6 +114,24 @@ fn no_step_relies_on_a_voter_whose_disk_hangs() {
     leader.ok(&["put", "still", "alive"]);
 }
 
+/// Only a defragmentation syncs the directory, so no commit is under way.
+#[test]
+fn a_disk_that_hangs_during_a_defragmentation_is_reported() {
+    let Some((cluster, delays)) = start(&[(Kind::Quorate, "/snap")]) else {
+        return report_skipped_test("membership_hung_defragmentation", MISSING);
+    };
+    let etcdctl = cluster.members[0].etcdctl();
+    delays[0].set(HANGS);
+    let defragmented = etcdctl.run(&["defrag", "--command-timeout=1s"]);
+    assert!(!defragmented.status.success());
+    eventually("the report", Duration::from_secs(30), || {
+        let status = etcdctl.ok(&["endpoint", "status"]);
+        let is_reported = status.contains("its disk does not answer");
+        is_reported.then_some(()).ok_or(status)
+    });
+    recover(&cluster, &delays[0]);
+}
+
 #[test]
 fn a_learner_is_promoted_if_its_disk_is_slow_and_not_if_it_hangs() {
     let Some((mut cluster, _)) = start(&[(Kind::Quorate, ".wal")]) else {
