@@ -131,7 +131,7 @@ impl MemberApi {
         if request.method() != Method::POST {
             return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
         }
-        let internal = request.uri().path() == "/leases/internal";
+        let internal = servemux::percent_decode(request.uri().path()) == "/leases/internal";
         let body = match self.read_request(request).await {
             Ok(body) => body,
             Err(refused) => return *refused,

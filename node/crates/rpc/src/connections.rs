@@ -274,7 +274,7 @@ fn has_room(max: usize) -> bool {
     false
 }
 
-/// Without memory for another connection, asks idle ones to close, or else a heavy one.
+/// Without memory for another connection, asks idle ones to close, or else the heaviest.
 fn has_memory() -> bool {
     if !footprint::is_full() {
         return true;
@@ -284,7 +284,7 @@ fn has_memory() -> bool {
     let closed = open.close_idle(count);
     let is_closing = |activity: &Arc<Activity>| activity.is_closing();
     if !open.connections.values().any(is_closing) {
-        open.evict_heaviest(Footprint::is_heavy);
+        open.evict_heaviest(Footprint::exceeds_guarantee);
     }
     if open.may_log() {
         tracing::warn!(

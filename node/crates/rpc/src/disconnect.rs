@@ -15,7 +15,7 @@ use std::task::{Context, Poll, ready};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 
 use crate::connections;
-use crate::footprint::{Charge, HTTP1_BYTES};
+use crate::footprint::{self, Charge, HTTP1_BYTES};
 
 /// The first size of hyper's read buffer, which [`HTTP1_BYTES`] includes.
 const FIRST_BUFFER_BYTES: usize = 8192;
@@ -109,6 +109,15 @@ impl<T: Read + Unpin> Read for ReadAhead<T> {
         self.hides_end |= self.brief_requests.strong_count() > 1;
         if self.ahead.is_empty() && self.hides_end {
             ready!(self.poll_without_end(cx))?;
+        }
+        if self.ahead.is_empty() && footprint::is_tight() {
+            // hyper doubles its buffer after each read that fills it.
+            let mut bytes = [0; FIRST_BUFFER_BYTES / 2];
+            let length = bytes.len().min(buf.remaining());
+            let mut part = ReadBuf::new(&mut bytes[..length]);
+            ready!(Pin::new(&mut self.inner).poll_read(cx, part.unfilled()))?;
+            buf.put_slice(part.filled());
+            return Poll::Ready(Ok(()));
         }
         if self.ahead.is_empty() {
             return Pin::new(&mut self.inner).poll_read(cx, buf);

@@ -7,7 +7,8 @@
 //! |---|---|
 //! | 1/2 | buffers are freed as soon as they are empty |
 //! | 7/8 | a heavy connection starts no more calls |
-//! | 15/16 | only the first few calls of a connection start, and new connections wait |
+//! | 15/16 | only the first few calls of a connection start |
+//! | 31/32 | new connections wait until idle ones, or else the heaviest, are closed |
 //! | all | the heaviest connection is closed (`connections::evict`) |
 
 use std::sync::Arc;
@@ -78,9 +79,10 @@ pub(crate) fn is_tight() -> bool {
     is_above(8)
 }
 
-/// Whether new connections must wait.
+/// Whether new connections must wait. Further calls of open ones do not lead up to this, so there is
+/// room for a newcomer.
 pub(crate) fn is_full() -> bool {
-    is_above(15)
+    BYTES.load(Ordering::Relaxed) > bytes_max() / 32 * 31
 }
 
 /// The bytes above the limit.
@@ -106,8 +108,13 @@ impl Footprint {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether it has more than every connection may have.
+    pub(crate) fn exceeds_guarantee(&self) -> bool {
+        self.bytes() > GUARANTEED_BYTES
+    }
+
     /// Whether it has much more than its share.
-    pub(crate) fn is_heavy(&self) -> bool {
+    fn is_heavy(&self) -> bool {
         self.bytes() > GUARANTEED_BYTES.max(bytes_max() / HEAVY_SHARE)
     }
 
@@ -117,7 +124,7 @@ impl Footprint {
     /// `Unavailable`, after which clients try again, also at another member.
     pub(crate) fn admit_call(&self) -> Result<(), Status> {
         let own = self.bytes();
-        if !is_above(14) || own <= GUARANTEED_BYTES || !self.is_heavy() && !is_full() {
+        if !is_above(14) || own <= GUARANTEED_BYTES || !self.is_heavy() && !is_above(15) {
             return Ok(());
         }
         Limit::Calls.count();

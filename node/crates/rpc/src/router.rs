@@ -123,7 +123,7 @@ pub(crate) async fn answer_http2(
     let response = match head {
         Ok(head) => {
             let bytes_max = gateway::split::json_bytes_max(&context.config);
-            let body = over_http2::invite_body(&to, &head.headers, bytes_max);
+            let (body, _window) = over_http2::invite_body(&to, &head.headers, bytes_max);
             let request = Request::from_parts(*head, RequestBody::Http2(body));
             answer(context, serves, connection, request).await
         }

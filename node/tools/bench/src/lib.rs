@@ -124,7 +124,7 @@ fn remedy(error: &client::Error) -> Option<&'static str> {
 /// Parses the arguments of a case, which begin with its name.
 fn case(arguments: &[String]) -> Result<Case> {
     match cli::parse::<Bench>(arguments)?.command {
-        Command::Case(case) => Ok(case),
+        Command::Case(case) => Ok(*case),
         Command::Compare(_) | Command::Size(_) => bail!("compare and size are not cases"),
     }
 }

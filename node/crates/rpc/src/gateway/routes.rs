@@ -75,6 +75,10 @@ impl Target {
                 false => clean,
             }));
         }
+        if clean != path {
+            // The caller redirects it.
+            return None;
+        }
         let decoded = servemux::percent_decode(path);
         // etcd looks for the old prefix in the decoded path.
         let rest = decoded.strip_prefix("/v3beta/");
@@ -120,6 +124,7 @@ mod tests {
             ("/v3/kv/range/", "unknown"),
             ("/v3/kv/range%", "unknown"),
             ("/v3/", "unknown"),
+            ("/v3/../metrics", "other"),
             ("/v3", "/v3/"),
             ("//v3/kv/./x/../range", "/v3/kv/range"),
             ("/v3beta/kv//range", "/v3/kv/range"),

@@ -254,6 +254,47 @@ fn idle_calls_without_a_login_hold_limited_memory_and_lock_nobody_out() {
     }
 }
 
+/// No connection is heavy, and none is idle.
+#[test]
+fn many_equal_connections_with_idle_calls_lock_nobody_out() {
+    let Some(cluster) = small_member() else {
+        return report_skipped_test("equal connections", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let mut connections = [(); 80].map(|()| Connection::open(&endpoint, 0));
+    for round in 0..5 {
+        let streams = (0..10).map(|number| 3 + 20 * round + 2 * number);
+        let burst = streams.fold(Burst::default(), |frames, id| frames.call(id, WATCH));
+        for connection in &mut connections {
+            connection.send_and_settle(&burst);
+        }
+    }
+    write(&endpoint, "k", 10);
+}
+
+#[test]
+fn a_peak_of_http1_requests_closes_no_connection() {
+    const CLIENTS: usize = 150;
+    let Some(cluster) = small_member() else {
+        return report_skipped_test("peak of HTTP/1", MISSING);
+    };
+    let endpoint = cluster.members[0].endpoint();
+    let json = format!(r#"{{"key":"aw==","value":"{}"}}"#, "AAAA".repeat(33_000));
+    let headers = format!("Host: {endpoint}");
+    let start = Barrier::new(CLIENTS);
+    std::thread::scope(|scope| {
+        for _ in 0..CLIENTS {
+            scope.spawn(|| {
+                start.wait();
+                let body = json.as_bytes();
+                let response =
+                    crate::api::wire::http1_with(&endpoint, "POST", "/v3/kv/put", &headers, body);
+                assert!(response.contains("revision"), "{response}");
+            });
+        }
+    });
+}
+
 #[test]
 fn streams_do_not_keep_their_large_requests() {
     let Some(cluster) = small_member() else {
