@@ -274,13 +274,8 @@ fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options)
             .append(true)
             .open(log)
             .expect("the test directory is writable");
-        // Released operators lack this flag.
-        let hosts = options
-            .program
-            .is_none()
-            .then_some("--migration-host=127.*");
         kill_with_thread(&mut Command::new(options.program.unwrap_or_else(program)))
-            .args(hosts)
+            .arg("--migration-host=127.*")
             .arg(format!("--namespace={}", options.namespace))
             .arg("--member-host-template={loopback}")
             .arg("--metrics-bind-address=127.0.0.1:0")
