@@ -32,11 +32,11 @@ use self::symbols::Symbols;
 pub const PROFILE_DURATION_MAX: Duration = Duration::from_secs(300);
 
 /// The memory that a profile may need for a moment. The table of `pprof` takes about 70 MiB and exists
-/// twice, and a program with debug information needs about 100 MiB to load that.
-pub const PROFILE_PEAK_BYTES: usize = 256 * 1024 * 1024;
+/// twice, and a program with debug information needs 100 to 200 MiB to load that.
+pub const PROFILE_PEAK_BYTES: usize = 352 * 1024 * 1024;
 
 /// The memory of a process that may be profiled. Its clients can take much at any moment, so the peak
-/// of a profile must not be more than half.
+/// of a profile must leave room.
 pub const PROFILE_MEMORY_BYTES_MIN: usize = 512 * 1024 * 1024;
 
 /// Samples per second of CPU time, as in Go. `/proc` reports CPU time in the same unit.

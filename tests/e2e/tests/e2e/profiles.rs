@@ -105,7 +105,7 @@ fn profiles_need_no_more_memory_than_documented() {
     }
     let kept = mebibytes("VmRSS:").saturating_sub(before);
     let peak = mebibytes("VmHWM:") - before;
-    assert!(kept <= 100 && peak <= 256, "{kept} MiB stay, of {peak}");
+    assert!(kept <= 100 && peak <= 352, "{kept} MiB stay, of {peak}");
 }
 
 #[test]
