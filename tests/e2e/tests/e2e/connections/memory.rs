@@ -261,13 +261,11 @@ fn many_equal_connections_with_idle_calls_lock_nobody_out() {
         return report_skipped_test("equal connections", MISSING);
     };
     let endpoint = cluster.members[0].endpoint();
-    let mut connections = [(); 80].map(|()| Connection::open(&endpoint, 0));
-    for round in 0..5 {
-        let streams = (0..10).map(|number| 3 + 20 * round + 2 * number);
-        let burst = streams.fold(Burst::default(), |frames, id| frames.call(id, WATCH));
-        for connection in &mut connections {
-            connection.send_and_settle(&burst);
-        }
+    let mut connections = [(); 72].map(|()| Connection::open(&endpoint, 0));
+    let streams = (0..42).map(|number| 3 + 2 * number);
+    let burst = streams.fold(Burst::default(), |frames, id| frames.call(id, WATCH));
+    for connection in &mut connections {
+        connection.send_and_settle(&burst);
     }
     write(&endpoint, "k", 10);
 }

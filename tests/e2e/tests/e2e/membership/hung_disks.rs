@@ -114,10 +114,10 @@ fn no_step_relies_on_a_voter_whose_disk_hangs() {
     leader.ok(&["put", "still", "alive"]);
 }
 
-/// Only a defragmentation syncs the directory, so no commit is under way.
+/// Only the syncs of the copy hang, so no commit is under way.
 #[test]
 fn a_disk_that_hangs_during_a_defragmentation_is_reported() {
-    let Some((cluster, delays)) = start(&[(Kind::Quorate, "/snap")]) else {
+    let Some((cluster, delays)) = start(&[(Kind::Quorate, "/db.tmp.0")]) else {
         return report_skipped_test("membership_hung_defragmentation", MISSING);
     };
     let etcdctl = cluster.members[0].etcdctl();
