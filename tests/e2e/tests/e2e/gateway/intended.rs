@@ -33,10 +33,15 @@ pub(super) fn is_intended(request: &Request, [etcd, quorate]: &[Response; 2]) ->
         "/v3/maintenance/downgrade" => {
             etcd.status == 200 && message == api::Error::NoInflightDowngrade.text()
         }
-        // A negative revision means the current one.
+        // A negative revision means the current one, and so does 0 after a compaction at 0.
         "/v3/maintenance/hashkv" => {
             let revision = &etcd.json()["hash_revision"];
-            quorate.status == 200 && revision.as_str().is_some_and(|text| text.starts_with('-'))
+            statuses == (200, 200) && revision.as_str().is_none_or(|text| text.starts_with('-'))
+        }
+        // With revision 0, etcd goes on to write the key.
+        "/v3/election/proclaim" => {
+            message == "election: not leader"
+                && etcd.message() == "etcdserver: requested lease not found"
         }
         // The permission is checked first.
         "/v3/cluster/member/add" => {

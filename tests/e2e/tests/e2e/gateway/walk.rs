@@ -123,10 +123,11 @@ impl Walk {
                 ),
                 Subject::Http | Subject::Tokens => Style::Usual,
             },
-            // An unknown action of an alarm crashes etcd; another URL or version changes the cluster.
+            // An unknown action of an alarm crashes etcd; another URL or version changes the cluster;
+            // a proclamation for another key may create it only on etcd.
             may_change_values: !matches!(
                 method.name(),
-                "Alarm" | "Downgrade" | "MemberAdd" | "MemberUpdate"
+                "Alarm" | "Downgrade" | "MemberAdd" | "MemberUpdate" | "Proclaim"
             ),
             // Events of the past would race with the next request.
             may_watch_history: count == 1,
