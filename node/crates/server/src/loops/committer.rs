@@ -14,7 +14,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Committer, ReplacedFile};
+use backend::{Backend, Committer};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -22,7 +22,7 @@ use metrics::Histogram;
 
 pub(crate) use self::defragmentation::Cause;
 use self::defragmentation::{Defragmentation, Request};
-use self::replaced_files::ReplacedFiles;
+pub(crate) use self::replaced_files::free_later;
 use crate::config;
 
 /// The pause before a failed commit is tried again.
@@ -51,7 +51,6 @@ pub struct Control {
     locks_memory: bool,
     /// An automatic defragmentation may increase the part in use up to this.
     reclaimed_bytes_max: u64,
-    replaced: ReplacedFiles,
     defragment: Waiters<Request>,
     committed: Waiters<oneshot::Sender<()>>,
     progress: Mutex<Progress>,
@@ -71,7 +70,6 @@ impl Default for Control {
             stop: AtomicBool::default(),
             locks_memory: false,
             reclaimed_bytes_max: u64::MAX,
-            replaced: ReplacedFiles::default(),
             defragment: Waiters::default(),
             committed: Waiters::default(),
             progress: Mutex::default(),
@@ -279,11 +277,6 @@ impl CommitterThread {
         }
     }
 
-    /// Frees the file that a received database has replaced.
-    pub(crate) fn free_later(&self, file: ReplacedFile) {
-        self.control.replaced.free_later(file);
-    }
-
     /// Stops the thread after a last commit. If that fails, its entries are still in the log, and
     /// the next start applies them again.
     pub fn stop(&mut self) {
@@ -303,7 +296,6 @@ impl Drop for CommitterThread {
     fn drop(&mut self) {
         self.stop();
         self.control.close();
-        self.control.replaced.invalidate();
     }
 }
 

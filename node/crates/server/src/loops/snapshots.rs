@@ -25,7 +25,7 @@ use raftpb::{MemberId, Snapshot, SnapshotMetadata};
 
 use crate::bootstrap;
 use crate::config;
-use crate::loops::committer::CommitterThread;
+use crate::loops::committer::{CommitterThread, free_later};
 use crate::loops::log_hold::LogHold;
 use crate::loops::received_databases::ReceivedDatabases;
 use crate::loops::snapshot_writer::{OwnSnapshot, SnapshotInbox};
@@ -228,7 +228,7 @@ impl Snapshots {
         })?;
         tracing::info!("applySnapshot: opened snapshot backend");
         failpoint!("applyAfterOpenSnapshot");
-        self.committer.free_later(previous.into_replaced());
+        free_later(previous.into_replaced());
         self.committer.restart(committer);
         state.replace(State::of(applier));
         state.membership_changed();

@@ -79,7 +79,7 @@ impl<'a> Defragmentation<'a> {
             }
             Ok(None) => platform::give_way(),
             Ok(Some((sizes, replaced))) => {
-                self.control.replaced.free_later(replaced);
+                super::free_later(replaced);
                 self.finish(&Ok(sizes));
             }
             Err(error) => self.finish(&Err(error.to_string())),

@@ -3,51 +3,25 @@
 //! That thread is the last user of its file, so that neither a request, a commit nor a turn of raft
 //! waits while the file system frees it.
 
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use backend::ReplacedFile;
-use parking_lot::Mutex;
-
-/// A program that copies the file has this long to read its meta pages; the rest stays readable.
-/// Until then, a kill of this member would pass the lock of a valid file to a tool that waits for it.
-const OTHER_READERS_TIME: Duration = Duration::from_secs(1);
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Between two steps that free a file, the log can be synced.
 const SHRINK_PAUSE: Duration = Duration::from_millis(5);
 
-#[derive(Default)]
-pub(super) struct ReplacedFiles(Mutex<Vec<Weak<ReplacedFile>>>);
-
-impl ReplacedFiles {
-    pub(super) fn free_later(&self, file: ReplacedFile) {
-        let file = Arc::new(file);
-        let mut files = self.0.lock();
-        files.retain(|file| file.strong_count() > 0);
-        files.push(Arc::downgrade(&file));
-        drop(files);
-        // If the thread cannot start, the last user frees the file.
-        let thread = std::thread::Builder::new().name("replaced-file".into());
-        let _ = thread.spawn(move || free(&file));
-    }
-
-    /// Called when the member stops: the end of the process releases the locks.
-    pub(super) fn invalidate(&self) {
-        let files = std::mem::take(&mut *self.0.lock());
-        for file in files.iter().filter_map(Weak::upgrade) {
-            file.invalidate();
-        }
-    }
+/// Makes the file unusable for a tool that waits for its lock, and frees it when it has no user.
+pub(crate) fn free_later(file: ReplacedFile) {
+    // At once, because a kill of this member would release the lock.
+    file.invalidate();
+    // If the thread cannot start, the last user frees the file.
+    let thread = std::thread::Builder::new().name("replaced-file".into());
+    let _ = thread.spawn(move || free(&file));
 }
 
 fn free(file: &ReplacedFile) {
-    let replaced = Instant::now();
-    while file.may_have_other_readers() && replaced.elapsed() < OTHER_READERS_TIME {
-        std::thread::sleep(CHECK_INTERVAL);
-    }
-    file.invalidate();
     while file.is_in_use() {
         std::thread::sleep(CHECK_INTERVAL);
     }
@@ -61,6 +35,7 @@ fn free(file: &ReplacedFile) {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::sync::Arc;
 
     use backend::{Backend, Options};
     use platform::MemDisk;
@@ -78,7 +53,7 @@ mod tests {
         let pinned = backend.snapshot();
         let replaced = loop {
             if let Some((_, file)) = committer.defragment_step().expect("a step") {
-                break Arc::new(file);
+                break file;
             }
         };
         let (ended, has_ended) = std::sync::mpsc::channel();
