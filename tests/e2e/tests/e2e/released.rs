@@ -3,6 +3,7 @@
 
 mod backups;
 mod data_directories;
+mod index_cache;
 
 use serde_json::Value;
 use testkit::Etcdctl;
