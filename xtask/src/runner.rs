@@ -487,8 +487,14 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let file = folder.join("program");
         let list = "case \"$*\" in *--ignored*) exit;; *--list*) echo 'a: test'; echo 'b: test'; exit;; esac";
-        fs::write(&file, format!("#!/bin/sh\n{list}\n{body}\n"))
-            .expect("a temporary file can be written");
+        // Another process writes it. A child of a concurrent test would inherit this one's open
+        // file, and Linux does not execute a file that is open for writing.
+        let written = std::process::Command::new("sh")
+            .args(["-c", r#"printf %s "$1" > "$0""#])
+            .arg(&file)
+            .arg(format!("#!/bin/sh\n{list}\n{body}\n"))
+            .status();
+        assert!(written.expect("sh starts").success());
         fs::set_permissions(&file, fs::Permissions::from_mode(0o700))
             .expect("the owner can change the mode");
         TestProgram {
