@@ -1,6 +1,6 @@
 //! A database file whose name another one has taken, after a defragmentation or a snapshot.
 //!
-//! Two kinds of other programs may still have it open, and they cannot be told apart:
+//! Two kinds of other programs may still have it open, and the kernel does not distinguish them:
 //!
 //! - `cp`, `tar` or a backup agent reads it without a lock. It needs the file unchanged, and reads the
 //!   meta pages first.

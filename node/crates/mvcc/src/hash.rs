@@ -120,7 +120,7 @@ pub(crate) struct Hashing {
     live_at: i64,
     crc: u32,
     /// For the hash of a compaction: the records at or below `compact_revision` that the index does
-    /// not name. Another hash cannot tell them from those that a compaction is about to delete.
+    /// not name. Another hash cannot distinguish them from those that a compaction is about to delete.
     stale: Option<BTreeSet<RecordKey>>,
 }
 

@@ -12,7 +12,7 @@ pub(crate) const PASSWORD_UNREADABLE: &str = "cannot read the password from";
 /// How the text of an alert from the other side of a TLS connection begins.
 pub(crate) const TLS_ALERT: &str = "remote error: tls";
 
-/// Parts of the members' errors. Their gRPC codes do not tell them apart.
+/// Parts of the members' errors. Their gRPC codes do not distinguish them.
 const STATUS_TEXTS: [(&str, Cause); 7] = [
     ("user name is empty", Cause::UserRequired),
     ("authentication failed", Cause::LoginRejected),

@@ -15,20 +15,20 @@ const MISMATCH: [&str; 2] = [
 ];
 
 #[test]
-fn a_long_stall_and_a_stranger_leave_the_messages_of_etcd() {
+fn a_long_stall_and_another_cluster_leave_the_messages_of_etcd() {
     let run = |kind| {
         let mut cluster = start(kind)?;
         loss_of_quorum(&cluster, READ_TIMEOUT);
-        let stranger = &mut cluster.members[2];
-        stranger.kill();
+        let foreign = &mut cluster.members[2];
+        foreign.kill();
         wait_logged(&cluster, UNHEALTHY);
 
         // A member of another cluster takes over the peer URL.
-        let stranger = &mut cluster.members[2];
-        std::fs::remove_dir_all(&stranger.data_dir).expect("the directory exists");
-        let alone = format!("--initial-cluster={}={}", stranger.name, stranger.peer_url);
-        stranger.flags.push(alone);
-        stranger.start();
+        let foreign = &mut cluster.members[2];
+        std::fs::remove_dir_all(&foreign.data_dir).expect("the directory exists");
+        let alone = format!("--initial-cluster={}={}", foreign.name, foreign.peer_url);
+        foreign.flags.push(alone);
+        foreign.start();
         for message in MISMATCH {
             wait_logged(&cluster, message);
         }
