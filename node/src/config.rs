@@ -24,12 +24,8 @@ use crate::flags::Given;
 use crate::security::{self, Security};
 
 /// The stages of `--v2-deprecation`. etcd accepts all of them and uses the first.
-const V2_DEPRECATION: [&str; 4] = [
-    "write-only",
-    "write-only-skip-check",
-    "write-only-drop-data",
-    "gone",
-];
+const V2_DEPRECATION: [&str; 4] =
+    ["write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
 /// The shortest time between two pings of a client, as in grpc-go; shorter values are raised to it.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -120,9 +116,7 @@ fn discovery_fallback(given: &Given, warn: &mut Vec<String>) -> Result<()> {
 fn deprecated(given: &Given, warn: &mut Vec<String>) -> Result<()> {
     let stage = given.text("v2-deprecation");
     ensure!(
-        stage
-            .split(',')
-            .all(|stage| V2_DEPRECATION.contains(&stage)),
+        stage.split(',').all(|stage| V2_DEPRECATION.contains(&stage)),
         "invalid value {stage:?} for flag -v2-deprecation: invalid value {stage:?}; expected one of {}",
         V2_DEPRECATION.join(", ")
     );
@@ -239,19 +233,13 @@ mod tests {
 
     fn config(line: &str) -> Result<Config> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        build(
-            &Given::from_arguments(&words).map_err(|e| anyhow!("{e}"))?,
-            &mut Vec::new(),
-        )
+        build(&Given::from_arguments(&words).map_err(|e| anyhow!("{e}"))?, &mut Vec::new())
     }
 
     #[test]
     fn the_defaults_are_those_of_etcd() {
         let config = config("").unwrap();
-        assert_eq!(
-            config.member.storage.data_dir,
-            PathBuf::from("default.etcd")
-        );
+        assert_eq!(config.member.storage.data_dir, PathBuf::from("default.etcd"));
         assert_eq!(
             config.member.cluster.initial_cluster,
             [("default".to_owned(), "http://localhost:2380".to_owned())]
@@ -270,10 +258,7 @@ mod tests {
                 "--name={name} --listen-peer-urls=http://0.0.0.0:2380 --initial-cluster={name}=http://localhost:2380"
             );
             let member = config(&line).unwrap().member;
-            assert_eq!(
-                member.cluster.advertise_peer_urls,
-                ["http://localhost:2380"]
-            );
+            assert_eq!(member.cluster.advertise_peer_urls, ["http://localhost:2380"]);
         }
     }
 
@@ -321,9 +306,7 @@ mod tests {
         );
         assert_eq!(
             mode("--auto-compaction-retention 2562047"),
-            Some(AutoCompaction::Periodic(Duration::from_secs(
-                2_562_047 * 3600
-            )))
+            Some(AutoCompaction::Periodic(Duration::from_secs(2_562_047 * 3600)))
         );
     }
 
@@ -376,22 +359,14 @@ mod tests {
         /// require.
         const VALUES: &[(&str, &str, &str)] = &[
             ("listen-peer-urls", "http://127.0.0.1:7", ""),
-            (
-                "listen-client-urls",
-                "http://127.0.0.1:7",
-                "--advertise-client-urls=http://a:1",
-            ),
+            ("listen-client-urls", "http://127.0.0.1:7", "--advertise-client-urls=http://a:1"),
             ("listen-client-http-urls", "http://127.0.0.1:7", ""),
             ("listen-metrics-urls", "http://127.0.0.1:7", ""),
             ("initial-advertise-peer-urls", "http://127.0.0.1:7", ""),
             ("advertise-client-urls", "http://127.0.0.1:7", ""),
             ("initial-cluster", "default=http://127.0.0.1:7", ""),
             ("initial-cluster-state", "existing", ""),
-            (
-                "auto-compaction-mode",
-                "revision",
-                "--auto-compaction-retention=7",
-            ),
+            ("auto-compaction-mode", "revision", "--auto-compaction-retention=7"),
             ("auto-compaction-retention", "7", ""),
             ("discovery-fallback", "proxy", ""),
             ("discovery-srv-name", "blue", "--discovery-srv=example.com"),
@@ -484,11 +459,7 @@ mod tests {
     fn every_field_of_the_configuration_is_used() {
         let mut sources = String::new();
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
-        for folder in [
-            crates.join("server/src"),
-            crates.join("rpc/src"),
-            crates.join("../src"),
-        ] {
+        for folder in [crates.join("server/src"), crates.join("rpc/src"), crates.join("../src")] {
             for entry in walkdir::WalkDir::new(&folder) {
                 let path = entry.unwrap().into_path();
                 if path.is_dir() {

@@ -86,10 +86,7 @@ pub(crate) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Option<D
 /// The `host:port` of an endpoint, with `https://` in front of it for TLS. As in etcd, the scheme
 /// decides whether TLS is used; without a scheme, the flags for TLS do.
 fn address(endpoint: &str, given: &Given) -> Result<String> {
-    ensure!(
-        !endpoint.is_empty(),
-        "--discovery-endpoints must not contain empty endpoints"
-    );
+    ensure!(!endpoint.is_empty(), "--discovery-endpoints must not contain empty endpoints");
     let (scheme, address) = endpoint.split_once("://").unwrap_or(("", endpoint));
     let uses_tls = match scheme {
         "http" => false,
@@ -110,9 +107,7 @@ fn address(endpoint: &str, given: &Given) -> Result<String> {
         "invalid value for flag --discovery-endpoints: endpoints contain no user; use --discovery-user and --discovery-password"
     );
     let address = address.split('/').next().unwrap_or_default();
-    let port = address
-        .rsplit_once(':')
-        .map(|(_, port)| port.parse::<u16>());
+    let port = address.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
     ensure!(
         matches!(port, Some(Ok(_))),
         "invalid value {endpoint:?} for flag --discovery-endpoints: expected host:port"
@@ -137,10 +132,7 @@ fn security(given: &Given) -> Result<service::Security> {
 
 /// `--discovery-user=user[:password]` and `--discovery-password`.
 fn login(given: &Given, warn: &mut Vec<String>) -> Option<service::Login> {
-    let (user, password) = (
-        given.text("discovery-user"),
-        given.text("discovery-password"),
-    );
+    let (user, password) = (given.text("discovery-user"), given.text("discovery-password"));
     let (user, password) = match (user.split_once(':'), password) {
         (Some((user, password)), "") => (user, password),
         _ => (user, password),
@@ -151,10 +143,8 @@ fn login(given: &Given, warn: &mut Vec<String>) -> Option<service::Login> {
                 .to_owned(),
         );
     }
-    (!user.is_empty() && !password.is_empty()).then(|| service::Login {
-        user: user.to_owned(),
-        password: password.to_owned(),
-    })
+    (!user.is_empty() && !password.is_empty())
+        .then(|| service::Login { user: user.to_owned(), password: password.to_owned() })
 }
 
 /// Finds the members of the cluster and sets them as `--initial-cluster`.
@@ -166,10 +156,7 @@ pub(crate) async fn find_members(
     cluster: &mut server::config::Cluster,
     transport: &mut server::config::Transport,
 ) -> Result<()> {
-    let own = Own {
-        name: &cluster.name,
-        peer_urls: &cluster.advertise_peer_urls,
-    };
+    let own = Own { name: &cluster.name, peer_urls: &cluster.advertise_peer_urls };
     let peers = match discovery {
         Discovery::Service(_) if !cluster.new_cluster => bail!(
             "discovery URL should not be set when joining existing initial cluster: to join a running cluster, replace --discovery-endpoints and --discovery-token by its members in --initial-cluster"
@@ -221,10 +208,7 @@ mod tests {
             assert_eq!(config.endpoints, [endpoint], "{flags}");
         }
         for (endpoint, text) in [
-            (
-                "https://a:1 --discovery-cacert=no-such.pem",
-                "--discovery-cacert",
-            ),
+            ("https://a:1 --discovery-cacert=no-such.pem", "--discovery-cacert"),
             ("https://a:1 --discovery-cert=c.pem", "must both be set"),
             ("a:1,,b:1", "must not contain empty endpoints"),
             ("a", "expected host:port"),

@@ -206,12 +206,7 @@ mod tests {
             ("exit", Some(3), None, ""),
             ("panic", Some(101), None, "panicked at"),
             ("abort", None, Some(libc::SIGABRT), ""),
-            (
-                "overflow",
-                None,
-                Some(libc::SIGABRT),
-                "overflowed its stack",
-            ),
+            ("overflow", None, Some(libc::SIGABRT), "overflowed its stack"),
             ("1", None, Some(libc::SIGHUP), ""),
             ("3", None, Some(libc::SIGQUIT), ""),
             ("7", None, Some(libc::SIGBUS), "cannot read a mapped page"),

@@ -29,56 +29,23 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 const IN_SECTIONS: &[(&str, &str)] = &[
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
-    (
-        "client-transport-security.client-cert-file",
-        "client-cert-file",
-    ),
-    (
-        "client-transport-security.client-key-file",
-        "client-key-file",
-    ),
-    (
-        "client-transport-security.client-cert-auth",
-        "client-cert-auth",
-    ),
-    (
-        "client-transport-security.trusted-ca-file",
-        "trusted-ca-file",
-    ),
+    ("client-transport-security.client-cert-file", "client-cert-file"),
+    ("client-transport-security.client-key-file", "client-key-file"),
+    ("client-transport-security.client-cert-auth", "client-cert-auth"),
+    ("client-transport-security.trusted-ca-file", "trusted-ca-file"),
     ("client-transport-security.auto-tls", "auto-tls"),
     ("client-transport-security.allowed-cn", CLIENT_NAMES.name),
-    (
-        "client-transport-security.allowed-hostname",
-        "client-cert-allowed-hostname",
-    ),
+    ("client-transport-security.allowed-hostname", "client-cert-allowed-hostname"),
     ("peer-transport-security.cert-file", "peer-cert-file"),
     ("peer-transport-security.key-file", "peer-key-file"),
-    (
-        "peer-transport-security.client-cert-file",
-        "peer-client-cert-file",
-    ),
-    (
-        "peer-transport-security.client-key-file",
-        "peer-client-key-file",
-    ),
-    (
-        "peer-transport-security.client-cert-auth",
-        "peer-client-cert-auth",
-    ),
-    (
-        "peer-transport-security.trusted-ca-file",
-        "peer-trusted-ca-file",
-    ),
+    ("peer-transport-security.client-cert-file", "peer-client-cert-file"),
+    ("peer-transport-security.client-key-file", "peer-client-key-file"),
+    ("peer-transport-security.client-cert-auth", "peer-client-cert-auth"),
+    ("peer-transport-security.trusted-ca-file", "peer-trusted-ca-file"),
     ("peer-transport-security.auto-tls", "peer-auto-tls"),
     ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
-    (
-        "peer-transport-security.allowed-hostname",
-        "peer-cert-allowed-hostname",
-    ),
-    (
-        "peer-transport-security.skip-client-san-verification",
-        "peer-skip-client-san-verification",
-    ),
+    ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
+    ("peer-transport-security.skip-client-san-verification", "peer-skip-client-san-verification"),
     // etcd also accepts the names of its Go fields, and has no other key for revocation lists.
     ("clienttlsinfo.crlfile", "client-crl-file"),
     ("peertlsinfo.crlfile", "peer-crl-file"),
@@ -86,26 +53,11 @@ const IN_SECTIONS: &[(&str, &str)] = &[
     ("socket-options.reuse-address", "socket-reuse-address"),
     ("discovery-config.token", "discovery-token"),
     ("discovery-config.client.endpoints", "discovery-endpoints"),
-    (
-        "discovery-config.client.dial-timeout",
-        "discovery-dial-timeout",
-    ),
-    (
-        "discovery-config.client.request-timeout",
-        "discovery-request-timeout",
-    ),
-    (
-        "discovery-config.client.keepalive-time",
-        "discovery-keepalive-time",
-    ),
-    (
-        "discovery-config.client.keepalive-timeout",
-        "discovery-keepalive-timeout",
-    ),
-    (
-        "discovery-config.client.secure.insecure-transport",
-        "discovery-insecure-transport",
-    ),
+    ("discovery-config.client.dial-timeout", "discovery-dial-timeout"),
+    ("discovery-config.client.request-timeout", "discovery-request-timeout"),
+    ("discovery-config.client.keepalive-time", "discovery-keepalive-time"),
+    ("discovery-config.client.keepalive-timeout", "discovery-keepalive-timeout"),
+    ("discovery-config.client.secure.insecure-transport", "discovery-insecure-transport"),
     (
         "discovery-config.client.secure.insecure-skip-tls-verify",
         "discovery-insecure-skip-tls-verify",
@@ -114,10 +66,7 @@ const IN_SECTIONS: &[(&str, &str)] = &[
     ("discovery-config.client.secure.key", "discovery-key"),
     ("discovery-config.client.secure.cacert", "discovery-cacert"),
     ("discovery-config.client.auth.username", "discovery-user"),
-    (
-        "discovery-config.client.auth.password",
-        "discovery-password",
-    ),
+    ("discovery-config.client.auth.password", "discovery-password"),
 ];
 
 /// Keys that etcd accepts with any value, and that have no effect there either.
@@ -179,9 +128,7 @@ fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
     for (key, value) in unknown {
         ports::check_unknown(&given, &key, &value)?;
         let nearest = flags::nearest(&key);
-        warn.push(format!(
-            "unknown key {key:?} in the configuration file is ignored{nearest}"
-        ));
+        warn.push(format!("unknown key {key:?} in the configuration file is ignored{nearest}"));
     }
     Ok(given)
 }
@@ -306,11 +253,7 @@ mod tests {
     #[test]
     fn numbers_and_booleans_may_have_any_form_of_yaml() {
         for (text, flag, expected) in [
-            (
-                "quota-backend-bytes: 8.589934592e+09",
-                "quota-backend-bytes",
-                8_589_934_592,
-            ),
+            ("quota-backend-bytes: 8.589934592e+09", "quota-backend-bytes", 8_589_934_592),
             ("snapshot-count: 1e4", "snapshot-count", 10_000),
             ("snapshot-count: 10_000", "snapshot-count", 10_000),
             ("Snapshot-Count: 0x10", "snapshot-count", 16),
@@ -320,11 +263,7 @@ mod tests {
             ("max-wals: 7\nMAX-WALS: 8", "max-wals", 7),
             ("max-wals: 010", "max-wals", 8),
             ("max-wals: 08", "max-wals", 8),
-            (
-                "\u{feff}max-wals: 7\nname: a\n---\nmax-wals: 8",
-                "max-wals",
-                7,
-            ),
+            ("\u{feff}max-wals: 7\nname: a\n---\nmax-wals: 8", "max-wals", 7),
             ("max-wals:", "max-wals", 5),
             ("", "max-wals", 5),
             ("# nothing", "max-wals", 5),
@@ -397,24 +336,15 @@ mod tests {
     #[test]
     fn invalid_settings_are_rejected_also_in_a_section() {
         for (text, part) in [
-            (
-                "discovery-config: {client: {dial-timeout: soon}}",
-                "--discovery-dial-timeout",
-            ),
-            (
-                "client-transport-security: [{client-cert-auth: true}]",
-                "expected a section",
-            ),
+            ("discovery-config: {client: {dial-timeout: soon}}", "--discovery-dial-timeout"),
+            ("client-transport-security: [{client-cert-auth: true}]", "expected a section"),
             ("max-wals: many", "expected a whole number"),
             ("max-wals: 1.5", "1.5"),
             ("max-wals: {a: 1}", "found a mapping"),
         ] {
             let mut warnings = Vec::new();
             let refused = parse(text.as_bytes(), &mut warnings);
-            let words = format!(
-                "{:?} {warnings:?}",
-                refused.map_err(|error| format!("{error:#}"))
-            );
+            let words = format!("{:?} {warnings:?}", refused.map_err(|error| format!("{error:#}")));
             assert!(words.contains(part), "{words}");
         }
     }

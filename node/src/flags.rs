@@ -229,12 +229,8 @@ pub(crate) const FLAGS: &[Flag] = flags! {
 };
 
 /// The common names that may use the client port. As in etcd, only a file can set them.
-pub(crate) const CLIENT_NAMES: Flag = Flag {
-    name: "client-transport-security.allowed-cn",
-    kind: Text,
-    default: "",
-    help: "",
-};
+pub(crate) const CLIENT_NAMES: Flag =
+    Flag { name: "client-transport-security.allowed-cn", kind: Text, default: "", help: "" };
 
 /// Every feature gate of etcd 3.7.3.
 pub(crate) const FEATURE_GATES: &[&str] = &[
@@ -251,10 +247,8 @@ pub(crate) const FEATURE_GATES: &[&str] = &[
 
 /// Flags that are validated and have no effect, because no value would make a difference.
 #[cfg(test)]
-pub(crate) const WITHOUT_EFFECT: &[(&str, &str)] = &[(
-    "socket-reuse-address",
-    "the listeners of Go and of Quorate always have this option",
-)];
+pub(crate) const WITHOUT_EFFECT: &[(&str, &str)] =
+    &[("socket-reuse-address", "the listeners of Go and of Quorate always have this option")];
 
 /// The given values by the names of their flags.
 #[derive(Debug, Default, Clone)]
@@ -341,10 +335,7 @@ impl Given {
                     let value = rest.next_if(|next| !next.starts_with('-'));
                     value.cloned().unwrap_or_default()
                 }
-                None => rest
-                    .next()
-                    .cloned()
-                    .ok_or_else(|| Error::NoValue(name.to_owned()))?,
+                None => rest.next().cloned().ok_or_else(|| Error::NoValue(name.to_owned()))?,
             };
             if let Removed(what) = flag.kind
                 && !means(&value, flag.default)
@@ -417,11 +408,7 @@ impl Given {
             _ => None,
         };
         if let Some(why) = expected {
-            return Err(Error::Bad {
-                flag: flag.name,
-                value,
-                why: why.to_owned(),
-            });
+            return Err(Error::Bad { flag: flag.name, value, why: why.to_owned() });
         }
         let value = match self.values.get(flag.name) {
             _ if flag.kind == Urls && value.is_empty() => self.text(flag.name).to_owned(),
@@ -485,11 +472,7 @@ impl Given {
 
 /// Splits a comma-separated list into its trimmed items, without empty ones.
 pub(crate) fn split_list(text: &str) -> Vec<String> {
-    text.split(',')
-        .map(str::trim)
-        .filter(|s| !s.is_empty())
-        .map(str::to_owned)
-        .collect()
+    text.split(',').map(str::trim).filter(|s| !s.is_empty()).map(str::to_owned).collect()
 }
 
 /// Suggests the most similar flag or feature gate, as the end of a sentence.
@@ -499,21 +482,12 @@ pub(crate) fn nearest(unknown: &str) -> String {
     // Many flags of former versions had the prefix `experimental-`.
     let unknown = unknown.to_ascii_lowercase().replace('_', "-");
     let unknown = unknown.strip_prefix("experimental-").unwrap_or(&unknown);
-    let flags = FLAGS
-        .iter()
-        .filter(|flag| !matches!(flag.kind, Ignored | Removed(_) | Renamed | Gate(_)));
-    let flags = flags.map(|flag| {
-        (
-            strsim::normalized_levenshtein(unknown, flag.name),
-            flag.name,
-        )
-    });
+    let flags =
+        FLAGS.iter().filter(|flag| !matches!(flag.kind, Ignored | Removed(_) | Renamed | Gate(_)));
+    let flags = flags.map(|flag| (strsim::normalized_levenshtein(unknown, flag.name), flag.name));
     let flags = flags.map(|(likeness, name)| (likeness, format!("--{name}")));
     let switch = unknown.strip_prefix("enable-").unwrap_or(unknown);
-    let switch = switch
-        .strip_suffix("-enabled")
-        .unwrap_or(switch)
-        .replace('-', "");
+    let switch = switch.strip_suffix("-enabled").unwrap_or(switch).replace('-', "");
     let gates = FEATURE_GATES.iter().map(|gate| {
         let likeness = strsim::normalized_levenshtein(&switch, &gate.to_ascii_lowercase());
         (likeness, format!("--feature-gates={gate}=true"))
@@ -620,17 +594,12 @@ pub(crate) fn help() -> String {
     let mut text = String::from(
         "Usage:\n\n  quorate [flags]\n    Start a member, as etcd does.\n\n  quorate local|bench|util|explain|migrate --help\n    Run a local cluster, measure the performance, inspect and repair data directories,\n    diagnose a cluster, or check whether an etcd cluster can move to Quorate.\n\n  quorate top|console --help\n    Show what fills and loads a store, in the terminal or on a web page.\n\n  quorate --version\n    Show the version.\n\nFlags (also accepted as environment variables ETCD_<FLAG>):\n",
     );
-    for flag in FLAGS
-        .iter()
-        .filter(|f| !matches!(f.kind, Ignored | Removed(_) | Renamed | Gate(_)))
+    for flag in FLAGS.iter().filter(|f| !matches!(f.kind, Ignored | Removed(_) | Renamed | Gate(_)))
     {
         let line = if flag.default.is_empty() {
             format!("  --{}\n        {}\n", flag.name, flag.help)
         } else {
-            format!(
-                "  --{} '{}'\n        {}\n",
-                flag.name, flag.default, flag.help
-            )
+            format!("  --{} '{}'\n        {}\n", flag.name, flag.default, flag.help)
         };
         text.push_str(&line);
     }
@@ -670,11 +639,7 @@ mod tests {
 
     #[test]
     fn flags_of_former_versions_are_accepted() {
-        for line in [
-            "--discovery= --name a",
-            "--force --name a",
-            "--snapshot 5 --name a -v",
-        ] {
+        for line in ["--discovery= --name a", "--force --name a", "--snapshot 5 --name a -v"] {
             assert_eq!(given(line).expect(line).text("name"), "a", "{line}");
         }
     }
@@ -725,23 +690,11 @@ mod tests {
         let (given, warnings) = from_environment("", &variables);
         assert!(given.values.is_empty(), "{given:?}");
         assert_eq!(warnings.len(), 4, "{warnings:?}");
-        assert!(
-            warnings[0].contains("ETCD_VERSION=v3.7.3 is ignored"),
-            "{}",
-            warnings[0]
-        );
-        assert!(
-            warnings[1].ends_with("ETCD_PORT is ignored"),
-            "{}",
-            warnings[1]
-        );
+        assert!(warnings[0].contains("ETCD_VERSION=v3.7.3 is ignored"), "{}", warnings[0]);
+        assert!(warnings[1].ends_with("ETCD_PORT is ignored"), "{}", warnings[1]);
         let nearest = "is --feature-gates=InitialCorruptCheck=true";
         assert!(warnings[2].ends_with(nearest), "{}", warnings[2]);
-        assert!(
-            warnings[3].ends_with("is --snapshot-count"),
-            "{}",
-            warnings[3]
-        );
+        assert!(warnings[3].ends_with("is --snapshot-count"), "{}", warnings[3]);
     }
 
     #[test]

@@ -55,11 +55,7 @@ pub(crate) fn start(log: &Log) -> Result<()> {
         "warn" => LevelFilter::WARN,
         _ => LevelFilter::ERROR,
     };
-    let format = if log.json {
-        Format::Json
-    } else {
-        Format::Console
-    };
+    let format = if log.json { Format::Json } else { Format::Console };
     let queues = start_writers(log, format)?;
     let queues = QUEUES.get_or_init(|| queues);
     tracing_subscriber::registry()
@@ -120,9 +116,7 @@ fn start_writers(log: &Log, format: Format) -> Result<Queues> {
         }
         let output = Output::open(name, log.rotation, &stderr)?;
         let id = output.file_id();
-        let same = started
-            .iter()
-            .find(|(other, _)| id.is_some() && *other == id);
+        let same = started.iter().find(|(other, _)| id.is_some() && *other == id);
         let queue = match same {
             Some((_, queue)) => queue.clone(),
             None => output.start(format)?,
@@ -130,11 +124,7 @@ fn start_writers(log: &Log, format: Format) -> Result<Queues> {
         started.push((id, queue.clone()));
         outputs.push(queue);
     }
-    Ok(Queues {
-        stderr,
-        outputs,
-        is_closed: AtomicBool::new(false),
-    })
+    Ok(Queues { stderr, outputs, is_closed: AtomicBool::new(false) })
 }
 
 /// Rust's own hook writes to standard error. A thread that waited there would never unwind, and so

@@ -121,10 +121,7 @@ fn member(arguments: &[String]) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            tracing::error!(
-                error = format!("{error:#}"),
-                "the member has stopped with an error"
-            );
+            tracing::error!(error = format!("{error:#}"), "the member has stopped with an error");
             log::to_stderr(&format!("quorate: {error:#}"));
             ExitCode::FAILURE
         }

@@ -47,10 +47,7 @@ pub(crate) fn open(config: &Config) -> Result<Ports> {
         Some(given) => given,
         None => Protection::load(config)?,
     };
-    let mut ports = Ports {
-        peers: Vec::new(),
-        clients: Vec::new(),
-    };
+    let mut ports = Ports { peers: Vec::new(), clients: Vec::new() };
     for bound in peers {
         let port = protection.peer(&bound)?;
         ports.peers.push(bound.listener.with_port(port));
@@ -134,10 +131,7 @@ struct Bound {
 fn bind(listeners: &[Listen]) -> Result<Vec<Bound>> {
     let mut addresses: Vec<(&Address, Vec<&Listen>)> = Vec::new();
     for listen in listeners {
-        match addresses
-            .iter_mut()
-            .find(|(address, _)| **address == listen.address)
-        {
+        match addresses.iter_mut().find(|(address, _)| **address == listen.address) {
             Some((_, same)) => same.push(listen),
             None => addresses.push((&listen.address, vec![listen])),
         }
@@ -211,11 +205,7 @@ mod tests {
                 (Address::Tcp(address), Some(error)) if address.is_ipv6() => Err(error.into()),
                 _ => Ok(address.to_string()),
             });
-            assert_eq!(
-                bound.as_deref().map_err(io::Error::kind),
-                expected,
-                "{given}"
-            );
+            assert_eq!(bound.as_deref().map_err(io::Error::kind), expected, "{given}");
         }
     }
 }

@@ -51,15 +51,10 @@ fn memory_bytes(root: &Path, go_limit: Option<&str>) -> Option<u64> {
         "sys/fs/cgroup/memory.max".to_owned(),
         format!("sys/fs/cgroup/{}/memory.max", group("")),
         "sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-        format!(
-            "sys/fs/cgroup/memory/{}/memory.limit_in_bytes",
-            group("memory")
-        ),
+        format!("sys/fs/cgroup/memory/{}/memory.limit_in_bytes", group("memory")),
     ];
     // Without a limit the file contains "max".
-    let limits = files
-        .iter()
-        .filter_map(|file| read(file)?.trim().parse().ok());
+    let limits = files.iter().filter_map(|file| read(file)?.trim().parse().ok());
     let go_limit = go_limit.and_then(go_bytes);
     limits.chain(machine).chain(go_limit).min()
 }

@@ -11,10 +11,7 @@ use crate::flags::{self, Error, Flag, Given, Kind};
 
 /// What Quorate would do with these arguments.
 pub(crate) fn command_line(arguments: &[String]) -> Flags {
-    let mut review = Flags {
-        is_empty: arguments.is_empty(),
-        ..Flags::default()
-    };
+    let mut review = Flags { is_empty: arguments.is_empty(), ..Flags::default() };
     let accepted = accepted(arguments, &mut review.errors);
     let parse = |is_wanted: fn(&Flag) -> bool| {
         let wanted = accepted.iter().filter(|(flag, _)| is_wanted(flag));
@@ -144,10 +141,7 @@ mod tests {
     #[test]
     fn the_settings_of_the_rules_are_flags() {
         for name in SETTINGS {
-            assert!(
-                flags::find(name).is_some_and(|flag| !flag.is_former()),
-                "{name}"
-            );
+            assert!(flags::find(name).is_some_and(|flag| !flag.is_former()), "{name}");
         }
     }
 }

@@ -124,12 +124,7 @@ impl RotatedFile {
                 }
             }
         })?;
-        Ok(RotatedFile {
-            path,
-            rotation,
-            state: Mutex::default(),
-            clean,
-        })
+        Ok(RotatedFile { path, rotation, state: Mutex::default(), clean })
     }
 
     /// Appends a line. If the file cannot be renamed, it grows beyond its limit.
@@ -233,10 +228,7 @@ fn backup_times(log: &Path) -> io::Result<BTreeSet<DateTime>> {
     for entry in fs::read_dir(directory_of(log))? {
         let name = entry?.file_name();
         let name = name.to_string_lossy();
-        for name in [Some(&*name), name.strip_suffix(".gz")]
-            .into_iter()
-            .flatten()
-        {
+        for name in [Some(&*name), name.strip_suffix(".gz")].into_iter().flatten() {
             // The parser also accepts other forms, which are not names of backups.
             times.extend(time_of(name).filter(|time| backup_path(log, *time).ends_with(name)));
         }
@@ -320,10 +312,7 @@ mod tests {
     fn rotation_loses_no_line_and_keeps_the_mode() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new/etcd.log");
-        let rotation = Rotation {
-            file_bytes_max: 10,
-            ..Rotation::from_json("{}").unwrap()
-        };
+        let rotation = Rotation { file_bytes_max: 10, ..Rotation::from_json("{}").unwrap() };
         let mut expected = String::new();
         // The second file continues the first, as after a restart.
         for lines in [["1111\n", "2222\n"], ["longer than a file\n", "3\n"]] {
@@ -350,10 +339,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("null");
         std::os::unix::fs::symlink("/dev/null", &path).unwrap();
-        let rotation = Rotation {
-            file_bytes_max: 1,
-            ..Rotation::from_json("{}").unwrap()
-        };
+        let rotation = Rotation { file_bytes_max: 1, ..Rotation::from_json("{}").unwrap() };
         let file = RotatedFile::new(path, rotation).unwrap();
         file.write(b"1\n").unwrap();
         file.write(b"2\n").unwrap();
@@ -374,11 +360,8 @@ mod tests {
 
     #[test]
     fn only_backups_are_removed_and_compressed() {
-        const OTHERS: [&str; 3] = [
-            "a-2026-01-01T00-00-00.log",
-            "a.log",
-            "b-2026-01-01T00-00-00.000.log",
-        ];
+        const OTHERS: [&str; 3] =
+            ["a-2026-01-01T00-00-00.log", "a.log", "b-2026-01-01T00-00-00.000.log"];
         const OLD: &str = "a-2026-01-02T00-00-00.000.log.gz";
         const NEW: &str = "a-2026-01-09T00-00-00.120.log";
         const NEW_GZ: &str = "a-2026-01-09T00-00-00.120.log.gz";

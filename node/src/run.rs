@@ -67,11 +67,7 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
     let Ports { peers, clients } = ports::open(&config)?;
     let starting = Starting::answer(&clients).context("the thread that reports the start")?;
 
-    let planned = plan(
-        surroundings.disk.as_ref(),
-        config.discovery.as_ref(),
-        &mut config.member,
-    );
+    let planned = plan(surroundings.disk.as_ref(), config.discovery.as_ref(), &mut config.member);
     let start = before_serving(&peers_runtime, &peers, planned)?;
     let member = &config.member;
     let restart = matches!(start, Start::Restart);
@@ -101,12 +97,7 @@ pub(crate) fn run(mut config: Config) -> Result<Stopped> {
         return Err(error);
     }
     drop(starting);
-    let servers = serve_clients(
-        &config.rpc,
-        &running,
-        surroundings.serving_runtimes,
-        clients,
-    )?;
+    let servers = serve_clients(&config.rpc, &running, surroundings.serving_runtimes, clients)?;
 
     let mut signals = peers_runtime.block_on(async { Signals::listen() })?;
     let reason = peers_runtime.block_on(until_stopped(&running, &config.listeners, &mut signals));
@@ -337,10 +328,7 @@ fn serving_runtimes() -> u8 {
 
 /// A runtime on one thread, with a pool for long work.
 fn runtime() -> std::io::Result<Runtime> {
-    Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(POOL_THREADS_MAX)
-        .build()
+    Builder::new_current_thread().enable_all().max_blocking_threads(POOL_THREADS_MAX).build()
 }
 
 /// Starts the serving threads. Each accepts connections on all client ports.
@@ -376,11 +364,7 @@ fn serve(
     let thread = thread.spawn(move || {
         runtime.block_on(async move {
             tokio::spawn(raft_client.clone().run());
-            let config = Arc::new(rpc::Context {
-                member,
-                raft_client,
-                config,
-            });
+            let config = Arc::new(rpc::Context { member, raft_client, config });
             let servers: Vec<_> = listeners
                 .into_iter()
                 .map(|(serves, listener)| {
@@ -389,10 +373,7 @@ fn serve(
                 .collect();
             for server in servers {
                 if let Ok(Err(error)) = server.await {
-                    config
-                        .member
-                        .lifecycle
-                        .fatal(format!("a client listener failed: {error}"));
+                    config.member.lifecycle.fatal(format!("a client listener failed: {error}"));
                 }
             }
         });
@@ -496,10 +477,7 @@ mod tests {
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a port is free");
         let address = listener.local_addr().expect("a bound listener");
         let listeners = [Listener::from_std(listener).expect("a non-blocking socket")];
-        let runtime = Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .expect("a runtime");
+        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             let caller = async {
                 for _ in 0..3 {

@@ -151,11 +151,7 @@ pub(crate) fn shared(given: &Given, warn: &mut Vec<String>) -> Result<Settings> 
             cipher_suites.unsupported.join(",")
         ));
     }
-    Ok(Settings {
-        cipher_suites,
-        versions,
-        ..Settings::default()
-    })
+    Ok(Settings { cipher_suites, versions, ..Settings::default() })
 }
 
 fn has_certificate(given: &Given, flags: &Flags) -> bool {
@@ -203,10 +199,7 @@ fn port(
         if !has_files(given, flags) {
             return self_signed(given, flags, shared, listeners, data_dir, warn);
         }
-        warn.push(format!(
-            "ignoring {} auto TLS since certs given",
-            flags.port
-        ));
+        warn.push(format!("ignoring {} auto TLS since certs given", flags.port));
     }
     let [cert, key] = [flags.cert, flags.key].map(|flag| given.text(flag));
     ensure!(
@@ -261,23 +254,15 @@ fn port(
         let needs_clients = needs_clients.chain(flags.allowed_common_names);
         let unused = needs_clients.filter(|flag| file(flag).is_some());
         warn.extend(unused.map(|flag| {
-            format!(
-                "--{flag} does not restrict clients without --{}",
-                flags.client_cert_auth
-            )
+            format!("--{flag} does not restrict clients without --{}", flags.client_cert_auth)
         }));
     }
-    Ok(Security {
-        settings,
-        self_signed: None,
-    })
+    Ok(Security { settings, self_signed: None })
 }
 
 fn pair(cert: &str, key: &str) -> Option<KeyPairFiles> {
-    (!cert.is_empty() && !key.is_empty()).then(|| KeyPairFiles {
-        cert: cert.into(),
-        key: key.into(),
-    })
+    (!cert.is_empty() && !key.is_empty())
+        .then(|| KeyPairFiles { cert: cert.into(), key: key.into() })
 }
 
 /// `--auto-tls`. As in etcd, the other settings of the port are then without effect: certificates
@@ -295,12 +280,7 @@ fn self_signed(
         years > 0,
         "selfSignedCertValidity is invalid,it should be greater than 0: correct --self-signed-cert-validity"
     );
-    let others = [
-        flags.client_cert_auth,
-        flags.trusted_ca,
-        flags.crl,
-        flags.allowed_hostnames,
-    ];
+    let others = [flags.client_cert_auth, flags.trusted_ca, flags.crl, flags.allowed_hostnames];
     for flag in others.into_iter().chain(flags.allowed_common_names) {
         if !matches!(given.text(flag), "" | "false") {
             warn.push(format!("--{flag} has no effect with --{}", flags.auto));
@@ -315,9 +295,6 @@ fn self_signed(
             hosts,
             years,
         }),
-        settings: Settings {
-            skip_server_verification: true,
-            ..shared
-        },
+        settings: Settings { skip_server_verification: true, ..shared },
     })
 }

@@ -28,15 +28,9 @@ pub(crate) struct Starting {
 
 impl Starting {
     pub(crate) fn answer(ports: &[(Serves, Listener)]) -> io::Result<Starting> {
-        let metrics = ports
-            .iter()
-            .filter(|(serves, _)| matches!(serves, Serves::Metrics));
-        let listeners = metrics
-            .map(|(_, it)| it.try_clone())
-            .collect::<io::Result<Vec<_>>>()?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let metrics = ports.iter().filter(|(serves, _)| matches!(serves, Serves::Metrics));
+        let listeners = metrics.map(|(_, it)| it.try_clone()).collect::<io::Result<Vec<_>>>()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (running, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().spawn(move || {
             for listener in listeners {
@@ -44,10 +38,7 @@ impl Starting {
             }
             let _ = runtime.block_on(ended);
         })?;
-        Ok(Starting {
-            running: Some(running),
-            thread: Some(thread),
-        })
+        Ok(Starting { running: Some(running), thread: Some(thread) })
     }
 }
 
@@ -74,18 +65,9 @@ async fn serve(listener: Listener) -> io::Result<()> {
 }
 
 async fn respond(listener: &Serving, socket: Socket, remote: Remote) -> Option<()> {
-    let mut stream = listener
-        .port
-        .open(socket, remote, |socket| socket)
-        .await?
-        .stream;
+    let mut stream = listener.port.open(socket, remote, |socket| socket).await?.stream;
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
-    while lines
-        .next_line()
-        .await
-        .ok()?
-        .is_some_and(|line| !line.is_empty())
-    {}
+    while lines.next_line().await.ok()?.is_some_and(|line| !line.is_empty()) {}
     let body = serde_json::json!({"health": "false", "message": progress()}).to_string();
     let head = "HTTP/1.0 503 Service Unavailable\r\nContent-Type: application/json";
     let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());

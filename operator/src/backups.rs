@@ -78,11 +78,7 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     let backup_keys = futures::stream::select(backup_keys, ending);
     let schedule_keys = schedule_changes.map(|schedule| ObjectRef::from_obj(schedule.as_ref()));
     let schedule_keys = futures::stream::select(schedule_keys, concerned);
-    let shared = Arc::new(Backups {
-        context,
-        backups: by_cluster,
-        silences: Silences::default(),
-    });
+    let shared = Arc::new(Backups { context, backups: by_cluster, silences: Silences::default() });
     let metrics = &shared.context.http_state.metrics.schedules;
     futures::join!(
         control(
@@ -124,17 +120,15 @@ fn in_terminating_namespaces(
     backups: Store<QuorateBackup>,
 ) -> BoxStream<'static, ObjectRef<QuorateBackup>> {
     let ticks = futures::stream::repeat(POLL).then(tokio::time::sleep);
-    let names = ticks
-        .map(move |()| terminating.reported())
-        .filter(|names| ready(!names.is_empty()));
+    let names =
+        ticks.map(move |()| terminating.reported()).filter(|names| ready(!names.is_empty()));
     let held = names.flat_map(move |names| {
         futures::stream::iter(caches::matching(&backups, |backup| {
             !backup.finalizers().is_empty()
                 && backup.namespace().is_some_and(|name| names.contains(&name))
         }))
     });
-    held.map(|backup| ObjectRef::from_obj(backup.as_ref()))
-        .boxed()
+    held.map(|backup| ObjectRef::from_obj(backup.as_ref())).boxed()
 }
 
 /// `forget` is called for an object that is deleted, or that another operator manages, and `fail` for
@@ -169,10 +163,7 @@ async fn control<K: Kind>(
                     fault.map_or(Ok(result), Err)
                 }
             };
-            let error = match context
-                .isolation
-                .run(object.as_ref(), RECONCILE_TIMEOUT, work)
-                .await
+            let error = match context.isolation.run(object.as_ref(), RECONCILE_TIMEOUT, work).await
             {
                 Ok(Ok(after)) => {
                     let poll = |after| Action::poll(after, K::POLL_MAX);

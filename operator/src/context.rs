@@ -112,11 +112,7 @@ impl Scope<'_> {
 
     /// Whether it is this cluster's turn to write a status in which only time has passed.
     pub(crate) fn take_turn(&self) -> bool {
-        self.with_cache(|cache| {
-            self.context
-                .turns
-                .take(&mut cache.status_turn, Instant::now())
-        })
+        self.with_cache(|cache| self.context.turns.take(&mut cache.status_turn, Instant::now()))
     }
 
     /// The client for the members, with the operator's certificate and login if the cluster needs them.
@@ -163,10 +159,7 @@ pub(crate) struct NamespaceLimits {
 
 impl NamespaceLimits {
     pub(crate) fn new(each: usize) -> Self {
-        Self {
-            each,
-            namespaces: Mutex::default(),
-        }
+        Self { each, namespaces: Mutex::default() }
     }
 
     /// Waits for a permit of the namespace.

@@ -26,10 +26,6 @@ pub(crate) struct WriteErrors {
 impl WriteErrors {
     /// The one error that the status reports: the first in the order of the fields.
     pub(crate) fn first(self) -> Option<Error> {
-        self.certificates
-            .or(self.services)
-            .or(self.network_policy)
-            .or(self.claims)
-            .or(self.auth)
+        self.certificates.or(self.services).or(self.network_policy).or(self.claims).or(self.auth)
     }
 }

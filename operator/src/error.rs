@@ -16,10 +16,7 @@ pub(crate) const MEMBER_OBJECTS_MAX: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("cannot {what}: {}", answer(.source))]
-    Api {
-        what: &'static str,
-        source: Box<kube::Error>,
-    },
+    Api { what: &'static str, source: Box<kube::Error> },
     #[error("cannot write a status: {}", answer(.0))]
     Status(Box<kube::Error>),
     #[error(transparent)]
@@ -59,10 +56,7 @@ pub(crate) enum Error {
 impl Error {
     /// Whether no plan is possible until a user changes an object.
     pub(crate) fn is_permanent(&self) -> bool {
-        matches!(
-            self,
-            Self::Record(_) | Self::UnsafePlan(_) | Self::TooManyMembers(_)
-        )
+        matches!(self, Self::Record(_) | Self::UnsafePlan(_) | Self::TooManyMembers(_))
     }
 }
 
@@ -99,10 +93,7 @@ pub(crate) async fn within<T, E: From<Slow>>(
 
 /// Converts the error of a request; `what` completes "cannot …".
 pub(crate) fn api_error(what: &'static str) -> impl FnOnce(kube::Error) -> Error {
-    move |source| Error::Api {
-        what,
-        source: Box::new(source),
-    }
+    move |source| Error::Api { what, source: Box::new(source) }
 }
 
 /// Fails if an existing object with the name of one of this cluster's has another owner.

@@ -96,22 +96,15 @@ async fn attempt(
 ) -> Result<Action, Error> {
     let context = scope.context;
     let members = scope.members().and_etcd(&current.responses.etcd_urls);
-    let clients = Clients {
-        client: &context.client,
-        members: &members,
-        settings: &context.settings,
-    };
+    let clients =
+        Clients { client: &context.client, members: &members, settings: &context.settings };
     if action.is_removal() && current.responses.is_older_than(RESPONSES_MAX_AGE) {
         tracing::info!(cluster = %scope.key, act = %action, "postponed, because the responses of the members are too old");
         return Ok(Action::requeue(AFTER_ACTION));
     }
     tracing::info!(cluster = %scope.key, act = %action, "acting");
     let work = dispatch(clients, current, action);
-    let done = if action.takes_long() {
-        work.await
-    } else {
-        within(action.name(), work).await
-    };
+    let done = if action.takes_long() { work.await } else { within(action.name(), work).await };
     match done {
         Ok(Done::Yes) => {
             context.http_state.metrics.act(action.name());

@@ -46,11 +46,7 @@ impl Request {
     /// `POST pods`, `PUT quorateclusters/a/status`: without group and namespace.
     pub(crate) fn line(&self) -> String {
         let object = self.path.split_once("/namespaces/n/");
-        format!(
-            "{} {}",
-            self.method,
-            object.map_or(&*self.path, |(_, object)| object)
-        )
+        format!("{} {}", self.method, object.map_or(&*self.path, |(_, object)| object))
     }
 }
 
@@ -93,9 +89,7 @@ pub(crate) fn api_server(
                 }
                 _ => request.body.clone(),
             });
-            let code = answer["code"]
-                .as_u64()
-                .and_then(|code| u16::try_from(code).ok());
+            let code = answer["code"].as_u64().and_then(|code| u16::try_from(code).ok());
             received.0.lock().push(request);
             let mut response = http::Response::new(Full::new(Bytes::from(answer.to_string())));
             *response.status_mut() =
@@ -132,9 +126,8 @@ pub(crate) async fn grpc_server(answer: Result<Vec<u8>, tonic::Status>) -> Strin
         ]);
         let body = Full::new(Bytes::from(frame.clone()));
         let body = body.with_trailers(std::future::ready(Some(Ok(trailers))));
-        let response = http::Response::builder()
-            .header("content-type", "application/grpc")
-            .body(body);
+        let response =
+            http::Response::builder().header("content-type", "application/grpc").body(body);
         std::future::ready(response)
     });
     tokio::spawn(async move {
@@ -160,14 +153,7 @@ pub(crate) fn settings() -> Settings {
 pub(crate) fn context(client: Client) -> Context {
     let (caches, _) = Caches::watch(&client, None);
     let http_state = Arc::default();
-    Context::new(
-        client,
-        caches,
-        settings(),
-        Leadership::alone(),
-        http_state,
-        1,
-    )
+    Context::new(client, caches, settings(), Leadership::alone(), http_state, 1)
 }
 
 /// The scope of the cluster of [`Fixture`].
@@ -243,14 +229,9 @@ impl Fixture {
                 manifests::member_object(cluster, number.into(), number == 0, template);
             member.metadata.uid = Some("member".to_owned());
             member.metadata.resource_version = Some("2".to_owned());
-            member.status = Some(QuorateMemberStatus {
-                role: Role::Voter,
-                ..QuorateMemberStatus::default()
-            });
-            let begin = Begin::Existing {
-                members: Vec::new(),
-                membership: None,
-            };
+            member.status =
+                Some(QuorateMemberStatus { role: Role::Voter, ..QuorateMemberStatus::default() });
+            let begin = Begin::Existing { members: Vec::new(), membership: None };
             let mut pod = manifests::pod(cluster, &member, &settings(), &begin, true);
             pod.metadata.uid = Some("pod".to_owned());
             pod.metadata.resource_version = Some("3".to_owned());
@@ -292,10 +273,7 @@ impl Fixture {
             raft_applied_index: 10,
             ..pb::StatusResponse::default()
         };
-        let status = |id| MemberStatus {
-            status: status(id),
-            served: true,
-        };
+        let status = |id| MemberStatus { status: status(id), served: true };
         let listed = running().map(|(id, member)| pb::Member {
             id,
             name: member.name_any(),
@@ -304,9 +282,7 @@ impl Fixture {
         });
         MemberResponses {
             at: Some(Instant::now()),
-            by_member: running()
-                .map(|(id, member)| (member.name_any(), status(id)))
-                .collect(),
+            by_member: running().map(|(id, member)| (member.name_any(), status(id))).collect(),
             member_list: Some(MemberList {
                 header: header(8),
                 members: listed.collect(),
@@ -325,12 +301,7 @@ impl Fixture {
         let (observed, plan) =
             checked_plan(&objects, &responses, &mut self.memory, &template, now_ms)
                 .expect("its records are valid, and its plan is safe");
-        Reconciliation {
-            objects,
-            responses,
-            observed,
-            plan,
-        }
+        Reconciliation { objects, responses, observed, plan }
     }
 
     pub(crate) fn observed(&mut self, now_ms: u64) -> Observed {
@@ -345,11 +316,8 @@ impl Fixture {
     ) -> (QuorateClusterStatus, QuorateMemberStatus) {
         let mut responses = MemberResponses::default();
         if answers {
-            let header = pb::ResponseHeader {
-                cluster_id: 7,
-                member_id: 8,
-                ..pb::ResponseHeader::default()
-            };
+            let header =
+                pb::ResponseHeader { cluster_id: 7, member_id: 8, ..pb::ResponseHeader::default() };
             let response = MemberStatus {
                 status: pb::StatusResponse {
                     header: Some(header),
@@ -414,10 +382,7 @@ impl Fixture {
         let conditions = self.objects.cluster.status.iter();
         let conditions = conditions.flat_map(|status| &status.conditions);
         let text = |one: &crd::Condition| {
-            format!(
-                "{}={} {} {}",
-                one.type_, one.status, one.reason, one.message
-            )
+            format!("{}={} {} {}", one.type_, one.status, one.reason, one.message)
         };
         conditions.map(text).collect()
     }

@@ -21,11 +21,7 @@ pub struct Flags {
     /// Host of a member; {member}, {service}, {namespace}, and {loopback}, an address in 127.0.0.0/8
     /// for members that are processes of this machine. With TLS, hosts other than the default must be
     /// in spec.tls.extraNames
-    #[arg(
-        long,
-        value_name = "TEMPLATE",
-        default_value = "{member}.{service}.{namespace}.svc"
-    )]
+    #[arg(long, value_name = "TEMPLATE", default_value = "{member}.{service}.{namespace}.svc")]
     pub member_host_template: String,
     /// Hosts of etcd outside a cluster's namespace that its spec.migration may use, separated by
     /// commas; each may have one *
@@ -48,12 +44,7 @@ pub struct Flags {
     pub leader_elect_namespace: Option<String>,
     /// Name of the lease [default: quorate-operator; with --namespace quorate-operator-of-namespace,
     /// which an operator for all namespaces respects]
-    #[arg(
-        long,
-        value_name = "NAME",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub leader_elect_name: String,
     /// The lease expires this long after its last renewal
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds)]
@@ -91,9 +82,7 @@ pub(crate) const NAMESPACE_LEASE: &str = "quorate-operator-of-namespace";
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
     let number = text.trim_end_matches('s').parse();
-    number
-        .map(Duration::from_secs)
-        .map_err(|_| "expected a number of seconds")
+    number.map(Duration::from_secs).map_err(|_| "expected a number of seconds")
 }
 
 impl Flags {
@@ -173,13 +162,8 @@ mod tests {
         let flags = read(&[]).expect("defaults are sound");
         assert_eq!(flags.namespaces, ["from-environment"]);
         assert!(flags.leader_elect);
-        let flags = read(&[
-            "--namespace=b,a,b",
-            "--leader-elect=false",
-            "--concurrency",
-            "3",
-        ])
-        .expect("all are ours");
+        let flags = read(&["--namespace=b,a,b", "--leader-elect=false", "--concurrency", "3"])
+            .expect("all are ours");
         assert_eq!(flags.namespaces, ["a", "b"]);
         assert!(!flags.leader_elect);
         assert_eq!(flags.concurrency, 3);

@@ -98,8 +98,6 @@ fn answer<B>(http_state: &HttpState, request: &Request<B>) -> Response<Full<Byte
     *response.status_mut() = status;
     // Prometheus 3 rejects a scrape without a known content type.
     let plain = http::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    response
-        .headers_mut()
-        .insert(http::header::CONTENT_TYPE, plain);
+    response.headers_mut().insert(http::header::CONTENT_TYPE, plain);
     response
 }

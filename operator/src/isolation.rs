@@ -140,12 +140,8 @@ impl Isolation {
             if let Fault::Loop(running) = &fault {
                 self.loops.lock().push((namespace, running.clone()));
             }
-            let known = Known {
-                fault,
-                input,
-                in_a_row: before.saturating_add(1),
-                at: Instant::now(),
-            };
+            let known =
+                Known { fault, input, in_a_row: before.saturating_add(1), at: Instant::now() };
             faults.entry(key).insert_entry(known).get().failure()
         })
     }
@@ -217,10 +213,7 @@ mod tests {
     }
 
     fn impatient() -> Isolation {
-        Isolation {
-            executor: Executor::impatient(),
-            ..Isolation::default()
-        }
+        Isolation { executor: Executor::impatient(), ..Isolation::default() }
     }
 
     /// A reconcile that never yields, until the test ends.

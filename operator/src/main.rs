@@ -28,9 +28,7 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     start_log(&flags);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime
         .context("cannot start the runtime")
         .and_then(|runtime| runtime.block_on(run(flags, ended())));
@@ -55,9 +53,7 @@ fn start_log(flags: &Flags) {
     let level = std::env::var("QUORATE_LOG").unwrap_or_else(|_| "info".to_owned());
     let filter = tracing_subscriber::EnvFilter::try_new(level)
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     if flags.log_json {
         log.json().flatten_event(true).init();
     } else {
@@ -68,10 +64,9 @@ fn start_log(flags: &Flags) {
 /// Waits for SIGTERM or SIGINT.
 async fn ended() -> &'static str {
     use tokio::signal::unix::{SignalKind, signal};
-    let (Ok(mut terminate), Ok(mut interrupt)) = (
-        signal(SignalKind::terminate()),
-        signal(SignalKind::interrupt()),
-    ) else {
+    let (Ok(mut terminate), Ok(mut interrupt)) =
+        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
+    else {
         return std::future::pending().await;
     };
     tokio::select! {

@@ -63,27 +63,14 @@ const REASON: &str = "quorate-reason";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{url:?} is not a valid address of a member: {source}")]
-    Address {
-        url: String,
-        source: tonic::transport::Error,
-    },
+    Address { url: String, source: tonic::transport::Error },
     #[error("{what}: no answer within {within:?}")]
-    Silent {
-        what: &'static str,
-        within: Duration,
-    },
+    Silent { what: &'static str, within: Duration },
     /// a list that is longer than that of any cluster
     #[error("{what}: the list has {found} entries, at most {most} are expected")]
-    TooMany {
-        what: &'static str,
-        found: usize,
-        most: usize,
-    },
+    TooMany { what: &'static str, found: usize, most: usize },
     #[error("{what}: {}", words(.status))]
-    Refused {
-        what: &'static str,
-        status: Box<tonic::Status>,
-    },
+    Refused { what: &'static str, status: Box<tonic::Status> },
 }
 
 impl Error {
@@ -183,12 +170,7 @@ pub(crate) struct MemberList {
 impl Members {
     /// The same connections, for a cluster with these credentials.
     pub(crate) fn with(&self, credentials: Option<Credentials>, login: Option<Arc<Login>>) -> Self {
-        Self {
-            channels: Arc::clone(&self.channels),
-            credentials,
-            login,
-            etcd_urls: Arc::default(),
-        }
+        Self { channels: Arc::clone(&self.channels), credentials, login, etcd_urls: Arc::default() }
     }
 
     /// The same client, which also reaches members of etcd at these URLs.
@@ -223,10 +205,8 @@ impl Members {
                 return Ok(known.channel.clone());
             }
         }
-        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|source| Error::Address {
-            url: url.to_owned(),
-            source,
-        })?;
+        let endpoint = Endpoint::from_shared(url.to_owned())
+            .map_err(|source| Error::Address { url: url.to_owned(), source })?;
         let endpoint = endpoint.connect_timeout(ASK).tcp_nodelay(true);
         let channel =
             match credentials.cloned() {
@@ -238,10 +218,7 @@ impl Members {
         if channels.len() >= CONNECTIONS_MAX {
             channels.clear();
         }
-        let connection = Connection {
-            channel: channel.clone(),
-            credentials: credentials.cloned(),
-        };
+        let connection = Connection { channel: channel.clone(), credentials: credentials.cloned() };
         channels.insert(url.to_owned(), connection);
         Ok(channel)
     }
@@ -289,10 +266,8 @@ impl Members {
         let deadline = tokio::time::Instant::now() + CALL;
         'members: for url in urls {
             for password in passwords {
-                let request = pb::AuthenticateRequest {
-                    name: "root".to_owned(),
-                    password: password.clone(),
-                };
+                let request =
+                    pb::AuthenticateRequest { name: "root".to_owned(), password: password.clone() };
                 let channel = self.channel(url).map_err(|error| error.to_string())?;
                 let mut client =
                     AuthClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -302,10 +277,7 @@ impl Members {
                 };
                 let error = match result {
                     Ok(response) => {
-                        let token = response
-                            .token
-                            .parse()
-                            .map_err(|_| "the token is not ASCII")?;
+                        let token = response.token.parse().map_err(|_| "the token is not ASCII")?;
                         return Ok((token, password.clone()));
                     }
                     Err(error) => error,
@@ -373,8 +345,7 @@ impl Members {
     pub(crate) async fn member_list(&self, url: &str) -> Option<MemberList> {
         let read = || within_ask("member list", self.member_list_of(url));
         let list = self.logged_in(url, read).await;
-        list.inspect_err(|error| tracing::debug!(url, %error, "the membership cannot be read"))
-            .ok()
+        list.inspect_err(|error| tracing::debug!(url, %error, "the membership cannot be read")).ok()
     }
 
     /// The member list alone. A request for the alarms is an entry of the log.
@@ -417,9 +388,7 @@ impl Members {
             ..pb::RangeRequest::default()
         };
         let read = client.range(bounded(read, ASK));
-        answer("read", ASK, read)
-            .await
-            .is_err_and(|error| error.is(&api::Error::Compacted))
+        answer("read", ASK, read).await.is_err_and(|error| error.is(&api::Error::Compacted))
     }
 
     pub(crate) async fn add_learner(
@@ -428,10 +397,8 @@ impl Members {
         peer_url: &str,
         expected: &str,
     ) -> Result<(), Error> {
-        let request = pb::MemberAddRequest {
-            peer_urls: vec![peer_url.to_owned()],
-            is_learner: true,
-        };
+        let request =
+            pb::MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: true };
         let mut client = self.cluster(url)?;
         let call = client.member_add(conditional(request, expected));
         answer("member add", CALL, call).await.map(drop)
@@ -451,10 +418,7 @@ impl Members {
         peer_url: &str,
         expected: &str,
     ) -> Result<(), Error> {
-        let request = pb::MemberUpdateRequest {
-            id,
-            peer_urls: vec![peer_url.to_owned()],
-        };
+        let request = pb::MemberUpdateRequest { id, peer_urls: vec![peer_url.to_owned()] };
         let mut client = self.cluster(url)?;
         let call = client.member_update(conditional(request, expected));
         answer("member update", CALL, call).await.map(drop)
@@ -475,10 +439,7 @@ impl Members {
 
     /// Compacts, and waits until the space is free within the database file.
     pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), Error> {
-        let request = pb::CompactionRequest {
-            revision,
-            physical: true,
-        };
+        let request = pb::CompactionRequest { revision, physical: true };
         let mut client = self.kv(url)?;
         let call = client.compact(bounded(request, LONG_CALL));
         match answer("compact", LONG_CALL, call).await {
@@ -552,18 +513,11 @@ pub(crate) async fn answer<T>(
 }
 
 fn few(what: &'static str, found: usize, most: usize) -> Result<(), Error> {
-    if found <= most {
-        Ok(())
-    } else {
-        Err(Error::TooMany { what, found, most })
-    }
+    if found <= most { Ok(()) } else { Err(Error::TooMany { what, found, most }) }
 }
 
 fn refused(what: &'static str) -> impl FnOnce(tonic::Status) -> Error {
-    move |status| Error::Refused {
-        what,
-        status: Box::new(status),
-    }
+    move |status| Error::Refused { what, status: Box::new(status) }
 }
 
 fn bounded<T>(message: T, at_most: Duration) -> Request<T> {
@@ -585,11 +539,7 @@ fn digest(members: &[pb::Member]) -> String {
     let mut lines: Vec<String> = members
         .iter()
         .map(|member| {
-            let role = if member.is_learner {
-                "learner"
-            } else {
-                "voter"
-            };
+            let role = if member.is_learner { "learner" } else { "voter" };
             let mut urls = member.peer_urls.clone();
             urls.sort_unstable();
             format!("{:016x} {role} {}\n", member.id, urls.join(","))
@@ -630,29 +580,20 @@ mod tests {
         let text = "etcdserver: can only promote a learner member which is in sync with leader";
         let mut status = tonic::Status::failed_precondition(text);
         let refused = |status: &tonic::Status| refused("member promote")(status.clone());
-        assert_eq!(
-            refused(&status).to_string(),
-            format!("member promote: {text}")
-        );
+        assert_eq!(refused(&status).to_string(), format!("member promote: {text}"));
         let reason =
             "the learner has entries up to 7 of 9 and cannot catch up: it is not connected";
         let value = reason.parse().expect("printable ASCII");
         status.metadata_mut().insert(REASON, value);
         let error = refused(&status);
-        assert_eq!(
-            error.to_string(),
-            format!("member promote: {text}: {reason}")
-        );
+        assert_eq!(error.to_string(), format!("member promote: {text}: {reason}"));
         assert!(error.is(&api::Error::LearnerNotReady));
     }
 
     #[tokio::test]
     async fn a_list_that_no_cluster_can_have_is_refused_before_it_is_worked_on() {
         let list = |members: u64| {
-            let member = |id| pb::Member {
-                id,
-                ..pb::Member::default()
-            };
+            let member = |id| pb::Member { id, ..pb::Member::default() };
             let list = pb::MemberListResponse {
                 header: None,
                 members: (1..=members).map(member).collect(),

@@ -76,16 +76,11 @@ impl Metrics {
     /// Counts the lease for one namespace, or for all, until the result is dropped.
     pub(crate) fn lead<'a>(&'a self, namespace: Option<&'a str>) -> Leading<'a> {
         self.leases.fetch_add(1, Ordering::Relaxed);
-        Leading {
-            metrics: self,
-            namespace,
-        }
+        Leading { metrics: self, namespace }
     }
 
     pub(crate) fn cluster(&self, namespace: &str, name: &str, gauges: ClusterGauges) {
-        self.clusters
-            .lock()
-            .insert((namespace.to_owned(), name.to_owned()), gauges);
+        self.clusters.lock().insert((namespace.to_owned(), name.to_owned()), gauges);
     }
 
     /// Marks a cluster that cannot be reconciled. `last` is for one that has no gauges yet.
@@ -97,9 +92,7 @@ impl Metrics {
     }
 
     pub(crate) fn forget(&self, namespace: &str, name: &str) {
-        self.clusters
-            .lock()
-            .remove(&(namespace.to_owned(), name.to_owned()));
+        self.clusters.lock().remove(&(namespace.to_owned(), name.to_owned()));
     }
 
     /// The Prometheus text format.
@@ -121,16 +114,9 @@ impl Metrics {
             u64::from(self.leases.load(Ordering::Relaxed) > 0),
         );
         let acts = self.acts.lock();
-        let acts: Vec<_> = acts
-            .iter()
-            .map(|(kind, count)| (format!("action=\"{kind}\""), *count))
-            .collect();
-        text.labelled(
-            "quorate_operator_actions_total",
-            "counter",
-            "Completed actions.",
-            &acts,
-        );
+        let acts: Vec<_> =
+            acts.iter().map(|(kind, count)| (format!("action=\"{kind}\""), *count)).collect();
+        text.labelled("quorate_operator_actions_total", "counter", "Completed actions.", &acts);
         let clusters = self.clusters.lock();
         let mut gauge = |name, help, value: &dyn Fn(&ClusterGauges) -> Option<(String, u64)>| {
             let values: Vec<_> = clusters
@@ -145,21 +131,17 @@ impl Metrics {
         };
         let number = |value| Some((String::new(), value));
         let reason = |reason: Option<&str>| Some((format!(",reason=\"{}\"", escaped(reason?)), 1));
-        gauge(
-            "quorate_operator_cluster_voters",
-            "Voting members of a cluster.",
-            &|gauges| number(gauges.voters as u64),
-        );
+        gauge("quorate_operator_cluster_voters", "Voting members of a cluster.", &|gauges| {
+            number(gauges.voters as u64)
+        });
         gauge(
             "quorate_operator_cluster_healthy_voters",
             "Voting members that are healthy.",
             &|gauges| number(gauges.healthy_voters as u64),
         );
-        gauge(
-            "quorate_operator_cluster_ready",
-            "1 if the condition Ready is true.",
-            &|gauges| number(u64::from(gauges.ready)),
-        );
+        gauge("quorate_operator_cluster_ready", "1 if the condition Ready is true.", &|gauges| {
+            number(u64::from(gauges.ready))
+        });
         gauge(
             "quorate_operator_cluster_available",
             "1 if the condition Available is true.",
@@ -234,15 +216,9 @@ mod tests {
             "quorate_operator_cluster_healthy_voters{namespace=\"shop\",cluster=\"orders\"} 2",
             "quorate_operator_cluster_blocked{namespace=\"shop\",cluster=\"orders\",reason=\"QuorumUnsafe\"} 1",
         ] {
-            assert!(
-                text.lines().any(|one| one == line),
-                "{line} is not in\n{text}"
-            );
+            assert!(text.lines().any(|one| one == line), "{line} is not in\n{text}");
         }
-        let odd = ClusterGauges {
-            blocked: Some("a\"\n\\".to_owned()),
-            ..ClusterGauges::default()
-        };
+        let odd = ClusterGauges { blocked: Some("a\"\n\\".to_owned()), ..ClusterGauges::default() };
         metrics.stall("shop", "odd", odd, Reason::InternalError);
         for reason in [r#"a\"\n\\"#, "InternalError"] {
             let line = format!("cluster=\"odd\",reason=\"{reason}\"}} 1\n");

@@ -62,9 +62,7 @@ pub(crate) fn observed(
         .iter()
         .filter_map(|member| {
             let tls_urls = goal.tls_urls;
-            member_object(
-                objects, member, responses, memory, template, tls_urls, now_ms,
-            )
+            member_object(objects, member, responses, memory, template, tls_urls, now_ms)
         })
         .collect();
     let name = cluster.name_any();
@@ -104,10 +102,7 @@ pub(crate) fn observed(
             None => Budget::Unknown,
             Some(None) => Budget::Absent,
             Some(Some(budget)) => {
-                let min = budget
-                    .spec
-                    .as_ref()
-                    .and_then(|spec| spec.min_available.clone());
+                let min = budget.spec.as_ref().and_then(|spec| spec.min_available.clone());
                 match min {
                     Some(IntOrString::Int(min)) => {
                         Budget::Present(u32::try_from(min).unwrap_or_default())
@@ -142,10 +137,9 @@ mod tests {
         objects.members.clear();
         objects.pods = Some(Vec::new());
         let claims = objects.claims.as_mut().expect("the claims were read");
-        Arc::make_mut(&mut claims[0]).annotations_mut().insert(
-            manifests::CLUSTER_UID_ANNOTATION.to_owned(),
-            "deleted".to_owned(),
-        );
+        Arc::make_mut(&mut claims[0])
+            .annotations_mut()
+            .insert(manifests::CLUSTER_UID_ANNOTATION.to_owned(), "deleted".to_owned());
         let cluster = Arc::new(Mutex::new(json!(objects.cluster.as_ref())));
         let listed = Arc::new(AtomicBool::new(false));
         let (client, requests) = api_server({

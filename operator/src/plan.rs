@@ -41,12 +41,7 @@ pub(crate) async fn plan(
         checked_plan(&objects, &responses, &mut cache.memory, template, now_ms())
     });
     match planned {
-        Ok((observed, plan)) => Ok(Reconciliation {
-            objects,
-            responses,
-            observed,
-            plan,
-        }),
+        Ok((observed, plan)) => Ok(Reconciliation { objects, responses, observed, plan }),
         Err(error) => {
             write_why_stopped(scope, &objects, &error).await;
             Err(error)

@@ -83,9 +83,7 @@ pub(crate) async fn reconcile(
         ..WriteErrors::default()
     };
     if may_change(cluster) {
-        errors.network_policy = ensure_network_policy(scope, &current)
-            .await
-            .map(Error::from);
+        errors.network_policy = ensure_network_policy(scope, &current).await.map(Error::from);
         let services = ensure_services(scope, &current);
         errors.services = within("applying the services", services).await.err();
     }
@@ -173,12 +171,9 @@ mod tests {
         let mut fixture = Fixture::settled();
         // The first reconciles record the target and write the statuses.
         for _ in 0..5 {
-            let current = plan(&scope, fixture.objects.clone(), fixture.responses())
-                .await
-                .expect("a plan");
-            let next = report_and_execute(&scope, &current, None)
-                .await
-                .expect("no error");
+            let current =
+                plan(&scope, fixture.objects.clone(), fixture.responses()).await.expect("a plan");
+            let next = report_and_execute(&scope, &current, None).await.expect("no error");
             let written = requests.take();
             if written.is_empty() {
                 assert_eq!(current.plan.summary.phase, planner::Phase::Ready);
@@ -200,10 +195,7 @@ mod tests {
         next.expect("no error");
         assert_eq!(
             requests.take_lines()[..2],
-            [
-                "PUT quoratemembers/a-0/status",
-                "PUT quorateclusters/a/status"
-            ]
+            ["PUT quoratemembers/a-0/status", "PUT quorateclusters/a/status"]
         );
     }
 
@@ -216,16 +208,10 @@ mod tests {
         let scope = scope(&context);
         let mut fixture = Fixture::settled();
         fixture.objects.pods = Some(Vec::new());
-        let current = plan(&scope, fixture.objects, MemberResponses::default())
-            .await
-            .expect("a plan");
-        assert!(matches!(
-            current.plan.action,
-            Some(planner::Action::EnsurePod { .. })
-        ));
-        let next = report_and_execute(&scope, &current, None)
-            .await
-            .expect("no error");
+        let current =
+            plan(&scope, fixture.objects, MemberResponses::default()).await.expect("a plan");
+        assert!(matches!(current.plan.action, Some(planner::Action::EnsurePod { .. })));
+        let next = report_and_execute(&scope, &current, None).await.expect("no error");
         assert_eq!(next, Action::requeue(AFTER_ACTION));
         assert_eq!(requests.take_lines(), ["PUT quorateclusters/a/status"]);
     }
@@ -309,12 +295,8 @@ mod tests {
         for _ in 0..20 {
             let mut responses = fixture.responses();
             responses.leader_url = Some(leader.clone());
-            let current = plan(&scope, fixture.objects.clone(), responses)
-                .await
-                .expect("a plan");
-            report_and_execute(&scope, &current, None)
-                .await
-                .expect("no error");
+            let current = plan(&scope, fixture.objects.clone(), responses).await.expect("a plan");
+            report_and_execute(&scope, &current, None).await.expect("no error");
             fixture.store(&requests.take());
             if rejected {
                 break;
@@ -328,17 +310,11 @@ mod tests {
         for condition in ["Ready=False", "Progressing=True", "Reconciling=True"] {
             let expected = format!("{condition} Refused {message}");
             let mut conditions = conditions.iter();
-            assert!(
-                conditions.any(|one| one.starts_with(&expected)),
-                "{conditions:#?}"
-            );
+            assert!(conditions.any(|one| one.starts_with(&expected)), "{conditions:#?}");
         }
         // The operator reaches every voter, so the cluster does not count as degraded.
         let degraded = "Degraded=False AllHealthy 3/3 voters healthy, 2 needed, 1 may be lost";
-        assert!(
-            conditions.iter().any(|one| one == degraded),
-            "{conditions:#?}"
-        );
+        assert!(conditions.iter().any(|one| one == degraded), "{conditions:#?}");
     }
 
     #[tokio::test]
@@ -358,9 +334,7 @@ mod tests {
             let current = plan(&scope, fixture.objects.clone(), MemberResponses::default())
                 .await
                 .expect("a plan");
-            report_and_execute(&scope, &current, None)
-                .await
-                .expect("no error");
+            report_and_execute(&scope, &current, None).await.expect("no error");
             let written = requests.take();
             let creates = written.iter().filter(|one| one.line() == "POST pods");
             attempts += creates.count();

@@ -58,23 +58,12 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
     check_kinds(&client).await?;
 
     // An operator that waits for the lease is ready.
-    http_state
-        .ready
-        .store(flags.leader_elect, Ordering::Release);
-    let ended = ended
-        .map(|signal| tracing::info!(signal, "ending"))
-        .shared();
+    http_state.ready.store(flags.leader_elect, Ordering::Release);
+    let ended = ended.map(|signal| tracing::info!(signal, "ending")).shared();
     let manage = |namespace| {
         let (client, settings, http_state) =
             (client.clone(), settings.clone(), Arc::clone(&http_state));
-        manage(
-            namespace,
-            &flags,
-            client,
-            settings,
-            http_state,
-            ended.clone(),
-        )
+        manage(namespace, &flags, client, settings, http_state, ended.clone())
     };
     if flags.namespaces.len() <= 1 {
         return manage(flags.namespaces.first().map(String::as_str)).await;
@@ -82,10 +71,7 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
     let each = flags.namespaces.iter().map(|namespace| async {
         let namespace = namespace.as_str();
         while let Err(error) = manage(Some(namespace)).await {
-            tracing::error!(
-                namespace,
-                "cannot manage the namespace; retrying: {error:#}"
-            );
+            tracing::error!(namespace, "cannot manage the namespace; retrying: {error:#}");
             http_state.metrics.failure();
             tokio::select! {
                 () = tokio::time::sleep(flags.leader_elect_retry_period) => {}
@@ -107,9 +93,7 @@ async fn manage(
     ended: impl Future<Output = ()> + Clone,
 ) -> anyhow::Result<()> {
     let (leadership, mut held) = if flags.leader_elect {
-        let namespace = flags
-            .lease_namespace(namespace)
-            .unwrap_or(&settings.operator_namespace);
+        let namespace = flags.lease_namespace(namespace).unwrap_or(&settings.operator_namespace);
         let acquired = tokio::select! {
             acquired = lease::acquire(client.clone(), namespace, flags, identity()) => acquired,
             () = ended.clone() => return Ok(()),

@@ -51,20 +51,11 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
 
 impl Options {
     fn read(arguments: &[String]) -> Result<Self> {
-        let mut options = Self {
-            json: false,
-            only: None,
-            rounds: 3,
-            clusters: 200,
-            rest_s: 120,
-        };
+        let mut options = Self { json: false, only: None, rounds: 3, clusters: 200, rest_s: 120 };
         let mut arguments = arguments.iter();
         while let Some(argument) = arguments.next() {
-            let mut value = || {
-                arguments
-                    .next()
-                    .ok_or_else(|| format!("{argument} needs a value: {USAGE}"))
-            };
+            let mut value =
+                || arguments.next().ok_or_else(|| format!("{argument} needs a value: {USAGE}"));
             let number = |text: &String| {
                 text.parse()
                     .ok()
@@ -94,10 +85,7 @@ impl Options {
 
 /// Builds the programs, runs the measurement and reads its figures.
 fn measure(options: &Options) -> Result<Value> {
-    if let Some(missing) = tools::ensure(&["etcd", "kube", "kubeload"])
-        .into_values()
-        .next()
-    {
+    if let Some(missing) = tools::ensure(&["etcd", "kube", "kubeload"]).into_values().next() {
         return Err(missing);
     }
     let programs = ["quorate", "quorate-operator"];
@@ -133,10 +121,7 @@ fn measure(options: &Options) -> Result<Value> {
     let _ = fs::remove_file(&file);
     ran?;
     let text = text.map_err(|error| {
-        format!(
-            "the measurement wrote no figures: {}: {error}",
-            file.display()
-        )
+        format!("the measurement wrote no figures: {}: {error}", file.display())
     })?;
     serde_json::from_str(&text).map_err(|error| format!("the figures are not valid JSON: {error}"))
 }
@@ -152,10 +137,7 @@ fn run(command: &mut Command) -> Result<()> {
     if status.success() {
         Ok(())
     } else {
-        Err(format!(
-            "{} failed ({status})",
-            steps::command_line(command)
-        ))
+        Err(format!("{} failed ({status})", steps::command_line(command)))
     }
 }
 
@@ -184,17 +166,10 @@ impl Target {
 fn targets(figures: &Value) -> Vec<Target> {
     let mut targets = Vec::new();
     let mut add = |name: String, value: Option<f64>| {
-        targets.extend(value.map(|value| Target {
-            name,
-            value,
-            max: REQUESTS_AT_REST_MAX,
-        }));
+        targets.extend(value.map(|value| Target { name, value, max: REQUESTS_AT_REST_MAX }));
     };
     let one = &figures["rest"];
-    add(
-        "API requests per minute for one idle cluster".to_owned(),
-        per_minute(one, &["others"]),
-    );
+    add("API requests per minute for one idle cluster".to_owned(), per_minute(one, &["others"]));
     let many = &figures["many"];
     let clusters = many["clusters"].as_f64().unwrap_or(1.0);
     add(
@@ -208,10 +183,7 @@ fn targets(figures: &Value) -> Vec<Target> {
 fn per_minute(part: &Value, kinds: &[&str]) -> Option<f64> {
     let rest = &part["rest"];
     let seconds = rest["seconds"].as_f64()?;
-    let count: f64 = kinds
-        .iter()
-        .filter_map(|kind| rest["requests"][kind].as_f64())
-        .sum();
+    let count: f64 = kinds.iter().filter_map(|kind| rest["requests"][kind].as_f64()).sum();
     Some(count * 60.0 / seconds)
 }
 
@@ -245,16 +217,11 @@ fn table(figures: &Value, targets: &[Target]) -> String {
 fn ready(rows: &Value) -> Vec<String> {
     let mut lines = vec![
         String::new(),
-        format!(
-            "{:<44}{:>10}{:>20}{:>10}",
-            "from apply to Ready", "median s", "all s", "requests"
-        ),
+        format!("{:<44}{:>10}{:>20}{:>10}", "from apply to Ready", "median s", "all s", "requests"),
     ];
     for row in rows.as_array().into_iter().flatten() {
-        let name = format!(
-            "members {}, minHealthySeconds {}",
-            row["members"], row["min_healthy_s"]
-        );
+        let name =
+            format!("members {}, minHealthySeconds {}", row["members"], row["min_healthy_s"]);
         let seconds = numbers(&row["seconds"]);
         let requests = median(&numbers(&row["requests"]));
         lines.push(format!(
@@ -294,52 +261,25 @@ fn many(many: &Value) -> Vec<String> {
     let mut line = |name: &str, value: String| lines.push(format!("  {name:<46}{value:>16}"));
     let requests = |part: &Value| part["requests"]["others"].as_f64().unwrap_or_default();
     line("operator without clusters, MiB", mib(&many["alone"]));
-    line(
-        "until all clusters are Ready, s",
-        number(&created["seconds"], 1),
-    );
-    line(
-        "API requests per cluster",
-        format!("{:.1}", requests(created) / clusters),
-    );
+    line("until all clusters are Ready, s", number(&created["seconds"], 1));
+    line("API requests per cluster", format!("{:.1}", requests(created) / clusters));
     line("CPU time of the operator, s", number(&created["cpu_s"], 2));
-    line(
-        "operator with all clusters, MiB",
-        mib(&created["resources"]),
-    );
+    line("operator with all clusters, MiB", mib(&created["resources"]));
     lines.push("  idle".to_owned());
     lines.extend(rest(many));
     let mut line = |name: &str, value: String| lines.push(format!("  {name:<46}{value:>16}"));
-    line(
-        "all members: CPU time while idle, s",
-        number(&many["members_at_rest"]["cpu_s"], 1),
-    );
+    line("all members: CPU time while idle, s", number(&many["members_at_rest"]["cpu_s"], 1));
     line(
         "all members: resident memory, MiB",
         format!(
             "{:.0}",
-            many["members_at_rest"]["resident_kib"]
-                .as_f64()
-                .unwrap_or_default()
-                / 1024.0
+            many["members_at_rest"]["resident_kib"].as_f64().unwrap_or_default() / 1024.0
         ),
     );
-    line(
-        "operator restart: until all are reconciled, s",
-        number(&restart["reconciled_s"], 2),
-    );
-    line(
-        "operator restart: API requests",
-        format!("{:.0}", requests(restart)),
-    );
-    line(
-        "operator restart: CPU time until idle, s",
-        number(&restart["cpu_s"], 2),
-    );
-    line(
-        "operator after the restart, MiB",
-        mib(&restart["resources"]),
-    );
+    line("operator restart: until all are reconciled, s", number(&restart["reconciled_s"], 2));
+    line("operator restart: API requests", format!("{:.0}", requests(restart)));
+    line("operator restart: CPU time until idle, s", number(&restart["cpu_s"], 2));
+    line("operator after the restart, MiB", mib(&restart["resources"]));
     lines
 }
 
@@ -356,10 +296,7 @@ fn rest(part: &Value) -> Vec<String> {
     let minute = |kinds: &[&str]| format!("{:.2}", per_minute(part, kinds).unwrap_or_default());
     line("measured time, s", number(&rest["seconds"], 0));
     line("API requests per minute: lease", minute(&["leases"]));
-    line(
-        "API requests per minute: watches renewed",
-        minute(&["watches"]),
-    );
+    line("API requests per minute: watches renewed", minute(&["watches"]));
     line("API requests per minute: all others", minute(&["others"]));
     line("reconciles", number(&rest["reconciles"], 0));
     let cpu = rest["cpu_s"].as_f64().unwrap_or_default();
@@ -368,21 +305,13 @@ fn rest(part: &Value) -> Vec<String> {
     line("resident (anonymous), MiB", mib(&rest["resources"]));
     line(
         "threads, descriptors",
-        format!(
-            "{}, {}",
-            rest["resources"]["threads"], rest["resources"]["descriptors"]
-        ),
+        format!("{}, {}", rest["resources"]["threads"], rest["resources"]["descriptors"]),
     );
     text
 }
 
 fn numbers(values: &Value) -> Vec<f64> {
-    values
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_f64)
-        .collect()
+    values.as_array().into_iter().flatten().filter_map(Value::as_f64).collect()
 }
 
 fn median(numbers: &[f64]) -> f64 {
@@ -392,10 +321,8 @@ fn median(numbers: &[f64]) -> f64 {
 }
 
 fn joined(numbers: &[f64], places: usize) -> String {
-    let arguments: Vec<String> = numbers
-        .iter()
-        .map(|number| format!("{number:.places$}"))
-        .collect();
+    let arguments: Vec<String> =
+        numbers.iter().map(|number| format!("{number:.places$}")).collect();
     arguments.join(" ")
 }
 
@@ -449,13 +376,7 @@ mod tests {
         assert_eq!(verdicts(&figures(1, 2)), [false, false]);
         assert!(verdicts(&json!({"ready": []})).is_empty());
         let text = table(&figures(1, 1), &targets(&figures(1, 1)));
-        assert!(
-            text.contains("one idle cluster: 2.00, at most 1.00: MISSED"),
-            "{text}"
-        );
-        assert!(
-            text.contains("with 20 clusters: 1.00, at most 1.00: met"),
-            "{text}"
-        );
+        assert!(text.contains("one idle cluster: 2.00, at most 1.00: MISSED"), "{text}");
+        assert!(text.contains("with 20 clusters: 1.00, at most 1.00: met"), "{text}");
     }
 }

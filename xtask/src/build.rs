@@ -57,13 +57,9 @@ pub(crate) struct Built {
 pub(crate) fn everything() -> Result<Built> {
     // One call for programs and tests: the tests need more features of some libraries, so a
     // separate build would compile these libraries and everything that depends on them twice.
-    let mut built = cargo_json(
-        "build all programs and tests",
-        &["build", "--workspace", "--all-targets"],
-    )?;
-    built
-        .tests
-        .sort_by(|a, b| (&a.package, &a.target).cmp(&(&b.package, &b.target)));
+    let mut built =
+        cargo_json("build all programs and tests", &["build", "--workspace", "--all-targets"])?;
+    built.tests.sort_by(|a, b| (&a.package, &a.target).cmp(&(&b.package, &b.target)));
     Ok(built)
 }
 
@@ -98,9 +94,7 @@ fn cargo_json(name: &str, arguments: &[&str]) -> Result<Built> {
         .arg("--message-format=json-render-diagnostics")
         .stdin(Stdio::null())
         .stdout(Stdio::piped());
-    let mut child = cargo
-        .spawn()
-        .map_err(|error| format!("cannot start cargo: {error}"))?;
+    let mut child = cargo.spawn().map_err(|error| format!("cannot start cargo: {error}"))?;
     let stdout = child.stdout.take().expect("stdout is a pipe");
     let mut built = Built::default();
     for line in BufReader::new(stdout).lines() {
@@ -109,14 +103,9 @@ fn cargo_json(name: &str, arguments: &[&str]) -> Result<Built> {
             add_program(&message, &mut built);
         }
     }
-    let status = child
-        .wait()
-        .map_err(|error| format!("cannot wait for cargo: {error}"))?;
+    let status = child.wait().map_err(|error| format!("cannot wait for cargo: {error}"))?;
     if !status.success() {
-        return Err(format!(
-            "{name} failed ({status}): {}",
-            steps::command_line(&cargo)
-        ));
+        return Err(format!("{name} failed ({status}): {}", steps::command_line(&cargo)));
     }
     println!("== {name}: {:.1} s", start.elapsed().as_secs_f64());
     Ok(built)
@@ -128,27 +117,19 @@ fn add_program(message: &Value, built: &mut Built) {
     if message["reason"] != "compiler-artifact" {
         return;
     }
-    let (Some(file), Some(target)) = (
-        text(&message["executable"]),
-        text(&message["target"]["name"]),
-    ) else {
+    let (Some(file), Some(target)) =
+        (text(&message["executable"]), text(&message["target"]["name"]))
+    else {
         return;
     };
     let Some(manifest) = text(&message["manifest_path"]) else {
         return;
     };
     let kind = text(&message["target"]["kind"][0]).unwrap_or_default();
-    let folder = PathBuf::from(manifest)
-        .parent()
-        .map(PathBuf::from)
-        .unwrap_or_default();
+    let folder = PathBuf::from(manifest).parent().map(PathBuf::from).unwrap_or_default();
     if message["profile"]["test"] == true {
         let package = package_name(message["package_id"].as_str().unwrap_or_default());
-        let target = if kind == "lib" {
-            "lib".to_owned()
-        } else {
-            target
-        };
+        let target = if kind == "lib" { "lib".to_owned() } else { target };
         built.tests.push(TestProgram {
             package,
             target,
@@ -183,10 +164,7 @@ mod tests {
 
     #[test]
     fn test_programs_are_distinguished_from_other_programs() {
-        let mut built = Built {
-            tests: Vec::new(),
-            binaries: BTreeMap::new(),
-        };
+        let mut built = Built { tests: Vec::new(), binaries: BTreeMap::new() };
         let message = |kind: &str, name: &str, test: bool| {
             serde_json::json!({
                 "reason": "compiler-artifact", "package_id": "path+file:///a/node/crates/wal#0.1.0",
@@ -197,15 +175,8 @@ mod tests {
         add_program(&message("lib", "wal", true), &mut built);
         add_program(&message("test", "crash", true), &mut built);
         add_program(&message("bin", "quorate", false), &mut built);
-        add_program(
-            &serde_json::json!({"reason": "build-finished", "success": true}),
-            &mut built,
-        );
-        let tests: Vec<&str> = built
-            .tests
-            .iter()
-            .map(|test| test.target.as_str())
-            .collect();
+        add_program(&serde_json::json!({"reason": "build-finished", "success": true}), &mut built);
+        let tests: Vec<&str> = built.tests.iter().map(|test| test.target.as_str()).collect();
         assert_eq!(tests, ["lib", "crash"]);
         assert_eq!(built.tests[0].folder, PathBuf::from("/a/node/crates/wal"));
         assert_eq!(built.binaries["quorate"], PathBuf::from("/t/quorate"));

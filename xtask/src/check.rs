@@ -11,29 +11,16 @@ const FAILPOINTS: &str = "--features=quorate/failpoints";
 pub(crate) fn command() -> Result<()> {
     steps::step("fmt", &mut steps::cargo(&["fmt", "--all", "--", "--check"]))?;
     steps::step("clippy", &mut clippy(&["--all-targets"]))?;
-    steps::step(
-        "clippy with failpoints",
-        &mut clippy(&["--all-targets", FAILPOINTS]),
-    )?;
+    steps::step("clippy with failpoints", &mut clippy(&["--all-targets", FAILPOINTS]))?;
     // `--all-targets` omits the tests that need failpoints, because they have `test = false`.
-    steps::step(
-        "clippy, failpoint tests",
-        &mut clippy(&["--test=robustness", FAILPOINTS]),
-    )?;
+    steps::step("clippy, failpoint tests", &mut clippy(&["--test=robustness", FAILPOINTS]))?;
     steps::step("doc", &mut rustdoc::command()?)?;
     println!("== tidy");
     tidy::command()
 }
 
 fn clippy(arguments: &[&str]) -> Command {
-    steps::cargo(
-        &[
-            &["clippy", "--workspace"],
-            arguments,
-            &["--", "-D", "warnings"],
-        ]
-        .concat(),
-    )
+    steps::cargo(&[&["clippy", "--workspace"], arguments, &["--", "-D", "warnings"]].concat())
 }
 
 /// `cargo xtask crds`: generates `crds/` and the charts' CRDs, values schema and RBAC rules from
@@ -41,14 +28,7 @@ fn clippy(arguments: &[&str]) -> Command {
 pub(crate) fn crds() -> Result<()> {
     let mut tests = steps::cargo(&["test", "--quiet", "-p", "crd", "-p", "manifests"]);
     steps::step("crds", tests.env("QUORATE_BLESS", "1"))?;
-    let folders = [
-        "diff",
-        "--stat",
-        "--",
-        "crds",
-        "charts",
-        "operator/crates/manifests",
-    ];
+    let folders = ["diff", "--stat", "--", "crds", "charts", "operator/crates/manifests"];
     steps::step("changed files", Command::new("git").args(folders))
 }
 
@@ -60,9 +40,8 @@ pub(crate) fn bless(crates: &[String]) -> Result<()> {
         return reference::write();
     }
     let built = build::everything()?;
-    if let Some(unknown) = crates
-        .iter()
-        .find(|name| built.tests.iter().all(|test| test.package != **name))
+    if let Some(unknown) =
+        crates.iter().find(|name| built.tests.iter().all(|test| test.package != **name))
     {
         return Err(format!("the workspace has no crate {unknown:?} with tests"));
     }
@@ -78,10 +57,7 @@ pub(crate) fn bless(crates: &[String]) -> Result<()> {
         environment: &environment,
     };
     let outcomes = runner::run(&programs, &settings, suites::print_outcome)?;
-    steps::step(
-        "changed files",
-        Command::new("git").args(["diff", "--stat"]),
-    )?;
+    steps::step("changed files", Command::new("git").args(["diff", "--stat"]))?;
     match outcomes.iter().map(|one| one.failed).sum::<usize>() {
         0 => Ok(()),
         failed => Err(format!("{failed} tests failed")),

@@ -13,19 +13,11 @@ pub(crate) struct Crate {
 }
 
 const fn normal(name: &'static str, uses: &'static [&'static str]) -> Crate {
-    Crate {
-        name,
-        uses,
-        pure: false,
-    }
+    Crate { name, uses, pure: false }
 }
 
 const fn pure(name: &'static str, uses: &'static [&'static str]) -> Crate {
-    Crate {
-        name,
-        uses,
-        pure: true,
-    }
+    Crate { name, uses, pure: true }
 }
 
 pub(crate) const CRATES: &[Crate] = &[
@@ -56,24 +48,10 @@ pub(crate) const CRATES: &[Crate] = &[
     pure("lease", &["api", "backend"]),
     pure("auth", &["api", "backend"]),
     pure("membership", &["api", "backend", "raftpb"]),
-    pure(
-        "apply",
-        &[
-            "api",
-            "auth",
-            "backend",
-            "lease",
-            "membership",
-            "mvcc",
-            "raftpb",
-        ],
-    ),
+    pure("apply", &["api", "auth", "backend", "lease", "membership", "mvcc", "raftpb"]),
     // consensus and peers
     pure("raftnode", &["platform", "raftpb"]),
-    normal(
-        "rafthttp",
-        &["metrics", "raftpb", "servemux", "tls", "workers"],
-    ),
+    normal("rafthttp", &["metrics", "raftpb", "servemux", "tls", "workers"]),
     // the member and its command-line tools
     normal(
         "server",
@@ -119,43 +97,22 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal("cli", &[]),
     normal("connect", &["api", "cli", "client", "dns", "usage"]),
-    normal(
-        "discovery",
-        &["api", "client", "dns", "membership", "raftpb"],
-    ),
+    normal("discovery", &["api", "client", "dns", "membership", "raftpb"]),
     normal("local", &["api", "cli", "client", "connect"]),
     normal("bench", &["api", "cli", "client", "connect", "local"]),
     normal(
         "offline",
-        &[
-            "api",
-            "backend",
-            "cli",
-            "membership",
-            "platform",
-            "raftpb",
-            "snap",
-            "wal",
-        ],
+        &["api", "backend", "cli", "membership", "platform", "raftpb", "snap", "wal"],
     ),
     normal(
         "explain",
-        &[
-            "api", "cli", "client", "connect", "offline", "platform", "quorum", "usage",
-        ],
+        &["api", "cli", "client", "connect", "offline", "platform", "quorum", "usage"],
     ),
     normal(
         "top",
-        &[
-            "api", "backend", "cli", "client", "connect", "explain", "mvcc", "platform", "usage",
-        ],
+        &["api", "backend", "cli", "client", "connect", "explain", "mvcc", "platform", "usage"],
     ),
-    normal(
-        "console",
-        &[
-            "api", "cli", "client", "connect", "explain", "platform", "top", "usage",
-        ],
-    ),
+    normal("console", &["api", "cli", "client", "connect", "explain", "platform", "top", "usage"]),
     normal(
         "replica",
         &[
@@ -208,18 +165,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "top",
         ],
     ),
-    normal(
-        "quorate-backup",
-        &[
-            "api",
-            "backend",
-            "cli",
-            "client",
-            "membership",
-            "mvcc",
-            "replica",
-        ],
-    ),
+    normal("quorate-backup", &["api", "backend", "cli", "client", "membership", "mvcc", "replica"]),
     // the operator
     pure("crd", &[]),
     pure("planner", &["quorum"]),
@@ -239,18 +185,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "usage",
         ],
     ),
-    normal(
-        "kubectl-quorate",
-        &[
-            "api",
-            "cli",
-            "client",
-            "connect",
-            "crd",
-            "explain",
-            "manifests",
-        ],
-    ),
+    normal("kubectl-quorate", &["api", "cli", "client", "connect", "crd", "explain", "manifests"]),
     // tests
     normal("fuzz", &["platform"]),
     normal("testkit", &["membership"]),
@@ -286,11 +221,8 @@ pub(crate) fn page() -> String {
         [The architecture](../../ARCHITECTURE.md#code-map) describes each crate.\n\n```text\n"
         .to_owned();
     for krate in CRATES {
-        let uses = if krate.uses.is_empty() {
-            "no other crate".to_owned()
-        } else {
-            krate.uses.join(" ")
-        };
+        let uses =
+            if krate.uses.is_empty() { "no other crate".to_owned() } else { krate.uses.join(" ") };
         let mark = if krate.pure { "*" } else { "" };
         let name = format!("{}{mark}", krate.name);
         text.push_str(&format!("{name:<16} uses {uses}\n"));
@@ -312,11 +244,7 @@ mod tests {
                     krate.name
                 );
             }
-            assert!(
-                krate.uses.is_sorted(),
-                "{}: its dependencies are not sorted",
-                krate.name
-            );
+            assert!(krate.uses.is_sorted(), "{}: its dependencies are not sorted", krate.name);
         }
     }
 

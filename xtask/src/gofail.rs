@@ -43,19 +43,12 @@ pub(crate) fn enable(module: &Path, folder: &Path) -> Result<PathBuf> {
     let source = folder.join("source");
     // Files in the module cache are read-only.
     steps::output(
-        Command::new("cp")
-            .args(["-r", "--no-preserve=mode", original.trim()])
-            .arg(&source),
+        Command::new("cp").args(["-r", "--no-preserve=mode", original.trim()]).arg(&source),
     )?;
     let packages = PACKAGES.iter().map(|package| source.join(package));
     steps::output(go(&["tool", "gofail", "enable"]).args(packages))?;
     let modfile = folder.join("go.mod");
-    steps::output(
-        Command::new("cp")
-            .args(["go.mod", "go.sum"])
-            .arg(folder)
-            .current_dir(module),
-    )?;
+    steps::output(Command::new("cp").args(["go.mod", "go.sum"]).arg(folder).current_dir(module))?;
     let replace = format!("-replace={MODULE}={}", source.display());
     steps::output(go(&["mod", "edit", &replace]).arg(&modfile))?;
     Ok(modfile)

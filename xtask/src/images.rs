@@ -115,10 +115,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let names = names.chain([etcd::NAME]);
     let known: Vec<&str> = names.chain(NODE_IMAGES.iter().copied()).collect();
     if let Some(unknown) = chosen.iter().find(|name| !known.contains(&name.as_str())) {
-        return Err(format!(
-            "unknown image {unknown:?}, expected {}",
-            known.join(", ")
-        ));
+        return Err(format!("unknown image {unknown:?}, expected {}", known.join(", ")));
     }
     let wanted: Vec<&str> = match chosen {
         [] => DEFAULT_IMAGES.to_vec(),
@@ -213,9 +210,7 @@ fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
         let name = library.trim_start_matches('/');
         base.file(name, 0o755, read(Path::new(&library))?);
     }
-    let certificates = HOST_CERTIFICATES
-        .iter()
-        .find(|file| Path::new(file).is_file());
+    let certificates = HOST_CERTIFICATES.iter().find(|file| Path::new(file).is_file());
     if let Some(file) = certificates {
         base.file(CERTIFICATES, 0o644, read(Path::new(file))?);
     }
@@ -227,11 +222,7 @@ fn base_layer(libraries: impl IntoIterator<Item = String>) -> Result<Tree> {
         )
         .into_bytes(),
     );
-    base.file(
-        "etc/group",
-        0o644,
-        format!("root:x:0:\nquorate:x:{USER}:\n").into_bytes(),
-    );
+    base.file("etc/group", 0o644, format!("root:x:0:\nquorate:x:{USER}:\n").into_bytes());
     // Without this file, the C library tries modules that are not in the image before DNS.
     base.file("etc/nsswitch.conf", 0o644, b"hosts: files dns\n".to_vec());
     Ok(base)
@@ -248,11 +239,8 @@ fn runtime_config(image: &ProgramImage, version: &str, commit: Option<&str>) -> 
     if let Some(commit) = commit {
         labels["org.opencontainers.image.revision"] = commit.into();
     }
-    let ports: serde_json::Map<String, Value> = image
-        .ports
-        .iter()
-        .map(|port| (format!("{port}/tcp"), json!({})))
-        .collect();
+    let ports: serde_json::Map<String, Value> =
+        image.ports.iter().map(|port| (format!("{port}/tcp"), json!({}))).collect();
     json!({
         "User": format!("{USER}:{USER}"),
         "Env": [
@@ -301,9 +289,7 @@ fn node_image(name: &str) -> Result<Image> {
 /// The directory with the sources of dependencies.
 fn cargo_home() -> Option<PathBuf> {
     let home = || std::env::home_dir().map(|home| home.join(".cargo"));
-    std::env::var_os("CARGO_HOME")
-        .map(PathBuf::from)
-        .or_else(home)
+    std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(home)
 }
 
 /// Builds the program of a clone, without the paths of this machine.
@@ -312,9 +298,8 @@ fn build(package: &str, name: &str, profile: &str, clone: &Path, target: &Path) 
     if profile == "quick" {
         // All programs of `make run-kube` at once, so that their libraries are compiled once, with
         // the same features and flags. Later calls have nothing to do.
-        let packages = PROGRAM_IMAGES
-            .iter()
-            .flat_map(|image| image.tools.iter().chain([&image.package]));
+        let packages =
+            PROGRAM_IMAGES.iter().flat_map(|image| image.tools.iter().chain([&image.package]));
         for package in packages.chain(&["kubectl-quorate"]) {
             cargo.args(["--package", package]);
         }
@@ -327,10 +312,7 @@ fn build(package: &str, name: &str, profile: &str, clone: &Path, target: &Path) 
     // If several prefixes match, the last one applies: the target directory may be inside the
     // clone.
     let homes = cargo_home().map(|home| (home, "/cargo"));
-    let prefixes = [
-        (clone.to_owned(), "/quorate"),
-        (target.to_owned(), "/target"),
-    ];
+    let prefixes = [(clone.to_owned(), "/quorate"), (target.to_owned(), "/target")];
     let flags: Vec<String> = prefixes
         .into_iter()
         .chain(homes)
@@ -360,13 +342,7 @@ fn build_in_another_clone(package: &str, name: &str, profile: &str) -> Result<Pa
     }
     let (from, to) = (here.display().to_string(), clone.display().to_string());
     git(&here, &["clone", "--quiet", "--shared", &from, &to])?;
-    stripped(&build(
-        package,
-        name,
-        profile,
-        &clone,
-        &clone.with_file_name("built"),
-    )?)
+    stripped(&build(package, name, profile, &clone, &clone.with_file_name("built"))?)
 }
 
 /// Returns an error if the program contains a path of this machine, because then its digest would
@@ -376,10 +352,7 @@ fn check_paths(program: &Path) -> Result<()> {
     let homes = [Some(paths::workspace()), Some(target()), cargo_home()];
     for path in homes.into_iter().flatten() {
         let path = path.display().to_string();
-        if bytes
-            .windows(path.len())
-            .any(|window| window == path.as_bytes())
-        {
+        if bytes.windows(path.len()).any(|window| window == path.as_bytes()) {
             return Err(format!("{} contains the path {path}", program.display()));
         }
     }
@@ -392,11 +365,7 @@ fn stripped(program: &Path) -> Result<PathBuf> {
     let copy = program.with_extension("stripped");
     let mut strip = Command::new("strip");
     strip
-        .args([
-            "--strip-debug",
-            "--remove-section=.note.gnu.build-id",
-            "--output-file",
-        ])
+        .args(["--strip-debug", "--remove-section=.note.gnu.build-id", "--output-file"])
         .arg(&copy)
         .arg(program);
     steps::output(&mut strip)?;
@@ -418,9 +387,7 @@ fn libraries_in(output: &str) -> Result<Vec<String>> {
             return Err(format!("a library is missing on this machine: {line}"));
         }
         files.extend(
-            line.split_whitespace()
-                .find(|field| field.starts_with('/'))
-                .map(str::to_owned),
+            line.split_whitespace().find(|field| field.starts_with('/')).map(str::to_owned),
         );
     }
     Ok(files)
@@ -430,9 +397,7 @@ fn architecture() -> Result<&'static str> {
     match std::env::consts::ARCH {
         "x86_64" => Ok("amd64"),
         "aarch64" => Ok("arm64"),
-        other => Err(format!(
-            "cannot build images on {other}, expected x86_64 or aarch64"
-        )),
+        other => Err(format!("cannot build images on {other}, expected x86_64 or aarch64")),
     }
 }
 
@@ -490,9 +455,7 @@ mod tests {
             }
             pairs
         };
-        let with_file = PROGRAM_IMAGES
-            .iter()
-            .filter(|image| image.name != "kube-cluster");
+        let with_file = PROGRAM_IMAGES.iter().filter(|image| image.name != "kube-cluster");
         for image in with_file {
             let file = format!("images/{}.Containerfile", image.name);
             let text = read(&paths::workspace().join(&file)).expect("the Containerfile exists");
@@ -527,16 +490,9 @@ mod tests {
                 "Labels": labels,
             });
             let version = env!("CARGO_PKG_VERSION");
-            assert_eq!(
-                found,
-                runtime_config(image, version, Some("unknown")),
-                "{file}"
-            );
+            assert_eq!(found, runtime_config(image, version, Some("unknown")), "{file}");
             for tool in image.tools {
-                assert!(
-                    text.contains(&format!("/out/bin/{tool} ")),
-                    "{file} has no {tool}"
-                );
+                assert!(text.contains(&format!("/out/bin/{tool} ")), "{file} has no {tool}");
             }
             if let Some(alias) = image.alias {
                 let link = format!("ln -s {} /out/bin/{alias}", image.name);
@@ -552,15 +508,9 @@ mod tests {
             \t/lib64/ld-linux-x86-64.so.2 (0x00007f80e9cc6000)\n";
         assert_eq!(
             libraries_in(output).expect("no library is missing"),
-            [
-                "/lib/x86_64-linux-gnu/libm.so.6",
-                "/lib64/ld-linux-x86-64.so.2"
-            ]
+            ["/lib/x86_64-linux-gnu/libm.so.6", "/lib64/ld-linux-x86-64.so.2"]
         );
-        assert_eq!(
-            libraries_in("\tstatically linked\n").expect("none"),
-            Vec::<String>::new()
-        );
+        assert_eq!(libraries_in("\tstatically linked\n").expect("none"), Vec::<String>::new());
         let missing = libraries_in("\tlibx.so => not found\n").expect_err("it is missing");
         assert!(missing.contains("libx.so"), "{missing}");
     }

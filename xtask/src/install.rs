@@ -139,10 +139,7 @@ fn unpacked(name: &str, script: &str, packages: &[&str], program: &str) -> Resul
     let unfinished = result.with_extension(format!("unfinished-{}", std::process::id()));
     fs::create_dir_all(&unfinished).map_err(|error| cannot("create", &unfinished, &error))?;
     let mut shell = Command::new("sh");
-    shell
-        .args(["-euc", &format!("{APT}{script}"), name])
-        .args(packages)
-        .current_dir(&unfinished);
+    shell.args(["-euc", &format!("{APT}{script}"), name]).args(packages).current_dir(&unfinished);
     let done = steps::step(&format!("unpack {name}"), &mut shell).and_then(|()| {
         fs::rename(unfinished.join("result"), &result)
             .map_err(|error| cannot("create", &result, &error))

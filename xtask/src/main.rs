@@ -15,10 +15,7 @@
 //! release → archives, .deb and .rpm for amd64 and arm64, in target/dist
 //! ```
 #![forbid(unsafe_code)]
-#![expect(
-    clippy::print_stdout,
-    reason = "a command-line program prints to stdout"
-)]
+#![expect(clippy::print_stdout, reason = "a command-line program prints to stdout")]
 
 mod bench_operator;
 mod build;

@@ -312,10 +312,7 @@ const LONG_SUITES: &[LongSuite] = &[
         only: suites::OPERATOR_MODULES,
         seeds: Seeds::Count(4),
         cases: 0,
-        environment: &[
-            ("QUORATE_OPERATOR", "whole"),
-            ("QUORATE_KUBE_STORE", "quorate"),
-        ],
+        environment: &[("QUORATE_OPERATOR", "whole"), ("QUORATE_KUBE_STORE", "quorate")],
         at_once: 7,
         rounds: 1,
         test_max_s: 2_700,
@@ -427,10 +424,7 @@ const LONG_SUITES: &[LongSuite] = &[
         only: &["failures::without_a_quorum"],
         seeds: Seeds::None,
         cases: 0,
-        environment: &[
-            ("QUORATE_OPERATOR", "whole"),
-            ("QUORATE_OPERATOR_QUIET_S", "1800"),
-        ],
+        environment: &[("QUORATE_OPERATOR", "whole"), ("QUORATE_OPERATOR_QUIET_S", "1800")],
         at_once: 1,
         rounds: 1,
         test_max_s: 6_000,
@@ -445,10 +439,7 @@ const LONG_SUITES: &[LongSuite] = &[
         only: &["crash::one_kill"],
         seeds: Seeds::None,
         cases: 0,
-        environment: &[
-            ("QUORATE_OPERATOR", "whole"),
-            ("QUORATE_OPERATOR_KILLS", "from 1"),
-        ],
+        environment: &[("QUORATE_OPERATOR", "whole"), ("QUORATE_OPERATOR_KILLS", "from 1")],
         at_once: 1,
         rounds: 1,
         test_max_s: 25_000,
@@ -552,9 +543,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
         let mut any = false;
         for suite in order(seed, &chosen) {
             // A suite that has failed does not run again; the others do.
-            let failed = ran
-                .iter()
-                .any(|one| one.suite == suite.name && one.failed > 0);
+            let failed = ran.iter().any(|one| one.suite == suite.name && one.failed > 0);
             if failed
                 || match deadline {
                     Some(_) => suite.only_without_budget,
@@ -590,12 +579,7 @@ fn everything() -> Result<Built> {
 /// Builds the programs and tools of the suites with [`LongSuite::failpoints`]. A missing tool is an
 /// error: these suites must not skip anything.
 fn with_failpoints() -> Result<Built> {
-    let missing = tools::ensure(&[
-        "etcd",
-        "etcd-common",
-        "etcd-robustness",
-        "etcd-last-release",
-    ]);
+    let missing = tools::ensure(&["etcd", "etcd-common", "etcd-robustness", "etcd-last-release"]);
     match missing.into_iter().next() {
         Some((name, reason)) => Err(format!("the tools {name} are missing: {reason}")),
         None => build::with_failpoints(),
@@ -604,10 +588,8 @@ fn with_failpoints() -> Result<Built> {
 
 /// Splits the arguments into the names of suites and the others.
 fn suites_in(arguments: &[String]) -> Result<(Vec<String>, Vec<String>)> {
-    let (others, chosen): (Vec<String>, Vec<String>) = arguments
-        .iter()
-        .cloned()
-        .partition(|argument| argument.contains('='));
+    let (others, chosen): (Vec<String>, Vec<String>) =
+        arguments.iter().cloned().partition(|argument| argument.contains('='));
     let known = |name: &String| LONG_SUITES.iter().any(|suite| suite.name == *name);
     if let Some(unknown) = chosen.iter().find(|name| !known(name)) {
         let names: Vec<&str> = LONG_SUITES.iter().map(|suite| suite.name).collect();
@@ -676,24 +658,15 @@ fn run_round(
 ) -> Result<Ran> {
     let programs = programs_of(suite, built)?;
     let chosen = variables(suite, round, seed);
-    let settings: Vec<String> = chosen
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
-    println!(
-        "== more: suite {}, round {round}: {}",
-        suite.name,
-        settings.join(" ")
-    );
+    let settings: Vec<String> =
+        chosen.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    println!("== more: suite {}, round {round}: {}", suite.name, settings.join(" "));
     let mut environment = suites::environment(built);
     environment.extend(chosen);
     let skipped_file = suites::SkippedTests::new(suite.name)?;
     environment.push(skipped_file.variable());
-    let figures = std::env::temp_dir().join(format!(
-        "quorate-figures-{}-{}",
-        suite.name,
-        std::process::id()
-    ));
+    let figures =
+        std::env::temp_dir().join(format!("quorate-figures-{}-{}", suite.name, std::process::id()));
     environment.push(("QUORATE_FIGURES".into(), figures.display().to_string()));
     let start = Instant::now();
     let settings = Settings {
@@ -720,9 +693,7 @@ fn run_round(
         failed: outcomes.iter().map(|one| one.failed).sum(),
         skipped: ignored + skipped_tests.len(),
         skipped_tests,
-        interrupted: outcomes
-            .iter()
-            .any(|one| one.unfinished > 0 && one.hung.is_none()),
+        interrupted: outcomes.iter().any(|one| one.unfinished > 0 && one.hung.is_none()),
     })
 }
 
@@ -756,10 +727,7 @@ fn first_seed(seeds: Seeds, round: u64, seed: u64) -> u64 {
 fn close(ran: &[Ran], took: Duration, all_or_fail: bool) -> Result<()> {
     println!("\nmore: summary after {:.0} s", took.as_secs_f64());
     for suite in LONG_SUITES {
-        let rounds: Vec<&Ran> = ran
-            .iter()
-            .filter(|round| round.suite == suite.name)
-            .collect();
+        let rounds: Vec<&Ran> = ran.iter().filter(|round| round.suite == suite.name).collect();
         if rounds.is_empty() {
             println!("more: suite {}: not run", suite.name);
             continue;
@@ -779,10 +747,8 @@ fn close(ran: &[Ran], took: Duration, all_or_fail: bool) -> Result<()> {
             sum(|round| round.skipped)
         );
         // Each round skips the same tests.
-        let skipped: BTreeSet<&String> = rounds
-            .iter()
-            .flat_map(|round| &round.skipped_tests)
-            .collect();
+        let skipped: BTreeSet<&String> =
+            rounds.iter().flat_map(|round| &round.skipped_tests).collect();
         for reason in skipped {
             println!("more: suite {}: skipped: {reason}", suite.name);
         }
@@ -799,9 +765,7 @@ fn close(ran: &[Ran], took: Duration, all_or_fail: bool) -> Result<()> {
 }
 
 fn budget(arguments: &[String]) -> Result<Option<Duration>> {
-    let mut value = std::env::var("BUDGET_S")
-        .ok()
-        .filter(|value| !value.is_empty());
+    let mut value = std::env::var("BUDGET_S").ok().filter(|value| !value.is_empty());
     for argument in arguments {
         let given = argument
             .strip_prefix("BUDGET_S=")
@@ -836,11 +800,7 @@ mod tests {
             let of = |round, seed| {
                 let first = first_seed(suite.seeds, round, seed);
                 let variable = ("QUORATE_SEED_FIRST".to_owned(), first.to_string());
-                assert!(
-                    variables(suite, round, seed).contains(&variable),
-                    "{}",
-                    suite.name
-                );
+                assert!(variables(suite, round, seed).contains(&variable), "{}", suite.name);
                 first..first + suite.seeds.stride()
             };
             let mut all: Vec<_> = (0..3)
@@ -872,13 +832,7 @@ mod tests {
         let mut modules: Vec<String> = modules.collect();
         // `make bench-operator` runs the first, the second needs no more tools than `kube`, and the
         // others have suites of their own.
-        let others = [
-            "bench::",
-            "fake_kubelet::",
-            "long_migration::",
-            "shards::",
-            "thousand::",
-        ];
+        let others = ["bench::", "fake_kubelet::", "long_migration::", "shards::", "thousand::"];
         modules.retain(|name| !others.contains(&&**name));
         modules.sort();
         assert_eq!(modules, suites::OPERATOR_MODULES);
@@ -905,10 +859,7 @@ mod tests {
     #[test]
     fn a_budget_is_given_in_seconds() {
         let arguments = |argument: &str| vec![argument.to_owned()];
-        assert_eq!(
-            budget(&arguments("BUDGET_S=600")),
-            Ok(Some(Duration::from_secs(600)))
-        );
+        assert_eq!(budget(&arguments("BUDGET_S=600")), Ok(Some(Duration::from_secs(600))));
         assert!(budget(&arguments("BUDGET_S=ten")).is_err());
         assert!(budget(&arguments("600")).is_err());
     }

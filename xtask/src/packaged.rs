@@ -150,9 +150,7 @@ fn postgresql(name: &str) -> Result<PathBuf> {
     let under = |root: &Path| {
         let versions = fs::read_dir(root.join("usr/lib/postgresql")).ok()?;
         let versions = versions.flatten().map(|entry| entry.path());
-        versions
-            .filter(|dir| dir.join("bin/initdb").is_file())
-            .max()
+        versions.filter(|dir| dir.join("bin/initdb").is_file()).max()
     };
     let on_path = || {
         let initdb = install::on_path("initdb")?.canonicalize().ok()?;
@@ -208,10 +206,7 @@ fn h2spec(name: &str) -> Result<PathBuf> {
 /// The root directory below which nginx, HAProxy and h2load are, unless they are on `PATH`.
 fn http2_programs(name: &str) -> Result<PathBuf> {
     let programs = ["nginx", "haproxy", "h2load"];
-    if programs
-        .into_iter()
-        .all(|one| install::on_path(one).is_some())
-    {
+    if programs.into_iter().all(|one| install::on_path(one).is_some()) {
         return Ok(PathBuf::from("/"));
     }
     let packages = ["nginx", "haproxy", "nghttp2-client"];

@@ -6,10 +6,7 @@ use crate::Result;
 
 /// The root directory of the workspace.
 pub(crate) fn workspace() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("xtask is in the workspace")
-        .to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace").to_path_buf()
 }
 
 /// The directory with links to the tools. It is in the workspace even if `CARGO_TARGET_DIR` points
@@ -22,11 +19,8 @@ pub(crate) fn tools_dir() -> PathBuf {
 /// `$XDG_CACHE_HOME/quorate` or `~/.cache/quorate`, for files that take long to build and are
 /// shared by all clones.
 pub(crate) fn cache() -> Result<PathBuf> {
-    let set = |name: &str| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
+    let set =
+        |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let base = set("XDG_CACHE_HOME")
         .or_else(|| set("HOME").map(|home| home.join(".cache")))
         .ok_or("cannot determine the cache directory: set XDG_CACHE_HOME or HOME")?;

@@ -28,9 +28,8 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     let quick = arguments.iter().any(|argument| argument == "--quick");
     let profile = if quick { "quick" } else { "release" };
     let names = arguments.iter().filter(|argument| *argument != "--quick");
-    let mut architectures = names
-        .map(|name| Architecture::named(name))
-        .collect::<Result<Vec<_>>>()?;
+    let mut architectures =
+        names.map(|name| Architecture::named(name)).collect::<Result<Vec<_>>>()?;
     if architectures.is_empty() {
         architectures.extend(Architecture::ALL);
     }
@@ -68,8 +67,7 @@ pub(crate) fn version() -> String {
 fn commit_time_s() -> Result<String> {
     std::env::var("SOURCE_DATE_EPOCH").or_else(|_| {
         let mut git = Command::new("git");
-        git.current_dir(paths::workspace())
-            .args(["log", "-1", "--format=%ct"]);
+        git.current_dir(paths::workspace()).args(["log", "-1", "--format=%ct"]);
         let time_s = steps::output(&mut git)
             .map_err(|error| format!("{error}; without git, set SOURCE_DATE_EPOCH"))?;
         Ok(time_s.trim().to_owned())

@@ -51,29 +51,17 @@ pub(crate) fn ensure(name: &str) -> Result<()> {
 
 fn build(commit: &str, tree: &Path) -> Result<()> {
     let failed = |error| format!("cannot write to {}: {error}", tree.display());
-    let (archive, target, bin) = (
-        tree.join("source.tar"),
-        tree.join("target"),
-        tree.join("bin.unfinished"),
-    );
+    let (archive, target, bin) =
+        (tree.join("source.tar"), tree.join("target"), tree.join("bin.unfinished"));
     fs::create_dir_all(&bin).map_err(failed)?;
     let mut git = Command::new("git");
-    git.current_dir(paths::workspace())
-        .args(["archive", commit, "--output"]);
+    git.current_dir(paths::workspace()).args(["archive", commit, "--output"]);
     steps::output(git.arg(&archive)).map_err(|error| {
         format!("{error}; the clone must contain commit {commit}: git fetch --unshallow")
     })?;
-    steps::output(
-        Command::new("tar")
-            .current_dir(tree)
-            .arg("-xf")
-            .arg(&archive),
-    )?;
+    steps::output(Command::new("tar").current_dir(tree).arg("-xf").arg(&archive))?;
     let mut cargo = steps::cargo(&["build", "--bins", "--target-dir"]);
-    cargo
-        .arg(&target)
-        .current_dir(tree)
-        .env("QUORATE_COMMIT", commit);
+    cargo.arg(&target).current_dir(tree).env("QUORATE_COMMIT", commit);
     // The tests of a release measure no speed, and optimisation takes most of the time of a build.
     for table in ["profile.dev", r#"profile.dev.package."*""#] {
         for setting in ["opt-level=0", "debug=false", "incremental=false"] {
@@ -83,11 +71,7 @@ fn build(commit: &str, tree: &Path) -> Result<()> {
     let packages = fs::read_to_string(tree.join("Cargo.lock")).map_err(failed)?;
     let mut programs = PROGRAMS.to_vec();
     programs.retain(|program| packages.contains(&format!("name = \"{program}\"")));
-    cargo.args(
-        programs
-            .iter()
-            .map(|program| format!("--package={program}")),
-    );
+    cargo.args(programs.iter().map(|program| format!("--package={program}")));
     steps::step(&format!("build {commit}"), &mut cargo)?;
     for program in programs {
         fs::rename(target.join("debug").join(program), bin.join(program)).map_err(failed)?;

@@ -40,8 +40,7 @@ pub(crate) struct Settings<'a> {
 
 impl Settings<'_> {
     fn past_deadline(&self) -> bool {
-        self.deadline
-            .is_some_and(|deadline| Instant::now() >= deadline)
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 }
 
@@ -110,18 +109,12 @@ pub(crate) fn run(
 pub(crate) fn list(program: &TestProgram) -> Result<Vec<String>> {
     let names = |ignored: bool| -> Result<Vec<String>> {
         let mut command = Command::new(&program.file);
-        command
-            .current_dir(&program.folder)
-            .args(["--list", "--format", "terse"]);
+        command.current_dir(&program.folder).args(["--list", "--format", "terse"]);
         if ignored {
             command.arg("--ignored");
         }
         let text = steps::output(&mut command)?;
-        Ok(text
-            .lines()
-            .filter_map(|line| line.strip_suffix(": test"))
-            .map(str::to_owned)
-            .collect())
+        Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     };
     let ignored = names(true)?;
     Ok(names(false)?
@@ -146,9 +139,7 @@ pub(crate) fn unmatched(programs: &[TestProgram]) -> Result<Vec<String>> {
         }
     }
     let missing = matched.into_iter().filter(|(_, found)| !found);
-    Ok(missing
-        .map(|((package, prefix), _)| format!("{package} {prefix}"))
-        .collect())
+    Ok(missing.map(|((package, prefix), _)| format!("{package} {prefix}")).collect())
 }
 
 /// The harness arguments that select exactly these tests.
@@ -175,12 +166,7 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
     let mut child = Command::new(&program.file)
         .current_dir(&program.folder)
         .env("CARGO_MANIFEST_DIR", &program.folder)
-        .envs(
-            settings
-                .environment
-                .iter()
-                .map(|(name, value)| (name, value)),
-        )
+        .envs(settings.environment.iter().map(|(name, value)| (name, value)))
         .arg(format!("--test-threads={}", settings.threads.max(1)))
         .args(exactly(program, &names))
         .stdin(Stdio::null())
@@ -216,10 +202,7 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
     while readers.iter().any(|reader| !reader.is_finished()) && Instant::now() < read_until {
         thread::sleep(Duration::from_millis(5));
     }
-    outcome.output = output
-        .lock()
-        .expect("the reader threads do not panic")
-        .clone();
+    outcome.output = output.lock().expect("the reader threads do not panic").clone();
     let timings = timings.lock().expect("the reader threads do not panic");
     outcome.tests = timings.all(outcome.took);
     let unfinished = outcome.tests.iter().filter(|test| test.unfinished).count();
@@ -244,9 +227,7 @@ fn run_one(program: &TestProgram, settings: &Settings<'_>) -> Result<Outcome> {
                 // The program crashed: the tests that had not ended count as failed.
                 (Some(status), _) => {
                     outcome.failed += open;
-                    outcome
-                        .output
-                        .push_str(&format!("\nthe program exited with {status}\n"));
+                    outcome.output.push_str(&format!("\nthe program exited with {status}\n"));
                 }
             }
         }
@@ -267,10 +248,7 @@ fn read_output(
         thread::spawn(move || {
             let mut reader = BufReader::new(pipe);
             let mut line = Vec::new();
-            while reader
-                .read_until(b'\n', &mut line)
-                .is_ok_and(|bytes| bytes > 0)
-            {
+            while reader.read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
                 let text = String::from_utf8_lossy(&line);
                 if let Some(timings) = &timings {
                     timings
@@ -278,20 +256,14 @@ fn read_output(
                         .expect("the reader threads do not panic")
                         .line(text.trim_end(), start.elapsed());
                 }
-                output
-                    .lock()
-                    .expect("the reader threads do not panic")
-                    .push_str(&text);
+                output.lock().expect("the reader threads do not panic").push_str(&text);
                 line.clear();
             }
         })
     };
     let stdout = child.stdout.take().expect("stdout is a pipe");
     let stderr = child.stderr.take().expect("stderr is a pipe");
-    vec![
-        copy(Box::new(stdout), Some(Arc::clone(timings))),
-        copy(Box::new(stderr), None),
-    ]
+    vec![copy(Box::new(stdout), Some(Arc::clone(timings))), copy(Box::new(stderr), None)]
 }
 
 /// Derives when each test started from the order in which the harness starts them.
@@ -307,23 +279,13 @@ impl Timings {
     fn new(names: Vec<String>, threads: usize) -> Timings {
         let mut waiting: VecDeque<String> = names.into();
         let first = threads.min(waiting.len());
-        let running = waiting
-            .drain(..first)
-            .map(|name| (name, Duration::ZERO))
-            .collect();
-        Timings {
-            waiting,
-            running,
-            ended: Vec::new(),
-            passed: 0,
-            failed: 0,
-        }
+        let running = waiting.drain(..first).map(|name| (name, Duration::ZERO)).collect();
+        Timings { waiting, running, ended: Vec::new(), passed: 0, failed: 0 }
     }
 
     fn line(&mut self, line: &str, now: Duration) {
-        let Some((name, verdict)) = line
-            .strip_prefix("test ")
-            .and_then(|rest| rest.split_once(" ... "))
+        let Some((name, verdict)) =
+            line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... "))
         else {
             return;
         };
@@ -373,10 +335,7 @@ struct Totals {
 
 impl Totals {
     fn read(output: &str) -> Option<Totals> {
-        let line = output
-            .lines()
-            .rev()
-            .find_map(|line| line.strip_prefix("test result: "))?;
+        let line = output.lines().rev().find_map(|line| line.strip_prefix("test result: "))?;
         let number = |word: &str| -> Option<usize> {
             line.split(['.', ';'])
                 .find_map(|part| part.trim().strip_suffix(word)?.trim().parse().ok())
@@ -430,12 +389,7 @@ fn descendants(root: u32) -> Vec<u32> {
 /// spaces.
 fn parent_of(process: &Path) -> Option<u32> {
     let stat = fs::read_to_string(process.join("stat")).ok()?;
-    stat.rsplit_once(')')?
-        .1
-        .split_whitespace()
-        .nth(1)?
-        .parse()
-        .ok()
+    stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -447,10 +401,7 @@ mod tests {
     }
 
     fn took(timed: &[Timed], name: &str) -> (u64, bool) {
-        let found = timed
-            .iter()
-            .find(|test| test.name == name)
-            .expect("the test is in the list");
+        let found = timed.iter().find(|test| test.name == name).expect("the test is in the list");
         (found.took.as_secs(), found.unfinished)
     }
 
@@ -471,14 +422,7 @@ mod tests {
     #[test]
     fn totals_are_read_from_the_last_line_of_the_harness() {
         let output = "test a ... ok\n\ntest result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.01s\n";
-        assert_eq!(
-            Totals::read(output),
-            Some(Totals {
-                passed: 3,
-                failed: 1,
-                ignored: 2
-            })
-        );
+        assert_eq!(Totals::read(output), Some(Totals { passed: 3, failed: 1, ignored: 2 }));
         assert_eq!(Totals::read("nothing"), None);
     }
 
@@ -532,10 +476,7 @@ mod tests {
         let body = "echo 'test a ... ok'; exec sleep 1000";
         let outcome = run_script("hangs", body, seconds(60), seconds(1));
         assert_eq!(outcome.hung.as_deref(), Some("b"));
-        assert_eq!(
-            (outcome.passed, outcome.failed, outcome.unfinished),
-            (1, 1, 0)
-        );
+        assert_eq!((outcome.passed, outcome.failed, outcome.unfinished), (1, 1, 0));
         assert!(outcome.output.contains("test b did not end within 1 s"));
     }
 
@@ -553,16 +494,8 @@ mod tests {
     fn a_program_and_its_children_are_killed_at_the_deadline() {
         let body = "echo 'test a ... ok'; sleep 1000 & echo \"child $!\"; wait";
         let outcome = run_script("deadline", body, seconds(1), seconds(60));
-        assert_eq!(
-            (outcome.passed, outcome.failed, outcome.unfinished),
-            (1, 0, 1)
-        );
-        assert!(
-            outcome
-                .tests
-                .iter()
-                .any(|test| test.name == "b" && test.unfinished)
-        );
+        assert_eq!((outcome.passed, outcome.failed, outcome.unfinished), (1, 0, 1));
+        assert!(outcome.tests.iter().any(|test| test.name == "b" && test.unfinished));
         let child = outcome
             .output
             .lines()
@@ -578,16 +511,9 @@ mod tests {
 
     #[test]
     fn unfinished_tests_of_a_crashed_program_count_as_failed() {
-        let outcome = run_script(
-            "dies",
-            "echo 'test a ... ok'; kill -9 $$",
-            seconds(20),
-            seconds(20),
-        );
-        assert_eq!(
-            (outcome.passed, outcome.failed, outcome.unfinished),
-            (1, 1, 0)
-        );
+        let outcome =
+            run_script("dies", "echo 'test a ... ok'; kill -9 $$", seconds(20), seconds(20));
+        assert_eq!((outcome.passed, outcome.failed, outcome.unfinished), (1, 1, 0));
         assert!(outcome.output.contains("signal: 9"), "{}", outcome.output);
     }
 
@@ -595,9 +521,6 @@ mod tests {
     fn the_totals_of_a_passing_program_are_reported() {
         let body = "echo 'test a ... ok'; echo 'test b ... ok'; echo 'test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured'";
         let outcome = run_script("passes", body, seconds(20), seconds(20));
-        assert_eq!(
-            (outcome.passed, outcome.failed, outcome.unfinished),
-            (2, 0, 0)
-        );
+        assert_eq!((outcome.passed, outcome.failed, outcome.unfinished), (2, 0, 0));
     }
 }

@@ -19,9 +19,7 @@ pub(crate) fn command() -> Result<Command> {
 
 fn command_for(metadata: &Value) -> Command {
     let mut cargo = steps::cargo(&["doc", "--workspace", "--no-deps", "--keep-going"]);
-    cargo
-        .arg("--document-private-items")
-        .env("RUSTDOCFLAGS", FLAGS);
+    cargo.arg("--document-private-items").env("RUSTDOCFLAGS", FLAGS);
     // With `--examples`, cargo enables the features of dev-dependencies, as it does for `clippy
     // --all-targets`. Other features would make it check the third-party crates again.
     cargo.args(["--lib", "--examples"]);

@@ -17,9 +17,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    command
-        .current_dir(paths::workspace())
-        .args(arguments.first());
+    command.current_dir(paths::workspace()).args(arguments.first());
     if in_ci() && arguments.first() != Some(&"fmt") {
         command.arg("--locked");
     }
@@ -35,15 +33,10 @@ pub(crate) fn in_ci() -> bool {
 pub(crate) fn step(name: &str, command: &mut Command) -> Result<()> {
     println!("== {name}");
     let start = Instant::now();
-    let status = command
-        .stdin(Stdio::null())
-        .status()
-        .map_err(|error| cannot_start(command, &error))?;
+    let status =
+        command.stdin(Stdio::null()).status().map_err(|error| cannot_start(command, &error))?;
     if !status.success() {
-        return Err(format!(
-            "{name} failed ({status}): {}",
-            command_line(command)
-        ));
+        return Err(format!("{name} failed ({status}): {}", command_line(command)));
     }
     println!("== {name}: {:.1} s", start.elapsed().as_secs_f64());
     Ok(())
@@ -51,10 +44,8 @@ pub(crate) fn step(name: &str, command: &mut Command) -> Result<()> {
 
 /// Runs a program and returns its standard output; the error contains its standard error.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let done = command
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| cannot_start(command, &error))?;
+    let done =
+        command.stdin(Stdio::null()).output().map_err(|error| cannot_start(command, &error))?;
     if !done.status.success() {
         let stderr = String::from_utf8_lossy(&done.stderr);
         return Err(format!(
@@ -70,8 +61,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 /// The hash of the checked-out commit; `None` outside of a git work tree.
 pub(crate) fn commit() -> Option<String> {
     let mut git = Command::new("git");
-    git.current_dir(paths::workspace())
-        .args(["rev-parse", "HEAD"]);
+    git.current_dir(paths::workspace()).args(["rev-parse", "HEAD"]);
     output(&mut git).ok().map(|text| text.trim().to_owned())
 }
 

@@ -78,10 +78,7 @@ const SUITES: &[Suite] = &[
         name: "membership",
         budget_s: 80,
         packages: Packages::Modules(&[
-            (
-                "e2e",
-                &["membership::", "start::", "explain::", "recover::"],
-            ),
+            ("e2e", &["membership::", "start::", "explain::", "recover::"]),
             ("robustness", &["walks::"]),
         ]),
         needs: &["etcd"],
@@ -121,15 +118,7 @@ const SUITES: &[Suite] = &[
         name: "operator",
         budget_s: 580,
         packages: Packages::Modules(&[("kubetest", OPERATOR_MODULES)]),
-        needs: &[
-            "cert-manager",
-            "etcd",
-            "gitops",
-            "helm",
-            "kube",
-            "kubeload",
-            "s3",
-        ],
+        needs: &["cert-manager", "etcd", "gitops", "helm", "kube", "kubeload", "s3"],
         at_once: 1,
         threads: 12,
     },
@@ -178,15 +167,11 @@ const SLOW: Duration = Duration::from_secs(2);
 /// `cargo xtask ci [SUITE..]`
 pub(crate) fn command(chosen: &[String]) -> Result<()> {
     let start = Instant::now();
-    if let Some(unknown) = chosen
-        .iter()
-        .find(|name| SUITES.iter().all(|suite| suite.name != **name))
+    if let Some(unknown) =
+        chosen.iter().find(|name| SUITES.iter().all(|suite| suite.name != **name))
     {
         let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
-        return Err(format!(
-            "unknown suite {unknown:?}, expected {}",
-            names.join(", ")
-        ));
+        return Err(format!("unknown suite {unknown:?}, expected {}", names.join(", ")));
     }
     let missing = tools_for(chosen)?;
     if missing.is_empty() {
@@ -201,15 +186,10 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     {
         let programs = programs_of(suite, &built)?;
         if let Some(reason) = suite.needs.iter().find_map(|name| missing.get(name)) {
-            let tests = programs
-                .iter()
-                .map(runner::list)
-                .collect::<Result<Vec<_>>>()?
-                .concat()
-                .len();
+            let tests =
+                programs.iter().map(runner::list).collect::<Result<Vec<_>>>()?.concat().len();
             sum.skipped += tests;
-            sum.reasons
-                .push(format!("suite {} with {tests} tests: {reason}", suite.name));
+            sum.reasons.push(format!("suite {} with {tests} tests: {reason}", suite.name));
             continue;
         }
         run_suite(suite, &programs, &built, &mut sum)?;
@@ -229,9 +209,9 @@ pub(crate) fn tools_for(chosen: &[String]) -> Result<BTreeMap<&'static str, Stri
         println!("== tools: {name}: {reason}");
     }
     match missing.iter().next() {
-        Some((name, reason)) if all_or_fail() => Err(format!(
-            "QUORATE_TESTS=all is set, but the tools {name} are missing: {reason}"
-        )),
+        Some((name, reason)) if all_or_fail() => {
+            Err(format!("QUORATE_TESTS=all is set, but the tools {name} are missing: {reason}"))
+        }
         _ => Ok(missing),
     }
 }
@@ -271,22 +251,12 @@ impl Sum {
         self.skipped += ignored + skipped.len();
         self.reasons.extend(skipped);
         if ignored > 0 {
-            self.reasons
-                .push(format!("{ignored} tests of suite {suite} with #[ignore]"));
+            self.reasons.push(format!("{ignored} tests of suite {suite} with #[ignore]"));
         }
-        for Outcome {
-            program,
-            failed,
-            unfinished,
-            hung,
-            output,
-            ..
-        } in outcomes
-        {
+        for Outcome { program, failed, unfinished, hung, output, .. } in outcomes {
             if *failed > 0 {
                 let panics = panics(output);
-                self.failures
-                    .push(format!("suite {suite}: {program}: {failed} failed{panics}"));
+                self.failures.push(format!("suite {suite}: {program}: {failed} failed{panics}"));
             }
             if *unfinished > 0 {
                 self.failures.push(format!(
@@ -304,10 +274,7 @@ impl Sum {
         }
         println!("{}", self.summary(took));
         // The last line has the same three numbers for programs.
-        println!(
-            "{} passed, {} failed, {} skipped",
-            self.passed, self.failed, self.skipped
-        );
+        println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped);
         if self.failed > 0 || !self.failures.is_empty() {
             return Err("tests failed".into());
         }
@@ -355,10 +322,7 @@ fn programs_of(suite: &Suite, built: &Built) -> Result<Vec<TestProgram>> {
         .iter()
         .filter_map(|test| {
             let part = part_of(suite, &test.package)?;
-            Some(TestProgram {
-                part,
-                ..test.clone()
-            })
+            Some(TestProgram { part, ..test.clone() })
         })
         .collect();
     let exists = |name: &&str| programs.iter().any(|test| test.package == **name);
@@ -396,10 +360,7 @@ fn packages_of(suite: &Suite) -> Vec<&'static str> {
 fn part_of(suite: &Suite, package: &str) -> Option<Part> {
     match suite.packages {
         Packages::Rest => {
-            let named = SUITES
-                .iter()
-                .flat_map(packages_of)
-                .any(|name| name == package);
+            let named = SUITES.iter().flat_map(packages_of).any(|name| name == package);
             (!named).then_some(Part::ALL)
         }
         Packages::These(names) => names.contains(&package).then(|| {
@@ -471,21 +432,15 @@ fn time_report(suite: &str, took: Duration, budget: Duration) -> String {
         "== suite {suite}: {:.1} s of {:.0} s{}",
         took.as_secs_f64(),
         budget.as_secs_f64(),
-        if took > budget {
-            ": warning: over budget; slowest tests:"
-        } else {
-            ""
-        }
+        if took > budget { ": warning: over budget; slowest tests:" } else { "" }
     )
 }
 
 /// Environment variables for the tests. All have a default for tests that are started with `cargo
 /// test`.
 pub(crate) fn environment(built: &Built) -> Vec<(String, String)> {
-    let mut environment = vec![(
-        "QUORATE_TOOLS".to_owned(),
-        paths::tools_dir().display().to_string(),
-    )];
+    let mut environment =
+        vec![("QUORATE_TOOLS".to_owned(), paths::tools_dir().display().to_string())];
     if let Some(node) = built.binaries.get("quorate") {
         environment.push(("QUORATE_BIN".to_owned(), node.display().to_string()));
     }
@@ -513,33 +468,17 @@ fn panics(output: &str) -> String {
 }
 
 pub(crate) fn print_outcome(outcome: &Outcome) {
-    let Outcome {
-        program,
-        passed,
-        failed,
-        unfinished,
-        ignored,
-        took,
-        output,
-        ..
-    } = outcome;
+    let Outcome { program, passed, failed, unfinished, ignored, took, output, .. } = outcome;
     if passed + failed + unfinished + ignored == 0 {
         return;
     }
     let mut rest = String::new();
-    for (number, word) in [
-        (failed, "failed"),
-        (unfinished, "not finished"),
-        (ignored, "ignored"),
-    ] {
+    for (number, word) in [(failed, "failed"), (unfinished, "not finished"), (ignored, "ignored")] {
         if *number > 0 {
             rest.push_str(&format!(", {number} {word}"));
         }
     }
-    println!(
-        "   {program:<28} {:>7.1} s  {passed:>4} passed{rest}",
-        took.as_secs_f64()
-    );
+    println!("   {program:<28} {:>7.1} s  {passed:>4} passed{rest}", took.as_secs_f64());
     if *failed > 0 {
         println!("---- {program} failed; its output:\n{output}---- {program}: end of output");
     }
@@ -551,21 +490,11 @@ fn print_slowest(outcomes: &[Outcome], most: usize) {
         .flat_map(|one| one.tests.iter().map(|test| (one.program.as_str(), test)))
         .collect();
     tests.sort_by_key(|(_, test)| std::cmp::Reverse(test.took));
-    for (program, test) in tests
-        .into_iter()
-        .take(most)
-        .filter(|(_, test)| test.took >= SLOW || test.unfinished)
+    for (program, test) in
+        tests.into_iter().take(most).filter(|(_, test)| test.took >= SLOW || test.unfinished)
     {
-        let state = if test.unfinished {
-            ", not finished"
-        } else {
-            ""
-        };
-        println!(
-            "   slow: {program} {} {:.1} s{state}",
-            test.name,
-            test.took.as_secs_f64()
-        );
+        let state = if test.unfinished { ", not finished" } else { "" };
+        println!("   slow: {program} {} {:.1} s{state}", test.name, test.took.as_secs_f64());
     }
 }
 
@@ -589,20 +518,14 @@ impl SkippedTests {
 
     /// The environment variable that names the file.
     pub(crate) fn variable(&self) -> (String, String) {
-        (
-            "QUORATE_SKIPPED_FILE".into(),
-            self.file.display().to_string(),
-        )
+        ("QUORATE_SKIPPED_FILE".into(), self.file.display().to_string())
     }
 
     /// The skipped tests with the reasons.
     pub(crate) fn read(&self) -> Result<Vec<String>> {
         let text = fs::read_to_string(&self.file)
             .map_err(|error| format!("cannot read {}: {error}", self.file.display()))?;
-        Ok(text
-            .lines()
-            .map(|line| line.replacen('\t', ": ", 1))
-            .collect())
+        Ok(text.lines().map(|line| line.replacen('\t', ": ", 1)).collect())
     }
 }
 
@@ -638,16 +561,9 @@ mod tests {
 
     #[test]
     fn the_summary_has_the_numbers_and_the_reasons_for_skipped_tests() {
-        let mut sum = Sum {
-            passed: 40,
-            failed: 2,
-            ..Sum::default()
-        };
+        let mut sum = Sum { passed: 40, failed: 2, ..Sum::default() };
         let took = Duration::from_millis(61_400);
-        assert_eq!(
-            sum.summary(took),
-            "42 tests ran in 61 s, 2 failed, 0 skipped"
-        );
+        assert_eq!(sum.summary(took), "42 tests ran in 61 s, 2 failed, 0 skipped");
         sum.skipped = 4;
         sum.reasons = vec![
             "suite kube with 3 tests: go: not found;\n  install Go".to_owned(),
@@ -667,10 +583,7 @@ mod tests {
             time_report("kube", took, budget),
             "== suite kube: 60.1 s of 60 s: warning: over budget; slowest tests:"
         );
-        assert_eq!(
-            time_report("kube", budget, budget),
-            "== suite kube: 60.0 s of 60 s"
-        );
+        assert_eq!(time_report("kube", budget, budget), "== suite kube: 60.0 s of 60 s");
         let outcome = |failed| Outcome {
             program: "kubetest".to_owned(),
             passed: 3,
@@ -710,11 +623,7 @@ mod tests {
         ] {
             let runs_it =
                 |suite: &&Suite| part_of(suite, package).is_some_and(|part| part.matches(test));
-            let suites: Vec<&str> = SUITES
-                .iter()
-                .filter(runs_it)
-                .map(|suite| suite.name)
-                .collect();
+            let suites: Vec<&str> = SUITES.iter().filter(runs_it).map(|suite| suite.name).collect();
             assert_eq!(suites.len(), 1, "{package} {test}: {suites:?}");
         }
     }

@@ -38,12 +38,7 @@ const CONTAINERD_MODULE: &str = "tests/tools/containerd";
 const S3_MODULE: &str = "tests/tools/s3";
 
 /// Large modules whose speed no test measures. Without inlining they compile in two thirds of the time.
-const WITHOUT_INLINING: &[&str] = &[
-    KUBE_MODULE,
-    CERT_MANAGER_MODULE,
-    CONTAINERD_MODULE,
-    S3_MODULE,
-];
+const WITHOUT_INLINING: &[&str] = &[KUBE_MODULE, CERT_MANAGER_MODULE, CONTAINERD_MODULE, S3_MODULE];
 
 /// The linker sets the version of Kubernetes. Without these flags it would be v0.0.0, which clients
 /// that require a minimum version reject.
@@ -73,14 +68,8 @@ pub(crate) const NODE: &[&str] = &["kube-node", "containerd", "coredns"];
 
 /// Toolsets that take only seconds to build. Every test run builds them; the others only for suites
 /// that need them.
-pub(crate) const QUICK: &[&str] = &[
-    "etcd",
-    "benchmark",
-    "history",
-    "certificates",
-    "prometheus",
-    "moto",
-];
+pub(crate) const QUICK: &[&str] =
+    &["etcd", "benchmark", "history", "certificates", "prometheus", "moto"];
 
 struct Program {
     /// The name of the executable.
@@ -323,12 +312,7 @@ const TOOLSETS: &[Toolset] = &[
         sources: &["pause", "clusterpki"],
         link_flags: KUBE_LINK_FLAGS,
         programs: &[
-            Program {
-                name: "pause",
-                package: "./pause",
-                kind: Kind::Main,
-                version: None,
-            },
+            Program { name: "pause", package: "./pause", kind: Kind::Main, version: None },
             Program {
                 name: "clusterpki",
                 package: "./clusterpki",
@@ -428,10 +412,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
         .chain(releases::NAMES)
         .collect();
     if let Some(unknown) = chosen.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(format!(
-            "unknown tools {unknown:?}, expected {}",
-            names.join(", ")
-        ));
+        return Err(format!("unknown tools {unknown:?}, expected {}", names.join(", ")));
     }
     let start = Instant::now();
     let wanted: Vec<&str> = match chosen {
@@ -445,11 +426,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
     if let Some(missing) = ensure(&wanted).into_values().next() {
         return Err(missing);
     }
-    println!(
-        "tools: {} ({:.1} s)",
-        paths::tools_dir().display(),
-        start.elapsed().as_secs_f64()
-    );
+    println!("tools: {} ({:.1} s)", paths::tools_dir().display(), start.elapsed().as_secs_f64());
     Ok(())
 }
 
@@ -457,9 +434,7 @@ pub(crate) fn command(chosen: &[String]) -> Result<()> {
 /// ones that are missing, with the reasons.
 pub(crate) fn ensure(wanted: &[&str]) -> BTreeMap<&'static str, String> {
     let go = go_version();
-    let released = releases::NAMES
-        .into_iter()
-        .filter(|name| wanted.contains(name));
+    let released = releases::NAMES.into_iter().filter(|name| wanted.contains(name));
     TOOLSETS
         .iter()
         .filter(|set| wanted.contains(&set.name))
@@ -486,8 +461,7 @@ fn ensure_one(set: &Toolset, go: &Result<String>) -> Result<()> {
 fn go_version() -> Result<String> {
     let mut go = Command::new("go");
     // In the module's directory, because its go.mod may select a newer toolchain.
-    go.current_dir(paths::workspace().join(TOOLSETS[0].module))
-        .args(["env", "GOVERSION"]);
+    go.current_dir(paths::workspace().join(TOOLSETS[0].module)).args(["env", "GOVERSION"]);
     steps::output(&mut go).map(|text| text.trim().to_owned()).map_err(|error| {
         format!("{error}; install Go 1.26 or newer: apt-get install golang-go, or the archive from https://go.dev/dl")
     })
@@ -498,11 +472,7 @@ fn build(set: &Toolset, cache: &Path, go: &str) -> Result<PathBuf> {
     if home.is_dir() {
         return Ok(home);
     }
-    let unfinished = cache.join(format!(
-        "{}{go}.unfinished-{}",
-        key(set)?,
-        std::process::id()
-    ));
+    let unfinished = cache.join(format!("{}{go}.unfinished-{}", key(set)?, std::process::id()));
     fs::create_dir_all(&unfinished)
         .map_err(|error| format!("cannot create {}: {error}", unfinished.display()))?;
     for program in set.programs {
@@ -604,9 +574,8 @@ fn find_built(set: &Toolset, cache: &Path) -> Result<Option<PathBuf>> {
     let Ok(entries) = fs::read_dir(cache) else {
         return Ok(None);
     };
-    let mut found: Vec<PathBuf> = entries
-        .filter_map(|entry| entry.ok().map(|entry| entry.path()))
-        .collect();
+    let mut found: Vec<PathBuf> =
+        entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect();
     found.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with(&key) && !name.contains(".unfinished-")
@@ -634,11 +603,5 @@ pub(crate) fn link(file: &Path, at: &Path) -> Result<()> {
     }
     symlink(file, &new)
         .and_then(|()| fs::rename(&new, at))
-        .map_err(|error| {
-            format!(
-                "cannot link {} to {}: {error}",
-                at.display(),
-                file.display()
-            )
-        })
+        .map_err(|error| format!("cannot link {} to {}: {error}", at.display(), file.display()))
 }

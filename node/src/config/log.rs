@@ -38,10 +38,7 @@ pub(super) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Log> {
         "invalid value {format:?} for flag --log-format: expected json or console"
     );
     let logger = given.text("logger");
-    ensure!(
-        logger == "zap",
-        "invalid value {logger:?} for flag --logger: expected zap"
-    );
+    ensure!(logger == "zap", "invalid value {logger:?} for flag --logger: expected zap");
     let mut outputs: Vec<String> = Vec::new();
     for output in given.list("log-outputs") {
         let mut forms = ["file://localhost/", "file:///", "file:/"].into_iter();
@@ -65,20 +62,13 @@ pub(super) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Log> {
             continue;
         }
         // Checked before the first file is created. Rotation creates the directory, as in etcd.
-        let folder = Path::new(output)
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty());
+        let folder = Path::new(output).parent().filter(|folder| !folder.as_os_str().is_empty());
         ensure!(
             rotation.is_some() || folder.is_none_or(Path::is_dir),
             "invalid value {output:?} for flag --log-outputs: its directory does not exist; create it first"
         );
     }
-    Ok(Log {
-        level,
-        json: format != "console",
-        outputs,
-        rotation,
-    })
+    Ok(Log { level, json: format != "console", outputs, rotation })
 }
 
 /// `--enable-log-rotation` and `--log-rotation-config-json`

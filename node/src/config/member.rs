@@ -102,9 +102,7 @@ pub(super) fn initial_cluster(
     let name = cluster.name.as_str();
     let own_name = if name.is_empty() { "default" } else { name };
     let alone = cluster.advertise_peer_urls.iter();
-    let alone = alone
-        .map(|url| (own_name.to_owned(), url.clone()))
-        .collect();
+    let alone = alone.map(|url| (own_name.to_owned(), url.clone())).collect();
     let members = match given.text("initial-cluster") {
         "" => Ok(alone),
         INITIAL_CLUSTER_DEFAULT if name != "default" => Ok(alone),
@@ -113,9 +111,7 @@ pub(super) fn initial_cluster(
     match members {
         // Only the first start needs the flag, and etcd does not read it later.
         Err(error) if storage.database_path().exists() && storage.wal_dir().exists() => {
-            warn.push(format!(
-                "{error:#}; it is ignored, because this member has data"
-            ));
+            warn.push(format!("{error:#}; it is ignored, because this member has data"));
             Ok(Vec::new())
         }
         members => members,
@@ -126,14 +122,8 @@ pub(super) fn initial_cluster(
 pub(super) fn raft(given: &Given) -> Result<Raft> {
     let tick_ms = given.int("heartbeat-interval");
     let election_ms = given.int("election-timeout");
-    ensure!(
-        tick_ms > 0,
-        "--heartbeat-interval must be >0 (set to {tick_ms}ms)"
-    );
-    ensure!(
-        election_ms > 0,
-        "--election-timeout must be >0 (set to {election_ms}ms)"
-    );
+    ensure!(tick_ms > 0, "--heartbeat-interval must be >0 (set to {tick_ms}ms)");
+    ensure!(election_ms > 0, "--election-timeout must be >0 (set to {election_ms}ms)");
     ensure!(
         tick_ms.saturating_mul(5) <= election_ms,
         "--election-timeout[{election_ms}ms] should be at least as 5 times as --heartbeat-interval[{tick_ms}ms]"
@@ -199,9 +189,7 @@ pub(super) fn data_dir(given: &Given, warn: &mut Vec<String>) -> PathBuf {
 pub(super) fn storage(given: &Given, data_dir: PathBuf) -> Result<Storage> {
     Ok(Storage {
         data_dir,
-        wal_dir: Some(given.text("wal-dir"))
-            .filter(|d| !d.is_empty())
-            .map(PathBuf::from),
+        wal_dir: Some(given.text("wal-dir")).filter(|d| !d.is_empty()).map(PathBuf::from),
         unsafe_no_fsync: given.bool("unsafe-no-fsync"),
         memory_mlock: given.bool("memory-mlock"),
         snapshot_count: match positive(given, "snapshot-count")? {

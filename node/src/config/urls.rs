@@ -45,14 +45,8 @@ pub(super) fn listeners(given: &Given) -> Result<Listeners> {
     let client = listeners_of(given, "listen-client-urls")?;
     let http = listeners_of(given, "listen-client-http-urls")?;
     let metrics = listeners_of(given, "listen-metrics-urls")?;
-    ensure!(
-        !peer.is_empty(),
-        "--listen-peer-urls is empty; specify at least one URL"
-    );
-    ensure!(
-        !client.is_empty(),
-        "--listen-client-urls is empty; specify at least one URL"
-    );
+    ensure!(!peer.is_empty(), "--listen-peer-urls is empty; specify at least one URL");
+    ensure!(!client.is_empty(), "--listen-client-urls is empty; specify at least one URL");
 
     for listen in &http {
         ensure!(
@@ -62,12 +56,7 @@ pub(super) fn listeners(given: &Given) -> Result<Listeners> {
         );
     }
 
-    Ok(Listeners {
-        client,
-        http,
-        peer,
-        metrics,
-    })
+    Ok(Listeners { client, http, peer, metrics })
 }
 
 /// `--initial-advertise-peer-urls` and `--advertise-client-urls`
@@ -109,10 +98,7 @@ pub(super) fn initial_cluster(text: &str) -> Result<Vec<(String, String)>> {
                 "invalid value {part:?} in --initial-cluster: expected name=peerURL, for example node1=http://10.0.0.1:2380"
             )
         })?;
-        members.push((
-            name.trim().to_owned(),
-            check_url("initial-cluster", url.trim())?,
-        ));
+        members.push((name.trim().to_owned(), check_url("initial-cluster", url.trim())?));
     }
     Ok(members)
 }
@@ -134,10 +120,7 @@ fn advertised_by(given: &Given, flag: &'static str, listeners: &[Listen]) -> Res
         && let ("0.0.0.0", Address::Tcp(address)) = (url_host(&first.url), &first.address)
         && let Some(host) = default_host()
     {
-        return Ok(vec![format!(
-            "http://{}",
-            SocketAddr::new(host, address.port())
-        )]);
+        return Ok(vec![format!("http://{}", SocketAddr::new(host, address.port()))]);
     }
     Ok(urls)
 }
@@ -145,10 +128,7 @@ fn advertised_by(given: &Given, flag: &'static str, listeners: &[Listen]) -> Res
 /// The source address of the default route. Connecting a UDP socket selects it and sends nothing;
 /// the destinations are reserved for documentation, so that no other route matches them.
 fn default_host() -> Option<IpAddr> {
-    let routes = [
-        ("0.0.0.0:0", "203.0.113.1:9"),
-        ("[::]:0", "[2001:db8::1]:9"),
-    ];
+    let routes = [("0.0.0.0:0", "203.0.113.1:9"), ("[::]:0", "[2001:db8::1]:9")];
     routes.into_iter().find_map(|(any, destination)| {
         let socket = UdpSocket::bind(any).ok()?;
         socket.connect(destination).ok()?;
@@ -157,11 +137,8 @@ fn default_host() -> Option<IpAddr> {
 }
 
 fn urls(given: &Given, flag: &'static str) -> Result<Vec<String>> {
-    let mut list = given
-        .list(flag)
-        .iter()
-        .map(|url| check_url(flag, url))
-        .collect::<Result<Vec<_>>>()?;
+    let mut list =
+        given.list(flag).iter().map(|url| check_url(flag, url)).collect::<Result<Vec<_>>>()?;
     list.sort();
     list.dedup();
     Ok(list)
@@ -191,10 +168,7 @@ pub(crate) fn check_url(flag: &str, url: &str) -> Result<String> {
         !host_port.contains('/'),
         "invalid value {url:?} for flag --{flag}: URL must not contain a path: {url}"
     );
-    let port = host_port
-        .rsplit_once(':')
-        .map(|(_, port)| port)
-        .unwrap_or("");
+    let port = host_port.rsplit_once(':').map(|(_, port)| port).unwrap_or("");
     ensure!(
         port.parse::<u16>().is_ok(),
         "invalid value {url:?} for flag --{flag}: URL address does not have the form \"host:port\": {url}"
@@ -228,9 +202,7 @@ fn listeners_of(given: &Given, flag: &'static str) -> Result<Vec<Listen>> {
 
 fn listen_address(flag: &str, url: &str) -> Result<Address> {
     if let Some((_, path)) = url.split_once(':').filter(|_| url.starts_with("unix")) {
-        return Ok(Address::Unix(
-            path.strip_prefix("//").unwrap_or(path).into(),
-        ));
+        return Ok(Address::Unix(path.strip_prefix("//").unwrap_or(path).into()));
     }
     let host = url_host(url);
     // As etcd (`checkBindURLs`): a listener is an IP address or localhost.
@@ -238,10 +210,7 @@ fn listen_address(flag: &str, url: &str) -> Result<Address> {
         host == "localhost" || host.is_empty() || host.parse::<std::net::IpAddr>().is_ok(),
         "invalid value {url:?} for flag --{flag}: expected IP in URL for binding ({url})"
     );
-    let port: u16 = url
-        .rsplit_once(':')
-        .and_then(|(_, p)| p.parse().ok())
-        .expect("checked before");
+    let port: u16 = url.rsplit_once(':').and_then(|(_, p)| p.parse().ok()).expect("checked before");
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let addresses: Vec<SocketAddr> = (host, port)
         .to_socket_addrs()

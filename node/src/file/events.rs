@@ -123,11 +123,7 @@ fn problem(parser: &unsafe_yaml::yaml_parser_t) -> Error {
         return anyhow!("byte {offset}: {problem}; save the file as UTF-8");
     }
     let mark = parser.problem_mark;
-    anyhow!(
-        "line {}, column {}: {problem}",
-        mark.line + 1,
-        mark.column + 1
-    )
+    anyhow!("line {}, column {}: {problem}", mark.line + 1, mark.column + 1)
 }
 
 /// # Safety

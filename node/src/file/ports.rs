@@ -17,11 +17,7 @@ struct Port {
 const PORTS: [Port; 2] = [
     Port {
         section: "client-transport-security",
-        urls: &[
-            "listen-client-urls",
-            "listen-client-http-urls",
-            "listen-metrics-urls",
-        ],
+        urls: &["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"],
         cert: "cert-file",
         trusted_ca: "trusted-ca-file",
         crl: "client-crl-file",
@@ -39,10 +35,7 @@ const PORTS: [Port; 2] = [
 pub(super) fn restricts(key: &str) -> bool {
     matches!(
         port(key),
-        Some((
-            _,
-            "client-cert-auth" | "trusted-ca-file" | "allowed-cn" | "allowed-hostname"
-        ))
+        Some((_, "client-cert-auth" | "trusted-ca-file" | "allowed-cn" | "allowed-hostname"))
     )
 }
 

@@ -38,11 +38,8 @@ pub(super) struct Mapping {
 
 /// Reads the first document, which is a mapping or empty.
 pub(super) fn read(bytes: &[u8], warn: &mut Vec<String>) -> Result<Mapping> {
-    let mut reader = Reader {
-        events: events::parse(bytes).into_iter(),
-        anchors: BTreeMap::new(),
-        bytes: 0,
-    };
+    let mut reader =
+        Reader { events: events::parse(bytes).into_iter(), anchors: BTreeMap::new(), bytes: 0 };
     let document = reader.value()?;
     reader.events.next().transpose()?; // the end of the document
     if !matches!(reader.value(), Ok(None | Some(Value::Null))) {
@@ -111,11 +108,7 @@ impl Reader {
                 self.bytes += bytes;
                 value.clone()
             }
-            Kind::Scalar {
-                text,
-                tag,
-                is_plain,
-            } => {
+            Kind::Scalar { text, tag, is_plain } => {
                 self.bytes += text.len();
                 scalar(text, tag.as_deref(), is_plain).with_context(|| format!("line {line}"))?
             }
@@ -211,10 +204,7 @@ mod tests {
             ("a: &a {x: 1, y: 1}\nv: {<<: *a, y: 2}", "{x: 1, y: 2}"),
             ("a: &a {x: 1, y: 1}\nv: {y: 2, <<: *a}", "{x: 1, y: 1}"),
             ("v: {<<: [{x: 1}, {x: 2, y: 2}]}", "{x: 1, y: 2}"),
-            (
-                "a: &a {<<: {x: 1}}\nv: {<<: *a, <<: {y: 2}}",
-                "{x: 1, y: 2}",
-            ),
+            ("a: &a {<<: {x: 1}}\nv: {<<: *a, <<: {y: 2}}", "{x: 1, y: 2}"),
             ("v: {'<<': 1}", "{\"<<\": 1}"),
             ("a: &a 1\nb: &a 2\nc: &c 3\nv: *a", "2"),
             ("v: !!binary YQ==", "'a'"),

@@ -54,8 +54,7 @@ impl Given {
         let (built, warnings) = match attempt(self.clone()) {
             Err(error) if !self.optional.is_empty() => {
                 let mut rest = self.clone();
-                rest.values
-                    .retain(|name, _| !self.optional.contains_key(name));
+                rest.values.retain(|name, _| !self.optional.contains_key(name));
                 let Ok(outcome) = attempt(rest) else {
                     return Err(error);
                 };
@@ -83,9 +82,7 @@ impl Given {
             };
             let overridden = |successor: &str| {
                 let origin = self.optional.get(flag.name)?;
-                Some(format!(
-                    "{origin} is ignored: {successor} is set and has precedence"
-                ))
+                Some(format!("{origin} is ignored: {successor} is set and has precedence"))
             };
             let remark = match flag.kind {
                 Kind::Renamed => {
@@ -189,44 +186,25 @@ mod tests {
         let build = |line: &str, variable: Option<(String, String)>| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let (mut given, mut warnings) = (Given::from_arguments(&words).unwrap(), Vec::new());
-            given
-                .add_environment(variable.into_iter(), &mut warnings)
-                .unwrap();
+            given.add_environment(variable.into_iter(), &mut warnings).unwrap();
             let config = given.build_with_former_names(&mut warnings, crate::config::build);
             config.map(|_| warnings.join("\n"))
         };
         for (line, name, value) in [
             ("--corrupt-check-time=1m", "corrupt-check-time", "1m"),
-            (
-                "--feature-gates=CompactHashCheck=true",
-                "compact-hash-check-enabled",
-                "true",
-            ),
+            ("--feature-gates=CompactHashCheck=true", "compact-hash-check-enabled", "true"),
             ("", "compact-hash-check-time", "0s"),
-            (
-                "--enable-distributed-tracing",
-                "distributed-tracing-sampling-rate",
-                "-1",
-            ),
+            ("--enable-distributed-tracing", "distributed-tracing-sampling-rate", "-1"),
         ] {
             assert!(
                 build(&format!("{line} --experimental-{name}={value}"), None).is_err(),
                 "{name}"
             );
-            let name = format!(
-                "ETCD_EXPERIMENTAL_{}",
-                name.to_uppercase().replace('-', "_")
-            );
+            let name = format!("ETCD_EXPERIMENTAL_{}", name.to_uppercase().replace('-', "_"));
             let variable = Some((name.clone(), value.to_owned()));
             let warnings = build(line, variable.clone()).expect(&name);
-            assert!(
-                warnings.contains(&format!("{name} is ignored")),
-                "{warnings}"
-            );
-            assert!(
-                build(&format!("{line} --log-level=loud"), variable).is_err(),
-                "{name}"
-            );
+            assert!(warnings.contains(&format!("{name} is ignored")), "{warnings}");
+            assert!(build(&format!("{line} --log-level=loud"), variable).is_err(), "{name}");
         }
     }
 

@@ -31,11 +31,7 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn plain(text: &str) -> Line {
-        Line {
-            level: Level::ERROR,
-            package: module_path!(),
-            text: format!("{text}\n"),
-        }
+        Line { level: Level::ERROR, package: module_path!(), text: format!("{text}\n") }
     }
 }
 
@@ -83,11 +79,7 @@ impl Format {
                 format!("{now:.6}\t{name}\t{caller}\t{message}\t{{{others}}}\n")
             }
         };
-        Line {
-            level,
-            package,
-            text,
-        }
+        Line { level, package, text }
     }
 }
 
@@ -176,10 +168,7 @@ mod tests {
         let fields = r#""z-z":1,"peer-urls":["a","b"],"a":"\"\n"}"#;
         let json = text_of(Format::Json, log);
         let parts: Vec<&str> = json.splitn(14, '"').collect();
-        assert_eq!(
-            [parts[1], parts[3], parts[5], parts[9]],
-            ["level", "warn", "ts", "caller"]
-        );
+        assert_eq!([parts[1], parts[3], parts[5], parts[9]], ["level", "warn", "ts", "caller"]);
         assert_eq!(parts[13], format!("msg\":\"a \\\"text\\\"\",{fields}\n"));
         let console = text_of(Format::Console, log);
         assert!(console.ends_with(&format!("\ta \"text\"\t{{{fields}\n")));

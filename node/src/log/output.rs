@@ -96,10 +96,7 @@ impl Output {
     }
 
     fn stream(target: impl Descriptor + 'static) -> Output {
-        Output::Stream(Stream {
-            target: Box::new(target),
-            is_torn: false,
-        })
+        Output::Stream(Stream { target: Box::new(target), is_torn: false })
     }
 
     fn run(mut self, queue: &Queue, format: Format) {
@@ -209,10 +206,7 @@ mod tests {
             Err(io::ErrorKind::StorageFull),
         ];
         let mut stream = Stream {
-            target: Scripted {
-                results: results.into(),
-                written: Vec::new(),
-            },
+            target: Scripted { results: results.into(), written: Vec::new() },
             is_torn: false,
         };
         let line = |text| Arc::new(Line::plain(text));

@@ -163,9 +163,6 @@ mod tests {
         let queue = Queue::default();
         queue.keep_last_lines();
         let skipped = 100 - LOG_LAST_LINES_BYTES / LINE_BYTES;
-        assert_eq!(
-            pass(&queue, 100),
-            (skipped as u64, (skipped..100).collect())
-        );
+        assert_eq!(pass(&queue, 100), (skipped as u64, (skipped..100).collect()));
     }
 }

@@ -51,11 +51,7 @@ pub(super) async fn reconcile(
     let (context, namespace) = (&shared.context, backup.namespace().unwrap_or_default());
     // The deletion of a namespace must neither hang nor destroy the backups.
     let deletes_data = backup.spec.deletion_policy == DeletionPolicy::Delete
-        && !context
-            .caches
-            .terminating
-            .contains(&context.client, &namespace)
-            .await?;
+        && !context.caches.terminating.contains(&context.client, &namespace).await?;
     match &backup.metadata.deletion_timestamp {
         Some(_) if !has_finalizer => return Ok(None),
         Some(since) if deletes_data => return delete(shared, backup, since.0).await,
@@ -79,13 +75,7 @@ pub(super) async fn reconcile(
                 BackupPhase::Completed => Reason::BackupCompleted,
                 _ => Reason::BackupFailed,
             };
-            write(
-                shared,
-                backup,
-                status,
-                &State::new(reason, backup.message()),
-            )
-            .await?;
+            write(shared, backup, status, &State::new(reason, backup.message())).await?;
             return Ok(None);
         }
         (_, source) => match (record::origin(backup), source) {
@@ -104,10 +94,9 @@ pub(super) async fn reconcile(
     let timeout = &backup.spec.timeout;
     let is_final = matches!(state.reason, Reason::BackupCompleted | Reason::BackupFailed);
     let state = match !is_final && has_passed(timeout, created(backup), Timestamp::now()) {
-        true => failed(format!(
-            "not completed within the timeout of {}: {}",
-            timeout.0, state.message
-        )),
+        true => {
+            failed(format!("not completed within the timeout of {}: {}", timeout.0, state.message))
+        }
         false => state,
     };
     status.phase = match state.reason {
@@ -127,10 +116,7 @@ fn is_older_than_its_object(backup: &QuorateBackup) -> bool {
 }
 
 pub(super) fn has_finalizer(backup: &QuorateBackup) -> bool {
-    backup
-        .finalizers()
-        .iter()
-        .any(|one| one == BACKUP_FINALIZER)
+    backup.finalizers().iter().any(|one| one == BACKUP_FINALIZER)
 }
 
 /// Records the source when the cluster has a quorum.
@@ -248,11 +234,7 @@ pub(super) async fn mark(
     let Some(snapshot) = backup.snapshot().filter(|_| backup.is_lost() != is_lost) else {
         return Ok(());
     };
-    let state = if is_lost {
-        lost(snapshot)
-    } else {
-        saved(snapshot)
-    };
+    let state = if is_lost { lost(snapshot) } else { saved(snapshot) };
     let status = backup.status.clone().unwrap_or_default();
     write(shared, backup, status, &state).await
 }
@@ -272,9 +254,7 @@ async fn take_over(
     let Some(pod) = task::own_pod(shared, backup, Task::Check).await? else {
         let build =
             |settings: &_| check_pod(backup, &backup.spec, &record.source, &[&snapshot], settings);
-        return Ok(pending(creation_message(
-            &task::create_pod(shared, backup, build).await,
-        )));
+        return Ok(pending(creation_message(&task::create_pod(shared, backup, build).await)));
     };
     let state = match findings(&pod) {
         None => return Ok(pending(task::describe(shared, &pod).await.message)),
@@ -320,12 +300,7 @@ async fn delete(
     let is_old = |time| Timestamp::now().duration_since(time) > DELETION_RETRY;
     if let Some(pod) = task::own_pod(shared, backup, Task::Save).await? {
         task::delete_pod(shared, backup, &pod).await?;
-        if !pod
-            .metadata
-            .deletion_timestamp
-            .iter()
-            .any(|time| is_old(time.0))
-        {
+        if !pod.metadata.deletion_timestamp.iter().any(|time| is_old(time.0)) {
             return Ok(Some(POLL));
         }
         let problem = format!(
@@ -397,9 +372,7 @@ fn is_saving(shared: &Backups, backup: &QuorateBackup, directory: &str) -> bool 
         other.metadata.namespace == backup.metadata.namespace
             && other.metadata.name != backup.metadata.name
             && other.phase() == BackupPhase::Running
-            && other
-                .source()
-                .is_some_and(|source| source.directory == directory)
+            && other.source().is_some_and(|source| source.directory == directory)
     };
     !matching(&shared.backups.store, saves).is_empty()
 }
@@ -430,13 +403,7 @@ async fn report_deletion(
         "cannot delete the snapshot (to keep it, set spec.deletionPolicy to Retain): {problem}"
     );
     let status = backup.status.clone().unwrap_or_default();
-    write(
-        shared,
-        backup,
-        status,
-        &State::new(Reason::DeletionFailed, message),
-    )
-    .await?;
+    write(shared, backup, status, &State::new(Reason::DeletionFailed, message)).await?;
     Ok(Some(RETRY))
 }
 
@@ -456,10 +423,7 @@ pub(super) fn restoring_cluster(shared: &Backups, backup: &QuorateBackup) -> Opt
     };
     let restores = |cluster: &QuorateCluster| {
         cluster.metadata.namespace == backup.metadata.namespace
-            && cluster
-                .status
-                .iter()
-                .all(|status| status.cluster_id.is_none())
+            && cluster.status.iter().all(|status| status.cluster_id.is_none())
             && cluster.spec.bootstrap.restore_from.iter().any(names_it)
     };
     let clusters = matching(&shared.context.caches.clusters, restores);
@@ -497,14 +461,11 @@ async fn write(
             "resourceVersion": backup.resource_version(),
             "annotations": {record::ANNOTATION: text},
         }});
-        new = api
-            .patch(&backup.name_any(), &merging(), &Patch::Merge(&patch))
-            .await?;
+        new = api.patch(&backup.name_any(), &merging(), &Patch::Merge(&patch)).await?;
     }
     new.status = Some(status);
     if new.status != backup.status {
-        api.replace_status(&backup.name_any(), &posting(), &new)
-            .await?;
+        api.replace_status(&backup.name_any(), &posting(), &new).await?;
         shared.publish(backup, &previous, state).await;
     }
     Ok(())
@@ -546,11 +507,7 @@ mod tests {
         let (backups, mut writer) = reflector::store();
         let context = context(client).into();
         let silences = Silences::default();
-        let shared = Backups {
-            context,
-            backups: ByCluster::new(backups, |_| None),
-            silences,
-        };
+        let shared = Backups { context, backups: ByCluster::new(backups, |_| None), silences };
         for (name, phase, expected) in [
             ("one", BackupPhase::Running, false),
             ("two", BackupPhase::Completed, false),
@@ -590,10 +547,7 @@ mod tests {
         let changes = changes(Timestamp::now() - DELETION_RETRY * 2).await;
         assert_eq!(changes.len(), 1, "{changes:?}");
         let status = changes[0].body["status"].to_string();
-        assert!(
-            status.contains("QuorateCluster a is still being restored"),
-            "{status}"
-        );
+        assert!(status.contains("QuorateCluster a is still being restored"), "{status}");
 
         // Without a snapshot, the restore cannot finish.
         backup.status.get_or_insert_default().snapshot = None;

@@ -47,13 +47,7 @@ pub(super) async fn start(
     };
     let snapshots: Vec<_> = backups.iter().filter_map(|one| one.snapshot()).collect();
     let build = |settings: &_| {
-        let mut pod = check_pod(
-            schedule,
-            &schedule.backup_spec(),
-            source,
-            &snapshots,
-            settings,
-        );
+        let mut pod = check_pod(schedule, &schedule.backup_spec(), source, &snapshots, settings);
         let check = serde_json::json!(check).to_string();
         pod.annotations_mut().insert(ANNOTATION.to_owned(), check);
         pod

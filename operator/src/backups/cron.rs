@@ -54,9 +54,8 @@ impl Cron {
         only(&fields, &[2])?;
         only(&fields, &[4])?;
         let at = |month, hour, minute| jiff::civil::datetime(2001, month, 1, hour, minute, 0, 0);
-        let minutes: Vec<i8> = (0..60)
-            .filter(|minute| matches(&minutes, at(1, 0, *minute)))
-            .collect();
+        let minutes: Vec<i8> =
+            (0..60).filter(|minute| matches(&minutes, at(1, 0, *minute))).collect();
         let hours = (0..24).filter(|hour| matches(&hours, at(1, *hour, 0)));
         let times = hours.flat_map(|hour| minutes.iter().map(move |minute| at(1, hour, *minute)));
         let zone = zone.unwrap_or("UTC");
@@ -82,10 +81,7 @@ impl Cron {
             if offset.to_timestamp(shown).ok()? < jump {
                 break;
             }
-            let (from, to) = (
-                offset.to_datetime(jump),
-                transition.offset().to_datetime(jump),
-            );
+            let (from, to) = (offset.to_datetime(jump), transition.offset().to_datetime(jump));
             if shown < to {
                 return Some(jump);
             }

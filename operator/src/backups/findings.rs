@@ -24,8 +24,7 @@ pub(super) fn findings(pod: &Pod) -> Option<Result<HashMap<&str, bool>, String>>
             .map_err(|error| format!("the result of the Pod is invalid: {error}: {text:?}"))
             .map(|output| {
                 let keys = checked_keys(pod).enumerate();
-                keys.map(|(at, key)| (key, !output.lost.contains(&at)))
-                    .collect()
+                keys.map(|(at, key)| (key, !output.lost.contains(&at))).collect()
             }),
         Err(error) if backup_pods::is_usage_error(&error) => Ok(HashMap::new()),
         Err(error) => Err(error),

@@ -114,10 +114,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     };
     // No backup could replace one that turns out to be damaged, so none is deleted.
     if observed.is_hibernated {
-        return Plan {
-            checks: observed.checks(false),
-            ..idle(observed.hibernated_state())
-        };
+        return Plan { checks: observed.checks(false), ..idle(observed.hibernated_state()) };
     }
     let creates = observed.active().is_none() && (next <= now || observed.needs_extra_backup());
     let (expired, needs_check) = observed.expired();
@@ -127,15 +124,8 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     Plan {
         creates,
         expired,
-        checks: if creates && !has_overrun {
-            Vec::new()
-        } else {
-            observed.checks(needs_check)
-        },
-        lost: observed
-            .completed()
-            .filter(|one| observed.is_missed(one))
-            .collect(),
+        checks: if creates && !has_overrun { Vec::new() } else { observed.checks(needs_check) },
+        lost: observed.completed().filter(|one| observed.is_missed(one)).collect(),
         next: Some(next),
         resumed: observed.resumed(),
         last_success,
@@ -151,9 +141,7 @@ pub(super) fn started(backup: &QuorateBackup, now: Timestamp) -> Timestamp {
             && time.duration_since(created(backup)) <= AHEAD_OF_CREATION_MAX
     };
     let annotated = annotated.and_then(|time| time.parse().ok());
-    annotated
-        .filter(is_plausible)
-        .unwrap_or_else(|| created(backup))
+    annotated.filter(is_plausible).unwrap_or_else(|| created(backup))
 }
 
 /// The age of a backup's data: its creation, unless the object is a copy of an older one. A wrong
@@ -180,15 +168,12 @@ impl<'a> Observed<'a> {
     }
 
     fn active(&self) -> Option<&'a QuorateBackup> {
-        self.in_phase(&[BackupPhase::Pending, BackupPhase::Running])
-            .next()
+        self.in_phase(&[BackupPhase::Pending, BackupPhase::Running]).next()
     }
 
     /// The last backup that has ended, if it has failed.
     fn failed(&self) -> Option<&'a QuorateBackup> {
-        let last = self
-            .in_phase(&[BackupPhase::Completed, BackupPhase::Failed])
-            .next();
+        let last = self.in_phase(&[BackupPhase::Completed, BackupPhase::Failed]).next();
         last.filter(|backup| backup.phase() == BackupPhase::Failed)
     }
 
@@ -209,22 +194,19 @@ impl<'a> Observed<'a> {
 
     fn is_archiver_starting(&self) -> bool {
         let is_recent = |since| self.now.duration_since(since) < ARCHIVER_START;
-        self.archiver
-            .is_some_and(|archiver| match archiver.archive {
-                None => is_recent(self.resumed().unwrap_or_else(|| created(self.schedule))),
-                // At first it reports where the archive has ended before the pause.
-                Some(_) => {
-                    archiver.lag_seconds > Some(LAG_S_MAX) && self.resumed().is_some_and(is_recent)
-                }
-            })
+        self.archiver.is_some_and(|archiver| match archiver.archive {
+            None => is_recent(self.resumed().unwrap_or_else(|| created(self.schedule))),
+            // At first it reports where the archive has ended before the pause.
+            Some(_) => {
+                archiver.lag_seconds > Some(LAG_S_MAX) && self.resumed().is_some_and(is_recent)
+            }
+        })
     }
 
     /// Whether the current store has a snapshot of the current cluster that the archive continues.
     fn has_base(&self) -> bool {
         // An archive that is stuck may start after the cluster's revision, so no backup would help.
-        let archiver = self
-            .archiver
-            .filter(|archiver| archiver.lag_seconds <= Some(LAG_S_MAX));
+        let archiver = self.archiver.filter(|archiver| archiver.lag_seconds <= Some(LAG_S_MAX));
         let archive = archiver.and_then(|archiver| archiver.archive.as_ref());
         let first = archive.map_or(0, |archive| archive.start_revision);
         self.lost().is_none()
@@ -367,9 +349,7 @@ impl<'a> Observed<'a> {
         );
         match self.lost() {
             Some(lost) => State::new(Reason::SnapshotLost, format!("{}; {sleeps}", about(lost))),
-            None => self
-                .check_problem()
-                .unwrap_or_else(|| State::new(Reason::Hibernated, sleeps)),
+            None => self.check_problem().unwrap_or_else(|| State::new(Reason::Hibernated, sleeps)),
         }
     }
 
@@ -394,9 +374,7 @@ impl<'a> Observed<'a> {
             );
         }
         let timeout = &self.schedule.spec.timeout;
-        let active = self
-            .active()
-            .map_or("no backup is running yet".to_owned(), about);
+        let active = self.active().map_or("no backup is running yet".to_owned(), about);
         let due = match last_success {
             Some(backup) => cron.next(started(backup, self.now)),
             None => Some(created(self.schedule)),
@@ -408,10 +386,7 @@ impl<'a> Observed<'a> {
                 format!("a backup was due at {due}; {active}"),
             );
         }
-        if let Some(state) = self
-            .archiver
-            .and_then(|archiver| self.archive_problem(archiver))
-        {
+        if let Some(state) = self.archiver.and_then(|archiver| self.archive_problem(archiver)) {
             return state;
         }
         let is_stuck = |backup: &&&QuorateBackup| {

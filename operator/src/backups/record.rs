@@ -71,9 +71,7 @@ pub(super) fn origin(backup: &QuorateBackup) -> Origin {
         Err(_) if backup.source().is_some() => return Origin::New,
         Err(error) => {
             let advice = search_advice(backup);
-            return unusable(format!(
-                "its annotation {ANNOTATION} is damaged: {error}; {advice}"
-            ));
+            return unusable(format!("its annotation {ANNOTATION} is damaged: {error}; {advice}"));
         }
     };
     let is_own = backup.uid().as_ref() == Some(&record.uid);
@@ -82,10 +80,7 @@ pub(super) fn origin(backup: &QuorateBackup) -> Origin {
         return Origin::New;
     }
     let Some(snapshot) = record.snapshot.clone() else {
-        let files = format!(
-            "{}/snapshots/{name}-{:.8}",
-            record.source.directory, record.uid
-        );
+        let files = format!("{}/snapshots/{name}-{:.8}", record.source.directory, record.uid);
         return unusable(format!(
             "it was not completed when it was copied; if {}.*.json exists, {BY_KEY}",
             store.uri(&files)
@@ -147,25 +142,10 @@ mod tests {
             (false, "/metadata/uid", json!("first"), "New"),
             (true, "/metadata/annotations", json!({}), "New"),
             (true, "/metadata/uid", json!("first"), "Returned"),
-            (
-                true,
-                "/metadata/namespace",
-                json!("m"),
-                "one with sha256 5a",
-            ),
+            (true, "/metadata/namespace", json!("m"), "one with sha256 5a"),
             (true, "/spec/clusterName", json!("c"), "one with sha256 5a"),
-            (
-                true,
-                "/spec/store/s3/bucket",
-                json!("c"),
-                "one with sha256 5a",
-            ),
-            (
-                true,
-                "/metadata/annotations",
-                json!({ANNOTATION: "{"}),
-                "damaged",
-            ),
+            (true, "/spec/store/s3/bucket", json!("c"), "one with sha256 5a"),
+            (true, "/metadata/annotations", json!({ANNOTATION: "{"}), "damaged"),
             (
                 true,
                 "/metadata",
@@ -173,9 +153,7 @@ mod tests {
                 "one-*.json below s3://b/n/a/",
             ),
         ] {
-            let found = of_copy(is_completed, |object| {
-                *object.pointer_mut(field).unwrap() = value
-            });
+            let found = of_copy(is_completed, |object| *object.pointer_mut(field).unwrap() = value);
             assert!(found.contains(expected), "{field}: {found}");
         }
     }

@@ -41,10 +41,7 @@ pub(crate) async fn find(
     };
     let backups =
         Api::<QuorateBackup>::namespaced(client.clone(), &cluster.namespace().unwrap_or_default());
-    let backup = backups
-        .get_opt(name)
-        .await
-        .map_err(|error| answer(&error))?;
+    let backup = backups.get_opt(name).await.map_err(|error| answer(&error))?;
     // The finalizer keeps the snapshot of a deleted backup until this restore has finished.
     let backup = backup.filter(|backup| {
         backup.metadata.deletion_timestamp.is_none() || super::backup::has_finalizer(backup)
@@ -62,16 +59,11 @@ pub(crate) async fn find(
     let saved_by = backup.source().map_or("", |source| &source.version);
     check_fit(cluster, saved_by, snapshot.database_bytes)?;
     if let Some(point) = point {
-        let (namespace, all) = (
-            cluster.namespace().unwrap_or_default(),
-            ListParams::default(),
-        );
+        let (namespace, all) = (cluster.namespace().unwrap_or_default(), ListParams::default());
         let schedules = Api::<QuorateBackupSchedule>::namespaced(client.clone(), &namespace);
-        let (backups, schedules) = futures::try_join!(
-            unreadable::list(backups, &all),
-            unreadable::list(schedules, &all)
-        )
-        .map_err(|error| answer(&error))?;
+        let (backups, schedules) =
+            futures::try_join!(unreadable::list(backups, &all), unreadable::list(schedules, &all))
+                .map_err(|error| answer(&error))?;
         let (of, now) = (&backup.spec.cluster_name, Timestamp::now());
         let all = Restorable::all(of, &backups, &schedules, now);
         check_point(&all, name, point, requested)?;
@@ -114,10 +106,7 @@ fn check_point(
         Reach::Pending => return Err(format!("waiting until the archive has {point}")),
         Reach::No | Reach::Unknown | Reach::Yes => return Ok(()),
     };
-    Err(format!(
-        "{point} {why}; {AGAIN}; {}",
-        Restorable::describe(all)
-    ))
+    Err(format!("{point} {why}; {AGAIN}; {}", Restorable::describe(all)))
 }
 
 fn check_fit(cluster: &QuorateCluster, saved_by: &str, database_bytes: i64) -> Result<(), String> {
@@ -129,11 +118,7 @@ fn check_fit(cluster: &QuorateCluster, saved_by: &str, database_bytes: i64) -> R
             spec.version
         ));
     }
-    let quota = spec
-        .options
-        .quota_backend_bytes
-        .as_ref()
-        .and_then(|quota| quota.as_bytes().ok());
+    let quota = spec.options.quota_backend_bytes.as_ref().and_then(|quota| quota.as_bytes().ok());
     if database_bytes > quota.unwrap_or(QUOTA_BYTES) {
         return Err(format!(
             "the database has {database_bytes} bytes, more than its quota; raise spec.options.quotaBackendBytes"
@@ -156,23 +141,11 @@ mod tests {
     fn a_backup_of_a_newer_version_or_a_larger_database_is_rejected() {
         let spec = serde_json::json!({"version": "0.2.1", "storage": {"size": "1Gi"}});
         let cluster = QuorateCluster::new("a", serde_json::from_value(spec).unwrap());
-        assert!(
-            check_fit(&cluster, "0.2.1", 3 << 30)
-                .unwrap_err()
-                .contains("quotaBackendBytes")
-        );
+        assert!(check_fit(&cluster, "0.2.1", 3 << 30).unwrap_err().contains("quotaBackendBytes"));
         for version in ["0.1.0", "0.2.9"] {
             assert_eq!(check_fit(&cluster, version, 1 << 20), Ok(()));
         }
-        assert!(
-            check_fit(&cluster, "0.10.0", 1)
-                .unwrap_err()
-                .contains("spec.version")
-        );
-        assert!(
-            check_fit(&cluster, "0.2.1", 1 << 30)
-                .unwrap_err()
-                .contains("spec.storage.size")
-        );
+        assert!(check_fit(&cluster, "0.10.0", 1).unwrap_err().contains("spec.version"));
+        assert!(check_fit(&cluster, "0.2.1", 1 << 30).unwrap_err().contains("spec.storage.size"));
     }
 }

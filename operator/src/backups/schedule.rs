@@ -44,11 +44,7 @@ pub(super) async fn reconcile(
     let (spec, name) = (&schedule.spec, schedule.name_any());
     let cluster = shared.cluster(schedule, &spec.cluster_name);
     let target = cluster.as_ref().and_then(|(cluster, tls)| {
-        Some((
-            cluster.as_ref(),
-            source(cluster, &spec.store, Some(&name))?,
-            *tls,
-        ))
+        Some((cluster.as_ref(), source(cluster, &spec.store, Some(&name))?, *tls))
     });
     let is_hibernated = cluster.iter().any(|(cluster, _)| is_hibernated(cluster));
     let checker = check::follow(shared, schedule).await?;
@@ -60,9 +56,7 @@ pub(super) async fn reconcile(
     let source = target.as_ref().map(|(_, source, _)| source);
     let now = Timestamp::now();
     let namespace = schedule.namespace().unwrap_or_default();
-    let mut cached = shared
-        .backups
-        .of(&ObjectRef::new(&spec.cluster_name).within(&namespace));
+    let mut cached = shared.backups.of(&ObjectRef::new(&spec.cluster_name).within(&namespace));
     cached.retain(|backup| schedule.has(backup));
     let listed;
     let observed = |backups| Observed {
@@ -79,12 +73,7 @@ pub(super) async fn reconcile(
         let own = ListParams::default().labels(&format!("{SCHEDULE_LABEL}={name}"));
         listed = crate::kubernetes::unreadable::list(shared.api::<QuorateBackup>(schedule), &own)
             .await?;
-        planned = plan(observed(
-            listed
-                .iter()
-                .filter(|backup| schedule.has(backup))
-                .collect(),
-        ));
+        planned = plan(observed(listed.iter().filter(|backup| schedule.has(backup)).collect()));
     }
     for backup in &planned.lost {
         mark(shared, backup, true).await?;
@@ -104,21 +93,15 @@ pub(super) async fn reconcile(
             (SCHEDULED_AT.to_owned(), now.to_string()),
             (SCHEDULE_GENERATION.to_owned(), generation.to_string()),
         ]);
-        match shared
-            .api::<QuorateBackup>(schedule)
-            .create(&posting(), &backup)
-            .await
-        {
+        match shared.api::<QuorateBackup>(schedule).create(&posting(), &backup).await {
             Ok(_) => {}
             // The previous backup began in the same second.
             Err(kube::Error::Api(status)) if status.is_already_exists() => return Ok(Some(POLL)),
             Err(error) => {
                 let message = format!("cannot create a QuorateBackup: {}", answer(&error));
                 // Without the name, which would change the status at every attempt.
-                planned.state = State::new(
-                    Reason::BackupFailed,
-                    message.replace(&backup.name_any(), &name),
-                );
+                planned.state =
+                    State::new(Reason::BackupFailed, message.replace(&backup.name_any(), &name));
             }
         }
     }
@@ -133,9 +116,8 @@ pub(super) async fn reconcile(
         Some(_) => POLL * spec.archive.interval_seconds.unsigned_abs(),
         None => AT_REST,
     };
-    let until_next = planned
-        .next
-        .and_then(|next| Duration::try_from(next.duration_since(now)).ok());
+    let until_next =
+        planned.next.and_then(|next| Duration::try_from(next.duration_since(now)).ok());
     Ok(Some(until_next.unwrap_or(pause).min(pause)))
 }
 
@@ -149,11 +131,10 @@ async fn run_archiver(
     let spec = &schedule.spec;
     let pod = task::own_pod(shared, schedule, Task::Archive).await?;
     let progress = match (pod, target.filter(|_| is_enabled)) {
-        (None, None) => format!(
-            "QuorateCluster {} does not exist or is not available",
-            spec.cluster_name
-        )
-        .into(),
+        (None, None) => {
+            format!("QuorateCluster {} does not exist or is not available", spec.cluster_name)
+                .into()
+        }
         (None, Some((cluster, source, tls))) => {
             let build = |settings: &_| archive_pod(schedule, source, cluster, *tls, settings);
             creation_message(&task::create_pod(shared, schedule, build).await).into()
@@ -174,8 +155,7 @@ async fn run_archiver(
         (Some(pod), _) => {
             // At once, because its node may be lost. Two archivers write the same revisions.
             let api = shared.api::<Pod>(schedule);
-            api.delete(&pod.name_any(), &only(&pod).grace_period(0))
-                .await?;
+            api.delete(&pod.name_any(), &only(&pod).grace_period(0)).await?;
             "stopping the Pod".to_owned().into()
         }
     };
@@ -213,29 +193,19 @@ async fn report(
     now: Timestamp,
 ) -> kube::Result<()> {
     let (state, old) = (&planned.state, schedule.status.clone().unwrap_or_default());
-    let success_time = planned
-        .last_success
-        .and_then(|backup| Some(backup.snapshot()?.time.clone()));
+    let success_time =
+        planned.last_success.and_then(|backup| Some(backup.snapshot()?.time.clone()));
     let age_s =
         |archive: &ArchiveStatus| u64::try_from(now.duration_since(archive.time.0).as_secs()).ok();
     let gauges = Gauges {
         cluster: schedule.spec.cluster_name.clone(),
         failure: state.is_failure().then_some(state.reason),
-        last_success_s: success_time
-            .as_ref()
-            .and_then(|time| time.0.as_second().try_into().ok()),
-        archive_lag_s: archiver.and_then(|archiver| {
-            archiver
-                .lag_seconds
-                .or_else(|| age_s(old.archive.as_ref()?))
-        }),
+        last_success_s: success_time.as_ref().and_then(|time| time.0.as_second().try_into().ok()),
+        archive_lag_s: archiver
+            .and_then(|archiver| archiver.lag_seconds.or_else(|| age_s(old.archive.as_ref()?))),
     };
     let metrics = &shared.context.http_state.metrics.schedules;
-    metrics.set(
-        schedule.namespace().unwrap_or_default(),
-        schedule.name_any(),
-        gauges,
-    );
+    metrics.set(schedule.namespace().unwrap_or_default(), schedule.name_any(), gauges);
 
     let status_interval_s = STATUS_INTERVALS * i64::from(schedule.spec.archive.interval_seconds);
     let directory = source.map(|source| source.directory.clone());
@@ -248,9 +218,7 @@ async fn report(
                 || new.time.0.duration_since(old.time.0).as_secs().abs() >= status_interval_s
         })
     };
-    let archive = archiver
-        .and_then(|archiver| archiver.archive.clone())
-        .filter(is_news);
+    let archive = archiver.and_then(|archiver| archiver.archive.clone()).filter(is_news);
     let mut status = QuorateBackupScheduleStatus {
         observed_generation: schedule.metadata.generation,
         next_schedule_time: planned.next.map(Time),
@@ -284,21 +252,13 @@ fn new_older_gaps(
 ) -> Option<State> {
     // The retention moves the start of a gap.
     let is_known = |gap: &Gap| {
-        let mut known = old
-            .archive
-            .iter()
-            .flat_map(|old| old.older_gaps.iter().chain(&old.last_gap));
+        let mut known =
+            old.archive.iter().flat_map(|old| old.older_gaps.iter().chain(&old.last_gap));
         known.any(|known| known.last_revision == gap.last_revision)
     };
-    let gaps = new
-        .archive
-        .as_ref()?
-        .older_gaps
-        .iter()
-        .filter(|gap| !is_known(gap));
-    let gaps: Vec<String> = gaps
-        .map(|gap| format!("{} to {}", gap.first_revision, gap.last_revision))
-        .collect();
+    let gaps = new.archive.as_ref()?.older_gaps.iter().filter(|gap| !is_known(gap));
+    let gaps: Vec<String> =
+        gaps.map(|gap| format!("{} to {}", gap.first_revision, gap.last_revision)).collect();
     let message = format!(
         "the archive lacks the older revisions {}, so the points from there to the next snapshot cannot be restored; check what deletes objects in the store, such as a lifecycle rule",
         gaps.join(", ")
@@ -323,9 +283,6 @@ mod tests {
         let old = status(&[(2, 4)]);
         assert_eq!(new_older_gaps(&old, &status(&[(3, 4)])), None);
         let state = new_older_gaps(&old, &status(&[(2, 4), (6, 7)])).unwrap();
-        assert!(
-            state.is_failure() && state.message.contains("revisions 6 to 7,"),
-            "{state:?}"
-        );
+        assert!(state.is_failure() && state.message.contains("revisions 6 to 7,"), "{state:?}");
     }
 }

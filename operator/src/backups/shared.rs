@@ -63,10 +63,7 @@ impl Backups {
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
     {
-        Api::namespaced(
-            self.context.client.clone(),
-            &neighbor.namespace().unwrap_or_default(),
-        )
+        Api::namespaced(self.context.client.clone(), &neighbor.namespace().unwrap_or_default())
     }
 
     /// A cluster in the namespace of an object, and whether all its members accept TLS.
@@ -86,13 +83,9 @@ impl Backups {
         schedule: &QuorateBackupSchedule,
         status: QuorateBackupScheduleStatus,
     ) -> kube::Result<()> {
-        let new = QuorateBackupSchedule {
-            status: Some(status),
-            ..schedule.clone()
-        };
+        let new = QuorateBackupSchedule { status: Some(status), ..schedule.clone() };
         let api = self.api::<QuorateBackupSchedule>(schedule);
-        api.replace_status(&schedule.name_any(), &posting(), &new)
-            .await?;
+        api.replace_status(&schedule.name_any(), &posting(), &new).await?;
         Ok(())
     }
 
@@ -112,11 +105,7 @@ impl Backups {
             state.message
         );
         let event = Event {
-            type_: if state.is_failure() {
-                EventType::Warning
-            } else {
-                EventType::Normal
-            },
+            type_: if state.is_failure() { EventType::Warning } else { EventType::Normal },
             reason: reason.to_owned(),
             note: Some(state.message.clone()),
             action: "Backup".to_owned(),

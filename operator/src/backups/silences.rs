@@ -21,9 +21,7 @@ impl Silences {
     pub(super) fn extend(&self, pod: &Pod, now: Instant) -> String {
         let mut all = self.0.lock();
         all.retain(|_, (_, last)| now.duration_since(*last) < 2 * SILENCE_MAX);
-        let (first, last) = all
-            .entry(pod.uid().unwrap_or_default())
-            .or_insert((now, now));
+        let (first, last) = all.entry(pod.uid().unwrap_or_default()).or_insert((now, now));
         *last = now;
         let name = pod.name_any();
         match now.duration_since(*first) < SILENCE_MAX {

@@ -26,10 +26,7 @@ impl State {
 
     /// A suspended schedule is as its spec requests, and so is that of a hibernated cluster.
     pub(super) fn is_ready(&self) -> bool {
-        matches!(
-            self.reason,
-            Reason::BackupCompleted | Reason::Suspended | Reason::Hibernated
-        )
+        matches!(self.reason, Reason::BackupCompleted | Reason::Suspended | Reason::Hibernated)
     }
 
     pub(super) fn is_failure(&self) -> bool {
@@ -37,15 +34,10 @@ impl State {
     }
 
     pub(super) fn write(&self, conditions: &mut Vec<Condition>, generation: Option<i64>) {
-        for (kind, holds) in [
-            (ConditionType::Ready, self.is_ready()),
-            (ConditionType::Stalled, self.is_failure()),
-        ] {
-            let status = if holds {
-                ConditionStatus::True
-            } else {
-                ConditionStatus::False
-            };
+        for (kind, holds) in
+            [(ConditionType::Ready, self.is_ready()), (ConditionType::Stalled, self.is_failure())]
+        {
+            let status = if holds { ConditionStatus::True } else { ConditionStatus::False };
             let now = Time(Timestamp::now());
             crd::set_condition(
                 conditions,
@@ -66,15 +58,10 @@ pub(super) fn is_hibernated(cluster: &QuorateCluster) -> bool {
 }
 
 pub(super) fn created(object: &impl Resource) -> Timestamp {
-    object
-        .creation_timestamp()
-        .map(|time| time.0)
-        .unwrap_or_default()
+    object.creation_timestamp().map(|time| time.0).unwrap_or_default()
 }
 
 /// Whether more than `limit` has passed. A limit that cannot be parsed never passes.
 pub(super) fn has_passed(limit: &crd::DurationText, since: Timestamp, now: Timestamp) -> bool {
-    limit
-        .as_ms()
-        .is_ok_and(|ms| now.duration_since(since).as_millis() > i128::from(ms))
+    limit.as_ms().is_ok_and(|ms| now.duration_since(since).as_millis() > i128::from(ms))
 }

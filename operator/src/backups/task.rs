@@ -21,10 +21,7 @@ pub(super) async fn own_pod(
     owner: &impl Kind,
     task: Task,
 ) -> kube::Result<Option<Pod>> {
-    let pod = shared
-        .api::<Pod>(owner)
-        .get_opt(&task.pod_name(owner))
-        .await?;
+    let pod = shared.api::<Pod>(owner).get_opt(&task.pod_name(owner)).await?;
     Ok(pod.filter(|pod| controller(pod).map(|one| &one.uid) == owner.meta().uid.as_ref()))
 }
 
@@ -36,19 +33,12 @@ pub(super) async fn create_pod(
     let (context, namespace) = (&shared.context, owner.namespace().unwrap_or_default());
     let mut pod = build(&settings_in(&context.client, &namespace, &context.settings).await?);
     crate::observe::default_image::record(&mut pod, &context.settings);
-    shared
-        .api::<Pod>(owner)
-        .create(&posting(), &pod)
-        .await
-        .map(|_| ())
+    shared.api::<Pod>(owner).create(&posting(), &pod).await.map(|_| ())
 }
 
 pub(super) async fn delete_pod(shared: &Backups, owner: &impl Kind, pod: &Pod) -> kube::Result<()> {
     if pod.metadata.deletion_timestamp.is_none() {
-        shared
-            .api::<Pod>(owner)
-            .delete(&pod.name_any(), &only(pod))
-            .await?;
+        shared.api::<Pod>(owner).delete(&pod.name_any(), &only(pod)).await?;
     }
     Ok(())
 }
@@ -79,8 +69,6 @@ pub(super) fn creation_message(result: &kube::Result<()>) -> String {
 
 /// Deletes this object, but no later one with its name.
 pub(super) fn only(object: &impl kube::Resource) -> DeleteParams {
-    DeleteParams::default().preconditions(Preconditions {
-        uid: object.uid(),
-        resource_version: None,
-    })
+    DeleteParams::default()
+        .preconditions(Preconditions { uid: object.uid(), resource_version: None })
 }

@@ -119,9 +119,7 @@ impl Memory {
             let old = self.times.get(&name).copied().unwrap_or_else(|| Times {
                 good_ms: None,
                 bad_ms: status.and_then(|status| status.bad_since.as_ref()).map(ms),
-                silent_ms: status
-                    .and_then(|status| status.silent_since.as_ref())
-                    .map(ms),
+                silent_ms: status.and_then(|status| status.silent_since.as_ref()).map(ms),
             });
             let ours = |response: &MemberStatus| {
                 recorded.is_none_or(|recorded| recorded.0 == cluster_id(response))
@@ -134,8 +132,7 @@ impl Memory {
             times.insert(name, old.next(now_ms, health));
         }
         self.times = times;
-        self.failed
-            .retain(|failed| now_ms.saturating_sub(failed.at_ms) < FAILED_KEPT_MS);
+        self.failed.retain(|failed| now_ms.saturating_sub(failed.at_ms) < FAILED_KEPT_MS);
     }
 }
 
@@ -156,10 +153,9 @@ impl Times {
     /// it does: the node is back, and the member has the usual time to catch up.
     fn next(self, now_ms: u64, health: ObservedHealth) -> Self {
         match health {
-            ObservedHealth::Good => Self {
-                good_ms: Some(self.good_ms.unwrap_or(now_ms)),
-                ..Self::default()
-            },
+            ObservedHealth::Good => {
+                Self { good_ms: Some(self.good_ms.unwrap_or(now_ms)), ..Self::default() }
+            }
             ObservedHealth::Silent => Self {
                 good_ms: None,
                 bad_ms: self.bad_ms,
@@ -170,10 +166,7 @@ impl Times {
                     .silent_ms
                     .is_some_and(|since| now_ms.saturating_sub(since) > BACKOFF_MAX_MS);
                 let before = self.bad_ms.or(self.silent_ms).filter(|_| !back);
-                Self {
-                    bad_ms: Some(before.unwrap_or(now_ms)),
-                    ..Self::default()
-                }
+                Self { bad_ms: Some(before.unwrap_or(now_ms)), ..Self::default() }
             }
         }
     }
@@ -199,42 +192,25 @@ mod tests {
     #[test]
     fn a_member_that_answers_for_moments_has_failed_since_the_first_failure() {
         let after = |health: &[(u64, ObservedHealth)]| {
-            health.iter().fold(Times::default(), |times, (at, health)| {
-                times.next(*at, *health)
-            })
+            health.iter().fold(Times::default(), |times, (at, health)| times.next(*at, *health))
         };
         use ObservedHealth::{Bad, Good, Silent};
         // The container crashes again and again, with growing back-off.
-        let crashing = [
-            (10, Silent),
-            (40_010, Bad),
-            (41_000, Silent),
-            (300_000, Silent),
-        ];
+        let crashing = [(10, Silent), (40_010, Bad), (41_000, Silent), (300_000, Silent)];
         assert_eq!(after(&crashing).failed_ms(), Some(10));
         let crashing = [&crashing[..], &[(341_000, Bad)]].concat();
         assert_eq!(after(&crashing).bad_ms, Some(10));
         // The node did not report for ten minutes.
-        let back = [
-            (10, Silent),
-            (600_000, Silent),
-            (600_010, Bad),
-            (600_020, Bad),
-        ];
+        let back = [(10, Silent), (600_000, Silent), (600_010, Bad), (600_020, Bad)];
         assert_eq!(after(&back).bad_ms, Some(600_010));
         // One good response ends the failure.
-        assert_eq!(
-            after(&[(10, Bad), (20, Good), (30, Silent)]).failed_ms(),
-            Some(30)
-        );
+        assert_eq!(after(&[(10, Bad), (20, Good), (30, Silent)]).failed_ms(), Some(30));
         assert_eq!(after(&[(10, Good), (20, Good)]).good_ms, Some(10));
     }
 
     #[test]
     fn an_action_that_is_repeated_without_end_is_a_failure() {
-        let volume = |name: &str| Action::EnsureVolume {
-            name: name.to_owned(),
-        };
+        let volume = |name: &str| Action::EnsureVolume { name: name.to_owned() };
         let failures = |memory: &Memory| memory.failed.iter().map(|one| one.failures).sum::<u32>();
         let mut memory = Memory::default();
         let mut meets = |name: &str| {

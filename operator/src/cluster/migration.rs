@@ -153,17 +153,11 @@ impl ClusterObjects {
     pub(crate) fn etcd_cluster_id(&self) -> Option<u64> {
         let recorded = self.cluster.status.as_ref()?.cluster_id.as_ref();
         if self.awaits_source() {
-            let checked = self
-                .check_report()
-                .filter(CheckReport::has_passed)?
-                .cluster_id?;
+            let checked = self.check_report().filter(CheckReport::has_passed)?.cluster_id?;
             return recorded.unwrap_or(&checked).number().ok();
         }
         let is_moved = self.cluster.migration_stage() == Some(MigrationStage::Replaced);
         let may_return = is_moved && self.cluster.migration_source().is_some();
-        recorded
-            .filter(|_| self.cluster.is_mixed() || may_return)?
-            .number()
-            .ok()
+        recorded.filter(|_| self.cluster.is_mixed() || may_return)?.number().ok()
     }
 }

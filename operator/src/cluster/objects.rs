@@ -54,9 +54,7 @@ impl ClusterObjects {
         fn all<'a, K: Resource<DynamicType = ()> + 'a>(
             objects: impl IntoIterator<Item = &'a Arc<K>>,
         ) -> Result<(), Unreadable> {
-            objects
-                .into_iter()
-                .try_for_each(|one| unreadable::check(one.as_ref()))
+            objects.into_iter().try_for_each(|one| unreadable::check(one.as_ref()))
         }
         all([&self.cluster])?;
         all(&self.members)?;
@@ -83,10 +81,7 @@ impl ClusterObjects {
     }
 
     pub(crate) fn pod(&self, name: &str) -> Option<&Arc<Pod>> {
-        self.pods
-            .iter()
-            .flatten()
-            .find(|pod| pod.name_any() == name)
+        self.pods.iter().flatten().find(|pod| pod.name_any() == name)
     }
 
     /// Whether the Pod belongs to a deleted member of the same name. The garbage collector deletes
@@ -100,31 +95,19 @@ impl ClusterObjects {
     /// The volume claim of a member.
     pub(crate) fn claim(&self, member: &str) -> Option<&Arc<PersistentVolumeClaim>> {
         let name = manifests::volume_claim_name(member);
-        self.claims
-            .iter()
-            .flatten()
-            .find(|claim| claim.name_any() == name)
+        self.claims.iter().flatten().find(|claim| claim.name_any() == name)
     }
 }
 
 /// The template of a revision: from the spec, the recorded target, or another member.
 pub(crate) fn template_of(objects: &ClusterObjects, revision: &str) -> Option<MemberTemplate> {
     let transports = Transport::ALL;
-    let target = objects
-        .cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.target.as_ref());
+    let target = objects.cluster.status.as_ref().and_then(|status| status.target.as_ref());
     transports
         .into_iter()
         .map(|transport| manifests::template(&objects.cluster, transport))
         .chain(target.map(|target| target.template.clone()))
-        .chain(
-            objects
-                .members
-                .iter()
-                .map(|member| member.spec.template.clone()),
-        )
+        .chain(objects.members.iter().map(|member| member.spec.template.clone()))
         .find(|template| manifests::revision(template) == revision)
 }
 
@@ -150,10 +133,8 @@ mod tests {
             migration: Default::default(),
         };
         let spec = json!({"clusterName": "a", "number": 0, "template": {"version": "0.1.0"}});
-        let mut member = QuorateMember::new(
-            "a-0",
-            serde_json::from_value(spec).expect("a member's spec"),
-        );
+        let mut member =
+            QuorateMember::new("a-0", serde_json::from_value(spec).expect("a member's spec"));
         member.metadata.uid = Some("new".to_owned());
         for (owner, former) in [(Some("new"), false), (Some("old"), true), (None, false)] {
             let owners = owner.map(|uid| {

@@ -39,10 +39,7 @@ pub(crate) fn stored(number: u64) -> i64 {
 /// # Errors
 /// The text is no version.
 pub(crate) fn version(place: &'static str, text: &str) -> Result<Version, Error> {
-    Version::parse(text).ok_or_else(|| Error::Version {
-        place,
-        text: text.to_owned(),
-    })
+    Version::parse(text).ok_or_else(|| Error::Version { place, text: text.to_owned() })
 }
 
 /// The records of a status.
@@ -75,32 +72,19 @@ pub(crate) fn recorded(status: &QuorateClusterStatus) -> Result<Recorded, Error>
             .filter_map(|one| one.at.as_ref())
             .map(ms)
             .collect(),
-        recovery_done: status
-            .recovery
-            .as_ref()
-            .and_then(|recovery| recovery.order.clone()),
+        recovery_done: status.recovery.as_ref().and_then(|recovery| recovery.order.clone()),
     })
 }
 
 fn operation(stored: &crd::Operation) -> Result<Operation, Error> {
-    let wrong = |why| Error::Operation {
-        kind: stored.kind,
-        why,
-    };
-    let member = || {
-        stored
-            .member
-            .clone()
-            .ok_or_else(|| wrong("it names no member"))
-    };
+    let wrong = |why| Error::Operation { kind: stored.kind, why };
+    let member = || stored.member.clone().ok_or_else(|| wrong("it names no member"));
     let kind = match stored.kind {
         Kind::Bootstrap => OperationKind::Bootstrap { member: member()? },
-        Kind::Adopt => OperationKind::Adopt {
-            cluster_uid: stored.cluster_uid.clone().unwrap_or_default(),
-        },
-        Kind::AddMembers => OperationKind::AddMembers {
-            members: stored.joining.clone(),
-        },
+        Kind::Adopt => {
+            OperationKind::Adopt { cluster_uid: stored.cluster_uid.clone().unwrap_or_default() }
+        }
+        Kind::AddMembers => OperationKind::AddMembers { members: stored.joining.clone() },
         Kind::RemoveMember => OperationKind::RemoveMember { member: member()? },
         Kind::ReplaceMember => OperationKind::ReplaceMember {
             old: member()?,
@@ -174,12 +158,7 @@ pub(crate) fn stored_operation(operation: &Operation) -> crd::Operation {
             to.member = Some(member.clone());
         }
         OperationKind::Wake => to.kind = Kind::Wake,
-        OperationKind::RecoverQuorum {
-            survivor,
-            order,
-            begun,
-            recovered,
-        } => {
+        OperationKind::RecoverQuorum { survivor, order, begun, recovered } => {
             to.kind = Kind::RecoverQuorum;
             to.member = Some(survivor.clone());
             to.order = Some(order.clone());
@@ -204,17 +183,11 @@ const REPLACE_WORDS: [(Replace, &str); 10] = [
 ];
 
 fn replace(word: &str) -> Option<Replace> {
-    REPLACE_WORDS
-        .iter()
-        .find(|(_, known)| *known == word)
-        .map(|(why, _)| *why)
+    REPLACE_WORDS.iter().find(|(_, known)| *known == word).map(|(why, _)| *why)
 }
 
 fn replace_word(why: Replace) -> &'static str {
-    REPLACE_WORDS
-        .iter()
-        .find(|(known, _)| *known == why)
-        .map_or("Unknown", |(_, word)| word)
+    REPLACE_WORDS.iter().find(|(known, _)| *known == why).map_or("Unknown", |(_, word)| word)
 }
 
 /// Writes an action that is only a record into a status; `false`: the action is another one.
@@ -239,20 +212,13 @@ pub(crate) fn write(
             });
         }
         Action::RecordClusterId(id) => status.cluster_id = Some(MemberIdText::from(id.0)),
-        Action::RecordOperation {
-            operation,
-            member_number_next,
-            counts_as_replacement,
-        } => {
+        Action::RecordOperation { operation, member_number_next, counts_as_replacement } => {
             status.operation = Some(stored_operation(operation));
-            status.next_operation = status
-                .next_operation
-                .max(stored(operation.id).saturating_add(1));
+            status.next_operation =
+                status.next_operation.max(stored(operation.id).saturating_add(1));
             status.next_member = status.next_member.max(stored(*member_number_next));
             status.replacements.retain(|one| {
-                one.at
-                    .as_ref()
-                    .is_some_and(|at| ms(at) + REPLACEMENTS_KEPT_MS > now_ms)
+                one.at.as_ref().is_some_and(|at| ms(at) + REPLACEMENTS_KEPT_MS > now_ms)
             });
             let leaving = operation.kind.leaving();
             if let (true, Some(member)) = (*counts_as_replacement, leaving) {
@@ -262,11 +228,7 @@ pub(crate) fn write(
                 });
             }
         }
-        Action::FinishOperation {
-            recovery_done,
-            outcome,
-            ..
-        } => {
+        Action::FinishOperation { recovery_done, outcome, .. } => {
             if let Some(order) = recovery_done {
                 let survivor = status.operation.as_ref().and_then(|one| one.member.clone());
                 let recovery = status.recovery.get_or_insert_default();
@@ -291,19 +253,11 @@ mod tests {
     #[test]
     fn every_operation_is_read_as_it_was_written() {
         let name = |number: u32| format!("a-{number}");
-        let replace = |why| OperationKind::ReplaceMember {
-            old: name(1),
-            new: name(3),
-            why,
-        };
+        let replace = |why| OperationKind::ReplaceMember { old: name(1), new: name(3), why };
         let kinds = [
             OperationKind::Bootstrap { member: name(0) },
-            OperationKind::Adopt {
-                cluster_uid: "4d5e".to_owned(),
-            },
-            OperationKind::AddMembers {
-                members: vec![name(1), name(2)],
-            },
+            OperationKind::Adopt { cluster_uid: "4d5e".to_owned() },
+            OperationKind::AddMembers { members: vec![name(1), name(2)] },
             OperationKind::RemoveMember { member: name(2) },
             replace(Replace::VolumeLost),
             replace(Replace::NodeGone),

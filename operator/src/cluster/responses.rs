@@ -78,11 +78,8 @@ pub(crate) fn peer_url(
     member: &QuorateMember,
     member_list: Option<&MemberList>,
 ) -> String {
-    let known = member
-        .status
-        .as_ref()
-        .and_then(|status| status.peer_url.clone())
-        .unwrap_or_else(|| {
+    let known =
+        member.status.as_ref().and_then(|status| status.peer_url.clone()).unwrap_or_else(|| {
             let tls = member.spec.template.transport.requires_peer_tls();
             host(template, cluster, &member.name_any()).peer_url(tls)
         });
@@ -90,19 +87,11 @@ pub(crate) fn peer_url(
 }
 
 pub(crate) fn member_id(response: &MemberStatus) -> u64 {
-    response
-        .status
-        .header
-        .as_ref()
-        .map_or(0, |header| header.member_id)
+    response.status.header.as_ref().map_or(0, |header| header.member_id)
 }
 
 pub(crate) fn cluster_id(response: &MemberStatus) -> u64 {
-    response
-        .status
-        .header
-        .as_ref()
-        .map_or(0, |header| header.cluster_id)
+    response.status.header.as_ref().map_or(0, |header| header.cluster_id)
 }
 
 pub(crate) fn revision(by_member: &BTreeMap<String, MemberStatus>) -> i64 {

@@ -52,10 +52,7 @@ fn goal(wanted: Transport, members: &[MemberTransport]) -> Goal {
     // A member without certificates cannot connect to an https URL.
     let tls = wanted.has_tls();
     let has_obstacle = if tls { lacks_tls } else { requires_tls };
-    Goal {
-        transport,
-        tls_urls: (!has_obstacle).then_some(tls),
-    }
+    Goal { transport, tls_urls: (!has_obstacle).then_some(tls) }
 }
 
 /// The connections that the spec asks for.
@@ -166,27 +163,18 @@ pub(crate) fn with_scheme(url: &str, tls: bool) -> String {
 pub(crate) fn current_url(url: &str, member_list: Option<&MemberList>) -> String {
     let is_listed = |url: &String| {
         let members = member_list.iter().flat_map(|list| &list.members);
-        members
-            .flat_map(|member| &member.peer_urls)
-            .any(|one| one == url)
+        members.flat_map(|member| &member.peer_urls).any(|one| one == url)
     };
     let other = with_scheme(url, !is_tls(url));
-    if !is_listed(&url.to_owned()) && is_listed(&other) {
-        other
-    } else {
-        url.to_owned()
-    }
+    if !is_listed(&url.to_owned()) && is_listed(&other) { other } else { url.to_owned() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PLAIN: MemberTransport = MemberTransport {
-        runs: Transport::Plain,
-        next: Transport::Plain,
-        has_tls_url: false,
-    };
+    const PLAIN: MemberTransport =
+        MemberTransport { runs: Transport::Plain, next: Transport::Plain, has_tls_url: false };
 
     /// Whether every member can open a connection to every other one.
     fn all_connected(members: &[MemberTransport]) -> bool {
@@ -238,11 +226,7 @@ mod tests {
         assert_eq!(change(&mut members, Transport::Tls), 3);
         assert_eq!(
             members,
-            [MemberTransport {
-                runs: Transport::Tls,
-                next: Transport::Tls,
-                has_tls_url: true
-            }; 3]
+            [MemberTransport { runs: Transport::Tls, next: Transport::Tls, has_tls_url: true }; 3]
         );
     }
 

@@ -34,10 +34,7 @@ pub(crate) fn size(
     let storage =
         |all: &Option<BTreeMap<String, Quantity>>| parse(&all.as_ref()?.get("storage")?.0);
     let request = storage(&claim.spec.as_ref()?.resources.as_ref()?.requests)?;
-    let capacity = claim
-        .status
-        .as_ref()
-        .and_then(|status| storage(&status.capacity));
+    let capacity = claim.status.as_ref().and_then(|status| storage(&status.capacity));
     let capacity = capacity.unwrap_or(request);
     let annotation = |key: &str| claim.annotations().get(key);
     let requested_bytes = annotation(SIZE_ANNOTATION)
@@ -61,10 +58,7 @@ pub(crate) fn limit(pod: &Pod) -> Option<u64> {
 }
 
 fn growth(claim: &PersistentVolumeClaim, pod: Option<&Pod>) -> Growth {
-    let mut conditions = claim
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
+    let mut conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let Some(pending) =
         conditions.find(|one| one.type_ == "FileSystemResizePending" && one.status == "True")
     else {
@@ -80,16 +74,10 @@ fn growth(claim: &PersistentVolumeClaim, pod: Option<&Pod>) -> Growth {
 
 /// A spec without a class accepts the class of every claim that is bound.
 pub(crate) fn has_other_class(claim: &PersistentVolumeClaim, storage: &Storage) -> bool {
-    let actual = claim
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.storage_class_name.as_ref());
+    let actual = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_ref());
     let requested = claim.annotations().get(CLASS_ANNOTATION);
     let desired = storage.class_name.as_ref();
-    let is_pending = claim
-        .status
-        .iter()
-        .any(|status| status.phase.as_deref() == Some("Pending"));
+    let is_pending = claim.status.iter().any(|status| status.phase.as_deref() == Some("Pending"));
     (desired.is_some() || is_pending) && desired != actual && desired != requested
 }
 
@@ -103,11 +91,7 @@ pub(crate) fn grow(uid: &str, storage: &Storage, now_ms: u64) -> Value {
 }
 
 fn parse(quantity: &str) -> Option<u64> {
-    QuantityText::from(quantity)
-        .as_bytes()
-        .ok()?
-        .try_into()
-        .ok()
+    QuantityText::from(quantity).as_bytes().ok()?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -121,11 +105,7 @@ mod tests {
     #[test]
     fn an_old_claim_that_was_enlarged_by_hand_does_not_shrink() {
         let claim = json!({"spec": {"resources": {"requests": {"storage": "4Gi"}}}});
-        let size = size(
-            &serde_json::from_value(claim).expect("a claim"),
-            None,
-            &one_gib(),
-        );
+        let size = size(&serde_json::from_value(claim).expect("a claim"), None, &one_gib());
         assert_eq!(size.map(|size| size.requested_bytes), Some(1 << 30));
     }
 
@@ -139,16 +119,10 @@ mod tests {
         });
         let claim = serde_json::from_value(claim).expect("a claim");
         let size = size(&claim, None, &one_gib()).expect("a size");
-        assert_eq!(
-            (size.requested_bytes, size.bytes, size.growth),
-            (1 << 30, 10 << 30, None)
-        );
-        for (class, other) in [
-            (None, false),
-            (Some("fast"), false),
-            (Some("fast-b"), false),
-            (Some("slow"), true),
-        ] {
+        assert_eq!((size.requested_bytes, size.bytes, size.growth), (1 << 30, 10 << 30, None));
+        for (class, other) in
+            [(None, false), (Some("fast"), false), (Some("fast-b"), false), (Some("slow"), true)]
+        {
             let storage = serde_json::from_value(json!({"size": "1Gi", "className": class}));
             assert_eq!(has_other_class(&claim, &storage.expect("a spec")), other);
         }

@@ -64,11 +64,7 @@ impl Certificates {
         // A member may wait for a Secret that was deleted.
         let may_wait = cluster.spec.replicas > 0 && !crd::is_true(conditions, ConditionType::Ready);
         let is_given = tls.issuer_ref.is_some() || tls.server_secret_name.is_some();
-        let count = if is_given || may_wait {
-            self.validities.len()
-        } else {
-            0
-        };
+        let count = if is_given || may_wait { self.validities.len() } else { 0 };
         // A certificate may be from a time with a shorter `duration`.
         let lifetimes = self.validities.iter();
         let lifetimes = lifetimes.map(|one| one.until_s.saturating_sub(one.since_s).max(60));

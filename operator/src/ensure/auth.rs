@@ -60,12 +60,7 @@ pub(crate) async fn ensure_auth(
         return Ok(false);
     }
     // A removal needs recent responses of the members, and must not wait for this work.
-    if current
-        .plan
-        .action
-        .as_ref()
-        .is_some_and(planner::Action::is_removal)
-    {
+    if current.plan.action.as_ref().is_some_and(planner::Action::is_removal) {
         return Ok(false);
     }
     let Some((leader_url, client_user)) = auth_connection(scope, current) else {
@@ -138,10 +133,7 @@ fn auth_connection<'a>(
         let stays_plain = !objects.cluster.spec.tls.enabled && objects.needs_login();
         // Without TLS there is no certificate for applications.
         let is_allowed = stays_plain && (auth.allow_without_tls || !auth.is_used());
-        return Some((
-            responses.leader_url.as_deref().filter(|_| is_allowed)?,
-            String::new(),
-        ));
+        return Some((responses.leader_url.as_deref().filter(|_| is_allowed)?, String::new()));
     }
     let client_user = scope.with_cache(|cache| {
         let users = &cache.certificates.as_ref()?.users;
@@ -165,11 +157,7 @@ async fn apply_auth(
     if cache.applied.take_if(|last| last.store != store).is_some() {
         cache.verified.clear();
     }
-    if cache
-        .applied
-        .as_ref()
-        .is_some_and(|last| last.is_current(cluster, &desired))
-    {
+    if cache.applied.as_ref().is_some_and(|last| last.is_current(cluster, &desired)) {
         return Ok(Some(recorded.clone()));
     }
     // An outdated spec from the cache could grant again what a newer one has revoked.
@@ -187,27 +175,14 @@ async fn apply_auth(
     if let (Some(login), Some(password)) = (scope.members().login(), passwords.get(ROOT)) {
         login.expect_password(password);
     }
-    let now_ms = if spec.is_used() {
-        current.observed.now_ms
-    } else {
-        u64::MAX
-    };
+    let now_ms = if spec.is_used() { current.observed.now_ms } else { u64::MAX };
     let (deletable, kept) = changes::split_former_clients(recorded, now_ms);
     new.former_client_users = kept;
-    let unlisted = apply_accounts(
-        scope,
-        spec,
-        client,
-        desired.clone(),
-        &deletable,
-        &passwords,
-        &mut problems,
-    )
-    .await?;
+    let unlisted =
+        apply_accounts(scope, spec, client, desired.clone(), &deletable, &passwords, &mut problems)
+            .await?;
     new.restored_users = restored::reported(cluster, recorded, unlisted);
-    cache
-        .verified
-        .retain(|user, known| passwords.get(user) == known.as_ref());
+    cache.verified.retain(|user, known| passwords.get(user) == known.as_ref());
     for user in &recorded.users_with_password {
         let has_none = new.users.contains(user) && !new.users_with_password.contains(user);
         if has_none && !cache.verified.contains_key(user) {
@@ -238,12 +213,7 @@ async fn apply_auth(
         cache.problem = (!problems.is_empty()).then(|| problems.join("; "));
     }
     let store = client.status().await?;
-    cache.applied = Some(Applied {
-        store,
-        desired,
-        trigger: Trigger::of(cluster),
-        until,
-    });
+    cache.applied = Some(Applied { store, desired, trigger: Trigger::of(cluster), until });
     new.enabled = store.0;
     let generated = manifests::root_secret_name(&scope.key.name);
     new.root_secret_name = spec.root_password_secret_name.clone().or(Some(generated));
@@ -271,11 +241,7 @@ async fn apply_accounts(
         actual => actual?,
     };
     changes::keep_foreign_client(&mut desired, &actual, spec);
-    problems.extend(changes::remove_unknown_roles(
-        &mut desired,
-        &actual,
-        recorded,
-    ));
+    problems.extend(changes::remove_unknown_roles(&mut desired, &actual, recorded));
     // A user that is created without a password can never get one, so it gets one that is not kept.
     let unknown = random_password()?;
     for change in changes::changes(&desired, &actual, recorded) {
@@ -325,9 +291,7 @@ async fn restore_own_user(client: &Client, root_password: Option<&String>) -> Re
         ))
     })?;
     let (user, role) = (OPERATOR_USER.to_owned(), ROOT.to_owned());
-    let added = root
-        .apply(Change::AddUser(user.clone()), &random_password()?)
-        .await;
+    let added = root.apply(Change::AddUser(user.clone()), &random_password()?).await;
     match added {
         Err(error) if !error.is(&api::Error::UserAlreadyExists) => Err(error.into()),
         _ => Ok(root.apply(Change::GrantRole { user, role }, "").await?),
@@ -394,10 +358,7 @@ mod tests {
         let mut current = fixture.plan(responses, now_ms());
         let (objects, tls) = (&mut current.objects, crd::Transport::Tls);
         objects.pods = Some(Vec::new());
-        Arc::make_mut(&mut objects.members[0])
-            .spec
-            .template
-            .transport = tls;
+        Arc::make_mut(&mut objects.members[0]).spec.template.transport = tls;
         let status = Arc::make_mut(&mut objects.cluster).status.as_mut();
         let status = status.expect("a status");
         status.target.get_or_insert_default().template.transport = tls;

@@ -43,10 +43,7 @@ async fn update(client: &Client, objects: &ClusterObjects) -> Result<(), kube::E
         let Some(patch) = change(objects, claim) else {
             continue;
         };
-        match api
-            .patch(&claim.name_any(), &merging(), &Patch::Merge(&patch))
-            .await
-        {
+        match api.patch(&claim.name_any(), &merging(), &Patch::Merge(&patch)).await {
             Ok(_) => tracing::info!(claim = claim.name_any(), %patch, "updated"),
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
             Err(error) => return Err(error),
@@ -135,9 +132,7 @@ fn difference<'a>(
 fn has_joined(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> bool {
     let name = claim.name_any();
     let member = manifests::member_of_volume_claim(&name).and_then(|member| objects.member(member));
-    let role = member
-        .and_then(|member| member.status.as_ref())
-        .map(|status| status.role);
+    let role = member.and_then(|member| member.status.as_ref()).map(|status| status.role);
     let begun = |status: &QuorateClusterStatus| status.cluster_id.is_some();
     objects.cluster.status.as_ref().is_some_and(begun)
         && matches!(role, Some(Role::Leader | Role::Voter | Role::Learner))
@@ -215,10 +210,7 @@ mod tests {
             ..QuorateClusterStatus::default()
         });
         for (role, patched) in [(Role::None, false), (Role::Voter, true)] {
-            member.status = Some(QuorateMemberStatus {
-                role,
-                ..QuorateMemberStatus::default()
-            });
+            member.status = Some(QuorateMemberStatus { role, ..QuorateMemberStatus::default() });
             objects.members = vec![Arc::new(member.clone())];
             let patch = change(&objects, &claim(None));
             let uid = patch.map(|patch| patch["metadata"]["annotations"].clone());

@@ -15,20 +15,11 @@ pub(crate) async fn ensure_finalizers(
     scope: &Scope<'_>,
     objects: &ClusterObjects,
 ) -> Result<Option<Action>, Error> {
-    if within(
-        "removing the finalizers",
-        release_with_namespace(scope, objects),
-    )
-    .await?
-    {
+    if within("removing the finalizers", release_with_namespace(scope, objects)).await? {
         return Ok(Some(Action::await_change()));
     }
     let cluster = &objects.cluster;
-    if cluster
-        .finalizers()
-        .iter()
-        .any(|one| one == CLUSTER_FINALIZER)
-    {
+    if cluster.finalizers().iter().any(|one| one == CLUSTER_FINALIZER) {
         return Ok(None);
     }
     if cluster.metadata.deletion_timestamp.is_some() {
@@ -70,13 +61,8 @@ async fn release_with_namespace(
             .await
             .map_err(api_error("remove the finalizer of a member"))?;
     }
-    set_finalizer(
-        &scope.api(),
-        objects.cluster.as_ref(),
-        CLUSTER_FINALIZER,
-        false,
-    )
-    .await
-    .map_err(api_error("remove the finalizer"))?;
+    set_finalizer(&scope.api(), objects.cluster.as_ref(), CLUSTER_FINALIZER, false)
+        .await
+        .map_err(api_error("remove the finalizer"))?;
     Ok(true)
 }

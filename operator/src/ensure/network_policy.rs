@@ -67,9 +67,7 @@ async fn apply_network_policy(scope: &Scope<'_>, mut policy: NetworkPolicy) -> R
     if let Some(there) = own_network_policy(scope, &policy).await? {
         policy.metadata.uid = there.uid();
     }
-    apply(&scope.api(), &policy)
-        .await
-        .map_err(api_error("apply the NetworkPolicy"))?;
+    apply(&scope.api(), &policy).await.map_err(api_error("apply the NetworkPolicy"))?;
     Ok(())
 }
 

@@ -24,15 +24,10 @@ pub(crate) async fn ensure_services(
     let services = services_of(&current.objects);
     let observed = &current.observed;
     let should = serde_json::to_string(&services).unwrap_or_default();
-    let now: Vec<Option<String>> = services
-        .iter()
-        .map(|service| cached_service(scope, service)?.resource_version())
-        .collect();
+    let now: Vec<Option<String>> =
+        services.iter().map(|service| cached_service(scope, service)?.resource_version()).collect();
     let known = scope.with_cache(|cache| {
-        cache
-            .services
-            .as_ref()
-            .is_some_and(|(known, were)| *known == should && *were == now)
+        cache.services.as_ref().is_some_and(|(known, were)| *known == should && *were == now)
     });
     if known {
         return Ok(());
@@ -69,9 +64,7 @@ async fn apply_service(scope: &Scope<'_>, service: &Service) -> Result<Service, 
         check_owner(there.as_ref(), &service)?;
         service.metadata.uid = there.uid();
     }
-    apply(&api, &service)
-        .await
-        .map_err(api_error("apply a Service"))
+    apply(&api, &service).await.map_err(api_error("apply a Service"))
 }
 
 fn cached_service(scope: &Scope<'_>, service: &Service) -> Option<Arc<Service>> {
@@ -88,8 +81,5 @@ pub(crate) fn has_services(scope: &Scope<'_>, objects: &ClusterObjects) -> bool 
 }
 
 fn services_of(objects: &ClusterObjects) -> [Service; 2] {
-    [
-        manifests::peer_service(&objects.cluster),
-        manifests::client_service(&objects.cluster),
-    ]
+    [manifests::peer_service(&objects.cluster), manifests::client_service(&objects.cluster)]
 }

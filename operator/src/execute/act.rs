@@ -55,10 +55,7 @@ impl Act<'_> {
     }
 
     pub(super) fn missing(&self, missing: &'static str) -> Error {
-        Error::Missing {
-            act: self.action.to_string(),
-            missing,
-        }
+        Error::Missing { act: self.action.to_string(), missing }
     }
 
     pub(super) fn member(&self, name: &str) -> Result<&QuorateMember, Error> {
@@ -76,10 +73,7 @@ impl Act<'_> {
             kube::Error::Api(status) if makes_pod && is_rejection(status) => {
                 Err(self.rejected(status))
             }
-            _ => Err(Error::Api {
-                act: self.action.to_string(),
-                source: Box::new(error),
-            }),
+            _ => Err(Error::Api { act: self.action.to_string(), source: Box::new(error) }),
         }
     }
 
@@ -130,10 +124,7 @@ impl Act<'_> {
         };
         let there = matches!(&error, kube::Error::Api(status) if status.code == 409);
         if there && let Some(name_conflict) = name_conflict(&self.api(), object).await {
-            return Err(Error::NameConflict {
-                act: self.action.to_string(),
-                name_conflict,
-            });
+            return Err(Error::NameConflict { act: self.action.to_string(), name_conflict });
         }
         self.api_result(error)
     }
@@ -150,11 +141,7 @@ impl Act<'_> {
             + Debug
             + DeserializeOwned,
     {
-        match self
-            .api::<K>()
-            .patch(name, &merging(), &Patch::Merge(patch))
-            .await
-        {
+        match self.api::<K>().patch(name, &merging(), &Patch::Merge(patch)).await {
             Ok(_) => Ok(Done::Yes),
             Err(error) => self.api_result(error),
         }

@@ -43,29 +43,21 @@ pub(crate) async fn dispatch(
         | Action::RecordOperation { .. }
         | Action::FinishOperation { .. } => Err(act.missing("records are written with the status")),
         Action::UpdateBudget { min_available } => update_budget(act, *min_available).await,
-        Action::EnsureMemberObject {
-            name,
-            number,
-            seed,
-            revision,
-        } => ensure_member_object(act, name, *number, *seed, revision).await,
+        Action::EnsureMemberObject { name, number, seed, revision } => {
+            ensure_member_object(act, name, *number, *seed, revision).await
+        }
         Action::EnsureVolume { name } => {
             let member = act.member(name)?;
-            act.create(&manifests::volume_claim(&objects.cluster, member))
-                .await
+            act.create(&manifests::volume_claim(&objects.cluster, member)).await
         }
         Action::GrowVolume { name, uid, .. } => {
             let patch =
                 volume_size::grow(uid, &objects.cluster.spec.storage, current.observed.now_ms);
-            act.patch::<PersistentVolumeClaim>(&manifests::volume_claim_name(name), &patch)
-                .await
+            act.patch::<PersistentVolumeClaim>(&manifests::volume_claim_name(name), &patch).await
         }
-        Action::EnsurePod {
-            name,
-            start,
-            membership,
-            ..
-        } => ensure_pod(act, name, *start, membership.clone()).await,
+        Action::EnsurePod { name, start, membership, .. } => {
+            ensure_pod(act, name, *start, membership.clone()).await
+        }
         Action::LabelPod { name, uid, voter } => {
             let mut labels = manifests::member_labels(&objects.cluster.name_any(), name);
             labels.insert(manifests::VOTER_LABEL.to_owned(), voter.to_string());
@@ -82,13 +74,10 @@ pub(crate) async fn dispatch(
                     "labels": {manifests::RELEASED_LABEL: "true"},
                 }
             });
-            act.patch::<PersistentVolumeClaim>(&manifests::volume_claim_name(name), &patch)
-                .await
+            act.patch::<PersistentVolumeClaim>(&manifests::volume_claim_name(name), &patch).await
         }
         Action::DeleteMemberObject { name, uid } => delete_member(act, name, uid).await,
-        Action::MemberAddLearner {
-            peer_url, expected, ..
-        } => {
+        Action::MemberAddLearner { peer_url, expected, .. } => {
             let url = act.leader_url()?;
             act.member_result(clients.members.add_learner(&url, peer_url, expected).await)
         }
@@ -96,12 +85,7 @@ pub(crate) async fn dispatch(
             let url = act.leader_url()?;
             act.member_result(clients.members.promote(&url, id.0, expected).await)
         }
-        Action::MemberUpdate {
-            id,
-            peer_url,
-            expected,
-            ..
-        } => {
+        Action::MemberUpdate { id, peer_url, expected, .. } => {
             let url = act.leader_url()?;
             let update = clients.members.update(&url, id.0, peer_url, expected);
             act.member_result(update.await)
@@ -212,11 +196,7 @@ mod tests {
             let mut fixture = Fixture::settled();
             let current = fixture.plan(fixture.responses(), 1000);
             let (members, settings) = (Members::default(), settings());
-            let clients = Clients {
-                client: &client,
-                members: &members,
-                settings: &settings,
-            };
+            let clients = Clients { client: &client, members: &members, settings: &settings };
             let done = dispatch(clients, &current, &delete).await;
             assert_eq!(done.expect("no error"), result);
             let requests = requests.take();

@@ -16,10 +16,7 @@ use crate::member_client;
 pub(crate) enum Error {
     /// the API server returned an error
     #[error("{act}: {}", answer(.source))]
-    Api {
-        act: String,
-        source: Box<kube::Error>,
-    },
+    Api { act: String, source: Box<kube::Error> },
     /// the API server does not accept the Pod
     #[error("{act}: the pod is rejected: {why}")]
     Rejected {
@@ -36,10 +33,7 @@ pub(crate) enum Error {
     },
     /// an object of another owner has the name of the new one
     #[error("{act}: {name_conflict}")]
-    NameConflict {
-        act: String,
-        name_conflict: NameConflict,
-    },
+    NameConflict { act: String, name_conflict: NameConflict },
     /// the backup from which the cluster starts cannot be used
     #[error("{act}: {why}")]
     Restore { act: String, why: String },
@@ -166,9 +160,7 @@ mod tests {
             ));
         }
         for (code, reason) in [(404, "NotFound"), (409, "Conflict"), (409, "AlreadyExists")] {
-            assert!(conflict(
-                json!({"status": "Failure", "code": code, "reason": reason})
-            ));
+            assert!(conflict(json!({"status": "Failure", "code": code, "reason": reason})));
         }
         let invalid = |field: &str| {
             json!({"status": "Failure", "code": 422, "reason": "Invalid", "details": {
@@ -187,11 +179,7 @@ mod tests {
             (request.method == http::Method::POST).then(|| status.clone())
         });
         let (members, settings) = (Members::default(), settings());
-        let clients = Clients {
-            client: &client,
-            members: &members,
-            settings: &settings,
-        };
+        let clients = Clients { client: &client, members: &members, settings: &settings };
         let mut fixture = Fixture::settled();
         let current = fixture.plan(fixture.responses(), 1000);
         let name = || "a-0".to_owned();
@@ -202,10 +190,7 @@ mod tests {
             membership: None,
         };
         let claim = Action::EnsureVolume { name: name() };
-        [
-            dispatch(clients, &current, &pod).await,
-            dispatch(clients, &current, &claim).await,
-        ]
+        [dispatch(clients, &current, &pod).await, dispatch(clients, &current, &claim).await]
     }
 
     #[tokio::test]
@@ -277,12 +262,7 @@ mod tests {
                 None,
             ),
             (504, "Timeout", "the request did not complete in time", None),
-            (
-                503,
-                "ServiceUnavailable",
-                "",
-                Some("status 503 ServiceUnavailable"),
-            ),
+            (503, "ServiceUnavailable", "", Some("status 503 ServiceUnavailable")),
         ] {
             for result in results(code, reason, message).await {
                 let error = result.expect_err("the request failed");

@@ -35,11 +35,7 @@ pub(super) async fn ensure_member_object(
                 stale => return Ok(stale),
             }
             let params = posting();
-            match act
-                .api::<QuorateMember>()
-                .replace(name, &params, &member)
-                .await
-            {
+            match act.api::<QuorateMember>().replace(name, &params, &member).await {
                 Ok(_) => Ok(Done::Yes),
                 Err(error) => act.api_result(error),
             }

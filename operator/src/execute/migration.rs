@@ -31,11 +31,7 @@ pub(super) async fn delete_check(act: &Act<'_>) -> Result<Done, Error> {
 
 pub(super) async fn start_backup(act: &Act<'_>) -> Result<Done, Error> {
     let cluster = &act.objects.cluster;
-    let store = cluster
-        .spec
-        .migration
-        .as_ref()
-        .and_then(|it| it.backup.as_ref());
+    let store = cluster.spec.migration.as_ref().and_then(|it| it.backup.as_ref());
     let (Some(name), Some(store)) = (backup_name(cluster), store) else {
         return Err(act.missing("the migration has no store"));
     };
@@ -58,10 +54,7 @@ pub(super) async fn compare_members(act: &Act<'_>, digest: &str) -> Result<Done,
         });
     }
     let compared = act.clients.members.compare(&voters, revision, digest).await;
-    compared.map(|()| Done::Yes).map_err(|why| Error::Member {
-        act: act.action.to_string(),
-        why,
-    })
+    compared.map(|()| Done::Yes).map_err(|why| Error::Member { act: act.action.to_string(), why })
 }
 
 pub(super) async fn route_service(act: &Act<'_>, name: &str, to: Side) -> Result<Done, Error> {
@@ -90,9 +83,7 @@ pub(super) async fn scale_down(
         }
         let metadata = json!({"resourceVersion": scale.metadata.resource_version});
         let patch = Patch::Merge(json!({"metadata": metadata, "spec": {"replicas": to}}));
-        api.patch_scale(name, &merging(), &patch)
-            .await
-            .map(|_| Done::Yes)
+        api.patch_scale(name, &merging(), &patch).await.map(|_| Done::Yes)
     };
     scaled.await.or_else(|error| act.api_result(error))
 }

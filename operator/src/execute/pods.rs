@@ -29,21 +29,12 @@ pub(super) async fn ensure_pod(
         Start::Existing => joins(act, name, membership),
         Start::Recover => {
             let id = |text: &Option<MemberIdText>| text.clone();
-            let member_id = member
-                .status
-                .as_ref()
-                .and_then(|status| id(&status.member_id));
-            let cluster_id = cluster
-                .status
-                .as_ref()
-                .and_then(|status| id(&status.cluster_id));
+            let member_id = member.status.as_ref().and_then(|status| id(&status.member_id));
+            let cluster_id = cluster.status.as_ref().and_then(|status| id(&status.cluster_id));
             let (Some(member_id), Some(cluster_id)) = (member_id, cluster_id) else {
                 return Err(act.missing("the survivor's ID or the cluster's is not known"));
             };
-            Begin::Recover {
-                member_id,
-                cluster_id,
-            }
+            Begin::Recover { member_id, cluster_id }
         }
     };
     let voter = match &act.observed.membership {
@@ -61,10 +52,7 @@ pub(super) async fn ensure_pod(
     let mut pod = manifests::pod(cluster, member, &settings, &begin, voter);
     if let (Begin::New, Some(from)) = (&begin, &cluster.spec.bootstrap.restore_from) {
         let found = restore::find(act.clients.client, cluster, from).await;
-        let found = found.map_err(|why| Error::Restore {
-            act: act.action.to_string(),
-            why,
-        })?;
+        let found = found.map_err(|why| Error::Restore { act: act.action.to_string(), why })?;
         manifests::backup::add_restore(&mut pod, cluster, from, &found, &settings);
     }
     record(&mut pod, &settings);
@@ -77,19 +65,11 @@ pub(super) async fn ensure_pod(
 pub(super) async fn try_pod(act: &Act<'_>, member: &QuorateMember) -> Result<Done, Error> {
     let name = member.name_any();
     let begin = joins(act, &name, None);
-    let mut pod = manifests::pod(
-        &act.objects.cluster,
-        member,
-        &pod_settings(act).await?,
-        &begin,
-        false,
-    );
+    let mut pod =
+        manifests::pod(&act.objects.cluster, member, &pod_settings(act).await?, &begin, false);
     // The object of a new member has no UID yet.
     pod.metadata.owner_references = None;
-    let params = PostParams {
-        dry_run: true,
-        field_manager: Some(MANAGER.to_owned()),
-    };
+    let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
     match act.api::<Pod>().create(&params, &pod).await {
         Ok(_) => Ok(Done::Yes),
         // The Pod that it replaces exists. The API server checks that last.
@@ -101,10 +81,7 @@ pub(super) async fn try_pod(act: &Act<'_>, member: &QuorateMember) -> Result<Don
 
 pub(super) async fn pod_settings(act: &Act<'_>) -> Result<Settings, Error> {
     let read = settings_in(act.clients.client, &act.namespace, act.clients.settings);
-    read.await.map_err(|error| Error::Api {
-        act: act.action.to_string(),
-        source: Box::new(error),
-    })
+    read.await.map_err(|error| Error::Api { act: act.action.to_string(), source: Box::new(error) })
 }
 
 /// Start parameters of a member that joins the others or is one of them.
@@ -123,10 +100,7 @@ fn joins(act: &Act<'_>, name: &str, membership: Option<String>) -> Begin {
             .map(|member| (name_of(act, member), member.peer_urls.clone()))
             .collect(),
     };
-    Begin::Existing {
-        members,
-        membership,
-    }
+    Begin::Existing { members, membership }
 }
 
 /// A member has no name in the list before its first start.

@@ -55,10 +55,7 @@ struct Woken(Notify);
 
 impl Default for Executor {
     fn default() -> Self {
-        Self {
-            idle: Mutex::default(),
-            loop_ticks: LOOP_TICKS,
-        }
+        Self { idle: Mutex::default(), loop_ticks: LOOP_TICKS }
     }
 }
 
@@ -66,10 +63,7 @@ impl Executor {
     /// One that takes every slow poll for a loop.
     #[cfg(test)]
     pub(super) fn impatient() -> Self {
-        Self {
-            loop_ticks: 1,
-            ..Self::default()
-        }
+        Self { loop_ticks: 1, ..Self::default() }
     }
 
     /// Runs a future to its end, unless it panics, loops, or takes longer than `limit`.
@@ -143,9 +137,8 @@ impl Worker {
             let (jobs, received) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
             let thread_id = Arc::new(AtomicU32::new(0));
             let (runtime, own_id) = (Handle::current(), Arc::clone(&thread_id));
-            let thread = std::thread::Builder::new()
-                .name("reconcile".to_owned())
-                .stack_size(STACK_BYTES);
+            let thread =
+                std::thread::Builder::new().name("reconcile".to_owned()).stack_size(STACK_BYTES);
             let started = thread.spawn(move || {
                 own_id.store(current_thread_id().unwrap_or_default(), Ordering::Relaxed);
                 let _runtime = runtime.enter();

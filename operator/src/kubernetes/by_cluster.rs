@@ -22,11 +22,7 @@ pub(crate) struct ByCluster<K: Resource<DynamicType = ()> + 'static> {
 
 impl<K: Resource<DynamicType = ()> + Clone + 'static> ByCluster<K> {
     pub(crate) fn new(store: Store<K>, cluster_of: ClusterOf<K>) -> Self {
-        ByCluster {
-            store,
-            cluster_of,
-            names: Arc::default(),
-        }
+        ByCluster { store, cluster_of, names: Arc::default() }
     }
 
     /// The objects of a cluster, sorted by name.

@@ -218,11 +218,7 @@ where
     K: Resource<DynamicType = ()> + Clone + 'static,
     K::DynamicType: Hash + Eq,
 {
-    store
-        .state()
-        .into_iter()
-        .filter(|object| passes(object))
-        .collect()
+    store.state().into_iter().filter(|object| passes(object)).collect()
 }
 
 #[cfg(test)]

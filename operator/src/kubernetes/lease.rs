@@ -54,9 +54,7 @@ impl Leadership {
 
     /// Whether an action may start now.
     pub(crate) fn may_act(&self) -> bool {
-        self.until
-            .as_ref()
-            .is_none_or(|until| Instant::now() < *until.lock())
+        self.until.as_ref().is_none_or(|until| Instant::now() < *until.lock())
     }
 }
 
@@ -71,10 +69,7 @@ pub(crate) struct OwnOperators {
 impl OwnOperators {
     /// Their leases are all named [`NAMESPACE_LEASE`].
     pub(crate) fn new(leases: Store<Lease>) -> Self {
-        Self {
-            leases,
-            seen: Mutex::default(),
-        }
+        Self { leases, seen: Mutex::default() }
     }
 
     /// Whether the namespace has an operator of its own that holds its lease. It counts from when
@@ -148,10 +143,7 @@ impl Held {
         match tokio::time::timeout(RELEASE, release).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(
-                    error = answer(&error),
-                    "cannot release the lease; it will expire"
-                );
+                tracing::warn!(error = answer(&error), "cannot release the lease; it will expire");
             }
             Err(_) => tracing::warn!("cannot release the lease in time; it will expire"),
         }
@@ -193,9 +185,7 @@ pub(crate) async fn acquire(
         tokio::time::sleep(retry).await;
     };
     let until = Arc::new(Mutex::new(until));
-    let leadership = Leadership {
-        until: Some(Arc::clone(&until)),
-    };
+    let leadership = Leadership { until: Some(Arc::clone(&until)) };
     let deadline = flags.leader_elect_renew_deadline;
     let held = Arc::clone(&until);
     let renewing = tokio::spawn(async move {
@@ -221,13 +211,7 @@ pub(crate) async fn acquire(
             }
         }
     });
-    let held = Held {
-        until: held,
-        renewing,
-        api,
-        name: flags.leader_elect_name.clone(),
-        identity,
-    };
+    let held = Held { until: held, renewing, api, name: flags.leader_elect_name.clone(), identity };
     Ok((leadership, held))
 }
 
@@ -255,10 +239,7 @@ impl Holder {
         }
         let Some(lease) = self.api.get_opt(&self.name).await? else {
             let lease = Lease {
-                metadata: ObjectMeta {
-                    name: Some(self.name.clone()),
-                    ..ObjectMeta::default()
-                },
+                metadata: ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() },
                 spec: Some(self.spec(0)),
             };
             let answer = self.api.create(&PostParams::default(), &lease).await;
@@ -287,10 +268,7 @@ impl Holder {
             new.acquire_time = Some(acquired);
         }
         lease.spec = Some(new);
-        let answer = self
-            .api
-            .replace(&self.name, &PostParams::default(), &lease)
-            .await;
+        let answer = self.api.replace(&self.name, &PostParams::default(), &lease).await;
         self.taken(answer)
     }
 

@@ -111,11 +111,7 @@ fn events(
     });
     watches.try_flatten().filter_map(|event| async {
         if let Err(error) = &event {
-            tracing::warn!(
-                kind = "Namespace",
-                error = answer(error),
-                "the watch was interrupted"
-            );
+            tracing::warn!(kind = "Namespace", error = answer(error), "the watch was interrupted");
             tokio::time::sleep(AFTER_ERROR).await;
         }
         event.ok()

@@ -45,10 +45,9 @@ pub(crate) fn ownership<K: Resource<DynamicType = ()>>(there: &K, ours: &K) -> O
         labels.get(manifests::CLUSTER_LABEL).cloned()
     };
     let (is_ours, former) = match (controller(there), controller(ours)) {
-        (Some(owner), Some(own)) => (
-            owner.uid == own.uid,
-            owner.kind == own.kind && owner.name == own.name,
-        ),
+        (Some(owner), Some(own)) => {
+            (owner.uid == own.uid, owner.kind == own.kind && owner.name == own.name)
+        }
         (Some(_), None) => (false, false),
         (None, _) => (cluster(there) == cluster(ours), false),
     };

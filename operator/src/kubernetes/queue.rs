@@ -157,9 +157,7 @@ mod tests {
             call.unbounded_send(Some(end)).unwrap();
             std::future::poll_fn(move |context| {
                 polls.set(polls.get() + 1);
-                std::pin::Pin::new(&mut result)
-                    .poll(context)
-                    .map(Result::unwrap)
+                std::pin::Pin::new(&mut result).poll(context).map(Result::unwrap)
             })
         };
         let gone = |_: &str, _: &str| call.unbounded_send(None).unwrap();
@@ -204,9 +202,7 @@ mod tests {
             let mut all: Vec<Polls> = (0..count).map(|_| Polls::default()).collect();
             let last_wait = |all: &mut [Polls], action, at_s| {
                 let wait = |one: &mut Polls| one.wait(action, &all_stuck, start + seconds(at_s));
-                all.iter_mut()
-                    .map(wait)
-                    .fold(Duration::ZERO, |_, last| last)
+                all.iter_mut().map(wait).fold(Duration::ZERO, |_, last| last)
             };
             assert_eq!(last_wait(&mut all, poll, 0), seconds(1));
             assert_eq!(last_wait(&mut all, poll, 59), seconds(1));

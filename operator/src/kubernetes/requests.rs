@@ -14,18 +14,12 @@ pub(crate) const MANAGER: &str = "quorate-operator";
 
 /// The parameters of a merge patch.
 pub(crate) fn merging() -> PatchParams {
-    PatchParams {
-        field_manager: Some(MANAGER.to_owned()),
-        ..PatchParams::default()
-    }
+    PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() }
 }
 
 /// The parameters of a creation or a replacement.
 pub(crate) fn posting() -> PostParams {
-    PostParams {
-        field_manager: Some(MANAGER.to_owned()),
-        ..PostParams::default()
-    }
+    PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() }
 }
 
 /// The API of a kind, in one namespace or in all.
@@ -80,20 +74,11 @@ where
         "resourceVersion": object.resource_version(),
         "finalizers": finalizers,
     }});
-    api.patch(&object.name_any(), &merging(), &Patch::Merge(&patch))
-        .await
-        .map(|_| ())
+    api.patch(&object.name_any(), &merging(), &Patch::Merge(&patch)).await.map(|_| ())
 }
 
 fn others<K: Resource>(object: &K, finalizer: &str) -> Vec<String> {
-    object
-        .meta()
-        .finalizers
-        .iter()
-        .flatten()
-        .filter(|one| *one != finalizer)
-        .cloned()
-        .collect()
+    object.meta().finalizers.iter().flatten().filter(|one| *one != finalizer).cloned().collect()
 }
 
 /// The API server's message, or why there is none.

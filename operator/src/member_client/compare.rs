@@ -35,21 +35,13 @@ impl Members {
         for voter in voters {
             let report = self.logged_in(&voter.url, || self.report(&voter.url, revision));
             let report = report.await;
-            reports.push((
-                voter,
-                report.map_err(|error| format!("{}: {error}", voter.name))?,
-            ));
+            reports.push((voter, report.map_err(|error| format!("{}: {error}", voter.name))?));
         }
         difference(&reports, revision, digest).map_or(Ok(()), Err)
     }
 
     async fn report(&self, url: &str, revision: i64) -> Result<Reported, Error> {
-        let request = bounded(
-            pb::MemberListRequest {
-                linearizable: false,
-            },
-            CALL,
-        );
+        let request = bounded(pb::MemberListRequest { linearizable: false }, CALL);
         let list = answer("member list", CALL, self.cluster(url)?.member_list(request)).await?;
         let request = bounded(pb::HashKvRequest { revision }, LONG_CALL);
         let hash = answer("hash", LONG_CALL, self.maintenance(url)?.hash_kv(request)).await?;
@@ -103,20 +95,12 @@ mod tests {
 
     #[test]
     fn another_hash_list_compaction_or_member_is_a_difference() {
-        let voter = |id| Voter {
-            name: format!("m{id}"),
-            id,
-            url: String::new(),
-        };
+        let voter = |id| Voter { name: format!("m{id}"), id, url: String::new() };
         let report = |id, digest: &str, compact_revision, hash| Reported {
             id,
             unreached: None,
             digest: digest.to_owned(),
-            hash: pb::HashKvResponse {
-                hash,
-                compact_revision,
-                ..pb::HashKvResponse::default()
-            },
+            hash: pb::HashKvResponse { hash, compact_revision, ..pb::HashKvResponse::default() },
         };
         let (a, b) = (voter(1), voter(2));
         let with = |second| difference(&[(&a, report(1, "d", 5, 7)), (&b, second)], 9, "d");
@@ -126,10 +110,7 @@ mod tests {
             (report(2, "e", 5, 7), "m2 has another member list"),
             (report(2, "d", 6, 8), "a compaction"),
             (
-                Reported {
-                    unreached: Some("m3".into()),
-                    ..report(2, "d", 5, 7)
-                },
+                Reported { unreached: Some("m3".into()), ..report(2, "d", 5, 7) },
                 "m2 does not reach m3",
             ),
             (report(1, "d", 5, 7), "is not always m2"),

@@ -43,10 +43,7 @@ impl Credentials {
 
     /// The same certificates, for members that the operator does not run.
     pub(crate) fn for_any_host(self) -> Self {
-        Self {
-            server_name: None,
-            ..self
-        }
+        Self { server_name: None, ..self }
     }
 
     /// The same, for a connection without HTTP/2.

@@ -23,11 +23,7 @@ impl Members {
         let service = super::Authorized::new(self.channel(url)?, token);
         let mut client =
             tonic::client::Grpc::new(service).max_decoding_message_size(REPORT_BYTES_MAX);
-        let request = Request {
-            window_seconds: 0,
-            wants_space: true,
-            wait_ms: SCAN_WAIT_MS,
-        };
+        let request = Request { window_seconds: 0, wants_space: true, wait_ms: SCAN_WAIT_MS };
         let call = async {
             let ready = client.ready().await;
             ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;

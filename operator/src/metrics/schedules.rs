@@ -26,10 +26,7 @@ impl Schedules {
     /// Marks a schedule that cannot be reconciled.
     pub(crate) fn fail(&self, schedule: &crd::QuorateBackupSchedule, reason: Reason) {
         let meta = schedule.metadata.clone();
-        let key = (
-            meta.namespace.unwrap_or_default(),
-            meta.name.unwrap_or_default(),
-        );
+        let key = (meta.namespace.unwrap_or_default(), meta.name.unwrap_or_default());
         let mut schedules = self.0.lock();
         let gauges = schedules.entry(key).or_default();
         gauges.cluster.clone_from(&schedule.spec.cluster_name);
@@ -37,9 +34,7 @@ impl Schedules {
     }
 
     pub(crate) fn forget(&self, namespace: &str, name: &str) {
-        self.0
-            .lock()
-            .remove(&(namespace.to_owned(), name.to_owned()));
+        self.0.lock().remove(&(namespace.to_owned(), name.to_owned()));
     }
 
     pub(crate) fn retain_namespaces(&self, stays: impl Fn(&str) -> bool) {

@@ -42,10 +42,7 @@ pub(crate) struct Audit {
 
 impl From<String> for Progress {
     fn from(message: String) -> Self {
-        Self {
-            message,
-            ..Self::default()
-        }
+        Self { message, ..Self::default() }
     }
 }
 
@@ -53,10 +50,7 @@ fn container_state(pod: &Pod) -> Option<&ContainerState> {
     let status = pod.status.as_ref()?;
     let lists = [&status.container_statuses, &status.init_container_statuses];
     let mut containers = lists.into_iter().flatten().flatten();
-    containers
-        .find(|container| container.name == PROGRAM)?
-        .state
-        .as_ref()
+    containers.find(|container| container.name == PROGRAM)?.state.as_ref()
 }
 
 pub(crate) fn is_running(pod: &Pod) -> bool {
@@ -65,9 +59,7 @@ pub(crate) fn is_running(pod: &Pod) -> bool {
 
 /// Whether the kubelet has given up the Pod, as after an eviction.
 pub(crate) fn has_failed(pod: &Pod) -> bool {
-    pod.status
-        .as_ref()
-        .is_some_and(|status| status.phase.as_deref() == Some("Failed"))
+    pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"))
 }
 
 /// The output or the error of a command that has ended. Sidecars may still run.
@@ -81,9 +73,10 @@ pub(crate) fn result(pod: &Pod) -> Option<Result<String, String>> {
     Some(match (ended.exit_code, of_pod) {
         (0, _) => Ok(text),
         (_, Some(evicted)) => Err(evicted),
-        _ if ended.reason.as_deref() == Some("OOMKilled") => Err(
-            "the Pod ran out of memory; raise the limit in spec.podTemplate.resources".to_owned(),
-        ),
+        _ if ended.reason.as_deref() == Some("OOMKilled") => {
+            Err("the Pod ran out of memory; raise the limit in spec.podTemplate.resources"
+                .to_owned())
+        }
         (1, None) => Err(text),
         (code, None) => Err(format!("exit code {code}: {}", text.trim())),
     })
@@ -101,24 +94,16 @@ pub(crate) async fn progress(pod: &Pod) -> Option<Progress> {
         let mut stream = TcpStream::connect((address, PROGRESS_PORT as u16)).await?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
         let mut response = String::new();
-        stream
-            .take(PROGRESS_BYTES_MAX)
-            .read_to_string(&mut response)
-            .await?;
+        stream.take(PROGRESS_BYTES_MAX).read_to_string(&mut response).await?;
         std::io::Result::Ok(response)
     };
-    let response = tokio::time::timeout(PROGRESS_TIMEOUT, request)
-        .await
-        .ok()?
-        .ok()?;
+    let response = tokio::time::timeout(PROGRESS_TIMEOUT, request).await.ok()?.ok()?;
     serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }
 
 /// The progress of the init container that restores the data.
 pub(crate) async fn restore_progress(pod: &Pod) -> String {
-    let step = progress(pod)
-        .await
-        .map(|progress| format!(": {}", progress.message));
+    let step = progress(pod).await.map(|progress| format!(": {}", progress.message));
     format!("restoring the backup{}", step.unwrap_or_default())
 }
 

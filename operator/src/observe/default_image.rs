@@ -20,8 +20,7 @@ const ANNOTATION: &str = "quorate.dev/default-repository";
 /// Records the flag on a new Pod.
 pub(crate) fn record(pod: &mut Pod, settings: &Settings) {
     let repository = settings.image_repository.clone();
-    pod.annotations_mut()
-        .insert(ANNOTATION.to_owned(), repository);
+    pod.annotations_mut().insert(ANNOTATION.to_owned(), repository);
 }
 
 /// Whether the Pod cannot start, and the flag has changed since its creation.

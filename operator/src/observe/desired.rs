@@ -29,9 +29,7 @@ pub(super) fn desired_state(
         storage: volume_size::desired(&spec.storage),
         adopt: spec.bootstrap.adopt,
         recover: order.and_then(|order| recover_order(order)),
-        recover_malformed: order
-            .filter(|order| recover_order(order).is_none())
-            .cloned(),
+        recover_malformed: order.filter(|order| recover_order(order).is_none()).cloned(),
     })
 }
 
@@ -59,10 +57,7 @@ pub(crate) fn policy(cluster: &QuorateCluster) -> planner::Policy {
     let membership = &spec.membership;
     // A single member cannot restart without an outage (docs/decisions/0019). The recorded target
     // counts, so that a restart that has begun is completed if the spec changes.
-    let target = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.target.as_ref());
+    let target = cluster.status.as_ref().and_then(|status| status.target.as_ref());
     let is_single = target.map_or(spec.replicas, |target| target.replicas) == 1;
     // Without a volume claim, its eviction would lose all data.
     let may_evict = is_single && !spec.storage.kind.is_ephemeral();
@@ -114,14 +109,7 @@ mod tests {
         assert_eq!(order.survivor, "a-2");
         assert!(order.others_are_gone);
         assert!(recover_order("ab/a-2").is_some_and(|order| !order.others_are_gone));
-        for wrong in [
-            "",
-            "a-2",
-            "xyz/a-2",
-            "ab/",
-            "ab/a-2/really",
-            "ab/a-2/others-are-gone/x",
-        ] {
+        for wrong in ["", "a-2", "xyz/a-2", "ab/", "ab/a-2/really", "ab/a-2/others-are-gone/x"] {
             assert_eq!(recover_order(wrong), None, "{wrong}");
         }
     }

@@ -80,9 +80,7 @@ pub(super) fn member_object(
             crd::Role::Learner => Some(Role::Learner),
             crd::Role::None | crd::Role::Unknown => None,
         }),
-        last_version: status
-            .and_then(|status| status.version.as_deref())
-            .and_then(Version::parse),
+        last_version: status.and_then(|status| status.version.as_deref()).and_then(Version::parse),
         data_intact: status.is_some_and(|status| status.data_intact),
         probe: probe(
             responses.by_member.get(&name),
@@ -118,12 +116,7 @@ pub(super) fn probe(
         term: status.raft_term,
         raft_index: status.raft_index,
         applied_index: status.raft_applied_index,
-        errors: status
-            .errors
-            .iter()
-            .filter(|error| quorum::is_own_error(error))
-            .cloned()
-            .collect(),
+        errors: status.errors.iter().filter(|error| quorum::is_own_error(error)).cloned().collect(),
         version,
         db_size: u64::try_from(status.db_size).unwrap_or_default(),
         db_in_use: u64::try_from(status.db_size_in_use).unwrap_or_default(),

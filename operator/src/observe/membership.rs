@@ -52,11 +52,7 @@ pub(super) fn membership(
                 id: MemberId(member.id),
                 name: member.name.clone(),
                 peer_urls: member.peer_urls.clone(),
-                role: if member.is_learner {
-                    Role::Learner
-                } else {
-                    Role::Voter
-                },
+                role: if member.is_learner { Role::Learner } else { Role::Voter },
                 number: match &member.peer_urls[..] {
                     [url] => numbers.get(url).copied(),
                     _ => None,
@@ -74,10 +70,7 @@ pub(super) fn membership(
                     pb::AlarmType::Corrupt => AlarmKind::Corrupt,
                     pb::AlarmType::None => return None,
                 };
-                Some(Alarm {
-                    member: MemberId(alarm.member_id),
-                    kind,
-                })
+                Some(Alarm { member: MemberId(alarm.member_id), kind })
             })
             .collect(),
         store_revision: revision(&responses.by_member),

@@ -32,25 +32,14 @@ pub(super) fn migration(
     let probes = responses.etcd_ids.iter().map(|id| {
         let key = etcd_key(*id);
         let times = memory.times.get(&key).copied().unwrap_or_default();
-        (
-            MemberId(*id),
-            probe(responses.by_member.get(&key), times, None, now_ms),
-        )
+        (MemberId(*id), probe(responses.by_member.get(&key), times, None, now_ms))
     });
     let services = services(objects);
     let mut obstacles = obstacles(objects, responses, spec);
-    obstacles.extend(
-        services
-            .iter()
-            .filter_map(|service| service.side.clone().err()),
-    );
+    obstacles.extend(services.iter().filter_map(|service| service.side.clone().err()));
     let etcd = etcd_members(objects, spec);
     Ok(Some(Migration {
-        to: if spec.from.is_some() {
-            Side::Own
-        } else {
-            Side::Etcd
-        },
+        to: if spec.from.is_some() { Side::Own } else { Side::Etcd },
         until: match spec.until {
             MigrationGoal::Checked => Until::Checked,
             MigrationGoal::Joined => Until::Joined,
@@ -209,12 +198,7 @@ fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
 }
 
 fn backup(objects: &ClusterObjects) -> Backup {
-    let has_store = objects
-        .cluster
-        .spec
-        .migration
-        .iter()
-        .any(|it| it.backup.is_some());
+    let has_store = objects.cluster.spec.migration.iter().any(|it| it.backup.is_some());
     let backup = match &objects.migration.backup {
         _ if !has_store => return Backup::Done,
         None | Some(Ok(None)) => return Backup::Absent,

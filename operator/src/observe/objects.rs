@@ -141,11 +141,7 @@ async fn fresh_objects(
     let budget = budget
         .inspect_err(|error| unreadable("disruption budget", error))
         .ok()
-        .map(|budget| {
-            budget
-                .filter(|budget| is_of(budget, &cluster))
-                .map(Arc::new)
-        });
+        .map(|budget| budget.filter(|budget| is_of(budget, &cluster)).map(Arc::new));
     Ok(Some(ClusterObjects {
         cluster: Arc::new(cluster),
         members,
@@ -161,10 +157,7 @@ async fn fresh_objects(
 
 /// Whether the budget belongs to the cluster. A user may have created one with the same name.
 fn is_of(budget: &PodDisruptionBudget, cluster: &QuorateCluster) -> bool {
-    matches!(
-        ownership(budget, &manifests::budget(cluster, 0)),
-        Ownership::Ours
-    )
+    matches!(ownership(budget, &manifests::budget(cluster, 0)), Ownership::Ours)
 }
 
 /// Pods of members that have lost the cluster's label, which is the usual way to take a Pod out of
@@ -214,10 +207,7 @@ fn has_data_of(
     cluster: &QuorateCluster,
     member: &QuorateMember,
 ) -> bool {
-    let known = member
-        .status
-        .as_ref()
-        .and_then(|status| status.volume_uid.as_ref());
+    let known = member.status.as_ref().and_then(|status| status.volume_uid.as_ref());
     let made_for = claim.annotations().get(manifests::CLUSTER_UID_ANNOTATION);
     let is = |one: Option<&String>, other: Option<&String>| one.is_some() && one == other;
     is(known, claim.metadata.uid.as_ref()) || is(made_for, cluster.metadata.uid.as_ref())

@@ -29,11 +29,7 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
     let gone_by = pod.metadata.deletion_timestamp.as_ref().map(ms);
     PodFacts {
         uid: pod.uid().unwrap_or_default(),
-        revision: pod
-            .labels()
-            .get(manifests::REVISION_LABEL)
-            .cloned()
-            .unwrap_or_default(),
+        revision: pod.labels().get(manifests::REVISION_LABEL).cloned().unwrap_or_default(),
         start: match annotation(manifests::START_ANNOTATION).as_deref() {
             Some("new") => Start::New,
             Some("recover") => Start::Recover,
@@ -105,10 +101,7 @@ fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 /// reported for its grace period.
 pub(crate) fn is_given_up_by_its_node(pod: &Pod) -> bool {
     let condition = |kind: &str| {
-        let mut conditions = pod
-            .status
-            .iter()
-            .flat_map(|one| one.conditions.iter().flatten());
+        let mut conditions = pod.status.iter().flat_map(|one| one.conditions.iter().flatten());
         conditions.find(|condition| condition.type_ == kind)
     };
     let gated = |ready: &PodCondition| ready.reason.as_deref() == Some("ReadinessGatesNotReady");
@@ -131,10 +124,7 @@ pub(crate) fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
         one.name == manifests::CONTAINER && one.state.iter().any(|state| state.running.is_some())
     });
     for container in statuses(pod).filter(|_| !runs) {
-        let waiting = container
-            .state
-            .as_ref()
-            .and_then(|state| state.waiting.as_ref());
+        let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
         match waiting.and_then(|waiting| waiting.reason.as_deref()) {
             Some(
                 "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull",
@@ -152,21 +142,12 @@ pub(crate) fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
             _ => {}
         }
     }
-    let condition = |kind: &str| {
-        status
-            .conditions
-            .iter()
-            .flatten()
-            .find(|condition| condition.type_ == kind)
-    };
+    let condition =
+        |kind: &str| status.conditions.iter().flatten().find(|condition| condition.type_ == kind);
     if let Some(scheduled) = condition("PodScheduled")
         && scheduled.status == "False"
     {
-        let why = scheduled
-            .message
-            .as_deref()
-            .unwrap_or_default()
-            .to_lowercase();
+        let why = scheduled.message.as_deref().unwrap_or_default().to_lowercase();
         // The scheduler gives no machine-readable reason. Its text only chooses the wording of a
         // message: the planner treats the three cases alike. Kubernetes up to 1.32 calls it a
         // conflict.
@@ -217,22 +198,10 @@ mod tests {
                 "state": {"waiting": {"reason": reason}},
             }]}))
         };
-        assert_eq!(
-            waiting("ImagePullBackOff"),
-            PodPhase::Pending(Pending::Image)
-        );
-        assert_eq!(
-            waiting("CreateContainerConfigError"),
-            PodPhase::Pending(Pending::Config)
-        );
-        assert_eq!(
-            waiting("CrashLoopBackOff"),
-            PodPhase::CrashLooping { restarts: 7 }
-        );
-        assert_eq!(
-            waiting("ContainerCreating"),
-            PodPhase::Pending(Pending::Starting)
-        );
+        assert_eq!(waiting("ImagePullBackOff"), PodPhase::Pending(Pending::Image));
+        assert_eq!(waiting("CreateContainerConfigError"), PodPhase::Pending(Pending::Config));
+        assert_eq!(waiting("CrashLoopBackOff"), PodPhase::CrashLooping { restarts: 7 });
+        assert_eq!(waiting("ContainerCreating"), PodPhase::Pending(Pending::Starting));
         let creating = |prepared: &str| {
             pod(json!({
                 "phase": "Pending",
@@ -248,10 +217,7 @@ mod tests {
             }))
         };
         assert_eq!(creating("True"), PodPhase::Pending(Pending::Starting));
-        assert_eq!(
-            creating("False"),
-            PodPhase::Pending(Pending::Preparing { since_ms: 7_000 })
-        );
+        assert_eq!(creating("False"), PodPhase::Pending(Pending::Preparing { since_ms: 7_000 }));
         let unscheduled = |message: &str| {
             pod(json!({"phase": "Pending", "conditions": [
                 {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message},
@@ -269,10 +235,7 @@ mod tests {
             "0/2 nodes are available: 2 node(s) didn't match PersistentVolume's node affinity.",
             "0/2 nodes are available: 2 node(s) had volume node affinity conflict.",
         ] {
-            assert_eq!(
-                unscheduled(bound_elsewhere),
-                PodPhase::Pending(Pending::VolumeNode)
-            );
+            assert_eq!(unscheduled(bound_elsewhere), PodPhase::Pending(Pending::VolumeNode));
         }
         assert_eq!(pod(json!({"phase": "Failed"})), PodPhase::Ended);
     }

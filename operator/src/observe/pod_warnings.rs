@@ -70,10 +70,7 @@ pub(crate) async fn read_pod_warnings(scope: &Scope<'_>, objects: &mut ClusterOb
 fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &Pod> {
     let pods = objects.pods.iter().flatten().map(AsRef::as_ref);
     pods.filter(move |pod: &&Pod| {
-        let placed = pod
-            .spec
-            .as_ref()
-            .is_some_and(|spec| spec.node_name.is_some());
+        let placed = pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
         let made = pod.metadata.creation_timestamp.as_ref().map(ms);
         let late = made.is_some_and(|made| {
             u128::from(now_ms.saturating_sub(made)) > CREATED_WITHIN.as_millis()
@@ -84,11 +81,7 @@ fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &P
 
 /// Whether the member has run for a while, and has not passed its startup probe.
 fn is_starting(pod: &Pod) -> bool {
-    let statuses = pod
-        .status
-        .iter()
-        .flat_map(|it| &it.container_statuses)
-        .flatten();
+    let statuses = pod.status.iter().flat_map(|it| &it.container_statuses).flatten();
     let mut statuses =
         statuses.filter(|it| it.name == manifests::CONTAINER && it.started == Some(false));
     let since = statuses.find_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref());
@@ -119,20 +112,14 @@ pub(crate) async fn warning(client: &Client, pod: &Pod) -> Option<String> {
             None
         }
         Err(_) => {
-            tracing::warn!(
-                pod = pod.name_any(),
-                "cannot read the Events of the Pod in time"
-            );
+            tracing::warn!(pod = pod.name_any(), "cannot read the Events of the Pod in time");
             None
         }
     }
 }
 
 fn time_of(event: &Event) -> Option<Timestamp> {
-    let series = event
-        .series
-        .as_ref()
-        .map(|series| series.last_observed_time.0);
+    let series = event.series.as_ref().map(|series| series.last_observed_time.0);
     let last = event.deprecated_last_timestamp.as_ref().map(|time| time.0);
     let first = event.event_time.as_ref().map(|time| time.0);
     series.or(last).or(first)
@@ -144,15 +131,10 @@ pub(crate) fn problem(pod: &Pod, warning: Option<&String>) -> Option<String> {
     status_message(pod).or_else(|| {
         let mut init = init_statuses(pod).iter();
         let unfinished = init.find(|container| exit(&container.state).is_none());
-        let failed = unfinished
-            .filter(|_| is_pending(pod))
-            .and_then(|container| {
-                let last = exit(&container.last_state).filter(|last| last.exit_code != 0)?;
-                Some(format!(
-                    "the last attempt ended with {}",
-                    describe(pod, container, last)
-                ))
-            });
+        let failed = unfinished.filter(|_| is_pending(pod)).and_then(|container| {
+            let last = exit(&container.last_state).filter(|last| last.exit_code != 0)?;
+            Some(format!("the last attempt ended with {}", describe(pod, container, last)))
+        });
         match (warning, failed) {
             (Some(warning), Some(failed)) => Some(format!("{warning}; {failed}")),
             (warning, failed) => failed.or(warning.cloned()),
@@ -167,10 +149,7 @@ pub(crate) fn awaits_restart(pod: &Pod, container: &ContainerStatus) -> bool {
         let reason = waiting(container).and_then(|waiting| waiting.reason.as_deref());
         return reason == Some("CrashLoopBackOff");
     };
-    if init_statuses(pod)
-        .iter()
-        .any(|one| one.name == container.name)
-    {
+    if init_statuses(pod).iter().any(|one| one.name == container.name) {
         return ended.exit_code != 0;
     }
     let [started, finished] =
@@ -179,18 +158,12 @@ pub(crate) fn awaits_restart(pod: &Pod, container: &ContainerStatus) -> bool {
 }
 
 fn is_pending(pod: &Pod) -> bool {
-    let phase = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     matches!(phase, None | Some("Pending"))
 }
 
 fn init_statuses(pod: &Pod) -> &[ContainerStatus] {
-    let all = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.init_container_statuses.as_deref());
+    let all = pod.status.as_ref().and_then(|status| status.init_container_statuses.as_deref());
     all.unwrap_or_default()
 }
 
@@ -204,9 +177,8 @@ fn waiting(container: &ContainerStatus) -> Option<&ContainerStateWaiting> {
 
 fn status_message(pod: &Pod) -> Option<String> {
     let status = pod.status.as_ref()?;
-    let mut containers = init_statuses(pod)
-        .iter()
-        .chain(status.container_statuses.iter().flatten());
+    let mut containers =
+        init_statuses(pod).iter().chain(status.container_statuses.iter().flatten());
     let of_container = |container: &ContainerStatus| {
         if !awaits_restart(pod, container) {
             return waiting(container)?.message.as_deref().map(in_short);
@@ -241,11 +213,7 @@ fn describe(pod: &Pod, container: &ContainerStatus, ended: &ContainerStateTermin
     text.extend(cause.map(|cause| format!(": {}", in_short(cause))));
     // Without `-c`, kubectl selects the member, which has no log yet.
     if container.name != manifests::CONTAINER {
-        text += &format!(
-            "; see `kubectl logs {} -c {}`",
-            pod.name_any(),
-            container.name
-        );
+        text += &format!("; see `kubectl logs {} -c {}`", pod.name_any(), container.name);
     }
     text
 }
@@ -292,23 +260,15 @@ mod tests {
         let failed = json!({"terminated": {"exitCode": 1, "message": "the key is missing"}});
         for (state, last) in [
             (&failed, &json!({})),
-            (
-                &json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off"}}),
-                &failed,
-            ),
+            (&json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off"}}), &failed),
             (&json!({"waiting": {"reason": "PodInitializing"}}), &failed),
             (&json!({"running": {}}), &failed),
         ] {
-            let (text, end) = (
-                message(state, last),
-                "the key is missing; see `kubectl logs a-0 -c restore`",
-            );
+            let (text, end) =
+                (message(state, last), "the key is missing; see `kubectl logs a-0 -c restore`");
             assert!(text.ends_with(end), "{state}: {text}");
         }
-        assert_eq!(
-            message(&json!({"terminated": {"exitCode": 0}}), &failed),
-            "the kubelet's"
-        );
+        assert_eq!(message(&json!({"terminated": {"exitCode": 0}}), &failed), "the kubelet's");
     }
 
     #[test]
@@ -319,10 +279,7 @@ mod tests {
             Some("0/3 nodes are available")
         );
         let image = json!({"waiting": {"reason": "ErrImagePull", "message": "manifest unknown"}});
-        assert_eq!(
-            message(container(image, Value::Null)).as_deref(),
-            Some("manifest unknown")
-        );
+        assert_eq!(message(container(image, Value::Null)).as_deref(), Some("manifest unknown"));
         let crashes =
             json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 5m0s"}});
         let ended = json!({"terminated": {"exitCode": 1, "message": "a start\nno space left on device\n\n"}});
@@ -335,9 +292,6 @@ mod tests {
         assert!(text.starts_with("exit code 0: the member was removed"));
         // Volume problems are only in the Events.
         let creates = json!({"waiting": {"reason": "ContainerCreating"}});
-        assert_eq!(
-            message(container(creates, Value::Null)).as_deref(),
-            Some("the kubelet's")
-        );
+        assert_eq!(message(container(creates, Value::Null)).as_deref(), Some("the kubelet's"));
     }
 }

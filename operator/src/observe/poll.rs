@@ -34,9 +34,8 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     let members = &scope.members().and_etcd(&etcd.urls);
     let at = Instant::now();
     let ask = |chosen: Vec<(String, String)>| async move {
-        let asked = chosen
-            .into_iter()
-            .map(|(name, url)| async move { (name, members.ask(&url).await) });
+        let asked =
+            chosen.into_iter().map(|(name, url)| async move { (name, members.ask(&url).await) });
         futures::future::join_all(asked).await
     };
     let of_etcd = etcd.urls.iter().map(|url| (url.clone(), url.clone()));
@@ -58,11 +57,8 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
             by_member.insert(key, response);
         }
     }
-    let url_of = |name: &str| {
-        urls.iter()
-            .find(|(known, _)| known == name)
-            .map(|(_, url)| url.clone())
-    };
+    let url_of =
+        |name: &str| urls.iter().find(|(known, _)| known == name).map(|(_, url)| url.clone());
     let leader = leader(&by_member);
     let leader_url = leader.as_deref().and_then(url_of);
     // If an unknown member leads, or the leader did not respond, its commit index is at least the
@@ -70,9 +66,7 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     let committed = match leader.as_ref().and_then(|name| by_member.get(name)) {
         Some(leader) => leader.status.raft_index,
         None => {
-            let indexes = by_member
-                .values()
-                .map(|response| response.status.raft_index);
+            let indexes = by_member.values().map(|response| response.status.raft_index);
             indexes.max().unwrap_or_default()
         }
     };
@@ -80,9 +74,7 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     let behind: Vec<_> = urls
         .iter()
         .filter(|(name, _)| {
-            by_member
-                .get(name)
-                .is_some_and(|response| response.status.raft_index < committed)
+            by_member.get(name).is_some_and(|response| response.status.raft_index < committed)
         })
         .cloned()
         .collect();
@@ -102,9 +94,7 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     if let Some(url) = &reader_url {
         member_list = members.member_list(url).await;
         let revision = revision(&by_member);
-        if member_list
-            .as_ref()
-            .is_some_and(|member_list| !member_list.alarms.is_empty())
+        if member_list.as_ref().is_some_and(|member_list| !member_list.alarms.is_empty())
             && members.is_compacted(url, revision - 1).await
         {
             compacted = revision;

@@ -16,10 +16,7 @@ pub(super) fn volume_facts(
     nodes: &BTreeMap<String, Nodes>,
 ) -> VolumeFacts {
     let uid = claim.uid().unwrap_or_default();
-    let phase = claim
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
+    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
     let place = match nodes.get(&uid) {
         Some(Nodes::NoneNow(place)) => Some(place.clone()),
         _ => None,
@@ -50,10 +47,7 @@ pub(super) fn volume_facts(
 }
 
 pub(super) fn is_released(claim: &PersistentVolumeClaim) -> bool {
-    claim
-        .labels()
-        .get(manifests::RELEASED_LABEL)
-        .is_some_and(|value| value == "true")
+    claim.labels().get(manifests::RELEASED_LABEL).is_some_and(|value| value == "true")
 }
 
 /// The cluster whose data is on a claim, see `ensure/claims.rs`.
@@ -83,18 +77,9 @@ mod tests {
             (facts.phase, facts.nodes_unread)
         };
         assert_eq!(facts("Bound", None), (VolumePhase::Bound, false));
-        assert_eq!(
-            facts("Bound", Some(Nodes::Some)),
-            (VolumePhase::Bound, false)
-        );
-        assert_eq!(
-            facts("Bound", Some(Nodes::None)),
-            (VolumePhase::Stranded, false)
-        );
-        assert_eq!(
-            facts("Bound", Some(Nodes::Unread)),
-            (VolumePhase::Bound, true)
-        );
+        assert_eq!(facts("Bound", Some(Nodes::Some)), (VolumePhase::Bound, false));
+        assert_eq!(facts("Bound", Some(Nodes::None)), (VolumePhase::Stranded, false));
+        assert_eq!(facts("Bound", Some(Nodes::Unread)), (VolumePhase::Bound, true));
         assert_eq!(facts("Lost", Some(Nodes::None)), (VolumePhase::Lost, false));
     }
 }

@@ -40,10 +40,7 @@ pub(crate) async fn read_volume_nodes(
         };
         new.insert(uid, answer);
     }
-    objects.nodes = new
-        .iter()
-        .map(|(uid, (nodes, _))| (uid.clone(), nodes.clone()))
-        .collect();
+    objects.nodes = new.iter().map(|(uid, (nodes, _))| (uid.clone(), nodes.clone())).collect();
     scope.with_cache(|cache| cache.nodes = new);
 }
 
@@ -63,10 +60,7 @@ fn in_question<'a>(
 }
 
 fn finds_no_node(pod: &Pod) -> bool {
-    let placed = pod
-        .spec
-        .as_ref()
-        .is_some_and(|spec| spec.node_name.is_some());
+    let placed = pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
     let refused = pod
         .status
         .iter()
@@ -77,10 +71,8 @@ fn finds_no_node(pod: &Pod) -> bool {
 
 /// The volume that a claim is bound to.
 fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
-    let bound = claim
-        .status
-        .as_ref()
-        .is_some_and(|status| status.phase.as_deref() == Some("Bound"));
+    let bound =
+        claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
     let name = claim.spec.as_ref()?.volume_name.as_deref()?;
     (bound && claim.metadata.deletion_timestamp.is_none() && !name.is_empty()).then_some(name)
 }
@@ -115,24 +107,14 @@ async fn look(client: &Client, claim: &PersistentVolumeClaim) -> Result<Nodes, k
         let Some((labels, fields)) = selectors(term) else {
             continue;
         };
-        let one = ListParams::default()
-            .labels(&labels)
-            .fields(&fields)
-            .limit(1);
+        let one = ListParams::default().labels(&labels).fields(&fields).limit(1);
         if !nodes.list_metadata(&one).await?.items.is_empty() {
             return Ok(Nodes::Some);
         }
     }
     let terms = required.node_selector_terms.iter();
-    let places: Vec<String> = terms
-        .filter(|term| outlives_nodes(term))
-        .map(place)
-        .collect();
-    Ok(if places.is_empty() {
-        Nodes::None
-    } else {
-        Nodes::NoneNow(places.join(" or "))
-    })
+    let places: Vec<String> = terms.filter(|term| outlives_nodes(term)).map(place).collect();
+    Ok(if places.is_empty() { Nodes::None } else { Nodes::NoneNow(places.join(" or ")) })
 }
 
 /// A term of zones and regions in words, such as `zone b`.
@@ -183,11 +165,7 @@ fn selectors(term: &NodeSelectorTerm) -> Option<(String, String)> {
         .iter()
         .flatten()
         .map(|wanted| {
-            let equals = if wanted.operator == "NotIn" {
-                "!="
-            } else {
-                "="
-            };
+            let equals = if wanted.operator == "NotIn" { "!=" } else { "=" };
             format!("{}{equals}{}", wanted.key, values(wanted))
         })
         .collect();
@@ -195,13 +173,7 @@ fn selectors(term: &NodeSelectorTerm) -> Option<(String, String)> {
 }
 
 fn values(wanted: &NodeSelectorRequirement) -> String {
-    wanted
-        .values
-        .iter()
-        .flatten()
-        .cloned()
-        .collect::<Vec<_>>()
-        .join(",")
+    wanted.values.iter().flatten().cloned().collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -229,10 +201,7 @@ mod tests {
         ]});
         assert_eq!(
             of(expressions),
-            pair(
-                "topology.kubernetes.io/zone in (a,b),spot notin (true),disk,!old,generation",
-                ""
-            )
+            pair("topology.kubernetes.io/zone in (a,b),spot notin (true),disk,!old,generation", "")
         );
         let names =
             json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]});
@@ -245,22 +214,15 @@ mod tests {
     #[test]
     fn a_zones_volume_outlives_nodes_and_that_of_a_node_does_not() {
         let outlives = |keys: &[&str]| {
-            let wanted = keys
-                .iter()
-                .map(|key| json!({"key": key, "operator": "In", "values": ["a"]}));
+            let wanted =
+                keys.iter().map(|key| json!({"key": key, "operator": "In", "values": ["a"]}));
             let term = json!({"matchExpressions": wanted.collect::<Vec<_>>()});
             outlives_nodes(&serde_json::from_value(term).expect("a term"))
         };
         assert!(outlives(&["topology.kubernetes.io/zone"]));
-        assert!(outlives(&[
-            "topology.kubernetes.io/region",
-            "topology.ebs.csi.aws.com/zone"
-        ]));
+        assert!(outlives(&["topology.kubernetes.io/region", "topology.ebs.csi.aws.com/zone"]));
         assert!(!outlives(&["kubernetes.io/hostname"]));
-        assert!(!outlives(&[
-            "topology.kubernetes.io/zone",
-            "topology.topolvm.io/node"
-        ]));
+        assert!(!outlives(&["topology.kubernetes.io/zone", "topology.topolvm.io/node"]));
         assert!(!outlives(&[]));
     }
 

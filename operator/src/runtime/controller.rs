@@ -34,13 +34,7 @@ pub(crate) async fn run(context: Arc<Context>, triggers: Triggers) {
         result.unwrap_or_else(|error| after_error(&cluster, &error, context))
     };
     let gone = |namespace: &str, name: &str| forget(context, namespace, name);
-    let work = queue::run(
-        &context.caches.clusters,
-        triggers,
-        DEBOUNCE,
-        reconcile,
-        gone,
-    );
+    let work = queue::run(&context.caches.clusters, triggers, DEBOUNCE, reconcile, gone);
     let filled = async {
         context.caches.filled().await;
         context.http_state.ready.store(true, Ordering::Release);
@@ -100,11 +94,7 @@ async fn start(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Result<Ac
     }
     let _permit = context.limits.wait(&namespace).await;
     let work = reconcile_isolated(Arc::clone(&context), key.clone());
-    let failure = match context
-        .isolation
-        .run(cluster.as_ref(), RECONCILE_TIMEOUT, work)
-        .await
-    {
+    let failure = match context.isolation.run(cluster.as_ref(), RECONCILE_TIMEOUT, work).await {
         Ok(Err(error)) if error.is_permanent() && cluster.metadata.deletion_timestamp.is_some() => {
             faults::release_after(&context, &cluster, &error.to_string()).await;
             return Err(error);
@@ -117,12 +107,7 @@ async fn start(cluster: Arc<QuorateCluster>, context: Arc<Context>) -> Result<Ac
         context.remove_cache(&key);
         let gauges = cluster.status.as_ref().map(gauges);
         let metrics = &context.http_state.metrics;
-        metrics.stall(
-            &namespace,
-            &key.name,
-            gauges.unwrap_or_default(),
-            fault.reason(),
-        );
+        metrics.stall(&namespace, &key.name, gauges.unwrap_or_default(), fault.reason());
         faults::release_members(&context, &namespace, &key.name).await;
     }
     Ok(faults::failure(&context, cluster.as_ref(), &failure).await)
@@ -136,10 +121,7 @@ async fn reconcile_isolated(
         return Ok(Ok(Action::await_change()));
     };
     objects.check_readable()?;
-    let scope = Scope {
-        context: &context,
-        key,
-    };
+    let scope = Scope { context: &context, key };
     let result = reconcile(&scope, objects).await;
     match &result {
         Ok(_) => scope.with_cache(|cache| cache.errors_in_a_row = 0),
@@ -185,10 +167,7 @@ mod tests {
         let fail = |cluster: &_| after_error(cluster, &Error::DeletedCluster, &context);
         let doubling = [500, 1000, 2000, 4000, 8000, 16_000, 32_000];
         for delay_ms in doubling.into_iter().chain([60_000; 100]) {
-            assert_eq!(
-                fail(&cluster),
-                Action::requeue(Duration::from_millis(delay_ms))
-            );
+            assert_eq!(fail(&cluster), Action::requeue(Duration::from_millis(delay_ms)));
         }
         Arc::make_mut(&mut cluster).metadata.name = Some("b".to_owned());
         assert_eq!(fail(&cluster), Action::requeue(BACKOFF_MIN));

@@ -21,9 +21,7 @@ const ANSWER_BYTES: u64 = 4096;
 /// The URL is invalid, or the last response when the time is over.
 pub fn check(url: &str) -> Result<(), String> {
     let Some((host, path)) = split(url) else {
-        return Err(format!(
-            "{url:?} is not a valid URL, expected http://HOST:PORT/PATH"
-        ));
+        return Err(format!("{url:?} is not a valid URL, expected http://HOST:PORT/PATH"));
     };
     let end = Instant::now() + READY_WITHIN;
     loop {
@@ -92,26 +90,18 @@ mod tests {
     #[test]
     fn only_200_is_ready() {
         assert_eq!(ask(&server("HTTP/1.1 200 OK\r\n\r\nok"), "/readyz"), Ok(()));
-        let busy = ask(
-            &server("HTTP/1.1 503 Service Unavailable\r\n\r\n"),
-            "/readyz",
-        );
+        let busy = ask(&server("HTTP/1.1 503 Service Unavailable\r\n\r\n"), "/readyz");
         assert_eq!(
             busy,
-            Err(
-                "the response is \"HTTP/1.1 503 Service Unavailable\", expected status 200"
-                    .to_owned()
-            )
+            Err("the response is \"HTTP/1.1 503 Service Unavailable\", expected status 200"
+                .to_owned())
         );
         assert!(ask(&server(""), "/").is_err());
     }
 
     #[test]
     fn a_url_has_a_host_and_a_port() {
-        assert_eq!(
-            split("http://a.b:80/x/y"),
-            Some(("a.b:80", "/x/y".to_owned()))
-        );
+        assert_eq!(split("http://a.b:80/x/y"), Some(("a.b:80", "/x/y".to_owned())));
         assert_eq!(split("http://a:80"), Some(("a:80", "/".to_owned())));
         for wrong in ["a:80", "https://a:80/", "http://a/x", "http://a:port/"] {
             assert_eq!(split(wrong), None, "{wrong}");

@@ -23,12 +23,7 @@ pub(crate) fn cluster_status(
     refused: Option<&Refused>,
     template: &HostTemplate,
 ) -> QuorateClusterStatus {
-    let Reconciliation {
-        objects,
-        observed,
-        plan,
-        ..
-    } = current;
+    let Reconciliation { objects, observed, plan, .. } = current;
     let cluster = &objects.cluster;
     let old = cluster.status.clone().unwrap_or_default();
     let name = cluster.name_any();
@@ -51,11 +46,7 @@ pub(crate) fn cluster_status(
     );
     new.version = lowest_version(observed);
     let since = |same: bool, old: Option<&crd::Time>| {
-        Some(
-            old.filter(|_| same)
-                .cloned()
-                .unwrap_or_else(|| time(observed.now_ms)),
-        )
+        Some(old.filter(|_| same).cloned().unwrap_or_else(|| time(observed.now_ms)))
     };
     new.quorum = summary.quorum.as_ref().map(|quorum| {
         let needed = count(quorum.needed);
@@ -71,11 +62,8 @@ pub(crate) fn cluster_status(
         numbers.since = since(same, numbers.since.as_ref());
         numbers
     });
-    new.leader = summary
-        .members
-        .iter()
-        .find(|member| member.leads)
-        .map(|member| member.name.clone());
+    new.leader =
+        summary.members.iter().find(|member| member.leads).map(|member| member.name.clone());
     new.endpoints = endpoints(objects, observed, plan, template);
     let secret = manifests::client_secret_name(&name);
     new.client_secret_name = cluster.spec.tls.enabled.then_some(secret);
@@ -89,19 +77,11 @@ pub(crate) fn cluster_status(
         .collect();
     new.migration = migration_status(current, refused);
     let failing = |member: &str| failing_since(observed, member);
-    new.waiting = waiting(
-        Some((plan, observed)),
-        refused,
-        &old,
-        failing,
-        observed.now_ms,
-    );
-    let blocked = refused
-        .map(|one| (REFUSED, one.message.clone()))
-        .or_else(|| {
-            let one = plan.waiting.iter().find(|one| one.is_blocked())?;
-            Some((one.reason(), one.message(observed)))
-        });
+    new.waiting = waiting(Some((plan, observed)), refused, &old, failing, observed.now_ms);
+    let blocked = refused.map(|one| (REFUSED, one.message.clone())).or_else(|| {
+        let one = plan.waiting.iter().find(|one| one.is_blocked())?;
+        Some((one.reason(), one.message(observed)))
+    });
     new.blocked = blocked.map(|(reason, message)| {
         let old = old.blocked.as_ref().filter(|old| old.reason == reason);
         Blocked {
@@ -112,9 +92,7 @@ pub(crate) fn cluster_status(
     });
     // Kept while the annotation exists. The same text is a new request after another loss of the
     // quorum.
-    if !cluster
-        .annotations()
-        .contains_key(crd::RECOVER_FROM_ANNOTATION)
+    if !cluster.annotations().contains_key(crd::RECOVER_FROM_ANNOTATION)
         && let Some(recovery) = new.recovery.as_mut()
     {
         recovery.order = None;
@@ -295,10 +273,7 @@ mod tests {
         let written = stopped_patch(&new);
         let fields = written["status"].as_object().expect("an object");
         let fields: Vec<&str> = fields.keys().map(String::as_str).collect();
-        assert_eq!(
-            fields,
-            ["blocked", "conditions", "observedGeneration", "waiting"]
-        );
+        assert_eq!(fields, ["blocked", "conditions", "observedGeneration", "waiting"]);
         // Published once.
         cluster.status = Some(new.clone());
         assert_eq!(stopped(&cluster, &refused, 60_000), new);
@@ -347,11 +322,7 @@ mod tests {
                 assert_eq!(about.since, Some(time(10_000)), "{about:?} after {second}s");
                 reasons.insert(about.reason.clone());
             }
-            assert_eq!(
-                status.members[0].since,
-                Some(time(10_000)),
-                "after {second}s"
-            );
+            assert_eq!(status.members[0].since, Some(time(10_000)), "after {second}s");
         }
         assert!(reasons.len() > 1, "{reasons:?}");
     }

@@ -33,11 +33,8 @@ pub(crate) fn new_events(
     new: &QuorateClusterStatus,
     plan: Option<&Plan>,
 ) -> Vec<ClusterEvent> {
-    let known: BTreeSet<(&str, Option<&str>)> = old
-        .waiting
-        .iter()
-        .map(|one| (one.reason.as_str(), one.member.as_deref()))
-        .collect();
+    let known: BTreeSet<(&str, Option<&str>)> =
+        old.waiting.iter().map(|one| (one.reason.as_str(), one.member.as_deref())).collect();
     let serious: BTreeSet<&str> = plan
         .iter()
         .flat_map(|plan| &plan.waiting)
@@ -60,11 +57,7 @@ pub(crate) fn new_events(
             action: "Wait".to_owned(),
         })
         .collect();
-    if let Some(operation) = new
-        .operation
-        .as_ref()
-        .filter(|_| new.operation != old.operation)
-    {
+    if let Some(operation) = new.operation.as_ref().filter(|_| new.operation != old.operation) {
         let what = plan
             .and_then(|plan| plan.summary.operation.as_ref())
             .map(|operation| operation.kind.to_string())
@@ -81,21 +74,13 @@ pub(crate) fn new_events(
         // A user has requested the recovery.
         let recovers = operation.kind == crd::OperationKind::RecoverQuorum;
         events.push(ClusterEvent {
-            kind: if recovers {
-                EventType::Warning
-            } else {
-                EventType::Normal
-            },
+            kind: if recovers { EventType::Warning } else { EventType::Normal },
             reason: format!("{:?}", operation.kind),
             note: format!("operation {}: {how}", operation.id),
             action: "End".to_owned(),
         });
     }
-    if let Some(restored) = new
-        .restored
-        .as_ref()
-        .filter(|_| new.restored != old.restored)
-    {
+    if let Some(restored) = new.restored.as_ref().filter(|_| new.restored != old.restored) {
         events.push(ClusterEvent {
             kind: EventType::Normal,
             reason: "Restored".to_owned(),
@@ -124,9 +109,7 @@ pub(crate) fn new_events(
 
 /// An Event that cannot be stored stops nothing.
 pub(crate) async fn publish(scope: &Scope<'_>, objects: &ClusterObjects, mut event: ClusterEvent) {
-    event
-        .note
-        .truncate(event.note.floor_char_boundary(EVENT_NOTE_MAX));
+    event.note.truncate(event.note.floor_char_boundary(EVENT_NOTE_MAX));
     let event = Event {
         type_: event.kind,
         reason: event.reason,
@@ -136,12 +119,7 @@ pub(crate) async fn publish(scope: &Scope<'_>, objects: &ClusterObjects, mut eve
     };
     let about = objects.cluster.object_ref(&());
     let publish = async {
-        scope
-            .context
-            .recorder
-            .publish(&event, &about)
-            .await
-            .map_err(api_error("store an event"))
+        scope.context.recorder.publish(&event, &about).await.map_err(api_error("store an event"))
     };
     if let Err(error) = within("storing an event", publish).await {
         tracing::warn!(cluster = %scope.key, %error, "cannot store an Event");

@@ -229,10 +229,7 @@ async fn write_conditions(
     if fields.insert("status".to_owned(), status.clone()) == Some(status) {
         return Ok(());
     }
-    let params = PostParams {
-        field_manager: Some(MANAGER.to_owned()),
-        ..PostParams::default()
-    };
+    let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
     let (name, body) = (object.name_any(), current.to_string().into_bytes());
     let request = requests(object).replace_subresource("status", &name, &params, body);
     match send(context, request).await {
@@ -342,10 +339,7 @@ mod tests {
     #[tokio::test]
     async fn a_fault_is_reported_once_and_the_rest_of_the_status_stays() {
         let first = changes(|stored| stored["status"]["later"] = json!(1e30)).await;
-        assert_eq!(
-            lines(&first),
-            ["PUT quorateclusters/a/status", "POST events"]
-        );
+        assert_eq!(lines(&first), ["PUT quorateclusters/a/status", "POST events"]);
         let status = first[0].body["status"].clone();
         assert_eq!(status["later"], 1e30);
         let stalled = &status["conditions"][1];

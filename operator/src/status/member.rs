@@ -20,12 +20,7 @@ pub(crate) fn member_status(
     memory: &Memory,
     template: &HostTemplate,
 ) -> QuorateMemberStatus {
-    let Reconciliation {
-        objects,
-        observed,
-        plan,
-        ..
-    } = current;
+    let Reconciliation { objects, observed, plan, .. } = current;
     let name = member.name_any();
     let old = member.status.clone().unwrap_or_default();
     let mut new = old.clone();
@@ -46,10 +41,7 @@ pub(crate) fn member_status(
         new.lag = summary.lag.map(coarse);
         new.data_intact = summary.data_intact;
         new.waiting = summary.waiting.first().map(|one| {
-            let same = old
-                .waiting
-                .as_ref()
-                .filter(|old| old.reason == one.reason());
+            let same = old.waiting.as_ref().filter(|old| old.reason == one.reason());
             let message = bounded(one.message(observed));
             // The cluster's status has the newer number.
             let known =
@@ -126,9 +118,7 @@ pub(super) fn member_summary(
             .map(|id| id.0.into())
             .or_else(|| old.and_then(|old| old.member_id.clone())),
         role: role(member, known, old.map(|old| old.role)),
-        health: object
-            .map(|object| health(&object.probe))
-            .unwrap_or_default(),
+        health: object.map(|object| health(&object.probe)).unwrap_or_default(),
         version: object.and_then(|object| match &object.probe {
             planner::Probe::Answered(answer) => answer.version.map(|version| version.to_string()),
             _ => None,
@@ -184,11 +174,7 @@ fn alarms(member: &planner::MemberSummary, observed: &Observed) -> Vec<String> {
 /// 0 for small values, otherwise a power of two, so that the status does not change with every
 /// write of a client.
 fn coarse(lag: u64) -> i64 {
-    if lag < 1024 {
-        0
-    } else {
-        1i64 << lag.ilog2().min(62)
-    }
+    if lag < 1024 { 0 } else { 1i64 << lag.ilog2().min(62) }
 }
 
 #[cfg(test)]
@@ -200,10 +186,7 @@ mod tests {
 
     #[test]
     fn small_lags_are_none_and_large_ones_their_power_of_two() {
-        assert_eq!(
-            [0, 1023, 1024, 1500, 5000].map(coarse),
-            [0, 0, 1024, 1024, 4096]
-        );
+        assert_eq!([0, 1023, 1024, 1500, 5000].map(coarse), [0, 0, 1024, 1024, 4096]);
     }
 
     /// The version decides whether a downgrade is allowed.
@@ -222,19 +205,15 @@ mod tests {
     #[test]
     fn data_of_a_crashing_member_do_not_become_intact_when_its_pod_is_deleted() {
         let mut fixture = Fixture::new();
-        let status = Arc::make_mut(&mut fixture.objects.members[0])
-            .status
-            .as_mut();
+        let status = Arc::make_mut(&mut fixture.objects.members[0]).status.as_mut();
         status.expect("a status").data_intact = true;
         let runs = serde_json::json!({"phase": "Running"});
         fixture.pod_is(&runs);
         assert!(fixture.reconcile(false, 1000).1.data_intact);
-        fixture.pod_is(
-            &serde_json::json!({"phase": "Running", "containerStatuses": [{
-                "name": "quorate", "image": "", "imageID": "", "ready": false, "restartCount": 7,
-                "state": {"waiting": {"reason": "CrashLoopBackOff"}},
-            }]}),
-        );
+        fixture.pod_is(&serde_json::json!({"phase": "Running", "containerStatuses": [{
+            "name": "quorate", "image": "", "imageID": "", "ready": false, "restartCount": 7,
+            "state": {"waiting": {"reason": "CrashLoopBackOff"}},
+        }]}));
         assert!(!fixture.reconcile(false, 2000).1.data_intact);
         fixture.objects.pods = Some(Vec::new());
         assert!(!fixture.reconcile(false, 3000).1.data_intact);

@@ -34,10 +34,7 @@ fn with_messages(status: &QuorateClusterStatus, edit: fn(&str) -> String) -> Quo
     let waiting = status.waiting.iter_mut().map(|one| &mut one.message);
     let blocked = status.blocked.iter_mut().map(|one| &mut one.message);
     let conditions = status.conditions.iter_mut().map(|one| &mut one.message);
-    let migration = status
-        .migration
-        .iter_mut()
-        .flat_map(|one| &mut one.waiting_for);
+    let migration = status.migration.iter_mut().flat_map(|one| &mut one.waiting_for);
     for message in waiting.chain(blocked).chain(conditions).chain(migration) {
         *message = edit(message);
     }
@@ -101,26 +98,10 @@ mod tests {
     fn names_are_no_numbers_and_counts_are_no_durations() {
         let old = with_message("a-1 has index 7, for 850ms; 1 of 5 voters answer");
         for (message, but_numbers, but_durations) in [
-            (
-                "a-1 has index 7, for 1h2m3s; 1 of 5 voters answer",
-                true,
-                true,
-            ),
-            (
-                "a-1 has index 8, for 850ms; 1 of 5 voters answer",
-                true,
-                false,
-            ),
-            (
-                "a-1 has index 7, for 850ms; 2 of 5 voters answer",
-                true,
-                false,
-            ),
-            (
-                "a-12 has index 7, for 850ms; 1 of 5 voters answer",
-                false,
-                false,
-            ),
+            ("a-1 has index 7, for 1h2m3s; 1 of 5 voters answer", true, true),
+            ("a-1 has index 8, for 850ms; 1 of 5 voters answer", true, false),
+            ("a-1 has index 7, for 850ms; 2 of 5 voters answer", true, false),
+            ("a-12 has index 7, for 850ms; 1 of 5 voters answer", false, false),
         ] {
             let new = with_message(message);
             assert_eq!(same_but_numbers(&old, &new), but_numbers, "{message}");

@@ -25,11 +25,7 @@ pub(super) fn migration_status(
 ) -> Option<MigrationStatus> {
     let (objects, plan) = (&current.objects, &current.plan);
     objects.cluster.spec.migration.as_ref()?;
-    let mut new = objects
-        .cluster
-        .migration_status()
-        .cloned()
-        .unwrap_or_default();
+    let mut new = objects.cluster.migration_status().cloned().unwrap_or_default();
     // The members show the hold if the status was lost.
     let mut templates = objects.members.iter().map(|member| &member.spec.template);
     new.held_version =
@@ -39,31 +35,19 @@ pub(super) fn migration_status(
     };
     phase(progress.phase).clone_into(&mut new.phase);
     new.etcd_members = progress.etcd.iter().map(etcd_member).collect();
-    new.lag = progress
-        .lag
-        .map(|lag| if lag < LAG_MIN { 0 } else { stored(lag) });
+    new.lag = progress.lag.map(|lag| if lag < LAG_MIN { 0 } else { stored(lag) });
     new.steps = progress.steps.iter().cloned().map(bounded).collect();
     new.backup_name = backup_name(&objects.cluster);
-    let obstacles = current
-        .observed
-        .migration
-        .iter()
-        .flat_map(|it| &it.obstacles);
+    let obstacles = current.observed.migration.iter().flat_map(|it| &it.obstacles);
     let obstacles = obstacles.map(|obstacle| format!("blocker: {obstacle}"));
     let findings = objects.check_report().map(|report| report.findings);
     if objects.awaits_source() || objects.cluster.migration_source().is_none() {
         let findings = findings.into_iter().flatten();
         let findings = findings.map(|finding| format!("{}: {}", finding.severity, finding.text()));
-        new.findings = obstacles
-            .chain(findings)
-            .take(FINDINGS_MAX)
-            .map(bounded)
-            .collect();
+        new.findings = obstacles.chain(findings).take(FINDINGS_MAX).map(bounded).collect();
     }
     let blocks = || plan.waiting.iter().filter(|reason| !reason.is_note());
-    let reason = blocks()
-        .find(|reason| reason.is_stalled())
-        .or(blocks().next());
+    let reason = blocks().find(|reason| reason.is_stalled()).or(blocks().next());
     let reason = reason.map(|reason: &WaitingOn| reason.message(&current.observed));
     let refused = refused.map(|refused| refused.message.clone());
     new.waiting_for = refused.or_else(|| denied(current)).or(reason).map(bounded);
@@ -102,11 +86,7 @@ fn etcd_member(member: &EtcdSummary) -> EtcdMemberStatus {
             Role::Voter => crd::Role::Voter,
             Role::Learner => crd::Role::Learner,
         },
-        health: if member.healthy {
-            Health::Healthy
-        } else {
-            Health::Unhealthy
-        },
+        health: if member.healthy { Health::Healthy } else { Health::Unhealthy },
     }
 }
 
@@ -116,18 +96,12 @@ pub(crate) fn record(
     stage: Stage,
     current: &Reconciliation,
 ) -> bool {
-    let (cluster, list) = (
-        &current.objects.cluster,
-        current.responses.member_list.as_ref(),
-    );
+    let (cluster, list) = (&current.objects.cluster, current.responses.member_list.as_ref());
     let (Some(list), Some(migration)) = (list, &mut status.migration) else {
         return false;
     };
     let to_etcd = cluster.migration_source().is_none();
-    let etcd = list
-        .members
-        .iter()
-        .filter(|it| current.responses.etcd_ids.contains(&it.id));
+    let etcd = list.members.iter().filter(|it| current.responses.etcd_ids.contains(&it.id));
     let some = |urls: &[String]| urls.iter().take(URLS_MAX).cloned().map(bounded).collect();
     let etcd = etcd.map(|member| RecordedEtcdMember {
         name: bounded(member.name.clone()),
@@ -152,11 +126,6 @@ pub(crate) fn record(
         migration.held_version = report.cluster_version;
         status.cluster_id = Some(MemberIdText::from(list.header.cluster_id));
     }
-    migration.record = Some(MigrationRecord {
-        to_etcd,
-        stage,
-        generation,
-        members,
-    });
+    migration.record = Some(MigrationRecord { to_etcd, stage, generation, members });
     true
 }

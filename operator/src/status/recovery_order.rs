@@ -32,10 +32,7 @@ pub(crate) async fn remove_done_order(
     action: &planner::Action,
     version: &str,
 ) {
-    if let planner::Action::FinishOperation {
-        recovery_done: Some(done),
-        ..
-    } = action
+    if let planner::Action::FinishOperation { recovery_done: Some(done), .. } = action
         && order_of(objects) == Some(done)
     {
         write_order(scope, objects, version, None).await;
@@ -89,10 +86,7 @@ fn corrected_order(
         let operation = status.operation.as_ref()?;
         return operation.order.clone().map(Some);
     }
-    let done = status
-        .recovery
-        .as_ref()
-        .and_then(|recovery| recovery.order.as_ref());
+    let done = status.recovery.as_ref().and_then(|recovery| recovery.order.as_ref());
     (Some(order) == done || refused(|why| *why == RecoveryRefused::NotLost)).then_some(None)
 }
 
@@ -116,9 +110,7 @@ mod tests {
     ) -> (Vec<Value>, Option<String>) {
         let mut fixture = Fixture::settled_with(3);
         let cluster = Arc::make_mut(&mut fixture.objects.cluster);
-        cluster
-            .annotations_mut()
-            .insert(RECOVER_FROM_ANNOTATION.to_owned(), request.to_owned());
+        cluster.annotations_mut().insert(RECOVER_FROM_ANNOTATION.to_owned(), request.to_owned());
         cluster.status = Some(serde_json::from_value(status).expect("a status"));
         let (client, requests) = api_server(|request| {
             let mut written = request.body.clone();
@@ -126,11 +118,7 @@ mod tests {
             (request.line() == "PUT quorateclusters/a/status").then_some(written)
         });
         let context = context(client);
-        let responses = if has_quorum {
-            fixture.responses()
-        } else {
-            MemberResponses::default()
-        };
+        let responses = if has_quorum { fixture.responses() } else { MemberResponses::default() };
         let current = fixture.plan(responses, 1000);
         let done = report_and_execute(&scope(&context), &current, None).await;
         done.expect("no error");
@@ -148,10 +136,7 @@ mod tests {
         });
         let status = fixture.objects.cluster.status.clone();
         let operation = status.and_then(|status| status.operation);
-        (
-            annotations.collect(),
-            operation.and_then(|operation| operation.order),
-        )
+        (annotations.collect(), operation.and_then(|operation| operation.order))
     }
 
     /// A recovery from `a-0` is in progress.

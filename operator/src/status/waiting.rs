@@ -26,11 +26,7 @@ pub(crate) struct Refused {
 
 impl Refused {
     pub(crate) fn of(error: &impl ToString) -> Self {
-        Self {
-            message: error.to_string(),
-            needs_user: false,
-            stalls: false,
-        }
+        Self { message: error.to_string(), needs_user: false, stalls: false }
     }
 
     /// The reason for a direct write that has failed; `None` if it only has to wait a moment.
@@ -87,9 +83,7 @@ pub(super) fn waiting(
 pub(super) fn failing_since(observed: &Observed, member: &str) -> Option<u64> {
     let object = observed.members.iter().find(|one| one.name == member)?;
     let since = match &object.probe {
-        planner::Probe::Silent {
-            failed_since_ms, ..
-        } => Some(*failed_since_ms),
+        planner::Probe::Silent { failed_since_ms, .. } => Some(*failed_since_ms),
         planner::Probe::Answered(answer) => answer.bad_since_ms,
         planner::Probe::Unknown => None,
     };
@@ -112,10 +106,7 @@ mod tests {
             name: String::new(),
             peer_urls: Vec::new(),
         };
-        let starting = WaitingOn::MemberStarting {
-            member: "a-1".to_owned(),
-            pending: None,
-        };
+        let starting = WaitingOn::MemberStarting { member: "a-1".to_owned(), pending: None };
         let plan = Plan {
             action: None,
             waiting: vec![unknown(1), unknown(2), starting],

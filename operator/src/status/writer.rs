@@ -70,9 +70,7 @@ pub(crate) async fn write_status(
         return unchanged;
     }
     let recently = scope.with_cache(|cache| {
-        cache
-            .status_written
-            .is_some_and(|at| at.elapsed() < NUMBERS_MIN_INTERVAL)
+        cache.status_written.is_some_and(|at| at.elapsed() < NUMBERS_MIN_INTERVAL)
     });
     let is_postponed = || recently || same_but_durations(old, new) && !scope.take_turn();
     if !must && same_but_numbers(old, new) && is_postponed() {
@@ -81,11 +79,7 @@ pub(crate) async fn write_status(
     let mut cluster = objects.cluster.as_ref().clone();
     cluster.status = Some(new.clone());
     let params = posting();
-    match scope
-        .api::<QuorateCluster>()
-        .replace_status(&scope.key.name, &params, &cluster)
-        .await
-    {
+    match scope.api::<QuorateCluster>().replace_status(&scope.key.name, &params, &cluster).await {
         Ok(written) => {
             scope.with_cache(|cache| cache.status_written = Some(Instant::now()));
             Ok(written.resource_version())
@@ -114,10 +108,7 @@ pub(crate) async fn write_member_statuses(
         let mut written = member.as_ref().clone();
         written.status = Some(new);
         let params = posting();
-        match api
-            .replace_status(&member.name_any(), &params, &written)
-            .await
-        {
+        match api.replace_status(&member.name_any(), &params, &written).await {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => all = false,
             Err(error) => return Err(Error::Status(Box::new(error))),
@@ -140,10 +131,7 @@ mod tests {
         let (context, objects) = (&context(client), Fixture::settled().objects);
         let [old, new] =
             ["a-0 has not been healthy for 5s", new].map(|message| QuorateClusterStatus {
-                waiting: vec![Waiting {
-                    message: message.to_owned(),
-                    ..Waiting::default()
-                }],
+                waiting: vec![Waiting { message: message.to_owned(), ..Waiting::default() }],
                 ..QuorateClusterStatus::default()
             });
         for number in 0..100 {

@@ -58,9 +58,7 @@ impl Case {
         };
         let are_cases: Vec<bool> = tests.iter().map(is_case).collect();
         let tests = tests.into_iter().zip(are_cases);
-        tests
-            .filter_map(|(test, is_case)| is_case.then_some(test))
-            .collect()
+        tests.filter_map(|(test, is_case)| is_case.then_some(test)).collect()
     }
 }
 
@@ -92,13 +90,7 @@ mod tests {
                       === RUN   TestA/d\ntwo\n=== NAME  TestA/b/c\nthree\n\
                       --- FAIL: TestA (3.00s)\n    --- FAIL: TestA/b (2.00s)\n        \
                       --- FAIL: TestA/b/c (2.00s)\n    --- SKIP: TestA/d (1.00s)\nFAIL\n";
-        assert_eq!(
-            cases(output),
-            [
-                r#"Fail TestA/b/c "one\nthree\n""#,
-                r#"Skip TestA/d "two\n""#
-            ]
-        );
+        assert_eq!(cases(output), [r#"Fail TestA/b/c "one\nthree\n""#, r#"Skip TestA/d "two\n""#]);
     }
 
     #[test]

@@ -17,16 +17,7 @@ pub use platform::{Rng, SeededRng};
 const INPUT_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Values at which lengths, offsets and counts overflow.
-const BOUNDARIES: [u64; 8] = [
-    0,
-    1 << 7,
-    1 << 8,
-    1 << 15,
-    1 << 16,
-    1 << 31,
-    1 << 32,
-    1 << 63,
-];
+const BOUNDARIES: [u64; 8] = [0, 1 << 7, 1 << 8, 1 << 15, 1 << 16, 1 << 31, 1 << 32, 1 << 63];
 
 /// Runs a target for `inputs` seeds, or for `QUORATE_FUZZ_S` seconds. The target returns whether the
 /// parser has accepted the input.
@@ -97,9 +88,7 @@ pub fn below(rng: &mut SeededRng, bound: usize) -> usize {
 pub fn number(rng: &mut SeededRng) -> u64 {
     match rng.one_in(2) {
         true => rng.below(80),
-        false => pick(rng, &BOUNDARIES)
-            .wrapping_add(rng.below(4))
-            .wrapping_sub(2),
+        false => pick(rng, &BOUNDARIES).wrapping_add(rng.below(4)).wrapping_sub(2),
     }
 }
 

@@ -105,9 +105,8 @@ pub(crate) fn remove_abandoned() -> Result<()> {
         };
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let abandoned = name
-                .strip_prefix(PREFIX)
-                .is_some_and(|pid| !Path::new("/proc").join(pid).exists());
+            let abandoned =
+                name.strip_prefix(PREFIX).is_some_and(|pid| !Path::new("/proc").join(pid).exists());
             if abandoned {
                 remove(&entry.path())?;
             }

@@ -50,16 +50,10 @@ pub(crate) fn command(words: &[&str]) -> Result<()> {
         let remaining = resources(&dir, &group)?;
         ensure!(remaining.is_empty(), "still there: {remaining:?}");
         let now = self::links()?;
-        ensure!(
-            now == links,
-            "the network links were {links:?} and are {now:?}"
-        );
+        ensure!(now == links, "the network links were {links:?} and are {now:?}");
         Ok(())
     })?;
-    println!(
-        "ok   Ctrl-C removed {} processes, mounts and directories",
-        running.len()
-    );
+    println!("ok   Ctrl-C removed {} processes, mounts and directories", running.len());
     Ok(())
 }
 

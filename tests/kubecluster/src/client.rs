@@ -42,9 +42,7 @@ const PAGE: i64 = 1000;
 
 /// `kube-cluster client …`
 pub(crate) fn command(words: &[&str]) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     match words {
         ["write", url, run] => runtime.block_on(write(url, run)),
         ["check", url, run, count] => runtime.block_on(async {
@@ -65,10 +63,7 @@ fn value(run: &str, number: u64) -> String {
 
 /// Opens a new connection, which may lead to another member.
 async fn connect(url: &str) -> Result<Connection> {
-    let file = |name: &str| {
-        url.starts_with("https:")
-            .then(|| Path::new(TLS_PATH).join(name))
-    };
+    let file = |name: &str| url.starts_with("https:").then(|| Path::new(TLS_PATH).join(name));
     let security = Security::new(file("ca.crt"), file("tls.crt"), file("tls.key"), false)?;
     let mut connection = Connection::open_with(&security.endpoint(url), &security).await?;
     if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
@@ -93,9 +88,8 @@ async fn put_on(open: Option<Connection>, url: &str, put: &PutRequest) -> Result
 
 async fn users(url: &str) -> Result<()> {
     let mut connection = connect(url).await?;
-    let list: AuthUserListResponse = connection
-        .unary("/etcdserverpb.Auth/UserList", &AuthUserListRequest {})
-        .await?;
+    let list: AuthUserListResponse =
+        connection.unary("/etcdserverpb.Auth/UserList", &AuthUserListRequest {}).await?;
     println!("{:?}", list.users);
     Ok(())
 }
@@ -149,11 +143,7 @@ async fn check(url: &str, run: &str, count: u64) -> Result<()> {
             )
             .await
             .context("cannot read")?;
-        ensure!(
-            !page.kvs.is_empty(),
-            "{} was acknowledged and does not exist",
-            key(run, seen + 1)
-        );
+        ensure!(!page.kvs.is_empty(), "{} was acknowledged and does not exist", key(run, seen + 1));
         for pair in page.kvs {
             seen += 1;
             ensure!(

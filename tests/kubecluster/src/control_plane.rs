@@ -76,29 +76,17 @@ impl ControlPlane {
         run(Command::new(tool("clusterpki")?)
             .arg(&pki)
             .arg(format!("https://{server}"))
-            .arg(format!(
-                "{},127.0.0.1,{}",
-                server.ip(),
-                primary.first_service()
-            ))
+            .arg(format!("{},127.0.0.1,{}", server.ip(), primary.first_service()))
             .args(
-                nodes
-                    .iter()
-                    .map(|node| format!("{}={}", node.name, primary.host(node.number))),
+                nodes.iter().map(|node| format!("{}={}", node.name, primary.host(node.number))),
             ))?;
         let relay = Relay::start(network.pid(), &server.to_string(), &logs)?;
         let inside = fs::read_to_string(pki.join("admin.kubeconfig"))?;
         let kubeconfig = dir.join("kubeconfig");
         let here = inside.replace(&server.to_string(), &relay.address.to_string());
         fs::write(&kubeconfig, here)?;
-        let mut control = Self {
-            network,
-            processes: Vec::new(),
-            logs,
-            pki,
-            kubeconfig,
-            _relay: relay,
-        };
+        let mut control =
+            Self { network, processes: Vec::new(), logs, pki, kubeconfig, _relay: relay };
         control.store(dir, store)?;
         control.api_server(families)?;
         Ok(control)
@@ -145,9 +133,8 @@ impl ControlPlane {
 
     fn store(&mut self, dir: &Path, store: &Store) -> Result<()> {
         let peer = |number: u16| format!("http://127.0.0.1:{}", 2380 + 10 * number);
-        let all: Vec<String> = (0..MEMBERS)
-            .map(|number| format!("store-{number}={}", peer(number)))
-            .collect();
+        let all: Vec<String> =
+            (0..MEMBERS).map(|number| format!("store-{number}={}", peer(number))).collect();
         for number in 0..MEMBERS {
             let name = format!("store-{number}");
             let client = client_url(number);
@@ -175,23 +162,14 @@ impl ControlPlane {
             format!("--tls-cert-file={}", self.file("apiserver.crt")),
             format!("--tls-private-key-file={}", self.file("apiserver.key")),
             format!("--client-ca-file={}", self.file("ca.crt")),
-            format!(
-                "--kubelet-client-certificate={}",
-                self.file("apiserver-kubelet-client.crt")
-            ),
-            format!(
-                "--kubelet-client-key={}",
-                self.file("apiserver-kubelet-client.key")
-            ),
+            format!("--kubelet-client-certificate={}", self.file("apiserver-kubelet-client.crt")),
+            format!("--kubelet-client-key={}", self.file("apiserver-kubelet-client.key")),
             format!("--kubelet-certificate-authority={}", self.file("ca.crt")),
             "--kubelet-preferred-address-types=InternalIP".to_owned(),
             "--service-account-issuer=https://kubernetes.default.svc.cluster.local".to_owned(),
             format!("--service-account-key-file={}", self.file("sa.pub")),
             format!("--service-account-signing-key-file={}", self.file("sa.key")),
-            format!(
-                "--service-cluster-ip-range={}",
-                each(families, Family::services)
-            ),
+            format!("--service-cluster-ip-range={}", each(families, Family::services)),
             "--authorization-mode=Node,RBAC".to_owned(),
             "--enable-admission-plugins=NodeRestriction".to_owned(),
             "--allow-privileged=true".to_owned(),
@@ -204,10 +182,7 @@ impl ControlPlane {
 
     fn controllers(&mut self) -> Result<()> {
         let flags = [
-            format!(
-                "--kubeconfig={}",
-                self.file("kube-controller-manager.kubeconfig")
-            ),
+            format!("--kubeconfig={}", self.file("kube-controller-manager.kubeconfig")),
             "--secure-port=0".to_owned(),
             "--leader-elect=false".to_owned(),
             "--use-service-account-credentials=true".to_owned(),
@@ -227,10 +202,7 @@ impl ControlPlane {
     fn scheduler(&mut self) -> Result<()> {
         let mut command = self.network.enter(tool("kube-scheduler")?);
         command
-            .arg(format!(
-                "--kubeconfig={}",
-                self.file("kube-scheduler.kubeconfig")
-            ))
+            .arg(format!("--kubeconfig={}", self.file("kube-scheduler.kubeconfig")))
             .args(["--secure-port=0", "--leader-elect=false"]);
         self.add("kube-scheduler", &mut command)
     }
@@ -250,8 +222,7 @@ impl ControlPlane {
     }
 
     fn add(&mut self, name: &str, command: &mut Command) -> Result<()> {
-        self.processes
-            .push(Process::start(name, command, &self.logs)?);
+        self.processes.push(Process::start(name, command, &self.logs)?);
         Ok(())
     }
 

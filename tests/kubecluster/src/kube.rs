@@ -101,20 +101,13 @@ impl Kube {
             .context("the process has no pipe")?
             .write_all(object.to_string().as_bytes())?;
         let output = child.wait_with_output()?;
-        ensure!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
         Ok(())
     }
 
     /// Sends a command for a node to the supervisor: `kill node1`, …
     pub(crate) fn node(&self, words: &[&str]) -> Result<String> {
-        let dir = self
-            .nodes
-            .as_deref()
-            .context("this cluster does not support node failures")?;
+        let dir = self.nodes.as_deref().context("this cluster does not support node failures")?;
         send(dir, words)
     }
 

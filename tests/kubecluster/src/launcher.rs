@@ -41,12 +41,8 @@ impl Options {
         };
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            let mut value = || {
-                words
-                    .next()
-                    .copied()
-                    .with_context(|| format!("{word} needs a value"))
-            };
+            let mut value =
+                || words.next().copied().with_context(|| format!("{word} needs a value"));
             match *word {
                 "--nodes" => {
                     let text = value()?;
@@ -97,9 +93,7 @@ impl Running {
     pub(crate) fn start(options: &Options) -> Result<Self> {
         check_requirements()?;
         // From here on Ctrl-C does not kill this process, so that it can stop the cluster first.
-        let signals = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let signals = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         signals.block_on(async { interruptions().map(drop) })?;
         cgroups::remove_abandoned()?;
         remove_abandoned()?;
@@ -125,13 +119,7 @@ impl Running {
         let file = dir.join("plan.json");
         std::fs::write(&file, serde_json::to_vec_pretty(&plan)?)?;
         let first = first_process(&file)?;
-        let mut running = Self {
-            dir,
-            group,
-            first,
-            keep: options.keep,
-            signals,
-        };
+        let mut running = Self { dir, group, first, keep: options.keep, signals };
         running.until_ready()?;
         Ok(running)
     }
@@ -161,9 +149,7 @@ impl Running {
         if !work.is_finished() {
             return Ok(None);
         }
-        let done = work
-            .join()
-            .map_err(|_| anyhow::anyhow!("the task panicked"))?;
+        let done = work.join().map_err(|_| anyhow::anyhow!("the task panicked"))?;
         Ok(Some(done))
     }
 
@@ -211,10 +197,7 @@ impl Drop for Running {
         if self.keep {
             eprintln!("kube-cluster: the files are kept in {}", self.dir.display());
         } else if let Err(error) = std::fs::remove_dir_all(&self.dir) {
-            eprintln!(
-                "kube-cluster: cannot remove {}: {error}",
-                self.dir.display()
-            );
+            eprintln!("kube-cluster: cannot remove {}: {error}", self.dir.display());
         }
     }
 }
@@ -275,19 +258,12 @@ fn store(name: &str) -> Result<Store> {
         }
     };
     let name = if name == "etcd" { "etcd" } else { "quorate" };
-    Ok(Store {
-        name: name.to_owned(),
-        program,
-    })
+    Ok(Store { name: name.to_owned(), program })
 }
 
 fn pause_image() -> Result<PathBuf> {
     let file = workspace().join("target/images/pause-1.tar");
-    ensure!(
-        file.exists(),
-        "{} does not exist; run `cargo xtask images pause`",
-        file.display()
-    );
+    ensure!(file.exists(), "{} does not exist; run `cargo xtask images pause`", file.display());
     Ok(file)
 }
 
@@ -309,10 +285,7 @@ fn check_requirements() -> Result<()> {
     if packages.is_empty() {
         return Ok(());
     }
-    let install = format!(
-        "apt-get install --no-install-recommends {}",
-        packages.join(" ")
-    );
+    let install = format!("apt-get install --no-install-recommends {}", packages.join(" "));
     ensure!(
         system("apt-get").is_some() && std::env::var_os("QUORATE_KUBE_NO_INSTALL").is_none(),
         "missing: {}; on Debian: {install}",
@@ -325,11 +298,7 @@ fn check_requirements() -> Result<()> {
         .args(["install", "-y", "-qq", "--no-install-recommends"])
         .args(&packages))?;
     let remaining = missing();
-    ensure!(
-        remaining.is_empty(),
-        "still missing: {}",
-        remaining.join(", ")
-    );
+    ensure!(remaining.is_empty(), "still missing: {}", remaining.join(", "));
     Ok(())
 }
 
@@ -354,10 +323,7 @@ mod tests {
             format!("{error:#}")
         };
         assert_eq!(error_of(&["--nodes", "4"]), "--nodes 4: expected 1, 2 or 3");
-        assert_eq!(
-            error_of(&["--store", "zk"]),
-            "--store zk: expected etcd or quorate"
-        );
+        assert_eq!(error_of(&["--store", "zk"]), "--store zk: expected etcd or quorate");
         assert_eq!(error_of(&["--nodes"]), "--nodes needs a value");
         assert!(error_of(&["--image", "/nowhere.tar"]).contains("/nowhere.tar"));
         assert!(error_of(&["--colour"]).contains("unknown flag --colour"));

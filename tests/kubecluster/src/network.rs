@@ -53,10 +53,7 @@ impl Network {
 /// A command in the network namespace of a process, and otherwise in the current namespaces.
 pub(crate) fn with_network(pid: u32, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("nsenter");
-    command
-        .arg(format!("--net=/proc/{pid}/ns/net"))
-        .arg("--")
-        .arg(program);
+    command.arg(format!("--net=/proc/{pid}/ns/net")).arg("--").arg(program);
     command
 }
 
@@ -70,9 +67,7 @@ impl Switch {
     /// Creates a bridge without links.
     pub(crate) fn new(logs: &Path) -> Result<Self> {
         let network = Network::new("switch", logs)?;
-        run(network
-            .enter("ip")
-            .args(["link", "add", "switch", "type", "bridge"]))?;
+        run(network.enter("ip").args(["link", "add", "switch", "type", "bridge"]))?;
         run(network.enter("ip").args(["link", "set", "switch", "up"]))?;
         // Forwarded packets must not pass the firewall. The call fails if the kernel module is not
         // loaded, and then it is not needed.
@@ -101,22 +96,13 @@ impl Switch {
         link.args(["link", "add", name, "netns", &switch_pid, "type", "veth"]);
         // A restarted node keeps its hardware address, which the others have cached.
         let hardware = format!("02:89:00:00:00:{number:02x}");
-        link.args([
-            "peer", "name", "eth0", "address", &hardware, "netns", &peer_pid,
-        ]);
+        link.args(["peer", "name", "eth0", "address", &hardware, "netns", &peer_pid]);
         until("network link", Duration::from_secs(5), || run(&mut link))?;
-        run(self
-            .network
-            .enter("ip")
-            .args(["link", "set", name, "master", "switch", "up"]))?;
+        run(self.network.enter("ip").args(["link", "set", name, "master", "switch", "up"]))?;
         let inside = |words: &[&str]| run(with_network(pid, "ip").args(words));
         if families.contains(&Family::V6) {
             // Without the detection of duplicates, addresses can be used at once.
-            let settings = [
-                "eth0.accept_dad=0",
-                "default.accept_dad=0",
-                "all.forwarding=1",
-            ];
+            let settings = ["eth0.accept_dad=0", "default.accept_dad=0", "all.forwarding=1"];
             let settings = settings.map(|setting| format!("net.ipv6.conf.{setting}"));
             run(with_network(pid, "sysctl").arg("-qw").args(settings))?;
         }
@@ -141,10 +127,7 @@ impl Switch {
 pub(crate) fn first_child(pid: u32) -> Result<u32> {
     until("process in the namespace", Duration::from_secs(5), || {
         let text = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
-        let first = text
-            .split_whitespace()
-            .next()
-            .context("it has no child yet")?;
+        let first = text.split_whitespace().next().context("it has no child yet")?;
         Ok(first.parse()?)
     })
 }
@@ -168,10 +151,7 @@ const CNI_FOLDERS: &[&str] = &["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni
 
 /// The directory with the CNI plugins.
 pub(crate) fn cni() -> Option<&'static str> {
-    CNI_FOLDERS
-        .iter()
-        .copied()
-        .find(|folder| Path::new(folder).join("bridge").is_file())
+    CNI_FOLDERS.iter().copied().find(|folder| Path::new(folder).join("bridge").is_file())
 }
 
 /// The Debian packages that are missing.

@@ -78,12 +78,7 @@ impl Node {
     pub(crate) fn new(number: u8, dir: &Path) -> Self {
         let name = format!("node{number}");
         let folder = dir.join("nodes").join(&name);
-        Self {
-            name,
-            number,
-            folder,
-            up: None,
-        }
+        Self { name, number, folder, up: None }
     }
 
     /// The path of the disk on the machine.
@@ -97,10 +92,7 @@ impl Node {
 
     /// A command in the namespaces of the node.
     pub(crate) fn enter(&self, program: impl AsRef<std::ffi::OsStr>) -> Result<Command> {
-        let up = self
-            .up
-            .as_ref()
-            .with_context(|| format!("{} is down", self.name))?;
+        let up = self.up.as_ref().with_context(|| format!("{} is down", self.name))?;
         Ok(enter(up.pid, program))
     }
 
@@ -121,10 +113,7 @@ impl Node {
 
     /// Kills the node.
     pub(crate) fn kill(&mut self) -> Result<()> {
-        let mut up = self
-            .up
-            .take()
-            .with_context(|| format!("{} is already down", self.name))?;
+        let mut up = self.up.take().with_context(|| format!("{} is already down", self.name))?;
         // The kernel kills all other processes with the first one.
         run(Command::new("kill").args(["-KILL", &up.pid.to_string()]))?;
         for process in up.processes.iter_mut().rev() {
@@ -153,10 +142,7 @@ impl Node {
         fs::create_dir_all(&conf)?;
         cgroups::make(&config.group, &self.name)?;
         let (holder, pid) = self.start_first_process(config, &disk, &conf)?;
-        self.up = Some(Up {
-            pid,
-            processes: vec![holder],
-        });
+        self.up = Some(Up { pid, processes: vec![holder] });
         switch.attach(&self.name, pid, self.number, &config.families)?;
         let route = |to: &str, via: &[&str]| -> Result<()> {
             let mut ip = self.enter("ip")?;
@@ -217,10 +203,7 @@ impl Node {
         let program = tool("containerd")?;
         let mut command = self.enter(&program)?;
         // containerd looks up its shim in the PATH.
-        command
-            .args(["--log-level=warn", "--config"])
-            .arg(&file)
-            .env("PATH", path_with_tools());
+        command.args(["--log-level=warn", "--config"]).arg(&file).env("PATH", path_with_tools());
         self.add("containerd", &mut command, config)?;
         until("containerd", Duration::from_secs(30), || {
             self.must_run()?;
@@ -253,10 +236,7 @@ impl Node {
         let conf = self.folder.join("conf");
         let networks = self.disk().join("cni/net.d");
         fs::create_dir_all(&networks)?;
-        put(
-            &networks.join("10-pods.conflist"),
-            &self.pod_network(&config.families),
-        )?;
+        put(&networks.join("10-pods.conflist"), &self.pod_network(&config.families))?;
         let profiles = self.disk().join("lib/kubelet/seccomp");
         fs::create_dir_all(&profiles)?;
         put(&profiles.join(NO_IPV6_PROFILE), &no_ipv6())?;
@@ -267,15 +247,10 @@ impl Node {
             .arg(format!("--config={}", conf.join("kubelet.json").display()))
             .arg(format!(
                 "--kubeconfig={}",
-                config
-                    .pki(&format!("kubelet-{}.kubeconfig", self.name))
-                    .display()
+                config.pki(&format!("kubelet-{}.kubeconfig", self.name)).display()
             ))
             .arg(format!("--hostname-override={}", self.name))
-            .arg(format!(
-                "--node-ip={}",
-                each(&config.families, |family| family.host(self.number))
-            ))
+            .arg(format!("--node-ip={}", each(&config.families, |family| family.host(self.number))))
             .arg("--root-dir=/var/lib/kubelet")
             .env("PATH", path_with_tools());
         self.add("kubelet", &mut kubelet, config)?;

@@ -34,9 +34,7 @@ const MARKER: &str = "charts/quorate-operator";
 fn found() -> Option<PathBuf> {
     let starts = [std::env::current_exe().ok(), std::env::current_dir().ok()];
     let mut ancestors = starts.iter().flatten().flat_map(|home| home.ancestors());
-    ancestors
-        .find(|folder| folder.join(MARKER).is_dir())
-        .map(Path::to_path_buf)
+    ancestors.find(|folder| folder.join(MARKER).is_dir()).map(Path::to_path_buf)
 }
 
 /// The directory in which `cargo xtask tools` links its programs.
@@ -73,11 +71,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
         .output()
         .with_context(|| format!("cannot start {command:?}"))?;
     if !output.status.success() {
-        bail!(
-            "{command:?}: {}: {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
+        bail!("{command:?}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -105,11 +99,7 @@ impl Process {
             .stderr(file)
             .spawn()
             .with_context(|| format!("cannot start {name}: {command:?}"))?;
-        Ok(Self {
-            name: name.to_owned(),
-            child,
-            log,
-        })
+        Ok(Self { name: name.to_owned(), child, log })
     }
 
     /// The PID in the current namespace.
@@ -128,11 +118,7 @@ impl Process {
             let text = String::from_utf8_lossy(&text);
             let lines: Vec<&str> = text.lines().collect();
             let tail = lines[lines.len().saturating_sub(15)..].join("\n");
-            bail!(
-                "{} exited with {status}; end of {}:\n{tail}",
-                self.name,
-                self.log.display()
-            );
+            bail!("{} exited with {status}; end of {}:\n{tail}", self.name, self.log.display());
         }
         Ok(())
     }

@@ -27,10 +27,8 @@ impl Relay {
     pub(crate) fn start(pid: u32, target: &str, logs: &Path) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").context("no free port for a relay")?;
         let address = listener.local_addr()?;
-        let log = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(logs.join("relay.log"))?;
+        let log =
+            std::fs::File::options().create(true).append(true).open(logs.join("relay.log"))?;
         let child = with_network(pid, std::env::current_exe()?)
             .args(["relay", target])
             .stdin(Stdio::from(OwnedFd::from(listener)))

@@ -83,27 +83,15 @@ enum Needs {
 }
 
 const fn any(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
-    Scenario {
-        name,
-        needs: Needs::Any,
-        run,
-    }
+    Scenario { name, needs: Needs::Any, run }
 }
 
 const fn spread(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
-    Scenario {
-        name,
-        needs: Needs::ThreeNodes,
-        run,
-    }
+    Scenario { name, needs: Needs::ThreeNodes, run }
 }
 
 const fn node_failures(name: &'static str, run: fn(&TestCluster) -> Result<String>) -> Scenario {
-    Scenario {
-        name,
-        needs: Needs::NodeFailures,
-        run,
-    }
+    Scenario { name, needs: Needs::NodeFailures, run }
 }
 
 /// All scenarios in their order.
@@ -122,10 +110,7 @@ pub(crate) const ALL: &[Scenario] = &[
     any("scale_to_five_and_back", scale_to_five_and_back),
     any("kill_a_pod", kill_a_pod),
     node_failures("kill_a_container", kill_a_container),
-    node_failures(
-        "kill_a_node_and_bring_it_back",
-        kill_a_node_and_bring_it_back,
-    ),
+    node_failures("kill_a_node_and_bring_it_back", kill_a_node_and_bring_it_back),
     node_failures("cut_a_node_off", cut_a_node_off),
     spread("drain_two_nodes", drain_two_nodes),
     node_failures("lose_a_node_with_its_volume", lose_a_node_with_its_volume),
@@ -154,15 +139,9 @@ pub(crate) const ALL: &[Scenario] = &[
 
 /// Runs the chosen scenarios, or all if none is chosen. Stops at the first failure.
 pub(crate) fn run(kube: Kube, secure: bool, chosen: &[String]) -> Result<()> {
-    if let Some(unknown) = chosen
-        .iter()
-        .find(|name| ALL.iter().all(|one| one.name != **name))
-    {
+    if let Some(unknown) = chosen.iter().find(|name| ALL.iter().all(|one| one.name != **name)) {
         let names: Vec<&str> = ALL.iter().map(|one| one.name).collect();
-        bail!(
-            "unknown scenario {unknown:?}, expected {}",
-            names.join(", ")
-        );
+        bail!("unknown scenario {unknown:?}, expected {}", names.join(", "));
     }
     let test = TestCluster { kube, secure };
     let start = Instant::now();
@@ -260,9 +239,7 @@ fn images_start(test: &TestCluster) -> Result<String> {
         "True",
         TIMEOUT,
     )?;
-    let logs = test
-        .kube
-        .kubectl(&["logs", "-n", SMOKE_NAMESPACE, "smoke", "-c", "operator"])?;
+    let logs = test.kube.kubectl(&["logs", "-n", SMOKE_NAMESPACE, "smoke", "-c", "operator"])?;
     ensure!(
         logs.trim() == format!("quorate-operator {VERSION}"),
         "`quorate-operator --version` printed {logs:?}"
@@ -270,15 +247,12 @@ fn images_start(test: &TestCluster) -> Result<String> {
     let member = ["exec", "-n", SMOKE_NAMESPACE, "smoke", "-c", "member", "--"];
     let program = ["/usr/local/bin/quorate", "--version"];
     let output = test.kube.kubectl(&[&member[..], &program[..]].concat())?;
-    let line = output
-        .lines()
-        .find(|line| line.starts_with("Quorate Version:"));
+    let line = output.lines().find(|line| line.starts_with("Quorate Version:"));
     ensure!(
         line == Some(&format!("Quorate Version: {VERSION}")),
         "`quorate --version` printed {output:?}"
     );
-    test.kube
-        .kubectl(&["delete", "namespace", SMOKE_NAMESPACE, "--timeout=120s"])?;
+    test.kube.kubectl(&["delete", "namespace", SMOKE_NAMESPACE, "--timeout=120s"])?;
     Ok("as non-root users, with a read-only root file system".to_owned())
 }
 
@@ -313,12 +287,7 @@ fn install(test: &TestCluster) -> Result<String> {
 /// and NetworkPolicy. Whether the policy blocks other traffic depends on the network plugin; that
 /// of `kube-cluster up` does not enforce policies.
 fn helm_test(test: &TestCluster) -> Result<String> {
-    let policy = test.kube.get(&[
-        "networkpolicy",
-        "-n",
-        OPERATOR_NAMESPACE,
-        "quorate-operator",
-    ])?;
+    let policy = test.kube.get(&["networkpolicy", "-n", OPERATOR_NAMESPACE, "quorate-operator"])?;
     ensure!(
         policy["spec"]["policyTypes"] == json!(["Ingress"]),
         "the policy has the spec {}",
@@ -332,9 +301,7 @@ fn helm_test(test: &TestCluster) -> Result<String> {
         "--timeout=2m",
     ])?;
     ensure!(
-        output
-            .lines()
-            .any(|line| line.starts_with("Phase:") && line.ends_with("Succeeded")),
+        output.lines().any(|line| line.starts_with("Phase:") && line.ends_with("Succeeded")),
         "helm test printed {output:?}"
     );
     Ok("a Pod can connect to the operator".to_owned())
@@ -358,19 +325,14 @@ fn three_members(test: &TestCluster) -> Result<String> {
 fn use_the_kubectl_plugin(test: &TestCluster) -> Result<String> {
     let status = test.kube.plugin(&["status", CLUSTER, "-n", NAMESPACE])?;
     let healthy = "3 voters, 3 healthy, 2 needed: tolerates 1 failure";
-    ensure!(
-        status.contains(": ready\n") && status.contains(healthy),
-        "status printed {status}"
-    );
+    ensure!(status.contains(": ready\n") && status.contains(healthy), "status printed {status}");
     let explained = test.kube.plugin(&["explain", CLUSTER, "-n", NAMESPACE])?;
     ensure!(
         explained.contains(healthy) && explained.contains("nothing looks wrong"),
         "explain printed {explained}"
     );
     let leader = test.leader()?;
-    let promoted = test
-        .kube
-        .plugin(&["promote", CLUSTER, &leader, "-n", NAMESPACE]);
+    let promoted = test.kube.plugin(&["promote", CLUSTER, &leader, "-n", NAMESPACE]);
     let output = promoted.unwrap_or_else(|error| format!("{error:#}"));
     ensure!(
         output.contains(&format!("{leader} is already a voter")),
@@ -405,10 +367,7 @@ fn kill_a_pod(test: &TestCluster) -> Result<String> {
         "--force",
     ])?;
     until("new Pod of the same member", TIMEOUT, || {
-        ensure!(
-            test.uid_of(&member)? != uid,
-            "{member} has not been replaced"
-        );
+        ensure!(test.uid_of(&member)? != uid, "{member} has not been replaced");
         Ok(())
     })?;
     test.until_ready(3)?;
@@ -424,8 +383,7 @@ fn kill_a_container(test: &TestCluster) -> Result<String> {
         .as_str()
         .and_then(|id| id.strip_prefix("containerd://"))
         .context("the container has no ID")?;
-    test.kube
-        .node(&["signal", node_of(&pod)?, container, "KILL"])?;
+    test.kube.node(&["signal", node_of(&pod)?, container, "KILL"])?;
     until("restart", TIMEOUT, || {
         let pod = test.pod(&member)?;
         let now = pod["status"]["containerStatuses"][0]["restartCount"].as_i64();
@@ -446,11 +404,7 @@ fn kill_a_node_and_bring_it_back(test: &TestCluster) -> Result<String> {
     let before = test.written()?;
     until("writes without the node", TIMEOUT, || {
         let now = test.written()?;
-        ensure!(
-            now.acknowledged > before.acknowledged + 100,
-            "{} writes",
-            now.acknowledged
-        );
+        ensure!(now.acknowledged > before.acknowledged + 100, "{} writes", now.acknowledged);
         Ok(())
     })?;
     test.kube.node(&["start", &node])?;
@@ -473,11 +427,7 @@ fn cut_a_node_off(test: &TestCluster) -> Result<String> {
     let before = test.written()?;
     until("writes without the node", TIMEOUT, || {
         let now = test.written()?;
-        ensure!(
-            now.acknowledged > before.acknowledged + 100,
-            "{} writes",
-            now.acknowledged
-        );
+        ensure!(now.acknowledged > before.acknowledged + 100, "{} writes", now.acknowledged);
         Ok(())
     })?;
     test.kube.node(&["heal", &node])?;
@@ -513,26 +463,19 @@ fn drain_two_nodes(test: &TestCluster) -> Result<String> {
     test.keep_writer_off(first_node)?;
     let uids = (test.uid_of(first)?, test.uid_of(second)?);
     test.drain(first_node, DRAIN)?;
-    ensure!(
-        test.uid_of(first).ok() != Some(uids.0),
-        "{first} was not evicted"
-    );
+    ensure!(test.uid_of(first).ok() != Some(uids.0), "{first} was not evicted");
     if test.kube.nodes.is_some() {
         // Volumes of `kube-cluster up` are bound to their node, so the member cannot start
         // elsewhere and stays Pending.
-        until(
-            "disruption budget without allowed disruptions",
-            TIMEOUT,
-            || {
-                let budgets = test.kube.get(&["pdb", "-n", NAMESPACE])?;
-                let status = &budgets["items"][0]["status"];
-                ensure!(
-                    status["disruptionsAllowed"] == 0 && status["currentHealthy"] == 2,
-                    "the disruption budget has the status {status}"
-                );
-                Ok(())
-            },
-        )?;
+        until("disruption budget without allowed disruptions", TIMEOUT, || {
+            let budgets = test.kube.get(&["pdb", "-n", NAMESPACE])?;
+            let status = &budgets["items"][0]["status"];
+            ensure!(
+                status["disruptionsAllowed"] == 0 && status["currentHealthy"] == 2,
+                "the disruption budget has the status {status}"
+            );
+            Ok(())
+        })?;
         test.must_not_evict(second)?;
         let Err(refusal) = test.drain(second_node, SHORT_DRAIN) else {
             bail!("the second node was drained although one of three members was down");
@@ -562,12 +505,10 @@ fn lose_a_node_with_its_volume(test: &TestCluster) -> Result<String> {
         let claim = test.kube.get(&["pvc", "-n", NAMESPACE, &claim])?;
         let volume = claim["spec"]["volumeName"].as_str();
         let volume = volume.context("the claim is not bound")?;
-        test.kube
-            .kubectl(&["delete", "pv", volume, "--wait=false"])?;
+        test.kube.kubectl(&["delete", "pv", volume, "--wait=false"])?;
         // The finalizer of a volume in use would never be removed.
         let release = r#"{"metadata":{"finalizers":null}}"#;
-        test.kube
-            .kubectl(&["patch", "pv", volume, "--type=merge", "--patch", release])?;
+        test.kube.kubectl(&["patch", "pv", volume, "--type=merge", "--patch", release])?;
         Ok(())
     })
 }
@@ -597,9 +538,7 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
         "--timeout=2m",
     ])?;
     let operator = until("lease of the new operator", TIMEOUT, || {
-        let lease = test
-            .kube
-            .get(&["lease", "-n", OPERATOR_NAMESPACE, "quorate-operator"])?;
+        let lease = test.kube.get(&["lease", "-n", OPERATOR_NAMESPACE, "quorate-operator"])?;
         let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
         let pods = test.kube.get(&["pods", "-n", OPERATOR_NAMESPACE])?;
         let mut pods = pods["items"].as_array().into_iter().flatten();
@@ -616,11 +555,7 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
         Ok(name.to_owned())
     })?;
     let program = ["/usr/local/bin/quorate-operator", "--version"];
-    let words = [
-        &["exec", "-n", OPERATOR_NAMESPACE, &operator, "--"][..],
-        &program,
-    ]
-    .concat();
+    let words = [&["exec", "-n", OPERATOR_NAMESPACE, &operator, "--"][..], &program].concat();
     let output = test.kube.kubectl(&words)?;
     ensure!(
         output.trim() == format!("quorate-operator {NEXT_VERSION}"),
@@ -639,10 +574,7 @@ fn upgrade_the_operator(test: &TestCluster) -> Result<String> {
     }
     test.until_ready(3)?;
     let after = test.pods()?;
-    ensure!(
-        before == after,
-        "the Pods were {before:?} and are {after:?}"
-    );
+    ensure!(before == after, "the Pods were {before:?} and are {after:?}");
     test.check_cluster()
 }
 
@@ -662,10 +594,7 @@ fn upgrade_members(test: &TestCluster) -> Result<String> {
     )?;
     test.until_ready(3)?;
     let now = test.members()?;
-    ensure!(
-        now == members,
-        "the upgrade replaced members: they were {members:?} and are {now:?}"
-    );
+    ensure!(now == members, "the upgrade replaced members: they were {members:?} and are {now:?}");
     for member in &members {
         test.must_run(member, NEXT_VERSION)?;
     }
@@ -707,10 +636,7 @@ fn recover_a_lost_quorum(test: &TestCluster) -> Result<String> {
         "--cluster-id",
         &id,
     ])?;
-    ensure!(
-        output.contains("is ready: 3 voters, 3 healthy"),
-        "recover printed {output}"
-    );
+    ensure!(output.contains("is ready: 3 voters, 3 healthy"), "recover printed {output}");
     test.until_ready(3)?;
     let object = test.kube.get(&["qc", "-n", NAMESPACE, CLUSTER])?;
     ensure!(
@@ -727,24 +653,18 @@ fn recover_a_lost_quorum(test: &TestCluster) -> Result<String> {
 
 fn delete(test: &TestCluster) -> Result<String> {
     test.stop_writing()?;
-    test.kube
-        .kubectl(&["delete", "qc", "-n", NAMESPACE, CLUSTER, "--timeout=120s"])?;
+    test.kube.kubectl(&["delete", "qc", "-n", NAMESPACE, CLUSTER, "--timeout=120s"])?;
     until("deletion of all Pods", TIMEOUT, || {
-        let left = test
-            .kube
-            .kubectl(&["get", "pods,qm", "-n", NAMESPACE, "-o", "name"])?;
+        let left = test.kube.kubectl(&["get", "pods,qm", "-n", NAMESPACE, "-o", "name"])?;
         ensure!(left.is_empty(), "still there: {left}");
         Ok(())
     })?;
-    let kept = test
-        .kube
-        .kubectl(&["get", "pvc", "-n", NAMESPACE, "-o", "name"])?;
+    let kept = test.kube.kubectl(&["get", "pvc", "-n", NAMESPACE, "-o", "name"])?;
     ensure!(
         kept.lines().count() >= 3,
         "the retention policy Retain must keep the volume claims; found {kept:?}"
     );
-    test.kube
-        .kubectl(&["delete", "namespace", NAMESPACE, "--timeout=120s"])?;
+    test.kube.kubectl(&["delete", "namespace", NAMESPACE, "--timeout=120s"])?;
     Ok(format!("{} volume claims were kept", kept.lines().count()))
 }
 
@@ -765,12 +685,8 @@ fn uninstall(test: &TestCluster) -> Result<String> {
         "-o",
         "name",
     ])?;
-    ensure!(
-        kinds.lines().count() == 2,
-        "the CRDs must be kept; found {kinds:?}"
-    );
-    test.kube
-        .kubectl(&["delete", "namespace", OPERATOR_NAMESPACE, "--timeout=120s"])?;
+    ensure!(kinds.lines().count() == 2, "the CRDs must be kept; found {kinds:?}");
+    test.kube.kubectl(&["delete", "namespace", OPERATOR_NAMESPACE, "--timeout=120s"])?;
     Ok("the CRDs were kept".to_owned())
 }
 
@@ -840,15 +756,7 @@ impl TestCluster {
 
     /// Runs `kube-cluster client` in the Pod of the writer.
     fn client(&self, words: &[&str]) -> Result<String> {
-        let exec = [
-            "exec",
-            "-n",
-            NAMESPACE,
-            "writer",
-            "--",
-            "kube-cluster",
-            "client",
-        ];
+        let exec = ["exec", "-n", NAMESPACE, "writer", "--", "kube-cluster", "client"];
         self.kube.kubectl(&[&exec, words].concat())
     }
 
@@ -939,13 +847,8 @@ impl TestCluster {
     }
 
     fn written(&self) -> Result<Written> {
-        let text = self
-            .kube
-            .kubectl(&["logs", "-n", NAMESPACE, "writer", "--tail=-1"])?;
-        let mut written = Written {
-            acknowledged: 0,
-            longest_gap_ms: 0,
-        };
+        let text = self.kube.kubectl(&["logs", "-n", NAMESPACE, "writer", "--tail=-1"])?;
+        let mut written = Written { acknowledged: 0, longest_gap_ms: 0 };
         for line in text.lines() {
             if let ["acknowledged", number, "longest_gap_ms", gap] =
                 line.split(' ').collect::<Vec<_>>().as_slice()
@@ -962,11 +865,7 @@ impl TestCluster {
         let before = self.written()?;
         until("further writes", TIMEOUT, || {
             let now = self.written()?;
-            ensure!(
-                now.acknowledged > before.acknowledged,
-                "{} writes",
-                now.acknowledged
-            );
+            ensure!(now.acknowledged > before.acknowledged, "{} writes", now.acknowledged);
             Ok(())
         })?;
         let written = self.written()?;
@@ -974,10 +873,9 @@ impl TestCluster {
         self.check_writes(self.run_number()?, count)?;
         match self.client(&["users", &self.url()]) {
             Ok(users) => ensure!(!self.secure, "auth is off: the client may list {users}"),
-            Err(error) => ensure!(
-                self.secure && format!("{error:#}").contains("permission denied"),
-                error
-            ),
+            Err(error) => {
+                ensure!(self.secure && format!("{error:#}").contains("permission denied"), error)
+            }
         }
         Ok(format!(
             "{count} writes verified, longest time without an acknowledged write so far {} ms",
@@ -995,16 +893,7 @@ impl TestCluster {
     /// Patches the QuorateCluster.
     fn patch(&self, patch: &Value) -> Result<()> {
         let patch = patch.to_string();
-        let words = [
-            "patch",
-            "qc",
-            "-n",
-            NAMESPACE,
-            CLUSTER,
-            "--type=merge",
-            "--patch",
-            &patch,
-        ];
+        let words = ["patch", "qc", "-n", NAMESPACE, CLUSTER, "--type=merge", "--patch", &patch];
         self.kube.kubectl(&words).map(|_| ())
     }
 
@@ -1043,10 +932,7 @@ impl TestCluster {
                 status["operation"]
             );
             let members = self.members()?;
-            ensure!(
-                members.len() == replicas as usize,
-                "the members are {members:?}"
-            );
+            ensure!(members.len() == replicas as usize, "the members are {members:?}");
             // The status may be outdated, especially after the operator's node was lost, so check
             // the Pods too.
             for member in &members {
@@ -1058,10 +944,7 @@ impl TestCluster {
                 );
             }
             since = before;
-            ensure!(
-                since.elapsed() >= STEADY,
-                "it has not been Ready for {STEADY:?}"
-            );
+            ensure!(since.elapsed() >= STEADY, "it has not been Ready for {STEADY:?}");
             Ok(())
         })
     }
@@ -1084,9 +967,7 @@ impl TestCluster {
         until("leader", TIMEOUT, || {
             let object = self.kube.get(&["qc", "-n", NAMESPACE, CLUSTER])?;
             let leader = object["status"]["leader"].as_str();
-            leader
-                .map(str::to_owned)
-                .context("the status has no leader")
+            leader.map(str::to_owned).context("the status has no leader")
         })
     }
 
@@ -1114,9 +995,7 @@ impl TestCluster {
 
     fn uid_of(&self, pod: &str) -> Result<String> {
         let uid = self.pod(pod)?["metadata"]["uid"].clone();
-        uid.as_str()
-            .map(str::to_owned)
-            .context("the Pod has no UID")
+        uid.as_str().map(str::to_owned).context("the Pod has no UID")
     }
 
     /// The Pods of all members with their UIDs and restart counts.
@@ -1147,10 +1026,7 @@ impl TestCluster {
         more(&member)?;
         until("replacement", NODE_TIMEOUT, || {
             let members = self.members()?;
-            ensure!(
-                !members.contains(&member),
-                "{member} is still among {members:?}"
-            );
+            ensure!(!members.contains(&member), "{member} is still among {members:?}");
             ensure!(members.len() == 3, "the members are {members:?}");
             Ok(())
         })?;
@@ -1191,9 +1067,7 @@ impl TestCluster {
         let program = ["/usr/local/bin/quorate", "--version"];
         let words = [&["exec", "-n", NAMESPACE, member, "--"][..], &program].concat();
         let output = self.kube.kubectl(&words)?;
-        let line = output
-            .lines()
-            .find_map(|line| line.strip_prefix("Quorate Version: "));
+        let line = output.lines().find_map(|line| line.strip_prefix("Quorate Version: "));
         ensure!(line == Some(version), "{member} printed {output:?}");
         Ok(())
     }
@@ -1219,13 +1093,7 @@ impl TestCluster {
             &["get", "qc,qm,pods,pvc", "-A", "-o", "wide"],
             &["get", "qc", "-n", NAMESPACE, CLUSTER, "-o", "yaml"],
             &["get", "events", "-n", NAMESPACE, "--sort-by=.lastTimestamp"],
-            &[
-                "logs",
-                "-n",
-                OPERATOR_NAMESPACE,
-                "deployment/quorate-operator",
-                "--tail=40",
-            ],
+            &["logs", "-n", OPERATOR_NAMESPACE, "deployment/quorate-operator", "--tail=40"],
         ] {
             match self.kube.kubectl(words) {
                 Ok(text) => println!("--- kubectl {}\n{text}", words.join(" ")),
@@ -1247,9 +1115,7 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 fn node_of(pod: &Value) -> Result<&str> {
-    pod["spec"]["nodeName"]
-        .as_str()
-        .context("the Pod is not scheduled")
+    pod["spec"]["nodeName"].as_str().context("the Pod is not scheduled")
 }
 
 #[cfg(test)]

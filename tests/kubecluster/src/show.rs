@@ -34,9 +34,7 @@ pub(crate) fn show(words: &[&str]) -> Result<()> {
     println!("{}", result?);
     println!("export KUBECONFIG={}", running.kubeconfig().display());
     let own = std::env::current_exe().context("cannot determine the path of this program")?;
-    let programs = own
-        .parent()
-        .context("this program has no parent directory")?;
+    let programs = own.parent().context("this program has no parent directory")?;
     println!(
         "export PATH={}:{}:$PATH   # kubectl, helm, etcdctl, and the plugin",
         tools().display(),
@@ -97,11 +95,7 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
         }
     }
     if let Some(kubeconfig) = kubeconfig {
-        let kube = Kube {
-            kubeconfig: PathBuf::from(kubeconfig),
-            nodes: None,
-            registry,
-        };
+        let kube = Kube { kubeconfig: PathBuf::from(kubeconfig), nodes: None, registry };
         return scenarios::run(kube, secure, &selected);
     }
     let mut options = Options::parse(&flags)?;

@@ -73,9 +73,8 @@ impl Cluster {
             images: plan.images.clone(),
         };
         let switch = Switch::new(&logs)?;
-        let mut nodes: Vec<Node> = (1..=plan.nodes)
-            .map(|number| Node::new(number, &plan.dir))
-            .collect();
+        let mut nodes: Vec<Node> =
+            (1..=plan.nodes).map(|number| Node::new(number, &plan.dir)).collect();
         // The API server needs a few seconds to start; meanwhile the nodes import their images.
         let mut control =
             ControlPlane::start(&plan.dir, &plan.store, &nodes, &switch, &plan.families)?;
@@ -100,13 +99,7 @@ impl Cluster {
             names.join(", "),
             start.elapsed().as_secs_f64()
         );
-        Ok(Self {
-            config,
-            switch,
-            nodes,
-            control,
-            relays: Vec::new(),
-        })
+        Ok(Self { config, switch, nodes, control, relays: Vec::new() })
     }
 
     /// Handles one command: a line with a JSON list of words. The response is a line with `ok` or
@@ -147,12 +140,7 @@ impl Cluster {
                 self.node(name)?;
                 self.switch.set_connected(name, true)?;
             }
-            [
-                "signal",
-                name,
-                container,
-                signal @ ("KILL" | "STOP" | "CONT"),
-            ] => {
+            ["signal", name, container, signal @ ("KILL" | "STOP" | "CONT")] => {
                 self.node(name)?.signal(container, signal)?;
             }
             ["image", archive] => {
@@ -185,8 +173,7 @@ impl Cluster {
         let node = &mut self.nodes[position];
         node.start(&self.config, &self.switch)?;
         node.join(&self.config)?;
-        self.control
-            .until_nodes_are_ready(&[name.to_owned()], &mut self.nodes)
+        self.control.until_nodes_are_ready(&[name.to_owned()], &mut self.nodes)
     }
 
     fn node(&mut self, name: &str) -> Result<&mut Node> {
@@ -199,10 +186,7 @@ impl Cluster {
     fn status(&mut self) -> Result<String> {
         let mut text = String::new();
         for (name, is_running) in self.control.processes() {
-            text += &format!(
-                "{name}\t{}\n",
-                if is_running { "running" } else { "exited" }
-            );
+            text += &format!("{name}\t{}\n", if is_running { "running" } else { "exited" });
         }
         for node in &mut self.nodes {
             let state = match (node.is_up(), node.must_run()) {

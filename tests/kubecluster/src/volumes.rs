@@ -27,10 +27,9 @@ const WATCH_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Serves claims and released volumes on background threads until the process exits.
 pub(crate) fn serve(kubeconfig: &Path, nodes: &Path) {
-    for (kind, on_change) in [
-        ("persistentvolumeclaims", on_claim as OnChange),
-        ("persistentvolumes", on_volume),
-    ] {
+    for (kind, on_change) in
+        [("persistentvolumeclaims", on_claim as OnChange), ("persistentvolumes", on_volume)]
+    {
         let (kubeconfig, nodes) = (kubeconfig.to_path_buf(), nodes.to_path_buf());
         std::thread::spawn(move || {
             loop {
@@ -76,10 +75,7 @@ fn on_claim(claim: &Value, kubeconfig: &Path, nodes: &Path) -> Result<()> {
     let (true, true, Some(node)) = (is_responsible, is_pending, node) else {
         return Ok(());
     };
-    let name = format!(
-        "pvc-{}",
-        meta["uid"].as_str().context("the claim has no UID")?
-    );
+    let name = format!("pvc-{}", meta["uid"].as_str().context("the claim has no UID")?);
     let folder = folder(nodes, node, &name)?;
     fs::create_dir_all(&folder)?;
     let volume = json!({
@@ -128,18 +124,14 @@ fn on_volume(volume: &Value, kubeconfig: &Path, nodes: &Path) -> Result<()> {
     }
     let name = meta["name"].as_str().context("the volume has no name")?;
     let terms = &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"];
-    let node = terms[0]["matchExpressions"][0]["values"][0]
-        .as_str()
-        .context("the volume has no node")?;
+    let node =
+        terms[0]["matchExpressions"][0]["values"][0].as_str().context("the volume has no node")?;
     let folder = folder(nodes, node, name)?;
     if folder.exists() {
         fs::remove_dir_all(&folder)?;
     }
     let error = kubectl(kubeconfig, &["delete", "pv", name, "--wait=false"], "")?;
-    ensure!(
-        error.is_empty() || error.contains("NotFound"),
-        "cannot delete the volume: {error}"
-    );
+    ensure!(error.is_empty() || error.contains("NotFound"), "cannot delete the volume: {error}");
     Ok(())
 }
 
@@ -147,10 +139,7 @@ fn on_volume(volume: &Value, kubeconfig: &Path, nodes: &Path) -> Result<()> {
 /// checked.
 fn folder(nodes: &Path, node: &str, volume: &str) -> Result<PathBuf> {
     for name in [node, volume] {
-        ensure!(
-            !name.contains('/') && !name.starts_with('.'),
-            "{name:?} is not a valid name"
-        );
+        ensure!(!name.contains('/') && !name.starts_with('.'), "{name:?} is not a valid name");
     }
     Ok(nodes.join(node).join("disk/volumes").join(volume))
 }
@@ -165,11 +154,7 @@ fn kubectl(kubeconfig: &Path, words: &[&str], input: &str) -> Result<String> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
-    child
-        .stdin
-        .take()
-        .context("the process has no pipe")?
-        .write_all(input.as_bytes())?;
+    child.stdin.take().context("the process has no pipe")?.write_all(input.as_bytes())?;
     let output = child.wait_with_output()?;
     if output.status.success() {
         return Ok(String::new());
@@ -189,10 +174,7 @@ mod tests {
             nodes.join("node2/disk/volumes/pvc-1")
         );
         for (node, volume) in [("..", "pvc-1"), ("node1", "../../etc"), ("a/b", "pvc-1")] {
-            assert!(
-                folder(nodes, node, volume).is_err(),
-                "{node} {volume} must be rejected"
-            );
+            assert!(folder(nodes, node, volume).is_err(), "{node} {volume} must be rejected");
         }
     }
 }

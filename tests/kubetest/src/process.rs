@@ -20,9 +20,7 @@ pub fn threads(pid: u32) -> u64 {
 /// Number of open files and sockets.
 pub fn descriptors(pid: u32) -> usize {
     let folder = format!("/proc/{pid}/fd");
-    fs::read_dir(&folder)
-        .unwrap_or_else(|error| panic!("{folder}: {error}"))
-        .count()
+    fs::read_dir(&folder).unwrap_or_else(|error| panic!("{folder}: {error}")).count()
 }
 
 /// User and system time in seconds.
@@ -50,11 +48,6 @@ fn status(pid: u32, name: &str) -> u64 {
 fn field(pid: u32, name: &str) -> Option<u64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-    text.lines().find_map(|line| {
-        line.strip_prefix(name)?
-            .split_ascii_whitespace()
-            .next()?
-            .parse()
-            .ok()
-    })
+    text.lines()
+        .find_map(|line| line.strip_prefix(name)?.split_ascii_whitespace().next()?.parse().ok())
 }

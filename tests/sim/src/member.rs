@@ -200,14 +200,7 @@ impl Running {
         context: &mut Context<'_>,
     ) -> Checked<Running> {
         let config = recovery::config();
-        let Bootstrapped {
-            mut wal,
-            snapshotter,
-            recovered,
-            applier,
-            committer,
-            ..
-        } = bootstrapped;
+        let Bootstrapped { mut wal, snapshotter, recovered, applier, committer, .. } = bootstrapped;
         wal.set_unsafe_no_fsync(context.breakage == Breakage::NoSync);
         let snapshot_writer = SnapshotWriter {
             snapshotter: snapshotter.clone(),
@@ -220,9 +213,7 @@ impl Running {
             max_wals: config.storage.max_wals,
             metrics: Arc::default(),
         };
-        let mirror = context
-            .properties
-            .start(recovered.snapshot_index, &recovered.entries)?;
+        let mirror = context.properties.start(recovered.snapshot_index, &recovered.entries)?;
         let snapshot_last = recovered.snapshot_index;
         let seed = context.rng.next_u64();
         let mut raft_config = Config::new(id, Box::new(SeededRng::new(seed)));
@@ -267,12 +258,8 @@ impl Running {
             sending: BTreeMap::new(),
         };
         member.schedule_tick(context);
-        context
-            .actions
-            .push(Action::After(commit_us(context.rng), Local::Commit));
-        context
-            .actions
-            .push(Action::After(LEASE_INTERVAL_US, Local::Leases));
+        context.actions.push(Action::After(commit_us(context.rng), Local::Commit));
+        context.actions.push(Action::After(LEASE_INTERVAL_US, Local::Leases));
         member.schedule_turn(context);
         Ok(member)
     }
@@ -363,10 +350,7 @@ impl Running {
     ) -> Checked {
         let id = self.next_request();
         let mut request = pb::InternalRaftRequest {
-            header: Some(pb::RequestHeader {
-                id,
-                ..pb::RequestHeader::default()
-            }),
+            header: Some(pb::RequestHeader { id, ..pb::RequestHeader::default() }),
             ..pb::InternalRaftRequest::default()
         };
         match client_request.clone() {
@@ -387,29 +371,18 @@ impl Running {
                 return Ok(());
             }
             ClientRequest::Grant { lease } => {
-                request.lease_grant = Some(pb::LeaseGrantRequest {
-                    id: lease,
-                    ttl: LEASE_TTL_SECONDS,
-                });
+                request.lease_grant =
+                    Some(pb::LeaseGrantRequest { id: lease, ttl: LEASE_TTL_SECONDS });
             }
             ClientRequest::Put { key, value } => {
-                request.put = Some(pb::PutRequest {
-                    key,
-                    value,
-                    ..pb::PutRequest::default()
-                });
+                request.put = Some(pb::PutRequest { key, value, ..pb::PutRequest::default() });
             }
             ClientRequest::Delete { key } => {
-                request.delete_range = Some(pb::DeleteRangeRequest {
-                    key,
-                    ..pb::DeleteRangeRequest::default()
-                });
+                request.delete_range =
+                    Some(pb::DeleteRangeRequest { key, ..pb::DeleteRangeRequest::default() });
             }
             ClientRequest::Compact { revision } => {
-                request.compaction = Some(pb::CompactionRequest {
-                    revision,
-                    physical: false,
-                });
+                request.compaction = Some(pb::CompactionRequest { revision, physical: false });
             }
         }
         self.waiting.insert(id, waiter);
@@ -422,10 +395,7 @@ impl Running {
         for number in 0..writes {
             let id = self.next_request();
             let request = pb::InternalRaftRequest {
-                header: Some(pb::RequestHeader {
-                    id,
-                    ..pb::RequestHeader::default()
-                }),
+                header: Some(pb::RequestHeader { id, ..pb::RequestHeader::default() }),
                 put: Some(pb::PutRequest {
                     key: format!("flood{}", number % 8).into(),
                     value: id.to_string().into(),
@@ -556,9 +526,7 @@ impl Running {
                 continue;
             }
             if message.msg_type == i32::from(MessageType::MsgApp) {
-                context
-                    .properties
-                    .publish(&mut self.mirror, &message.entries)?;
+                context.properties.publish(&mut self.mirror, &message.entries)?;
             }
             context.actions.push(Action::Send(message));
         }
@@ -566,31 +534,22 @@ impl Running {
             self.term = state.term;
             let is_leader = state.role == Role::Leader;
             self.leading = is_leader.then_some(state.term);
-            self.applier
-                .lessor()
-                .demote(state.term - u64::from(is_leader));
+            self.applier.lessor().demote(state.term - u64::from(is_leader));
             let leader = state.leader.unwrap_or_default();
             context.trace.line(
                 context.now_us,
-                format_args!(
-                    "n{} {:?} term {} leader {leader}",
-                    self.id, state.role, state.term
-                ),
+                format_args!("n{} {:?} term {} leader {leader}", self.id, state.role, state.term),
             );
             if state.role == Role::Leader {
                 context.counters.elections += 1;
-                context
-                    .properties
-                    .elect(self.id, state.term, &self.mirror)?;
+                context.properties.elect(self.id, state.term, &self.mirror)?;
             }
         }
         if let Some(snapshot) = effects.install {
             self.apply_queue.push_back(ApplyJob::Install(snapshot));
         }
         for entry in effects.committed {
-            context
-                .properties
-                .commit(self.id, self.term, &entry, context.now_us)?;
+            context.properties.commit(self.id, self.term, &entry, context.now_us)?;
             self.apply_queue.push_back(ApplyJob::Entry(entry));
         }
         self.schedule_apply(context);
@@ -600,9 +559,7 @@ impl Running {
             };
             match read.result {
                 Ok(index) => drop(self.reads_confirmed.insert((index, read.tag), waiting_read)),
-                Err(_) => context
-                    .actions
-                    .push(Action::Reply(waiting_read.0, Reply::Failed)),
+                Err(_) => context.actions.push(Action::Reply(waiting_read.0, Reply::Failed)),
             }
         }
         self.complete_reads(context)?;
@@ -612,10 +569,7 @@ impl Running {
                 DropReason::NoLeader | DropReason::Transferring(_) | DropReason::TooManyUncommitted
             );
             if can_retry && self.waiting.contains_key(&dropped.tag) {
-                self.retries.push(Proposal {
-                    tag: dropped.tag,
-                    payload: dropped.payload,
-                });
+                self.retries.push(Proposal { tag: dropped.tag, payload: dropped.payload });
             } else if let Some(waiter) = self.waiting.remove(&dropped.tag) {
                 context.actions.push(Action::Reply(waiter, Reply::Failed));
             }
@@ -631,9 +585,7 @@ impl Running {
                 entries: reader.entries(fetch.from, fetch.to, fetch.max_bytes).ok(),
             };
             let delay = MILLISECOND_US + context.rng.below(3 * MILLISECOND_US);
-            context
-                .actions
-                .push(Action::After(delay, Local::Fetched(fetched)));
+            context.actions.push(Action::After(delay, Local::Fetched(fetched)));
         }
         for refused in effects.refused {
             context.counters.refused += 1;
@@ -656,14 +608,10 @@ impl Running {
 
     fn persist(&mut self, persist: Persist, context: &mut Context<'_>) -> Checked {
         if let Some(snapshot) = &persist.snapshot {
-            let is_inside = context
-                .properties
-                .restore(&mut self.mirror, snapshot.index())?;
+            let is_inside = context.properties.restore(&mut self.mirror, snapshot.index())?;
             context.counters.snapshots_inside_log += u64::from(is_inside);
         }
-        context
-            .properties
-            .append(&mut self.mirror, &persist.entries)?;
+        context.properties.append(&mut self.mirror, &persist.entries)?;
         if context.breakage == Breakage::PersistedTooEarly {
             self.inputs.persisted = Some(persist.number);
             self.schedule_turn(context);
@@ -789,29 +737,22 @@ impl Running {
             .apply_entry(entry, &|request| waiting.contains_key(&request), now)
             .map_err(|error| Violation::new("node", format!("{}: {error}", self.id)))?;
         if let Some(reason) = outcome.ignored {
-            return Err(Violation::new(
-                "node",
-                format!("{} ignores {reason}", self.id),
-            ));
+            return Err(Violation::new("node", format!("{} ignores {reason}", self.id)));
         }
         if outcome.hints.first_in_term && self.leading == Some(outcome.term) {
             let lessor = self.applier.lessor();
             lessor.promote(outcome.term, LEASE_EXTENSION, now);
         }
         if let Some(conf) = outcome.conf_change {
-            self.inputs.conf_results.push(ConfResult {
-                index: entry.index,
-                change: Some(conf.raft),
-            });
+            self.inputs
+                .conf_results
+                .push(ConfResult { index: entry.index, change: Some(conf.raft) });
         }
         self.inputs.applied = Some(entry.index);
         let waiter = self.waiting.remove(&outcome.request_id);
         if let (Some(waiter), Some(result)) = (waiter, outcome.result) {
             let written = |revision| {
-                Reply::Done(CheckedResponse::Written {
-                    request: outcome.request_id,
-                    revision,
-                })
+                Reply::Done(CheckedResponse::Written { request: outcome.request_id, revision })
             };
             let reply = match result {
                 Ok(mut response) => {
@@ -841,18 +782,13 @@ impl Running {
         self.snapshot_pending = None;
         self.inputs.snapshot_installed = Some(index);
         context.counters.snapshots_installed += 1;
-        context.trace.line(
-            context.now_us,
-            format_args!("n{} installed snapshot {index}", self.id),
-        );
+        context.trace.line(context.now_us, format_args!("n{} installed snapshot {index}", self.id));
         Ok(())
     }
 
     fn compact(&mut self) -> Result<(), mvcc::Error> {
         if self.applier.mvcc().is_compacting() {
-            self.applier
-                .mvcc()
-                .compaction_hash_step(HASH_STEP_RECORDS)?;
+            self.applier.mvcc().compaction_hash_step(HASH_STEP_RECORDS)?;
             let (mvcc, writer) = self.applier.mvcc_writer();
             mvcc.compact_step(writer, COMPACT_STEP_RECORDS)?;
             writer.end_local();
@@ -886,18 +822,10 @@ impl Running {
                 return Ok(());
             }
         };
-        let (found, revision) = self
-            .applier
-            .mvcc()
-            .get(key, 0)
-            .map_err(|error| self.violation(&error))?;
-        let answer = CheckedResponse::Read {
-            revision,
-            value: found.map(|found| found.value),
-        };
-        context
-            .actions
-            .push(Action::Reply(waiter, Reply::Done(answer)));
+        let (found, revision) =
+            self.applier.mvcc().get(key, 0).map_err(|error| self.violation(&error))?;
+        let answer = CheckedResponse::Read { revision, value: found.map(|found| found.value) };
+        context.actions.push(Action::Reply(waiter, Reply::Done(answer)));
         Ok(())
     }
 
@@ -905,9 +833,7 @@ impl Running {
 
     /// Like the server's task, lists the expired leases and revokes them one after the other.
     fn end_leases(&mut self, context: &mut Context<'_>) {
-        context
-            .actions
-            .push(Action::After(LEASE_INTERVAL_US, Local::Leases));
+        context.actions.push(Action::After(LEASE_INTERVAL_US, Local::Leases));
         let lessor = self.applier.lessor();
         let Some(term) = lessor.primary_term() else {
             return;
@@ -915,9 +841,7 @@ impl Running {
         let now = Duration::from_micros(context.now_us);
         for lease in lessor.expired(now, lease::EXPIRED_PER_CHECK) {
             let delay = context.rng.below(20 * MILLISECOND_US);
-            context
-                .actions
-                .push(Action::After(delay, Local::Revoke(lease, term)));
+            context.actions.push(Action::After(delay, Local::Revoke(lease, term)));
         }
     }
 
@@ -929,19 +853,12 @@ impl Running {
         }
         let id = self.next_request();
         let request = pb::InternalRaftRequest {
-            header: Some(pb::RequestHeader {
-                id,
-                ..pb::RequestHeader::default()
-            }),
+            header: Some(pb::RequestHeader { id, ..pb::RequestHeader::default() }),
             lease_revoke: Some(pb::LeaseRevokeRequest { id: lease.0 }),
             ..pb::InternalRaftRequest::default()
         };
         let data = Bytes::from(request.encode_to_vec());
-        let payload = if is_late {
-            Payload::Data(data)
-        } else {
-            Payload::DataHere { data, term }
-        };
+        let payload = if is_late { Payload::Data(data) } else { Payload::DataHere { data, term } };
         self.propose(id, payload, context);
     }
 
@@ -957,32 +874,20 @@ impl Running {
     }
 
     fn commit(&mut self, context: &mut Context<'_>) -> Checked {
-        context
-            .actions
-            .push(Action::After(commit_us(context.rng), Local::Commit));
+        context.actions.push(Action::After(commit_us(context.rng), Local::Commit));
         let Some(committed) = self.commit_database(context)? else {
             return Ok(());
         };
-        if self
-            .snapshot_pending
-            .take_if(|wanted| *wanted <= committed)
-            .is_some()
-        {
+        if self.snapshot_pending.take_if(|wanted| *wanted <= committed).is_some() {
             let snapshot = self.snapshot_of(&self.applier.backend().snapshot())?;
             self.snapshot_last = snapshot.index();
-            let compact_to = self
-                .snapshot_last
-                .saturating_sub(self.config.storage.snapshot_catchup_entries);
-            self.snapshot_unwritten = Some(OwnSnapshot {
-                keep_after: snapshot.index(),
-                snapshot,
-                compact_to,
-            });
+            let compact_to =
+                self.snapshot_last.saturating_sub(self.config.storage.snapshot_catchup_entries);
+            self.snapshot_unwritten =
+                Some(OwnSnapshot { keep_after: snapshot.index(), snapshot, compact_to });
             // The disk of the database may be much slower than that of the log.
             let delay = context.rng.below(SNAPSHOT_WRITE_US_MAX);
-            context
-                .actions
-                .push(Action::After(delay, Local::SnapshotWritten));
+            context.actions.push(Action::After(delay, Local::SnapshotWritten));
         }
         Ok(())
     }
@@ -1043,20 +948,14 @@ impl Running {
         let ready = SnapshotReady { peer, snapshot };
         self.sending.insert(peer, database);
         let delay = 5 * MILLISECOND_US + context.rng.below(50 * MILLISECOND_US);
-        context
-            .actions
-            .push(Action::After(delay, Local::SnapshotReady(ready)));
+        context.actions.push(Action::After(delay, Local::SnapshotReady(ready)));
         Ok(())
     }
 
     fn send_snapshot(&mut self, message: Message, context: &mut Context<'_>) -> Checked {
         let peer = MemberId(message.to);
         let index = message.snapshot.as_ref().map_or(0, Snapshot::index);
-        let Some(database) = self
-            .sending
-            .get(&peer)
-            .filter(|d| d.applied().index == index)
-        else {
+        let Some(database) = self.sending.get(&peer).filter(|d| d.applied().index == index) else {
             return Err(self.violation(&format!("no database at {index} for {peer}")));
         };
         let mut bytes = vec![0; usize::try_from(database.len()).unwrap_or(usize::MAX)];
@@ -1068,9 +967,7 @@ impl Running {
             read += count;
         }
         context.counters.snapshots_sent += 1;
-        context
-            .actions
-            .push(Action::SendSnapshot(message, bytes.into()));
+        context.actions.push(Action::SendSnapshot(message, bytes.into()));
         Ok(())
     }
 }

@@ -33,10 +33,7 @@ pub(crate) fn config() -> Config {
         max_wals: 2,
         ..Storage::default()
     };
-    Config {
-        storage,
-        ..Config::default()
-    }
+    Config { storage, ..Config::default() }
 }
 
 /// How a member with an empty disk starts.

@@ -70,11 +70,7 @@ impl fmt::Display for Failure {
             writeln!(f, "{line}")?;
         }
         writeln!(f, "{:>10} ms: {}", self.at_ms, self.violation)?;
-        write!(
-            f,
-            "to repeat it: QUORATE_SEED={} cargo test -p sim seeds -- --nocapture",
-            self.seed
-        )
+        write!(f, "to repeat it: QUORATE_SEED={} cargo test -p sim seeds -- --nocapture", self.seed)
     }
 }
 

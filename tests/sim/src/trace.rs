@@ -18,12 +18,7 @@ pub(crate) struct Trace {
 impl Trace {
     /// `print` also writes each line to standard error.
     pub(crate) fn new(print: bool) -> Trace {
-        Trace {
-            fingerprint: digest(&[]),
-            lines: 0,
-            tail: VecDeque::new(),
-            print,
-        }
+        Trace { fingerprint: digest(&[]), lines: 0, tail: VecDeque::new(), print }
     }
 
     pub(crate) fn line(&mut self, now_us: u64, text: fmt::Arguments<'_>) {
@@ -61,7 +56,7 @@ pub(crate) fn digest(bytes: &[u8]) -> u64 {
 
 /// The digest of the bytes behind `digest` followed by `bytes`.
 pub(crate) fn digest_on(digest: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(digest, |digest, byte| {
-        (digest ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-    })
+    bytes
+        .iter()
+        .fold(digest, |digest, byte| (digest ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }

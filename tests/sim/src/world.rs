@@ -238,9 +238,7 @@ impl World {
             members,
             routes: BTreeMap::new(),
             network: Network::default(),
-            clients: (0..CLIENTS + LEASE_HOLDERS)
-                .map(|_| Client::default())
-                .collect(),
+            clients: (0..CLIENTS + LEASE_HOLDERS).map(|_| Client::default()).collect(),
             values: 0,
             leases: 0,
             plan: Plan::Nothing,
@@ -416,12 +414,8 @@ impl World {
     /// A starting member resolves the addresses of all others. If it has moved, the others resolve
     /// its new address one after the other.
     fn find_addresses(&mut self, id: MemberId) {
-        let addresses = self
-            .machines
-            .iter()
-            .map(|(to, machine)| (*to, machine.address));
-        self.routes
-            .extend(addresses.map(|(to, address)| ((id, to), address)));
+        let addresses = self.machines.iter().map(|(to, machine)| (*to, machine.address));
+        self.routes.extend(addresses.map(|(to, address)| ((id, to), address)));
         let machine = self.machine(id);
         if !std::mem::take(&mut machine.moves) {
             return;
@@ -607,9 +601,7 @@ impl World {
         self.line(format_args!("n{from} → n{to} snapshot, arrives {arrives}"));
         let index = message.snapshot.as_ref().map_or(0, Snapshot::index);
         if arrives {
-            self.with(to, |member, context| {
-                member.receive_snapshot(message, &database, context)
-            })?;
+            self.with(to, |member, context| member.receive_snapshot(message, &database, context))?;
             // A member that receives a snapshot is busy with it for about this long.
             if self.now_us < FAULTS_TO_US && self.rng.one_in(2) {
                 let boot = self.machine(to).boot;
@@ -617,26 +609,15 @@ impl World {
                 self.after(delay, Event::End(to, boot));
             }
         }
-        let sent = SnapshotSent {
-            peer: to,
-            index,
-            ok: arrives,
-        };
-        self.after(
-            MILLISECOND_US,
-            Event::Local(from, boot, Local::SnapshotSent(sent)),
-        );
+        let sent = SnapshotSent { peer: to, index, ok: arrives };
+        self.after(MILLISECOND_US, Event::Local(from, boot, Local::SnapshotSent(sent)));
         Ok(())
     }
 
     // ---- clients ----
 
     fn client(&mut self, client: usize) -> Checked {
-        let to = if client < CLIENTS {
-            CLIENTS_TO_US
-        } else {
-            LEASES_TO_US
-        };
+        let to = if client < CLIENTS { CLIENTS_TO_US } else { LEASES_TO_US };
         if self.now_us > to {
             return Ok(());
         }
@@ -645,11 +626,7 @@ impl World {
         let is_voter = |machine: &Machine| {
             let running = machine.running.as_ref()?;
             let membership = running.membership();
-            Some(
-                membership
-                    .member(id)
-                    .is_some_and(|member| !member.is_learner),
-            )
+            Some(membership.member(id).is_some_and(|member| !member.is_learner))
         };
         if is_voter(&self.machines[&id]) != Some(true) {
             self.after(20 * MILLISECOND_US, Event::Client(client)); // retries with another member
@@ -661,18 +638,10 @@ impl World {
         state.operation += 1;
         state.pending = Some(operation);
         state.sent_at_us = self.now_us;
-        let waiter = Waiter {
-            client,
-            operation: state.operation,
-        };
+        let waiter = Waiter { client, operation: state.operation };
         self.line(format_args!("client {client} sends n{id} {request:?}"));
-        self.after(
-            CLIENT_TIMEOUT_US,
-            Event::ClientTimeout(client, waiter.operation),
-        );
-        self.with(id, |member, context| {
-            member.request(&request, waiter, context)
-        })
+        self.after(CLIENT_TIMEOUT_US, Event::ClientTimeout(client, waiter.operation));
+        self.with(id, |member, context| member.request(&request, waiter, context))
     }
 
     fn random_request(&mut self, client: usize) -> ClientRequest {
@@ -687,19 +656,14 @@ impl World {
         }
         let key = Bytes::from(format!("key{}", self.rng.below(KEYS)));
         match self.rng.below(200) {
-            0 => ClientRequest::Compact {
-                revision: self.properties.model.revision() - 20,
-            },
+            0 => ClientRequest::Compact { revision: self.properties.model.revision() - 20 },
             1..10 => ClientRequest::Delete { key },
             10..100 => ClientRequest::Get { key },
             _ => {
                 self.values += 1;
                 let size = if self.rng.one_in(20) { 2000 } else { 20 };
                 let value = format!("{client}-{}{}", self.values, "x".repeat(size));
-                ClientRequest::Put {
-                    key,
-                    value: value.into(),
-                }
+                ClientRequest::Put { key, value: value.into() }
             }
         }
     }
@@ -990,16 +954,12 @@ impl World {
             return Ok(());
         }
         let change = match self.plan {
-            Plan::AddLearner(id) => Change::AddLearner(Member {
-                is_learner: true,
-                ..member(id.0)
-            }),
+            Plan::AddLearner(id) => Change::AddLearner(Member { is_learner: true, ..member(id.0) }),
             Plan::Promote(id) => Change::Promote(id),
             Plan::Remove(id) => Change::Remove(id),
-            Plan::Update(id, address) => Change::Update {
-                id,
-                peer_urls: member_at(id.0, address).peer_urls,
-            },
+            Plan::Update(id, address) => {
+                Change::Update { id, peer_urls: member_at(id.0, address).peer_urls }
+            }
             Plan::Nothing => return Ok(()),
         };
         self.with(leader, |member, context| {
@@ -1061,10 +1021,7 @@ impl World {
         let Some(leader) = self.leader() else {
             return not("there is no leader".to_owned());
         };
-        let members = self.machines[&leader]
-            .running
-            .as_ref()
-            .map(Running::membership);
+        let members = self.machines[&leader].running.as_ref().map(Running::membership);
         let members = members.expect("a leader runs");
         let expected = self.properties.model.existing();
         let conf_state = members.conf_state();
@@ -1087,9 +1044,7 @@ impl World {
                 return not(format!("{id} has a different member list than {leader}"));
             }
             if known.conf_state() != conf_state || running.conf_state() != *conf_state {
-                return not(format!(
-                    "{id} has a different voter configuration than {leader}"
-                ));
+                return not(format!("{id} has a different voter configuration than {leader}"));
             }
             let found = contents(applier.mvcc()).map_err(|error| {
                 Violation::new("healing", format!("{id} cannot be read: {error}"))
@@ -1099,9 +1054,7 @@ impl World {
             }
             let leases = applier.lessor().count();
             if leases > 0 {
-                return not(format!(
-                    "{id} still has {leases} leases that no client renews"
-                ));
+                return not(format!("{id} still has {leases} leases that no client renews"));
             }
             let revision = applier.mvcc().revision();
             if revision != self.properties.model.revision() {
@@ -1113,9 +1066,7 @@ impl World {
             if let Some(difference) =
                 difference.filter(|found| *found != mvcc::Difference::default())
             {
-                return not(format!(
-                    "the index of {id} differs from its records: {difference:?}"
-                ));
+                return not(format!("the index of {id} differs from its records: {difference:?}"));
             }
             let (found, _) = applier
                 .mvcc()
@@ -1131,11 +1082,7 @@ impl World {
 
     fn after(&mut self, delay_us: u64, event: Event) {
         self.queued += 1;
-        self.queue.push(Queued {
-            at_us: self.now_us + delay_us,
-            number: self.queued,
-            event,
-        });
+        self.queue.push(Queued { at_us: self.now_us + delay_us, number: self.queued, event });
     }
 
     fn line(&mut self, what: std::fmt::Arguments<'_>) {

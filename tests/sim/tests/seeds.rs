@@ -20,10 +20,7 @@ const SIMULATED_MS_MIN: u64 = 60_000;
 fn seeds_hold_all_properties() {
     if let Some(seed) = number("QUORATE_SEED") {
         let print = std::env::var_os("QUORATE_TRACE").is_some();
-        let options = Options {
-            print,
-            ..Options::default()
-        };
+        let options = Options { print, ..Options::default() };
         match run(seed, options) {
             Ok(report) => println_report(&report),
             Err(failure) => panic!("{failure}"),
@@ -60,9 +57,7 @@ fn seeds_hold_all_properties() {
             *happened.entry(kind).or_default() += count;
         }
     }
-    let inside: u64 = reports(&runs)
-        .map(|r| r.counters.snapshots_inside_log)
-        .sum();
+    let inside: u64 = reports(&runs).map(|r| r.counters.snapshots_inside_log).sum();
     let fetches: u64 = reports(&runs).map(|r| r.counters.fetches).sum();
     let seeds = seeds.len() as u64;
     if seeds >= SEEDS {
@@ -96,10 +91,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn a_leader_that_cannot_write_its_database_is_replaced() {
-    let options = Options {
-        only_databases_fail: true,
-        ..Options::default()
-    };
+    let options = Options { only_databases_fail: true, ..Options::default() };
     let mut leaders_replaced = 0;
     for seed in 0..6 {
         match run(seed, options) {
@@ -159,19 +151,13 @@ fn run_all(seeds: &[u64], breakage: Breakage) -> Vec<Result<Report, Failure>> {
                         return;
                     };
                     let panics = PanicsWithSeed(seed);
-                    let options = Options {
-                        breakage,
-                        ..Options::default()
-                    };
+                    let options = Options { breakage, ..Options::default() };
                     let result = run(seed, options);
                     drop(panics);
                     if result.is_err() {
                         next.store(seeds.len(), Ordering::Relaxed);
                     }
-                    results
-                        .lock()
-                        .expect("no seed panicked")
-                        .push((seed, result));
+                    results.lock().expect("no seed panicked").push((seed, result));
                 }
             });
         }
@@ -205,9 +191,5 @@ fn println_report(report: &Report) {
 
 fn number(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
-    Some(
-        value
-            .parse()
-            .unwrap_or_else(|_| panic!("{name}={value:?}, expected a number")),
-    )
+    Some(value.parse().unwrap_or_else(|_| panic!("{name}={value:?}, expected a number")))
 }

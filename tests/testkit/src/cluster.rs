@@ -66,10 +66,7 @@ pub struct Spec {
 
 impl Spec {
     pub fn of(kind: Kind, n: usize) -> Self {
-        Self {
-            kinds: vec![kind; n],
-            flags: Vec::new(),
-        }
+        Self { kinds: vec![kind; n], flags: Vec::new() }
     }
 
     /// Adds a flag for all members.
@@ -181,16 +178,9 @@ impl Member {
         let name = self.name.clone();
         eventually(&format!("readiness of {name}"), START_TIMEOUT, || {
             if let Some(status) = self.exited() {
-                panic!(
-                    "{name} exited with {status} before it was ready:\n{}",
-                    self.log_text()
-                );
+                panic!("{name} exited with {status} before it was ready:\n{}", self.log_text());
             }
-            if self.log_text().contains(READY) {
-                Ok(())
-            } else {
-                Err(self.log_tail())
-            }
+            if self.log_text().contains(READY) { Ok(()) } else { Err(self.log_tail()) }
         });
     }
 
@@ -212,17 +202,9 @@ impl Member {
     pub fn terminate(&mut self) -> Option<i32> {
         let mut child = self.child.take()?;
         self.signal_child(&child, libc::SIGTERM);
-        let status = eventually(
-            &format!("exit of {}", self.name),
-            Duration::from_secs(20),
-            || {
-                child
-                    .try_wait()
-                    .ok()
-                    .flatten()
-                    .ok_or_else(|| self.log_tail())
-            },
-        );
+        let status = eventually(&format!("exit of {}", self.name), Duration::from_secs(20), || {
+            child.try_wait().ok().flatten().ok_or_else(|| self.log_tail())
+        });
         status.code()
     }
 
@@ -319,12 +301,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            eprintln!(
-                "--- log of {} ({:?})\n{}",
-                self.name,
-                self.kind,
-                self.log_tail()
-            );
+            eprintln!("--- log of {} ({:?})\n{}", self.name, self.kind, self.log_tail());
         }
         if let Some(limit) = self.memory.take()
             && limit.was_exceeded()
@@ -371,10 +348,8 @@ impl Cluster {
         for (member, url) in members.iter_mut().zip(urls) {
             member.peer_url = url;
         }
-        let initial: Vec<String> = members
-            .iter()
-            .map(|m| format!("{}={}", m.name, m.peer_url))
-            .collect();
+        let initial: Vec<String> =
+            members.iter().map(|m| format!("{}={}", m.name, m.peer_url)).collect();
         let initial = initial.join(",");
         for member in &mut members {
             member.flags = flags(member, &initial, "new", &spec.flags);

@@ -26,11 +26,7 @@ impl Limit {
     pub(crate) fn new(bytes: u64, dir: &Path) -> Self {
         // The files would count as memory of the cgroup.
         let cgroup = (!is_in_memory(dir)).then(|| create_cgroup(bytes));
-        Self {
-            bytes,
-            cgroup: cgroup.flatten(),
-            peak_bytes: Arc::default(),
-        }
+        Self { bytes, cgroup: cgroup.flatten(), peak_bytes: Arc::default() }
     }
 
     /// The command that executes a program under this limit.
@@ -62,9 +58,7 @@ impl Limit {
     pub(crate) fn was_exceeded(&self) -> bool {
         let has_kills = |file: &str| {
             let text = fs::read_to_string(self.cgroup.as_ref()?.join(file)).ok()?;
-            let kills = text
-                .lines()
-                .find_map(|line| line.strip_prefix("oom_kill "))?;
+            let kills = text.lines().find_map(|line| line.strip_prefix("oom_kill "))?;
             Some(kills != "0")
         };
         let was_killed = has_kills("memory.events").or_else(|| has_kills("memory.oom_control"));
@@ -99,12 +93,9 @@ fn create_cgroup(bytes: u64) -> Option<PathBuf> {
         lines.find_map(|(_, line)| line.strip_prefix(controller)?.strip_prefix(":/"))
     };
     let (root, parent, limit, swap) = match own("memory") {
-        Some(parent) => (
-            "/sys/fs/cgroup/memory",
-            parent,
-            "memory.limit_in_bytes",
-            "memory.swappiness",
-        ),
+        Some(parent) => {
+            ("/sys/fs/cgroup/memory", parent, "memory.limit_in_bytes", "memory.swappiness")
+        }
         None => ("/sys/fs/cgroup", own("")?, "memory.max", "memory.swap.max"),
     };
     let number = NEXT.fetch_add(1, Ordering::Relaxed);

@@ -83,11 +83,7 @@ impl Authority {
         let issuer = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let cert = dir.join(format!("{name}.pem"));
         write(&cert, "CERTIFICATE", issuer.der());
-        Authority {
-            issuer,
-            dir: dir.to_owned(),
-            cert,
-        }
+        Authority { issuer, dir: dir.to_owned(), cert }
     }
 
     /// The path of the certificate as text.
@@ -97,21 +93,15 @@ impl Authority {
 
     /// Issues a certificate. Existing files of the same name are replaced.
     pub fn issue(&self, request: &Request<'_>) -> Files {
-        let hosts: Vec<String> = request
-            .hosts
-            .iter()
-            .map(|host| (*host).to_owned())
-            .collect();
+        let hosts: Vec<String> = request.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("valid hosts");
         params.distinguished_name = subject(request.common_name);
         params.serial_number = Some(SerialNumber::from(request.serial));
         // Python 3.13 rejects a certificate without it.
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ServerAuth,
-            ExtendedKeyUsagePurpose::ClientAuth,
-        ];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let now = SystemTime::now();
         params.not_before = (now - 10 * DAY).into();
         params.not_after = match request.expired {

@@ -17,11 +17,8 @@ const BLOCK: u16 = 64;
 /// The number of blocks, which end at 32,767: the first ephemeral port is 32,768.
 const BLOCKS: u16 = 192;
 
-static RESERVED: Mutex<Reserved> = Mutex::new(Reserved {
-    locks: Vec::new(),
-    unused: VecDeque::new(),
-    used: VecDeque::new(),
-});
+static RESERVED: Mutex<Reserved> =
+    Mutex::new(Reserved { locks: Vec::new(), unused: VecDeque::new(), used: VecDeque::new() });
 
 /// The ports that this process has reserved until it exits.
 struct Reserved {
@@ -43,12 +40,7 @@ pub fn address() -> String {
     let cluster = CLUSTERS.fetch_add(1, Ordering::Relaxed);
     let process = std::process::id();
     // No other test uses 127.64.0.0 and above.
-    format!(
-        "127.{}.{}.{}",
-        64 + process % 128,
-        process / 128 % 256,
-        1 + cluster % 254
-    )
+    format!("127.{}.{}.{}", 64 + process % 128, process / 128 % 256, 1 + cluster % 254)
 }
 
 /// A port on `address` on which no process listens now.
@@ -100,11 +92,7 @@ impl Reserved {
         let start = std::process::id() as u16 % BLOCKS;
         for block in (start..BLOCKS).chain(0..start) {
             let path = folder.join(block.to_string());
-            let file = File::options()
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(path);
+            let file = File::options().write(true).create(true).truncate(false).open(path);
             let Ok(file) = file else { continue };
             if file.try_lock().is_err() {
                 continue;

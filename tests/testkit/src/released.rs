@@ -53,39 +53,20 @@ impl Release {
         let archive = self.file(name, "tar.gz");
         let parent = archive.parent().expect("a file has a directory");
         std::fs::create_dir_all(parent).expect("the workspace is writable");
-        let flags = [
-            "--sparse",
-            "--hole-detection=raw",
-            "--sort=name",
-            "--owner=0",
-            "--group=0",
-        ];
+        let flags = ["--sparse", "--hole-detection=raw", "--sort=name", "--owner=0", "--group=0"];
         // tar looks for holes only in a file with fewer blocks than its length needs.
         let sparse = tempfile::tempdir().expect("a temporary directory");
         let mut copy = Command::new("cp");
-        copy.args(["-a", "--sparse=always"])
-            .arg(dir.join("."))
-            .arg(sparse.path());
-        assert!(
-            copy.status().expect("cp is installed").success(),
-            "{copy:?}"
-        );
-        tar(
-            &archive,
-            sparse.path(),
-            &[&flags[..], &["--create", "."]].concat(),
-        );
+        copy.args(["-a", "--sparse=always"]).arg(dir.join(".")).arg(sparse.path());
+        assert!(copy.status().expect("cp is installed").success(), "{copy:?}");
+        tar(&archive, sparse.path(), &[&flags[..], &["--create", "."]].concat());
         let text = format!("{description:#}\n");
         std::fs::write(self.file(name, "json"), text).expect("the workspace is writable");
     }
 
     /// Writes the files of a fixture into a directory.
     pub fn unpack(self, name: &str, dir: &Path) {
-        tar(
-            &self.file(name, "tar.gz"),
-            dir,
-            &["--extract", "--no-same-owner"],
-        );
+        tar(&self.file(name, "tar.gz"), dir, &["--extract", "--no-same-owner"]);
     }
 
     /// The description of a fixture.

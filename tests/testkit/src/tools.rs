@@ -5,10 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 pub(crate) fn workspace() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .components()
-        .collect()
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").components().collect()
 }
 
 /// The path of a program that `make tools` builds; `None` if it was not built.
@@ -26,10 +23,7 @@ pub fn quorate() -> PathBuf {
         return path.into();
     }
     let here = std::env::current_exe().expect("the path of the test program is known");
-    let folder = here
-        .ancestors()
-        .nth(2)
-        .expect("a test program is in <profile>/deps");
+    let folder = here.ancestors().nth(2).expect("a test program is in <profile>/deps");
     let path = folder.join("quorate");
     assert!(
         path.exists(),
@@ -64,11 +58,7 @@ pub struct Etcdctl {
 impl Etcdctl {
     /// Returns `None` if etcdctl was not built.
     pub fn new(endpoints: &[String]) -> Option<Self> {
-        Some(Self {
-            program: tool("etcdctl")?,
-            endpoints: endpoints.join(","),
-            flags: Vec::new(),
-        })
+        Some(Self { program: tool("etcdctl")?, endpoints: endpoints.join(","), flags: Vec::new() })
     }
 
     /// Adds a global flag, for example a certificate.

@@ -29,11 +29,7 @@ pub(super) fn image(profile: &str) -> Result<Image> {
         }
     }
     layer.link("usr/local/bin/etcd", "quorate");
-    for (folder, mode) in [
-        ("var/etcd", 0o755),
-        ("var/lib/etcd", 0o755),
-        ("tmp", 0o1777),
-    ] {
+    for (folder, mode) in [("var/etcd", 0o755), ("var/lib/etcd", 0o755), ("tmp", 0o1777)] {
         layer.directory(folder, mode, 0);
     }
     let tag = tag(&programs::etcd_version()?, &release::version());

@@ -37,8 +37,7 @@ impl Tree {
     /// Adds a file that root owns, and its parent directories.
     pub(crate) fn file(&mut self, path: &str, mode: u32, contents: Vec<u8>) {
         self.parents(path);
-        self.nodes
-            .insert(path.to_owned(), Node::File { mode, contents });
+        self.nodes.insert(path.to_owned(), Node::File { mode, contents });
     }
 
     /// Adds a symbolic link, and its parent directories.
@@ -51,18 +50,14 @@ impl Tree {
     /// Adds a directory with this user and group ID, and its parent directories, which root owns.
     pub(crate) fn directory(&mut self, path: &str, mode: u32, owner: u32) {
         self.parents(path);
-        self.nodes
-            .insert(path.to_owned(), Node::Directory { mode, owner });
+        self.nodes.insert(path.to_owned(), Node::Directory { mode, owner });
     }
 
     fn parents(&mut self, path: &str) {
         for (at, _) in path.match_indices('/') {
             self.nodes
                 .entry(path[..at].to_owned())
-                .or_insert(Node::Directory {
-                    mode: 0o755,
-                    owner: 0,
-                });
+                .or_insert(Node::Directory { mode: 0o755, owner: 0 });
         }
     }
 
@@ -194,10 +189,7 @@ impl Image {
                 "manifests": [entry],
             })),
         );
-        files.insert(
-            "oci-layout".to_owned(),
-            bytes(&json!({ "imageLayoutVersion": "1.0.0" })),
-        );
+        files.insert("oci-layout".to_owned(), bytes(&json!({ "imageLayoutVersion": "1.0.0" })));
         let path_of = |descriptor: &Value| {
             let digest = descriptor["digest"].as_str().unwrap_or_default();
             format!("blobs/{}", digest.replace(':', "/"))
@@ -210,10 +202,7 @@ impl Image {
         Ok(Self {
             files,
             docker_table,
-            written: Written {
-                digest: digest(&manifest),
-                bytes: size,
-            },
+            written: Written { digest: digest(&manifest), bytes: size },
         })
     }
 }
@@ -231,17 +220,12 @@ fn blob(contents: &[u8]) -> String {
 }
 
 fn hex(contents: &[u8]) -> String {
-    Sha256::digest(contents)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    Sha256::digest(contents).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Compresses with gzip, without a file name and a time in the header.
 fn gzip(contents: &[u8]) -> Result<Vec<u8>> {
-    let mut encoder = GzBuilder::new()
-        .mtime(0)
-        .write(Vec::new(), Compression::default());
+    let mut encoder = GzBuilder::new().mtime(0).write(Vec::new(), Compression::default());
     encoder
         .write_all(contents)
         .and_then(|()| encoder.finish())
@@ -272,8 +256,7 @@ impl Tar {
     ) -> Result<()> {
         self.header(path, mode, owner, kind, contents.len(), "")?;
         self.bytes.extend_from_slice(contents);
-        self.bytes
-            .resize(self.bytes.len().next_multiple_of(BLOCK), 0);
+        self.bytes.resize(self.bytes.len().next_multiple_of(BLOCK), 0);
         Ok(())
     }
 
@@ -290,10 +273,7 @@ impl Tar {
         bytes: usize,
         target: &str,
     ) -> Result<()> {
-        if let Some(path) = [path, target]
-            .iter()
-            .find(|path| path.len() > PATH_BYTES_MAX)
-        {
+        if let Some(path) = [path, target].iter().find(|path| path.len() > PATH_BYTES_MAX) {
             return Err(format!(
                 "the path {path:?} has {} bytes, at most {PATH_BYTES_MAX} are supported",
                 path.len()
@@ -369,13 +349,8 @@ mod tests {
         let mut digests = Vec::new();
         for name in ["a", "b"] {
             let archive = folder.join(format!("{name}.tar"));
-            let written = write(
-                &config(),
-                &[base(), program()],
-                &folder.join(name),
-                &archive,
-            )
-            .expect("an image");
+            let written = write(&config(), &[base(), program()], &folder.join(name), &archive)
+                .expect("an image");
             digests.push(written);
             archives.push(fs::read(&archive).expect("the archive"));
         }
@@ -430,15 +405,9 @@ mod tests {
         for layer in layers {
             blob_of(layer);
         }
-        assert_eq!(
-            config["rootfs"]["diff_ids"].as_array().map(Vec::len),
-            Some(2)
-        );
+        assert_eq!(config["rootfs"]["diff_ids"].as_array().map(Vec::len), Some(2));
         assert_eq!(config["config"]["User"], "65532:65532");
-        assert!(
-            config.get("created").is_none(),
-            "a time would change the digest"
-        );
+        assert!(config.get("created").is_none(), "a time would change the digest");
     }
 
     #[test]

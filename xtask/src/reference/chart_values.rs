@@ -44,10 +44,7 @@ pub(super) fn page(interface: &Interface) -> Result<String> {
     for folder in super::list("charts")?.iter().rev() {
         let metadata = schema::read(&format!("{folder}/Chart.yaml"))?;
         let name = flow(&metadata["name"]);
-        text += &format!(
-            "## {name}\n\n{}\n\n",
-            prose(&flow(&metadata["description"]))
-        );
+        text += &format!("## {name}\n\n{}\n\n", prose(&flow(&metadata["description"])));
         let mut spec = Vec::new();
         if name == CLUSTER_CHART {
             text += CLUSTER_NOTE;
@@ -103,8 +100,7 @@ impl Chart<'_> {
                 })?;
                 let default = defaults.get(name).or(field.get("default"));
                 let default = code(&default.map(flow).unwrap_or_default());
-                self.rows
-                    .push([code(&path), type_name(&field)?, default, description]);
+                self.rows.push([code(&path), type_name(&field)?, default, description]);
                 self.leaves.push(path);
             }
         }

@@ -26,28 +26,16 @@ const KUBERNETES: &str = "https://kubernetes.io/docs/reference/generated/kuberne
 /// The end of the path, the name and the API group of each field that has a type of Kubernetes. A
 /// CRD contains only their fields.
 const KUBERNETES_TYPES: &[[&str; 3]] = &[
-    [
-        "networkPolicy.clients",
-        "NetworkPolicyPeer",
-        "networking-k8s-io",
-    ],
+    ["networkPolicy.clients", "NetworkPolicyPeer", "networking-k8s-io"],
     ["podTemplate.affinity", "Affinity", "core"],
-    [
-        "podTemplate.containerSecurityContext",
-        "SecurityContext",
-        "core",
-    ],
+    ["podTemplate.containerSecurityContext", "SecurityContext", "core"],
     ["podTemplate.env", "EnvVar", "core"],
     ["podTemplate.initContainers", "Container", "core"],
     ["podTemplate.resources", "ResourceRequirements", "core"],
     ["podTemplate.securityContext", "PodSecurityContext", "core"],
     ["podTemplate.sidecars", "Container", "core"],
     ["podTemplate.tolerations", "Toleration", "core"],
-    [
-        "podTemplate.topologySpreadConstraints",
-        "TopologySpreadConstraint",
-        "core",
-    ],
+    ["podTemplate.topologySpreadConstraints", "TopologySpreadConstraint", "core"],
     ["podTemplate.volumeMounts", "VolumeMount", "core"],
     ["podTemplate.volumes", "Volume", "core"],
     ["status.conditions", "Condition", "meta"],

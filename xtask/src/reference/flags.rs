@@ -105,26 +105,14 @@ const VARIABLES: &[[&str; 3]] = &[
         "member",
         "The memory of the process, such as `2GiB`, if it is less than that of the machine and the container. The [limits for clients](limits.md#memory) are shares of it.",
     ],
-    [
-        "NOTIFY_SOCKET",
-        "member",
-        "The socket of systemd, to which the member sends `READY=1`.",
-    ],
+    ["NOTIFY_SOCKET", "member", "The socket of systemd, to which the member sends `READY=1`."],
     [
         "QUORATE_LOG",
         "operator",
         "The level of the log: `error`, `warn`, `info` (default), `debug` or `trace`.",
     ],
-    [
-        "POD_NAME",
-        "operator",
-        "The name of this operator in the lease.",
-    ],
-    [
-        "HOSTNAME",
-        "operator",
-        "The same, if `POD_NAME` is not set.",
-    ],
+    ["POD_NAME", "operator", "The name of this operator in the lease."],
+    ["HOSTNAME", "operator", "The same, if `POD_NAME` is not set."],
 ];
 
 struct Flag {
@@ -232,14 +220,7 @@ fn member_flag(line: &str) -> Option<(Flag, &str)> {
     let (name, rest) = literal(line)?;
     let (kind, rest) = rest.split_once(',')?;
     let [default, help] = literals(rest).try_into().ok()?;
-    Some((
-        Flag {
-            name,
-            default,
-            help,
-        },
-        kind.trim(),
-    ))
+    Some((Flag { name, default, help }, kind.trim()))
 }
 
 /// Returns the word for the column "support".
@@ -289,11 +270,7 @@ fn operator(source: &Source, interface: &Interface) -> Result<String> {
 fn operator_flags(fields: &str) -> Result<Vec<Flag>> {
     let mut flags = Vec::new();
     let (mut help, mut attribute) = (String::new(), String::new());
-    for line in fields
-        .lines()
-        .take_while(|line| *line != "}")
-        .map(str::trim)
-    {
+    for line in fields.lines().take_while(|line| *line != "}").map(str::trim) {
         if let Some(comment) = line.strip_prefix("///") {
             help += comment;
         } else if line.starts_with("//") || line.is_empty() {
@@ -315,17 +292,9 @@ fn operator_flag(field: &str, attribute: &str, mut help: String) -> Option<Flag>
     let argument = |key| attribute.split_once(key).map(|(_, rest)| rest);
     let name = match argument("long = ") {
         Some(rest) => literal(rest)?.0,
-        None => field
-            .split(':')
-            .next()?
-            .rsplit(' ')
-            .next()?
-            .replace('_', "-"),
+        None => field.split(':').next()?.rsplit(' ').next()?.replace('_', "-"),
     };
-    let default = match (
-        argument("default_value = \""),
-        argument("default_value_t = "),
-    ) {
+    let default = match (argument("default_value = \""), argument("default_value_t = ")) {
         (Some(rest), _) => rest.split('"').next()?,
         (None, Some(rest)) => rest.split([',', ')']).next()?,
         (None, None) => "",
@@ -339,11 +308,7 @@ fn operator_flag(field: &str, attribute: &str, mut help: String) -> Option<Flag>
         Some(_) => help + ", in seconds",
         None => help,
     };
-    Some(Flag {
-        name,
-        default,
-        help,
-    })
+    Some(Flag { name, default, help })
 }
 
 fn expect_flags<'a>(

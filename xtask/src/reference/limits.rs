@@ -36,9 +36,7 @@ fn check_names(template: &str, interface: &Interface) -> Result<()> {
     let (flags, metrics) = (interface.names("flag quorate "), interface.names("metric "));
     for span in template.split('`').skip(1).step_by(2) {
         let name = span.split(['{', '=']).next().unwrap_or_default();
-        let is_metric = ["quorate_", "etcd_", "grpc_"]
-            .iter()
-            .any(|start| name.starts_with(start));
+        let is_metric = ["quorate_", "etcd_", "grpc_"].iter().any(|start| name.starts_with(start));
         if (name.starts_with("--") && !flags.contains(name))
             || (is_metric && !metrics.contains(name))
         {

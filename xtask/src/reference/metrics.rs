@@ -37,26 +37,11 @@ const LABELS: &[(&str, &str)] = &[
     ("client_requests_over_limit_total", "limit"),
     ("membership_checks_total", "answer reason forwarded"),
     ("operator_actions_total", "action"),
-    (
-        "operator_backup_archive_lag_seconds",
-        "namespace cluster schedule",
-    ),
-    (
-        "operator_backup_last_success_timestamp_seconds",
-        "namespace cluster schedule",
-    ),
-    (
-        "operator_backup_schedule_failing",
-        "namespace cluster schedule reason",
-    ),
-    (
-        "operator_certificate_not_after_timestamp_seconds",
-        "namespace cluster secret",
-    ),
-    (
-        "operator_certificate_not_before_timestamp_seconds",
-        "namespace cluster secret",
-    ),
+    ("operator_backup_archive_lag_seconds", "namespace cluster schedule"),
+    ("operator_backup_last_success_timestamp_seconds", "namespace cluster schedule"),
+    ("operator_backup_schedule_failing", "namespace cluster schedule reason"),
+    ("operator_certificate_not_after_timestamp_seconds", "namespace cluster secret"),
+    ("operator_certificate_not_before_timestamp_seconds", "namespace cluster secret"),
     ("operator_cluster_available", "namespace cluster"),
     ("operator_cluster_blocked", "namespace cluster reason"),
     ("operator_cluster_healthy_voters", "namespace cluster"),
@@ -83,17 +68,11 @@ pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
         }
     }
     interface.expect_covered("metric quorate_", |name| rows.contains_key(name))?;
-    let (operator, member): (Vec<_>, Vec<_>) = rows
-        .into_values()
-        .partition(|row| row[0].starts_with("`quorate_operator_"));
+    let (operator, member): (Vec<_>, Vec<_>) =
+        rows.into_values().partition(|row| row[0].starts_with("`quorate_operator_"));
     let head = ["metric", "type", "labels", "meaning"];
-    Ok([
-        INTRODUCTION,
-        &table(head, &member),
-        OPERATOR_INTRODUCTION,
-        &table(head, &operator),
-    ]
-    .concat())
+    Ok([INTRODUCTION, &table(head, &member), OPERATOR_INTRODUCTION, &table(head, &operator)]
+        .concat())
 }
 
 /// Parses the call whose first argument begins at `at`. Returns the name without its prefix, and
@@ -111,9 +90,7 @@ fn row(file: &File, at: usize) -> Result<(String, [String; 4])> {
         // A closure that adds the labels of an object.
         ("gauge(", [name, help]) => (name, "gauge", help, true),
         _ => {
-            return Err(format!(
-                "cannot parse the metric in `{function}{arguments:?}`"
-            ));
+            return Err(format!("cannot parse the metric in `{function}{arguments:?}`"));
         }
     };
     let short = name.trim_start_matches("quorate_");

@@ -46,9 +46,7 @@ pub(super) fn type_name(schema: &Value) -> Result<String> {
         "time".to_owned()
     } else {
         let names = items(&schema["type"]).chain([&schema["type"]]);
-        let names = names
-            .filter_map(Value::as_str)
-            .filter(|name| *name != "null");
+        let names = names.filter_map(Value::as_str).filter(|name| *name != "null");
         names.collect::<Vec<_>>().join(" or ")
     };
     if name.is_empty() {
@@ -73,10 +71,9 @@ pub(super) fn flow(value: &Value) -> String {
             format!("{text:?}")
         }
         Value::String(text) => text.clone(),
-        Value::Sequence(_) => format!(
-            "[{}]",
-            items(value).map(flow).collect::<Vec<_>>().join(", ")
-        ),
+        Value::Sequence(_) => {
+            format!("[{}]", items(value).map(flow).collect::<Vec<_>>().join(", "))
+        }
         Value::Mapping(_) => {
             let pairs = entries(value).map(|(key, value)| format!("{key}: {}", flow(value)));
             format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
@@ -99,18 +96,9 @@ mod tests {
     fn types_are_described_in_words() {
         let name = |schema| type_name(&serde_yaml::from_str(schema).unwrap());
         for (schema, expected) in [
-            (
-                "{type: array, items: {enum: [A, B, null]}}",
-                "list of `A` or `B`",
-            ),
-            (
-                "{additionalProperties: {type: [string, 'null']}}",
-                "map of string",
-            ),
-            (
-                "{type: integer, minimum: 0.0, maximum: 7}",
-                "integer, 0 to 7",
-            ),
+            ("{type: array, items: {enum: [A, B, null]}}", "list of `A` or `B`"),
+            ("{additionalProperties: {type: [string, 'null']}}", "map of string"),
+            ("{type: integer, minimum: 0.0, maximum: 7}", "integer, 0 to 7"),
         ] {
             assert_eq!(name(schema).unwrap(), expected);
         }

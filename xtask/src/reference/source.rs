@@ -26,10 +26,7 @@ impl Source {
         let mut folders = vec!["operator".to_owned(), "node".to_owned()];
         while let Some(folder) = folders.pop() {
             for path in super::list(&folder)? {
-                if SKIPPED
-                    .iter()
-                    .any(|name| path.ends_with(&format!("/{name}")))
-                {
+                if SKIPPED.iter().any(|name| path.ends_with(&format!("/{name}"))) {
                     continue;
                 }
                 if paths::workspace().join(&path).is_dir() {
@@ -46,10 +43,7 @@ impl Source {
 
     /// The texts of the files of a crate, which is named by its folder.
     pub(super) fn of_crate(&self, folder: &str) -> impl Iterator<Item = &str> {
-        let files = self
-            .files
-            .iter()
-            .filter(move |file| file.folder() == folder);
+        let files = self.files.iter().filter(move |file| file.folder() == folder);
         files.map(|file| file.text.as_str())
     }
 
@@ -65,10 +59,7 @@ impl Source {
     /// Finds `const NAME: Type = expression;` or `name: 123,` in a crate.
     pub(super) fn constant(&self, folder: &str, name: &str) -> Result<Constant<'_>> {
         let found = self.of_crate(folder).flat_map(|text| constants(text, name));
-        only(
-            found,
-            &format!("definition of {name} in the crate {folder}"),
-        )
+        only(found, &format!("definition of {name} in the crate {folder}"))
     }
 }
 
@@ -154,15 +145,9 @@ mod tests {
 
     #[test]
     fn a_constant_must_be_unique_in_its_crate() {
-        let file = |path: &str, text: &str| File {
-            path: path.to_owned(),
-            text: text.to_owned(),
-        };
+        let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
         let files = vec![
-            file(
-                "n/a/src/x/y.rs",
-                "/// One\n/// two.\npub const A: u8 = 1 << 2;",
-            ),
+            file("n/a/src/x/y.rs", "/// One\n/// two.\npub const A: u8 = 1 << 2;"),
             file("n/a/src/z.rs", "const B: u8 = 1;\npub c: u8,\nc: 3,"),
             file("n/a/src/w.rs", "const B: u8 = 2;"),
             file("n/b/src/lib.rs", "const A: u8 = 5;"),

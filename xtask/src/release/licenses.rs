@@ -27,10 +27,7 @@ pub(super) fn of_crates(triple: &str, features: &str) -> Result<String> {
     let mut tree = steps::cargo(&["tree", "--package=quorate", "--edges=normal,no-proc-macro"]);
     tree.args(["--prefix=none", "--target", triple, "--features", features]);
     let tree = steps::output(&mut tree)?;
-    let linked: BTreeSet<&str> = tree
-        .lines()
-        .map(|line| line.trim_end_matches(" (*)"))
-        .collect();
+    let linked: BTreeSet<&str> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
     let mut metadata = steps::cargo(&["metadata", "--format-version=1", "--all-features"]);
     metadata.args(["--filter-platform", triple]);
     let metadata: Value = serde_json::from_str(&steps::output(&mut metadata)?)
@@ -53,10 +50,7 @@ pub(super) fn of_crates(triple: &str, features: &str) -> Result<String> {
         }
     }
     let rust = rust_sysroot()?.join("share/doc/rust/licenses/Apache-2.0.txt");
-    texts.add(
-        "Rust's standard library (MIT OR Apache-2.0)",
-        &read(&rust).or_else(|_| own())?,
-    );
+    texts.add("Rust's standard library (MIT OR Apache-2.0)", &read(&rust).or_else(|_| own())?);
     Ok(texts.render("The program quorate contains these libraries."))
 }
 
@@ -65,16 +59,12 @@ pub(super) fn of_go_packages(go: impl Fn() -> Command, packages: &[&str]) -> Res
     let format = "-f={{with .Module}}{{.Path}} {{.Version}}\t{{.Dir}}{{end}}";
     let listed = steps::output(go().args(["list", "-deps", format]).args(packages))?;
     let root = steps::output(go().args(["env", "GOROOT"]))?;
-    let modules: BTreeMap<&str, &str> = listed
-        .lines()
-        .filter_map(|line| line.split_once('\t'))
-        .collect();
+    let modules: BTreeMap<&str, &str> =
+        listed.lines().filter_map(|line| line.split_once('\t')).collect();
     let mut texts = Texts::default();
     for (module, folder) in modules {
         if !texts.add_files(module, Path::new(folder))? {
-            return Err(format!(
-                "the module {module} has no licence file in {folder}"
-            ));
+            return Err(format!("the module {module} has no licence file in {folder}"));
         }
     }
     // Distributions move this file. The modules golang.org/x have the same licence.

@@ -14,12 +14,8 @@ use super::toolchain::{Architecture, GLIBC};
 use crate::{Result, paths, steps};
 
 /// The programs that pack, with the Debian packages that have them.
-const PACKERS: [(&str, &str); 4] = [
-    ("tar", "tar"),
-    ("sha256sum", "coreutils"),
-    ("dpkg-deb", "dpkg"),
-    ("rpmbuild", "rpm"),
-];
+const PACKERS: [(&str, &str); 4] =
+    [("tar", "tar"), ("sha256sum", "coreutils"), ("dpkg-deb", "dpkg"), ("rpmbuild", "rpm")];
 
 const MANUAL: &str = "docs/standalone.md";
 
@@ -181,9 +177,7 @@ impl Tree {
     /// Copies a file under its own name. It stays executable if it is.
     fn copy_into(&self, folder: &str, file: &Path) -> Result<()> {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        self.create(&format!("{folder}/{name}"), |at| {
-            fs::copy(file, at).map(drop)
-        })
+        self.create(&format!("{folder}/{name}"), |at| fs::copy(file, at).map(drop))
     }
 
     fn create(&self, path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> Result<()> {

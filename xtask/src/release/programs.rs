@@ -102,10 +102,7 @@ fn build_quorate(architecture: Architecture, profile: &str, toolchain: &Toolchai
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"))
         // For the C and assembly code of ring.
         .env(format!("CC_{}", triple.replace('-', "_")), gcc)
-        .env(
-            format!("AR_{}", triple.replace('-', "_")),
-            toolchain.program("ar"),
-        );
+        .env(format!("AR_{}", triple.replace('-', "_")), toolchain.program("ar"));
     let name = format!("build quorate for {}", architecture.name);
     steps::step(&name, &mut cargo)
 }
@@ -139,11 +136,7 @@ fn check_paths(program: &Path, toolchain: &Toolchain) -> Result<()> {
     let text = String::from_utf8_lossy(&bytes);
     for (path, _) in machine_paths(toolchain) {
         if text.contains(&format!("{}/", path.display())) {
-            return Err(format!(
-                "{} contains the path {}",
-                program.display(),
-                path.display()
-            ));
+            return Err(format!("{} contains the path {}", program.display(), path.display()));
         }
     }
     Ok(())

@@ -37,16 +37,8 @@ pub(crate) struct Architecture {
 
 impl Architecture {
     pub(crate) const ALL: [Architecture; 2] = [
-        Architecture {
-            name: "amd64",
-            machine: "x86_64",
-            conda: "linux-64",
-        },
-        Architecture {
-            name: "arm64",
-            machine: "aarch64",
-            conda: "linux-aarch64",
-        },
+        Architecture { name: "amd64", machine: "x86_64", conda: "linux-64" },
+        Architecture { name: "arm64", machine: "aarch64", conda: "linux-aarch64" },
     ];
 
     /// The architecture with this name, `amd64` or `arm64`.
@@ -85,9 +77,7 @@ impl Toolchain {
         let triple = architecture.triple();
         if !rust_sysroot()?.join("lib/rustlib").join(&triple).is_dir() {
             let mut rustup = Command::new("rustup");
-            rustup
-                .current_dir(paths::workspace())
-                .args(["target", "add", &triple]);
+            rustup.current_dir(paths::workspace()).args(["target", "add", &triple]);
             steps::step(&format!("install Rust for {triple}"), &mut rustup)?;
         }
         Ok(Toolchain { home, architecture })
@@ -96,16 +86,13 @@ impl Toolchain {
     /// The path of a program of the toolchain, such as `gcc` or `strip`.
     pub(crate) fn program(&self, name: &str) -> PathBuf {
         let machine = self.architecture.machine;
-        self.home
-            .join(format!("bin/{machine}-conda-linux-gnu-{name}"))
+        self.home.join(format!("bin/{machine}-conda-linux-gnu-{name}"))
     }
 
     /// Returns an error unless the program starts on a machine with only glibc [`GLIBC`] and libgcc.
     pub(crate) fn check_libraries(&self, program: &Path) -> Result<()> {
         let mut readelf = Command::new(self.program("readelf"));
-        readelf
-            .env("LC_ALL", "C")
-            .args(["--dynamic", "--version-info", "--wide"]);
+        readelf.env("LC_ALL", "C").args(["--dynamic", "--version-info", "--wide"]);
         match unportable(&steps::output(readelf.arg(program))?) {
             None => Ok(()),
             Some(line) => Err(format!(
@@ -119,32 +106,21 @@ impl Toolchain {
 /// The directory of the Rust toolchain.
 pub(super) fn rust_sysroot() -> Result<PathBuf> {
     let mut rustc = Command::new("rustc");
-    rustc
-        .current_dir(paths::workspace())
-        .args(["--print", "sysroot"]);
+    rustc.current_dir(paths::workspace()).args(["--print", "sysroot"]);
     Ok(steps::output(&mut rustc)?.trim().into())
 }
 
 /// The first line of readelf's output with a search path, another library or a newer symbol.
 fn unportable(readelf: &str) -> Option<&str> {
-    const LIBRARIES: [&str; 7] = [
-        "[libc.",
-        "[libm.",
-        "[libdl.",
-        "[librt.",
-        "[libpthread.",
-        "[ld-linux",
-        "[libgcc_s.",
-    ];
+    const LIBRARIES: [&str; 7] =
+        ["[libc.", "[libm.", "[libdl.", "[librt.", "[libpthread.", "[ld-linux", "[libgcc_s."];
     // A name without a number, such as GLIBC_ABI_DT_RELR, is newer than every number.
     let numbers = |version: &str| -> Vec<u32> {
         let parts = version.split('.');
         parts.map(|part| part.parse().unwrap_or(u32::MAX)).collect()
     };
     readelf.lines().map(str::trim).find(|line| {
-        let version = line
-            .split_once("Name: GLIBC_")
-            .and_then(|(_, rest)| rest.split(' ').next());
+        let version = line.split_once("Name: GLIBC_").and_then(|(_, rest)| rest.split(' ').next());
         line.contains("PATH)")
             || line.contains("(NEEDED)") && !LIBRARIES.iter().any(|name| line.contains(name))
             || version.is_some_and(|version| numbers(version) > numbers(GLIBC))

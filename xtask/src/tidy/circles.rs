@@ -16,18 +16,13 @@ const CIRCLE_MODULES_MAX: usize = 2;
 
 /// Returns the circles, each with the uses that form it.
 pub(super) fn check(files: &Texts) -> Vec<String> {
-    FOLDERS
-        .iter()
-        .flat_map(|folder| of_crate(files, folder))
-        .collect()
+    FOLDERS.iter().flat_map(|folder| of_crate(files, folder)).collect()
 }
 
 fn of_crate(files: &Texts, folder: &str) -> Vec<String> {
     let uses = imports::of_crate(files, folder);
     if uses.is_empty() {
-        return vec![format!(
-            "{folder}/lib.rs does not exist; correct xtask/src/tidy/circles.rs"
-        )];
+        return vec![format!("{folder}/lib.rs does not exist; correct xtask/src/tidy/circles.rs")];
     }
     let mut reported = BTreeSet::new();
     let mut problems = Vec::new();
@@ -75,14 +70,8 @@ fn reachable<'a>(graph: &Uses<'a>, start: &ItemPath<'a>) -> BTreeSet<ItemPath<'a
 
 fn uses_within<'a>(graph: &Uses<'a>, circle: &BTreeSet<ItemPath<'a>>) -> String {
     let line = |module: &ItemPath<'a>| {
-        let used = graph[module]
-            .intersection(circle)
-            .map(|used| used.join("::"));
-        format!(
-            "\n    {} uses {}",
-            module.join("::"),
-            used.collect::<Vec<_>>().join(", ")
-        )
+        let used = graph[module].intersection(circle).map(|used| used.join("::"));
+        format!("\n    {} uses {}", module.join("::"), used.collect::<Vec<_>>().join(", "))
     };
     circle.iter().map(line).collect()
 }
@@ -102,10 +91,7 @@ mod tests {
         files.insert("src/a.rs".into(), "mod x; mod y;".into());
         for (from, to) in uses {
             let file = format!("src/{}.rs", from.replace("::", "/"));
-            files
-                .get_mut(&file)
-                .unwrap()
-                .push_str(&format!("fn f() {{ crate::{to}::g() }}"));
+            files.get_mut(&file).unwrap().push_str(&format!("fn f() {{ crate::{to}::g() }}"));
         }
         of_crate(&files, "src")
     }
@@ -114,24 +100,16 @@ mod tests {
     fn three_files_in_a_circle_are_reported_once() {
         assert_eq!(
             problems(&[("a", "b"), ("b", "c"), ("c", "a")]),
-            [
-                "src: 3 files use each other in a circle; move what they share below them:\
-                \n    a uses b\n    b uses c\n    c uses a"
-            ]
+            ["src: 3 files use each other in a circle; move what they share below them:\
+                \n    a uses b\n    b uses c\n    c uses a"]
         );
-        assert_eq!(
-            problems(&[("a::x", "a::y"), ("a::y", "b"), ("b", "a::x")]).len(),
-            1
-        );
+        assert_eq!(problems(&[("a::x", "a::y"), ("a::y", "b"), ("b", "a::x")]).len(), 1);
     }
 
     #[test]
     fn a_circle_of_folders_needs_no_circle_of_files() {
         let found = problems(&[("a::x", "b"), ("b", "c"), ("c", "a::y")]);
-        assert!(
-            found[0].starts_with("src: 3 top-level modules"),
-            "{found:?}"
-        );
+        assert!(found[0].starts_with("src: 3 top-level modules"), "{found:?}");
     }
 
     #[test]

@@ -17,9 +17,7 @@ pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
         };
         let allowed: BTreeSet<String> = krate.uses.iter().map(|&other| other.to_owned()).collect();
         for other in used.difference(&allowed) {
-            problems.push(format!(
-                "{name} uses {other}, which xtask/src/edges.rs does not allow"
-            ));
+            problems.push(format!("{name} uses {other}, which xtask/src/edges.rs does not allow"));
         }
         for other in allowed.difference(used) {
             problems.push(format!(
@@ -27,10 +25,7 @@ pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
             ));
         }
     }
-    for krate in CRATES
-        .iter()
-        .filter(|krate| !graph.edges.contains_key(krate.name))
-    {
+    for krate in CRATES.iter().filter(|krate| !graph.edges.contains_key(krate.name)) {
         problems.push(format!(
             "xtask/src/edges.rs lists the crate {}, which does not exist",
             krate.name
@@ -42,19 +37,14 @@ pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
 pub(super) fn architecture() -> Result<Vec<String>> {
     let text = std::fs::read_to_string(crate::paths::workspace().join("ARCHITECTURE.md"))
         .map_err(|error| format!("cannot read ARCHITECTURE.md: {error}"))?;
-    let missing = CRATES
-        .iter()
-        .map(|krate| krate.name)
-        .filter(|name| !text.contains(&format!("`{name}`")));
+    let missing =
+        CRATES.iter().map(|krate| krate.name).filter(|name| !text.contains(&format!("`{name}`")));
     let problem = |name| format!("ARCHITECTURE.md does not mention the crate `{name}`");
     Ok(missing.map(problem).collect())
 }
 
 pub(super) fn manifests(graph: &Graph) -> Vec<String> {
-    let workspace_members = graph
-        .packages
-        .iter()
-        .filter(|package| package.source.is_none());
+    let workspace_members = graph.packages.iter().filter(|package| package.source.is_none());
     let published = workspace_members.filter(|package| package.may_be_published);
     published
         .map(|package| {
@@ -72,30 +62,19 @@ mod tests {
 
     fn graph(edges: &[(&str, &[&str])]) -> Graph {
         let edges = edges.iter().map(|(name, uses)| {
-            (
-                (*name).to_owned(),
-                uses.iter().map(|&other| other.to_owned()).collect(),
-            )
+            ((*name).to_owned(), uses.iter().map(|&other| other.to_owned()).collect())
         });
-        Graph {
-            packages: Vec::new(),
-            edges: edges.collect(),
-        }
+        Graph { packages: Vec::new(), edges: edges.collect() }
     }
 
     #[test]
     fn missing_and_obsolete_dependencies_are_reported() {
-        let mut edges: Vec<(&str, &[&str])> = CRATES
-            .iter()
-            .map(|krate| (krate.name, krate.uses))
-            .collect();
+        let mut edges: Vec<(&str, &[&str])> =
+            CRATES.iter().map(|krate| (krate.name, krate.uses)).collect();
         assert_eq!(edges_match(&graph(&edges)), Vec::<String>::new());
         edges[0].1 = &["wal"];
         assert!(edges_match(&graph(&edges))[0].contains("api uses wal"));
-        let wal = edges
-            .iter()
-            .position(|(name, _)| *name == "wal")
-            .expect("wal is in the list");
+        let wal = edges.iter().position(|(name, _)| *name == "wal").expect("wal is in the list");
         (edges[0].1, edges[wal].1) = (&[], &["platform"]);
         assert!(edges_match(&graph(&edges))[0].contains("wal does not use raftpb"));
     }

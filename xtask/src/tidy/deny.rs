@@ -55,16 +55,11 @@ pub(crate) fn parse(text: &str) -> Result<Deny> {
         if !line.contains("reason = \"") {
             return Err(format!("deny.toml: {spec} has no reason"));
         }
-        Ok(Duplicate {
-            name: name.into(),
-            version: version.into(),
-        })
+        Ok(Duplicate { name: name.into(), version: version.into() })
     };
     Ok(Deny {
         licenses,
-        duplicates: entries(text, "skip = [")
-            .map(duplicate)
-            .collect::<Result<_>>()?,
+        duplicates: entries(text, "skip = [").map(duplicate).collect::<Result<_>>()?,
     })
 }
 

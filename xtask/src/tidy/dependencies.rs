@@ -74,20 +74,14 @@ fn one(tokens: &[&str], at: &mut usize, allowed: &[String]) -> bool {
 pub(super) fn versions(graph: &Graph, deny: &Deny) -> Vec<String> {
     let mut by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for package in &graph.packages {
-        by_name
-            .entry(&package.name)
-            .or_default()
-            .push(&package.version);
+        by_name.entry(&package.name).or_default().push(&package.version);
     }
     let mut problems = Vec::new();
     for (name, versions) in by_name.iter().filter(|(_, versions)| versions.len() > 1) {
         let not_allowed: Vec<&str> = versions
             .iter()
             .filter(|version| {
-                !deny
-                    .duplicates
-                    .iter()
-                    .any(|duplicate| duplicate.covers(name, version))
+                !deny.duplicates.iter().any(|duplicate| duplicate.covers(name, version))
             })
             .copied()
             .collect();
@@ -99,13 +93,9 @@ pub(super) fn versions(graph: &Graph, deny: &Deny) -> Vec<String> {
         }
     }
     for duplicate in &deny.duplicates {
-        let versions = by_name
-            .get(duplicate.name.as_str())
-            .map_or(&[][..], Vec::as_slice);
+        let versions = by_name.get(duplicate.name.as_str()).map_or(&[][..], Vec::as_slice);
         if versions.len() < 2
-            || !versions
-                .iter()
-                .any(|version| duplicate.covers(&duplicate.name, version))
+            || !versions.iter().any(|version| duplicate.covers(&duplicate.name, version))
         {
             problems.push(format!(
                 "deny.toml allows {duplicate} as a second version, but there is only one; remove the line"
@@ -123,13 +113,8 @@ mod tests {
 
     #[test]
     fn licence_expressions() {
-        let allowed = [
-            "MIT",
-            "Apache-2.0",
-            "Unicode-3.0",
-            "Apache-2.0-WITH-LLVM-exception",
-        ]
-        .map(str::to_owned);
+        let allowed = ["MIT", "Apache-2.0", "Unicode-3.0", "Apache-2.0-WITH-LLVM-exception"]
+            .map(str::to_owned);
         let fine = [
             "MIT",
             "MIT/Apache-2.0",
@@ -140,14 +125,7 @@ mod tests {
         for expression in fine {
             assert!(licensed(expression, &allowed), "{expression}");
         }
-        for expression in [
-            "",
-            "GPL-3.0",
-            "MIT AND GPL-3.0",
-            "(MIT",
-            "MIT OR",
-            "MIT Apache-2.0",
-        ] {
+        for expression in ["", "GPL-3.0", "MIT AND GPL-3.0", "(MIT", "MIT OR", "MIT Apache-2.0"] {
             assert!(!licensed(expression, &allowed), "{expression}");
         }
     }
@@ -162,18 +140,10 @@ mod tests {
             may_be_published: true,
             folder: String::new(),
         };
-        let two = Graph {
-            packages: vec![package("2.0.1"), package("3.0.0")],
-            edges: BTreeMap::new(),
-        };
-        let one = Graph {
-            packages: vec![package("3.0.0")],
-            edges: BTreeMap::new(),
-        };
-        let none = Deny {
-            licenses: vec!["MIT".into()],
-            duplicates: vec![],
-        };
+        let two =
+            Graph { packages: vec![package("2.0.1"), package("3.0.0")], edges: BTreeMap::new() };
+        let one = Graph { packages: vec![package("3.0.0")], edges: BTreeMap::new() };
+        let none = Deny { licenses: vec!["MIT".into()], duplicates: vec![] };
         let duplicated =
             deny::parse("skip = [\n{ crate = \"syn@2\", reason = \"x\" },\n]\n").expect("valid");
         assert_eq!(versions(&two, &none).len(), 1);

@@ -68,9 +68,7 @@ fn private_types(text: &str) -> Vec<&str> {
             .iter()
             .find_map(|visibility| str::strip_prefix(line, visibility))
             .unwrap_or(line);
-        let name = ["struct ", "enum "]
-            .iter()
-            .find_map(|kind| declaration.strip_prefix(kind))?;
+        let name = ["struct ", "enum "].iter().find_map(|kind| declaration.strip_prefix(kind))?;
         identifiers(name).next()
     };
     text.lines().filter_map(name).collect()
@@ -83,23 +81,17 @@ fn is_impl_of(types: &[&str], code: &str) -> bool {
 /// `fn name` or `trait Name` if the line declares such a public item. A constructor and a getter
 /// need no comment: it would only repeat the name.
 fn public_item(code: &str) -> Option<String> {
-    if ["fn new(", "(&self)", "(self)"]
-        .iter()
-        .any(|part| code.contains(part))
-    {
+    if ["fn new(", "(&self)", "(self)"].iter().any(|part| code.contains(part)) {
         return None;
     }
     let mut words = identifiers(code.strip_prefix("pub ")?);
     let kind = words.find(|word| !["async", "const", "unsafe"].contains(word))?;
     let name = words.next()?;
-    ["fn", "trait"]
-        .contains(&kind)
-        .then(|| format!("{kind} {name}"))
+    ["fn", "trait"].contains(&kind).then(|| format!("{kind} {name}"))
 }
 
 fn identifiers(code: &str) -> impl Iterator<Item = &str> {
-    code.split(|c: char| !c.is_alphanumeric() && c != '_')
-        .filter(|word| !word.is_empty())
+    code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
 }
 
 #[cfg(test)]
@@ -121,17 +113,8 @@ mod tests {
     fn public_functions_and_traits_need_a_comment() {
         let text = "pub fn a() {}\n\npub const fn b() {}\npub async fn c(\n) {}\npub trait D {\n}\n\
             impl E {\n    pub unsafe fn f() {}\n}\n";
-        let expected = [
-            (2, "fn a"),
-            (4, "fn b"),
-            (5, "fn c"),
-            (7, "trait D"),
-            (10, "fn f"),
-        ];
-        assert_eq!(
-            names(text),
-            expected.map(|(line, name)| (line, name.to_owned()))
-        );
+        let expected = [(2, "fn a"), (4, "fn b"), (5, "fn c"), (7, "trait D"), (10, "fn f")];
+        assert_eq!(names(text), expected.map(|(line, name)| (line, name.to_owned())));
     }
 
     #[test]

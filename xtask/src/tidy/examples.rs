@@ -23,9 +23,7 @@ fn runnable_fences(text: &str) -> Vec<usize> {
     let mut found = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let line = line.trim_start();
-        let comment = line
-            .strip_prefix("///")
-            .or_else(|| line.strip_prefix("//!"));
+        let comment = line.strip_prefix("///").or_else(|| line.strip_prefix("//!"));
         let Some(language) = comment.and_then(|comment| comment.trim().strip_prefix("```")) else {
             continue;
         };

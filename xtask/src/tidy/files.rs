@@ -18,15 +18,8 @@ pub(super) fn all() -> Result<Texts> {
 }
 
 fn matching(pattern: &str) -> Result<Texts> {
-    let files = tracked(&[
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-        "--",
-        pattern,
-    ])?;
+    let files =
+        tracked(&["ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", pattern])?;
     let read = |file: String| {
         // A deleted file is listed until the deletion is committed.
         let bytes = fs::read(paths::workspace().join(&file)).ok()?;
@@ -63,9 +56,5 @@ fn tracked(arguments: &[&str]) -> Result<Vec<String>> {
     let mut git = Command::new("git");
     git.current_dir(paths::workspace()).args(arguments);
     let text = steps::output(&mut git)?;
-    Ok(text
-        .split('\0')
-        .filter(|name| !name.is_empty())
-        .map(str::to_owned)
-        .collect())
+    Ok(text.split('\0').filter(|name| !name.is_empty()).map(str::to_owned).collect())
 }

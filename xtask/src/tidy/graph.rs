@@ -54,9 +54,7 @@ impl Graph {
                 license: text(&package["license"]),
                 source: package["source"].as_str().map(str::to_owned),
                 may_be_published: package["publish"] != serde_json::json!([]),
-                folder: text(&package["manifest_path"])
-                    .trim_end_matches("/Cargo.toml")
-                    .to_owned(),
+                folder: text(&package["manifest_path"]).trim_end_matches("/Cargo.toml").to_owned(),
             });
         }
         let mut edges: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -66,9 +64,8 @@ impl Graph {
         {
             let used = edges.entry(names[&text(&node["id"])].clone()).or_default();
             for dependency in list(&node["deps"]) {
-                let for_tests_only = list(&dependency["dep_kinds"])
-                    .iter()
-                    .all(|kind| kind["kind"] == "dev");
+                let for_tests_only =
+                    list(&dependency["dep_kinds"]).iter().all(|kind| kind["kind"] == "dev");
                 if workspace_members.contains(&text(&dependency["pkg"])) && !for_tests_only {
                     used.insert(names[&text(&dependency["pkg"])].clone());
                 }

@@ -31,11 +31,7 @@ pub(super) fn of_crate<'a>(texts: &'a Texts, folder: &str) -> Uses<'a> {
     let mut files = BTreeMap::new();
     let mut unread: Vec<ItemPath> = vec![Vec::new()];
     while let Some(module) = unread.pop() {
-        let name = if module.is_empty() {
-            "lib".to_owned()
-        } else {
-            module.join("/")
-        };
+        let name = if module.is_empty() { "lib".to_owned() } else { module.join("/") };
         let text = |end| texts.get(&format!("{folder}/{name}{end}"));
         if let Some(text) = text(".rs").or_else(|| text("/mod.rs")) {
             let file = parse(&module, &without_tests(&tokens(text)));
@@ -43,16 +39,8 @@ pub(super) fn of_crate<'a>(texts: &'a Texts, folder: &str) -> Uses<'a> {
             files.insert(module, file);
         }
     }
-    let used = |file: &File<'a>| {
-        file.paths
-            .iter()
-            .map(|path| definer(&files, path))
-            .collect()
-    };
-    files
-        .iter()
-        .map(|(module, file)| (module.clone(), used(file)))
-        .collect()
+    let used = |file: &File<'a>| file.paths.iter().map(|path| definer(&files, path)).collect();
+    files.iter().map(|(module, file)| (module.clone(), used(file))).collect()
 }
 
 /// The module whose file defines the item.
@@ -76,13 +64,7 @@ fn parse<'a>(module: &[&'a str], tokens: &[&'a str]) -> File<'a> {
     let mut braces: Vec<Option<&str>> = Vec::new();
     let mut rest = tokens;
     loop {
-        let scope = || {
-            [
-                module,
-                &braces.iter().flatten().copied().collect::<Vec<_>>(),
-            ]
-            .concat()
-        };
+        let scope = || [module, &braces.iter().flatten().copied().collect::<Vec<_>>()].concat();
         rest = match rest {
             [] => return file,
             ["pub", "(", "in", after @ ..] => use_tree(after, Vec::new(), &mut Vec::new()),
@@ -105,8 +87,7 @@ fn parse<'a>(module: &[&'a str], tokens: &[&'a str]) -> File<'a> {
             ["use", tree @ ..] => {
                 let mut leaves = Vec::new();
                 let after = use_tree(tree, scope(), &mut leaves);
-                file.paths
-                    .extend(leaves.iter().map(|(_, path)| path.clone()));
+                file.paths.extend(leaves.iter().map(|(_, path)| path.clone()));
                 file.imports.extend(leaves);
                 after
             }
@@ -227,16 +208,9 @@ fn tokens(mut code: &str) -> Vec<&str> {
 /// The length of the comment, string or character at the start of the code.
 fn ignored_length(code: &str) -> Option<usize> {
     let until = |from: usize, end: &str| {
-        Some(
-            code[from..]
-                .find(end)
-                .map_or(code.len(), |at| from + at + end.len()),
-        )
+        Some(code[from..].find(end).map_or(code.len(), |at| from + at + end.len()))
     };
-    if let Some(raw) = ["r", "br", "cr"]
-        .iter()
-        .find_map(|start| code.strip_prefix(start))
-    {
+    if let Some(raw) = ["r", "br", "cr"].iter().find_map(|start| code.strip_prefix(start)) {
         let text = raw.trim_start_matches('#').strip_prefix('"')?;
         let hashes = "#".repeat(raw.len() - text.len() - 1);
         return until(code.len() - text.len(), &format!("\"{hashes}"));
@@ -283,9 +257,7 @@ mod tests {
             ("b/z.rs", ""),
             ("c.rs", ""),
         ];
-        let texts = files
-            .map(|(file, text)| (format!("src/{file}"), text.to_owned()))
-            .into();
+        let texts = files.map(|(file, text)| (format!("src/{file}"), text.to_owned())).into();
         let uses = of_crate(&texts, "src");
         let names = uses[&vec!["a", "x"]].iter().map(|module| module.join("::"));
         names.filter(|name| name != "a::x").collect()
@@ -293,24 +265,12 @@ mod tests {
 
     #[test]
     fn paths_and_groups_lead_to_the_file_that_defines_the_item() {
-        assert_eq!(
-            used_by("use crate::{b::{self, z::{A, B as C}}, c::*};"),
-            ["b", "b::z", "c"]
-        );
-        assert_eq!(
-            used_by("fn f<'a>(_: &'a super::y::A) { super::super::c::f() }"),
-            ["a::y", "c"]
-        );
-        assert_eq!(
-            used_by("use crate::b as d; fn f() { d::z::f::<u8>() }"),
-            ["b", "b::z"]
-        );
+        assert_eq!(used_by("use crate::{b::{self, z::{A, B as C}}, c::*};"), ["b", "b::z", "c"]);
+        assert_eq!(used_by("fn f<'a>(_: &'a super::y::A) { super::super::c::f() }"), ["a::y", "c"]);
+        assert_eq!(used_by("use crate::b as d; fn f() { d::z::f::<u8>() }"), ["b", "b::z"]);
         assert_eq!(used_by("use crate::Exported;"), ["c"]);
         assert_eq!(used_by("mod inner { use super::y; } use super::A;"), ["a"]);
-        assert_eq!(
-            used_by("use b::b; use std::c; pub(in crate::a) fn f() {}"),
-            [""; 0]
-        );
+        assert_eq!(used_by("use b::b; use std::c; pub(in crate::a) fn f() {}"), [""; 0]);
     }
 
     #[test]

@@ -49,9 +49,7 @@ pub(super) fn check(files: &Texts) -> Vec<String> {
 
 fn may_mention_pages(file: &str) -> bool {
     let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| file.starts_with(prefix));
-    let is_source = [".rs", ".toml", ".txt"]
-        .iter()
-        .any(|end| file.ends_with(end));
+    let is_source = [".rs", ".toml", ".txt"].iter().any(|end| file.ends_with(end));
     (is_source || starts(&["charts/", "crds/", "Makefile"])) && !starts(WITHOUT_MENTIONS)
 }
 
@@ -68,12 +66,7 @@ fn mentions(line: &str) -> impl Iterator<Item = &str> {
         // Other names may be those of files that a program writes.
         .filter(|word| word.contains('/') || word.starts_with(char::is_uppercase))
         .filter(|word| !word.starts_with("target/"))
-        .filter(|word| {
-            split(word)
-                .0
-                .strip_suffix(".md")
-                .is_some_and(|stem| !stem.is_empty())
-        })
+        .filter(|word| split(word).0.strip_suffix(".md").is_some_and(|stem| !stem.is_empty()))
 }
 
 fn link_problem(files: &Texts, from: &str, target: &str) -> Option<&'static str> {
@@ -138,16 +131,8 @@ mod tests {
     use super::*;
 
     fn problems(file: &str, text: &str) -> Vec<String> {
-        let files = [
-            ("README.md", "# Top\n"),
-            ("docs/a.md", "## One two\n"),
-            (file, text),
-        ];
-        check(
-            &files
-                .map(|(file, text)| (file.to_owned(), text.to_owned()))
-                .into(),
-        )
+        let files = [("README.md", "# Top\n"), ("docs/a.md", "## One two\n"), (file, text)];
+        check(&files.map(|(file, text)| (file.to_owned(), text.to_owned())).into())
     }
 
     #[test]
@@ -156,10 +141,7 @@ mod tests {
             [x](https://example.test/c.md)\n";
         assert_eq!(problems("docs/b.md", good), [""; 0]);
         assert_eq!(
-            problems(
-                "docs/b.md",
-                "[x](README.md)\n[x](a.md#one) [x](#top)\n[x](../../a.md)\n"
-            ),
+            problems("docs/b.md", "[x](README.md)\n[x](a.md#one) [x](#top)\n[x](../../a.md)\n"),
             [
                 "docs/b.md:1: README.md: the file does not exist",
                 "docs/b.md:2: a.md#one: the page has no such heading",

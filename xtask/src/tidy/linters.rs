@@ -86,24 +86,14 @@ fn go(files: &[&str]) -> Result<Vec<String>> {
     for (folder, names) in packages {
         let mut vet = Command::new("go");
         // The flags of `tools`, so that both use the same entries of Go's build cache.
-        vet.args([
-            "vet",
-            "-C",
-            folder,
-            "-trimpath",
-            "-gcflags=all=-dwarf=false",
-        ])
-        .env("CGO_ENABLED", "0");
+        vet.args(["vet", "-C", folder, "-trimpath", "-gcflags=all=-dwarf=false"])
+            .env("CGO_ENABLED", "0");
         let has_module = |dir: &Path| paths::workspace().join(dir).join("go.mod").is_file();
         if !Path::new(folder).ancestors().any(has_module) {
             vet.args(names);
         }
         let findings = run(&format!("go vet in {folder}"), &mut vet)?;
-        problems.extend(
-            findings
-                .into_iter()
-                .filter(|line| !is_about_exempt(folder, line)),
-        );
+        problems.extend(findings.into_iter().filter(|line| !is_about_exempt(folder, line)));
     }
     Ok(problems)
 }
@@ -111,27 +101,19 @@ fn go(files: &[&str]) -> Result<Vec<String>> {
 /// go vet checks whole packages, so its findings may be in exempt files.
 fn is_about_exempt(folder: &str, finding: &str) -> bool {
     let file = finding.split(':').nth(1).unwrap_or_default();
-    is_exempt(&format!(
-        "{folder}/{}",
-        file.trim().trim_start_matches("./")
-    ))
+    is_exempt(&format!("{folder}/{}", file.trim().trim_start_matches("./")))
 }
 
 fn shell(files: &[&str]) -> Result<Vec<String>> {
     let mut shellcheck = Command::new(install::debian("shellcheck")?);
-    run(
-        "shellcheck",
-        shellcheck.args(["--norc", "--format=gcc"]).args(files),
-    )
+    run("shellcheck", shellcheck.args(["--norc", "--format=gcc"]).args(files))
 }
 
 fn python(files: &[&str]) -> Result<Vec<String>> {
     let program = install::python("ruff")?.join("bin/ruff");
     let ruff = |name: &str, arguments: [&str; 2]| {
         let mut command = Command::new(&program);
-        command
-            .args(arguments)
-            .args(["--isolated", "--no-cache", "--quiet"]);
+        command.args(arguments).args(["--isolated", "--no-cache", "--quiet"]);
         run(name, command.args(files))
     };
     let mut problems = ruff("ruff check", ["check", "--output-format=concise"])?;
@@ -179,9 +161,7 @@ mod tests {
             ("b", "#!/usr/bin/python3 -u\n"),
             ("c", "# sh\n"),
         ];
-        let files = files
-            .map(|(file, text)| (file.to_owned(), text.to_owned()))
-            .into();
+        let files = files.map(|(file, text)| (file.to_owned(), text.to_owned())).into();
         let expected = [
             (Language::Go, vec!["a.go"]),
             (Language::Shell, vec![".ci/other", "a.sh"]),

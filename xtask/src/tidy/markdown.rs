@@ -93,10 +93,7 @@ fn prose(page: &str) -> Vec<(usize, &str)> {
 
 /// A span ends at as many backticks as it starts with. Backticks without an end are text.
 fn without_code_spans(line: &str) -> String {
-    let runs: Vec<&[u8]> = line
-        .as_bytes()
-        .chunk_by(|a, b| (*a == b'`') == (*b == b'`'))
-        .collect();
+    let runs: Vec<&[u8]> = line.as_bytes().chunk_by(|a, b| (*a == b'`') == (*b == b'`')).collect();
     let (mut text, mut rest) = (Vec::new(), runs.as_slice());
     while let Some((run, after)) = rest.split_first() {
         rest = after;
@@ -117,30 +114,15 @@ mod tests {
         let page = "[`a`](a.md) `[b](b.md)` ``[c](`c`)`` ![d](d.svg \"D\")\n\
             ````text\n```\n[e](e.md)\n````\n  ~~~\n[f](f.md)\n  ~~~\n\
             [g]: g.md#h\n<img src=\"i.svg\"> ` [j](<j k.md>)\n[^1]: A footnote.\n";
-        let expected = [
-            (1, "a.md"),
-            (1, "d.svg"),
-            (9, "g.md#h"),
-            (10, "j k.md"),
-            (10, "i.svg"),
-        ];
-        assert_eq!(
-            links(page),
-            expected.map(|(line, to)| (line, to.to_owned()))
-        );
+        let expected = [(1, "a.md"), (1, "d.svg"), (9, "g.md#h"), (10, "j k.md"), (10, "i.svg")];
+        assert_eq!(links(page), expected.map(|(line, to)| (line, to.to_owned())));
     }
 
     #[test]
     fn anchors_are_those_of_github() {
         let page = "# What's `--new_flag`, in 3.7?\n## Again\n## Again\n```sh\n# comment\n```\n\
             ### A [link](a.md) & more\n#hash\n<a id=\"own\"></a>\n";
-        let expected = [
-            "whats---new_flag-in-37",
-            "again",
-            "again-1",
-            "a-link--more",
-            "own",
-        ];
+        let expected = ["whats---new_flag-in-37", "again", "again-1", "a-link--more", "own"];
         assert_eq!(anchors(page), expected.map(str::to_owned).into());
     }
 }

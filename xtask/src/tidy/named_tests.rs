@@ -11,10 +11,8 @@ const TABLES_OF_TESTS: &[&str] = &["docs/known-differences.md", "tests/requireme
 
 /// Each row of these tables names at least one test, and these tests exist.
 pub(super) fn check() -> Result<Vec<String>> {
-    let tests: BTreeSet<String> = sources("*.rs")?
-        .values()
-        .flat_map(|text| tests_in(text))
-        .collect();
+    let tests: BTreeSet<String> =
+        sources("*.rs")?.values().flat_map(|text| tests_in(text)).collect();
     let mut problems = Vec::new();
     for document in TABLES_OF_TESTS {
         let path = paths::workspace().join(document);
@@ -41,16 +39,12 @@ fn tests_in(text: &str) -> Vec<String> {
             is_test |= line.contains("test]") || line.contains("test(");
             continue;
         }
-        let function = ["fn ", "async fn "]
-            .iter()
-            .find_map(|word| line.strip_prefix(word));
+        let function = ["fn ", "async fn "].iter().find_map(|word| line.strip_prefix(word));
         if let Some(rest) = function
             && is_test
         {
-            let name: String = rest
-                .chars()
-                .take_while(|c| c.is_ascii_alphanumeric() || *c == '_')
-                .collect();
+            let name: String =
+                rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
             found.push(name);
         }
         is_test &= line.starts_with("//");

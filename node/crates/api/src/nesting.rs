@@ -219,11 +219,7 @@ fn without_groups(message: &Bytes, inner: u32) -> Option<Vec<u8>> {
     let mut kept = Vec::with_capacity(message.len());
     for_each_field(message, &mut |field| {
         if field.is_message(inner) {
-            append_message(
-                &mut kept,
-                field.tag,
-                &without_groups(&field.content, NO_FIELD)?,
-            );
+            append_message(&mut kept, field.tag, &without_groups(&field.content, NO_FIELD)?);
         } else {
             kept.extend_from_slice(&field.encoded);
         }
@@ -266,12 +262,7 @@ fn for_each_field(message: &Bytes, visit: &mut dyn FnMut(Field) -> Option<()>) -
         }
         let content = take_value(wire_type, &mut rest)?;
         let encoded = begin.slice(..begin.len() - rest.len());
-        visit(Field {
-            tag,
-            wire_type,
-            encoded,
-            content,
-        })?;
+        visit(Field { tag, wire_type, encoded, content })?;
     }
     Some(())
 }
@@ -320,27 +311,16 @@ mod tests {
 
     /// A transaction with `depth` levels that puts a key in the innermost one.
     fn nested(depth: usize) -> TxnRequest {
-        let put = pb::PutRequest {
-            key: "k".into(),
-            value: "v".into(),
-            ..Default::default()
-        };
+        let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
         let mut request = Request::RequestPut(put);
         for _ in 1..depth {
             request = Request::RequestTxn(TxnRequest {
                 compare: vec![pb::Compare::default()],
-                failure: vec![RequestOp {
-                    request: Some(request),
-                }],
+                failure: vec![RequestOp { request: Some(request) }],
                 ..Default::default()
             });
         }
-        TxnRequest {
-            success: vec![RequestOp {
-                request: Some(request),
-            }],
-            ..Default::default()
-        }
+        TxnRequest { success: vec![RequestOp { request: Some(request) }], ..Default::default() }
     }
 
     #[test]
@@ -348,10 +328,7 @@ mod tests {
         for depth in [1, 2, 40, 60, 200] {
             let request = InternalRaftRequest {
                 id: 7,
-                header: Some(pb::RequestHeader {
-                    username: "u".to_owned(),
-                    ..Default::default()
-                }),
+                header: Some(pb::RequestHeader { username: "u".to_owned(), ..Default::default() }),
                 txn: Some(nested(depth)),
                 ..Default::default()
             };
@@ -359,16 +336,10 @@ mod tests {
             let by_prost = InternalRaftRequest::decode(data.clone());
             assert_eq!(by_prost.is_ok(), depth <= 49, "{depth}");
             let (flat, txns) = decode_flat(&data).expect("a valid request");
-            assert_eq!(
-                (flat.id, flat.header.as_ref()),
-                (7, request.header.as_ref())
-            );
+            assert_eq!((flat.id, flat.header.as_ref()), (7, request.header.as_ref()));
             assert_eq!((flat.txn, txns.len()), (Some(TxnRequest::default()), depth));
             let innermost = nested(1).success;
-            assert!(
-                txns.iter()
-                    .any(|txn| [&txn.success, &txn.failure].contains(&&innermost))
-            );
+            assert!(txns.iter().any(|txn| [&txn.success, &txn.failure].contains(&&innermost)));
             assert_eq!(decode_request(&data), Some(request), "{depth}");
             let txn = Bytes::from(nested(depth).encode_to_vec());
             assert_eq!(txn_depth(&txn), Some(depth));
@@ -394,10 +365,7 @@ mod tests {
         // Field 100 as a group: its first and its last byte pairs.
         let groups = [[0xa3, 6].repeat(GROUPS), [0xa4, 6].repeat(GROUPS)].concat();
         let with_groups = |message: Vec<u8>| [message, groups.clone()].concat();
-        let user = pb::AuthUserAddRequest {
-            name: "u".to_owned(),
-            ..Default::default()
-        };
+        let user = pb::AuthUserAddRequest { name: "u".to_owned(), ..Default::default() };
         let mut user = user.encode_to_vec();
         append_message(&mut user, 3, &with_groups(vec![8, 1]));
         let mut data = groups.clone();
@@ -412,10 +380,7 @@ mod tests {
 
     #[test]
     fn invalid_data_are_rejected() {
-        let request = InternalRaftRequest {
-            txn: Some(nested(3)),
-            ..Default::default()
-        };
+        let request = InternalRaftRequest { txn: Some(nested(3)), ..Default::default() };
         let data = Bytes::from(request.encode_to_vec());
         for length in 1..data.len() {
             assert_eq!(decode_request(&data.slice(..length)), None, "{length}");

@@ -108,11 +108,7 @@ fn names_numbers_and_types_match_etcd() {
         .symmetric_difference(&ours)
         .filter(|line| !EXCEPTIONS.iter().any(|exception| line.contains(exception)))
         .collect();
-    assert!(
-        theirs.len() > 400,
-        "testdata/fields.txt has only {} lines",
-        theirs.len()
-    );
+    assert!(theirs.len() > 400, "testdata/fields.txt has only {} lines", theirs.len());
     assert!(different.is_empty(), "{different:#?}");
 }
 
@@ -133,17 +129,9 @@ fn list(set: &FileDescriptorSet) -> Vec<String> {
                     file.package(),
                     service.name(),
                     call.name(),
-                    if call.client_streaming() {
-                        "stream "
-                    } else {
-                        ""
-                    },
+                    if call.client_streaming() { "stream " } else { "" },
                     bare(call.input_type()),
-                    if call.server_streaming() {
-                        "stream "
-                    } else {
-                        ""
-                    },
+                    if call.server_streaming() { "stream " } else { "" },
                     bare(call.output_type()),
                 ));
             }
@@ -178,11 +166,7 @@ fn list_message(scope: &str, message: &DescriptorProto, lines: &mut Vec<String>)
             let oneof = &message.oneof_decl[usize::try_from(field.oneof_index()).unwrap()];
             kind = format!("{kind} oneof {}", oneof.name());
         }
-        lines.push(format!(
-            "field {name}.{} = {} {kind}",
-            field.name(),
-            field.number()
-        ));
+        lines.push(format!("field {name}.{} = {} {kind}", field.name(), field.number()));
     }
     for listed in &message.enum_type {
         list_enum(&name, listed, lines);
@@ -191,12 +175,7 @@ fn list_message(scope: &str, message: &DescriptorProto, lines: &mut Vec<String>)
 
 fn list_enum(scope: &str, listed: &EnumDescriptorProto, lines: &mut Vec<String>) {
     for value in &listed.value {
-        lines.push(format!(
-            "enum {scope}.{} {} = {}",
-            listed.name(),
-            value.name(),
-            value.number()
-        ));
+        lines.push(format!("enum {scope}.{} {} = {}", listed.name(), value.name(), value.number()));
     }
 }
 
@@ -247,10 +226,7 @@ impl Samples {
         let (decoded, bytes) = self.next::<M>(name);
         assert_eq!(&decoded, value, "{name} decoded");
         assert_eq!(value.encoded_len(), bytes.len(), "{name} length");
-        assert_eq!(
-            M::decode(value.encode_to_vec().as_slice()).unwrap(),
-            decoded
-        );
+        assert_eq!(M::decode(value.encode_to_vec().as_slice()).unwrap(), decoded);
     }
 }
 
@@ -275,10 +251,7 @@ fn key_value() -> mvccpb::KeyValue {
 }
 
 fn tombstone() -> mvccpb::KeyValue {
-    mvccpb::KeyValue {
-        key: Bytes::from_static(b"a"),
-        ..Default::default()
-    }
+    mvccpb::KeyValue { key: Bytes::from_static(b"a"), ..Default::default() }
 }
 
 fn put() -> pb::PutRequest {
@@ -319,9 +292,7 @@ fn txn() -> pb::TxnRequest {
         target_union: Some(union),
         ..Default::default()
     };
-    let op = |request| pb::RequestOp {
-        request: Some(request),
-    };
+    let op = |request| pb::RequestOp { request: Some(request) };
     let delete = pb::DeleteRangeRequest {
         key: Bytes::from_static(b"a"),
         range_end: Bytes::from_static(b"b"),
@@ -335,16 +306,10 @@ fn txn() -> pb::TxnRequest {
                 ..compare(CompareTarget::Lease, TargetUnion::Lease(9))
             },
             compare(CompareTarget::Version, TargetUnion::Version(0)),
-            compare(
-                CompareTarget::Value,
-                TargetUnion::Value(Bytes::from_static(b"x")),
-            ),
+            compare(CompareTarget::Value, TargetUnion::Value(Bytes::from_static(b"x"))),
             compare(CompareTarget::Mod, TargetUnion::ModRevision(4)),
             compare(CompareTarget::Create, TargetUnion::CreateRevision(-1)),
-            pb::Compare {
-                key: Bytes::from_static(b"none"),
-                ..Default::default()
-            },
+            pb::Compare { key: Bytes::from_static(b"none"), ..Default::default() },
         ],
         success: vec![
             op(Request::RequestPut(put())),
@@ -353,10 +318,7 @@ fn txn() -> pb::TxnRequest {
                 ..Default::default()
             })),
         ],
-        failure: vec![
-            op(Request::RequestRange(range())),
-            pb::RequestOp { request: None },
-        ],
+        failure: vec![op(Request::RequestRange(range())), pb::RequestOp { request: None }],
     }
 }
 
@@ -404,10 +366,7 @@ fn key_values(go: &mut Samples) {
     go.assert_same_except_order("TxnRequest", &txn());
     let responses = [
         Response::ResponsePut(pb::PutResponse {
-            header: Some(pb::ResponseHeader {
-                revision: 301,
-                ..Default::default()
-            }),
+            header: Some(pb::ResponseHeader { revision: 301, ..Default::default() }),
             prev_kv: Some(key_value()),
         }),
         Response::ResponseTxn(pb::TxnResponse {
@@ -425,11 +384,7 @@ fn key_values(go: &mut Samples) {
         &pb::TxnResponse {
             header: header(),
             succeeded: true,
-            responses: responses
-                .map(|response| pb::ResponseOp {
-                    response: Some(response),
-                })
-                .into(),
+            responses: responses.map(|response| pb::ResponseOp { response: Some(response) }).into(),
         },
     );
 }
@@ -462,10 +417,7 @@ fn watches(go: &mut Samples) {
         kv: Some(tombstone()),
         prev_kv: None,
     };
-    let changed = mvccpb::Event {
-        kv: Some(key_value()),
-        ..Default::default()
-    };
+    let changed = mvccpb::Event { kv: Some(key_value()), ..Default::default() };
     go.assert_same(
         "WatchResponse",
         &pb::WatchResponse {
@@ -512,10 +464,7 @@ fn maintenance(go: &mut Samples) {
     };
     go.assert_same(
         "MemberListResponse",
-        &pb::MemberListResponse {
-            header: header(),
-            members: vec![member, pb::Member::default()],
-        },
+        &pb::MemberListResponse { header: header(), members: vec![member, pb::Member::default()] },
     );
     go.assert_same(
         "HashKVResponse",
@@ -537,22 +486,12 @@ fn maintenance(go: &mut Samples) {
     );
     go.assert_same(
         "AlarmMember",
-        &pb::AlarmMember {
-            member_id: 0x8e9e_05c5_2164_694d,
-            alarm: pb::AlarmType::Corrupt.into(),
-        },
+        &pb::AlarmMember { member_id: 0x8e9e_05c5_2164_694d, alarm: pb::AlarmType::Corrupt.into() },
     );
 }
 
 fn leases_and_auth(go: &mut Samples) {
-    go.assert_same(
-        "Lease",
-        &leasepb::Lease {
-            id: 7,
-            ttl: 60,
-            remaining_ttl: 30,
-        },
-    );
+    go.assert_same("Lease", &leasepb::Lease { id: 7, ttl: 60, remaining_ttl: 30 });
     go.assert_same(
         "LeaseInternalRequest",
         &leasepb::LeaseInternalRequest {
@@ -622,10 +561,7 @@ fn log_entries(go: &mut Samples) {
     assert_eq!(all.encoded_len(), bytes.len(), "no field may be unknown");
     let role = all.auth_role_revoke_permission.unwrap();
     assert_eq!((role.role.as_str(), &role.key[..]), ("s1", &[0xff, 2][..]));
-    assert_eq!(
-        all.lease_checkpoint.unwrap().checkpoints[0].remaining_ttl,
-        -2
-    );
+    assert_eq!(all.lease_checkpoint.unwrap().checkpoints[0].remaining_ttl, -2);
     assert_eq!(all.downgrade_version_test.unwrap().ver, "s1");
     assert!(all.authenticate.unwrap().simple_token == "s3");
     let attributes = membershippb::Attributes {
@@ -656,18 +592,13 @@ fn a_v2_request_of_an_older_etcd_is_decoded() {
     v2.extend([0x22, 2]);
     v2.extend(b"{}");
     // gogo also writes zero values, except for PrevExist and Refresh.
-    v2.extend([
-        0x28, 0, 0x32, 0, 0x38, 0, 0x48, 0, 0x50, 0, 0x58, 0, 0x60, 0, 0x68, 0, 0x70, 0,
-    ]);
+    v2.extend([0x28, 0, 0x32, 0, 0x38, 0, 0x48, 0, 0x50, 0, 0x58, 0, 0x60, 0, 0x68, 0, 0x70, 0]);
     v2.extend([0x78, 0, 0x80, 1, 0]);
     let mut entry = vec![0x12, u8::try_from(v2.len()).unwrap()];
     entry.extend(v2);
     let request = pb::InternalRaftRequest::decode(entry.as_slice()).unwrap();
     let v2 = request.v2.unwrap();
-    assert_eq!(
-        (v2.id, v2.method.as_str(), v2.val.as_str()),
-        (5, "PUT", "{}")
-    );
+    assert_eq!((v2.id, v2.method.as_str(), v2.val.as_str()), (5, "PUT", "{}"));
     assert_eq!(v2.path.as_bytes(), path);
     assert_eq!((v2.prev_exist, v2.refresh), (None, None));
 }
@@ -694,18 +625,9 @@ fn debug_output_has_no_secrets() {
         }),
         ..Default::default()
     };
-    let user = authpb::User {
-        password: hidden.clone().into(),
-        ..Default::default()
-    };
-    let response = pb::AuthenticateResponse {
-        header: None,
-        token: hidden.clone(),
-    };
-    let login = pb::AuthenticateRequest {
-        name: "dave".to_owned(),
-        password: hidden.clone(),
-    };
+    let user = authpb::User { password: hidden.clone().into(), ..Default::default() };
+    let response = pb::AuthenticateResponse { header: None, token: hidden.clone() };
+    let login = pb::AuthenticateRequest { name: "dave".to_owned(), password: hidden.clone() };
     let shown = format!("{request:?} {user:?} {response:?} {login:?}");
     assert!(!shown.contains(&hidden), "{shown}");
     for name in ["alice", "bob", "carol", "dave"] {

@@ -65,11 +65,7 @@ pub fn check_proposal(data: &Bytes, cluster: &Membership) -> Result<(), String> 
     }
     let user = request.auth_user_add.as_ref().map(|add| &add.name);
     let role = request.auth_role_add.as_ref().map(|add| &add.name);
-    if let Some(name) = user
-        .into_iter()
-        .chain(role)
-        .find(|name| name.len() > KEY_BYTES_MAX)
-    {
+    if let Some(name) = user.into_iter().chain(role).find(|name| name.len() > KEY_BYTES_MAX) {
         return Err(format!(
             "it adds a user or role whose name has {} bytes; the database has keys of up to {KEY_BYTES_MAX} bytes",
             name.len()
@@ -111,16 +107,12 @@ fn check_member(id: MemberId, cluster: &Membership) -> Result<(), String> {
     if cluster.member(id).is_some() || cluster.is_removed(id) {
         Ok(())
     } else {
-        Err(format!(
-            "it sets the attributes of {id}, which is no member"
-        ))
+        Err(format!("it sets the attributes of {id}, which is no member"))
     }
 }
 
 fn has_old_members(cluster: &Membership) -> bool {
-    cluster
-        .version()
-        .is_none_or(|version| *version < WITHOUT_V2)
+    cluster.version().is_none_or(|version| *version < WITHOUT_V2)
 }
 
 /// etcd checks the same for its clients, and its applier relies on it.
@@ -210,8 +202,7 @@ fn only_by_leader(version: &str) -> String {
 }
 
 fn version(text: &str) -> Result<Version, String> {
-    text.parse()
-        .map_err(|error| format!("it sets an invalid version: {error}"))
+    text.parse().map_err(|error| format!("it sets an invalid version: {error}"))
 }
 
 #[cfg(test)]
@@ -239,10 +230,7 @@ mod tests {
     fn txn(success: Vec<Option<Request>>) -> InternalRaftRequest {
         let success = success.into_iter().map(|request| RequestOp { request });
         with_id(InternalRaftRequest {
-            txn: Some(TxnRequest {
-                success: success.collect(),
-                ..TxnRequest::default()
-            }),
+            txn: Some(TxnRequest { success: success.collect(), ..TxnRequest::default() }),
             ..InternalRaftRequest::default()
         })
     }
@@ -255,21 +243,13 @@ mod tests {
             check_proposal(&request.encode_to_vec().into(), &cluster)
         };
         let empty = with_id(InternalRaftRequest::default());
-        let put = InternalRaftRequest {
-            put: Some(pb::PutRequest::default()),
-            ..empty.clone()
-        };
+        let put = InternalRaftRequest { put: Some(pb::PutRequest::default()), ..empty.clone() };
         let version = |ver: &str| InternalRaftRequest {
-            cluster_version_set: Some(mpb::ClusterVersionSetRequest {
-                ver: ver.to_owned(),
-            }),
+            cluster_version_set: Some(mpb::ClusterVersionSetRequest { ver: ver.to_owned() }),
             ..empty.clone()
         };
         let downgrade = |enabled, ver: &str| InternalRaftRequest {
-            downgrade_info_set: Some(mpb::DowngradeInfoSetRequest {
-                enabled,
-                ver: ver.to_owned(),
-            }),
+            downgrade_info_set: Some(mpb::DowngradeInfoSetRequest { enabled, ver: ver.to_owned() }),
             ..empty.clone()
         };
         let attributes = |member_id, member_attributes| InternalRaftRequest {
@@ -287,15 +267,10 @@ mod tests {
             ..empty.clone()
         };
         let role = |bytes| InternalRaftRequest {
-            auth_role_add: Some(pb::AuthRoleAddRequest {
-                name: "r".repeat(bytes),
-            }),
+            auth_role_add: Some(pb::AuthRoleAddRequest { name: "r".repeat(bytes) }),
             ..empty.clone()
         };
-        let range = |sort_target| RangeRequest {
-            sort_target,
-            ..RangeRequest::default()
-        };
+        let range = |sort_target| RangeRequest { sort_target, ..RangeRequest::default() };
         let delete = || {
             Some(Request::RequestDeleteRange(pb::DeleteRangeRequest {
                 key: "k".into(),
@@ -329,33 +304,18 @@ mod tests {
         }
         for (bad, reason) in [
             (&empty, "contains no request"),
-            (
-                &InternalRaftRequest {
-                    id: 0,
-                    ..put.clone()
-                },
-                "neither an ID nor a header",
-            ),
+            (&InternalRaftRequest { id: 0, ..put.clone() }, "neither an ID nor a header"),
             (&version("3.7.0"), "only the leader"),
             (&version("9.0.0"), "only the leader"),
             (&version("x"), "only the leader"),
             (&downgrade(true, "x"), "invalid version"),
             (&attributes(member, None), "contains none"),
-            (
-                &attributes(1, Some(mpb::Attributes::default())),
-                "1, which is no member",
-            ),
+            (&attributes(1, Some(mpb::Attributes::default())), "1, which is no member"),
             (&user(KEY_BYTES_MAX + 1), "has 32769 bytes"),
             (&role(KEY_BYTES_MAX + 1), "has 32769 bytes"),
             (&txn(vec![None]), "an operation without a request"),
-            (
-                &txn(vec![Some(Request::RequestRange(range(5)))]),
-                "unknown field",
-            ),
-            (
-                &txn(vec![delete(), keep("k")]),
-                "delete a key and then put it",
-            ),
+            (&txn(vec![Some(Request::RequestRange(range(5)))]), "unknown field"),
+            (&txn(vec![delete(), keep("k")]), "delete a key and then put it"),
         ] {
             let rejected = check(bad).expect_err(reason);
             assert!(rejected.contains(reason), "{reason}: {rejected}");
@@ -379,10 +339,8 @@ mod tests {
                 ..RequestV2::default()
             };
             let raw = check_proposal(&request.encode_to_vec().into(), &cluster);
-            let within = InternalRaftRequest {
-                v2: Some(request),
-                ..InternalRaftRequest::default()
-            };
+            let within =
+                InternalRaftRequest { v2: Some(request), ..InternalRaftRequest::default() };
             let within = check_proposal(&within.encode_to_vec().into(), &cluster);
             assert_eq!(raw, within);
             raw
@@ -398,10 +356,7 @@ mod tests {
             (&new, "/0/members/ID/attributes", "{}"),
             (&new, "/0/version", "3.5.0"),
         ] {
-            assert!(
-                check(version.clone(), path, val).is_err(),
-                "{version} {path} {val}"
-            );
+            assert!(check(version.clone(), path, val).is_err(), "{version} {path} {val}");
         }
     }
 

@@ -24,9 +24,7 @@ impl Alarms {
     /// # Errors
     /// A damaged record, or a read error.
     pub fn load(view: &View) -> Result<Alarms, Fatal> {
-        Ok(Alarms {
-            raised: RwLock::new(load(view)?),
-        })
+        Ok(Alarms { raised: RwLock::new(load(view)?) })
     }
 
     /// Replaces the alarms by those of another database.
@@ -45,10 +43,7 @@ impl Alarms {
             .read()
             .iter()
             .filter(|(raised, _)| alarm == AlarmType::None as i32 || alarm == *raised)
-            .map(|(raised, member)| AlarmMember {
-                member_id: *member,
-                alarm: *raised,
-            })
+            .map(|(raised, member)| AlarmMember { member_id: *member, alarm: *raised })
             .collect()
     }
 
@@ -56,11 +51,7 @@ impl Alarms {
     #[must_use]
     pub fn is_raised(&self, alarm: AlarmType) -> bool {
         let alarm = alarm as i32;
-        self.raised
-            .read()
-            .range((alarm, 0)..=(alarm, u64::MAX))
-            .next()
-            .is_some()
+        self.raised.read().range((alarm, 0)..=(alarm, u64::MAX)).next().is_some()
     }
 
     /// Activates an alarm. Writes nothing if it is already active.
@@ -89,23 +80,15 @@ impl Alarms {
 fn load(view: &View) -> Result<BTreeSet<(i32, u64)>, Fatal> {
     let mut raised = BTreeSet::new();
     let mut result = Ok(());
-    view.scan(
-        Bucket::Alarm,
-        &[],
-        None,
-        &mut |key, _| match AlarmMember::decode(key) {
-            Ok(alarm) => {
-                raised.insert((alarm.alarm, alarm.member_id));
-                ControlFlow::Continue(())
-            }
-            Err(error) => {
-                result = Err(Fatal::Alarm {
-                    key: key.to_vec(),
-                    reason: error.to_string(),
-                });
-                ControlFlow::Break(())
-            }
-        },
-    )?;
+    view.scan(Bucket::Alarm, &[], None, &mut |key, _| match AlarmMember::decode(key) {
+        Ok(alarm) => {
+            raised.insert((alarm.alarm, alarm.member_id));
+            ControlFlow::Continue(())
+        }
+        Err(error) => {
+            result = Err(Fatal::Alarm { key: key.to_vec(), reason: error.to_string() });
+            ControlFlow::Break(())
+        }
+    })?;
     result.map(|()| raised)
 }

@@ -130,11 +130,7 @@ impl Applier {
         has_waiter: &dyn Fn(u64) -> bool,
         now: Duration,
     ) -> Result<Outcome, Fatal> {
-        let mut outcome = Outcome {
-            index: entry.index,
-            term: entry.term,
-            ..Outcome::default()
-        };
+        let mut outcome = Outcome { index: entry.index, term: entry.term, ..Outcome::default() };
         let is_conf_change = match EntryType::try_from(entry.entry_type) {
             Ok(EntryType::EntryNormal) => false,
             Ok(EntryType::EntryConfChange) => true,
@@ -157,16 +153,12 @@ impl Applier {
         }
         if is_conf_change {
             let writer = &mut self.writer;
-            let (request_id, result) = self
-                .cluster
-                .update(|membership| conf::apply(membership, entry, writer))?;
+            let (request_id, result) =
+                self.cluster.update(|membership| conf::apply(membership, entry, writer))?;
             outcome.request_id = request_id;
             outcome.conf_change = Some(Box::new(result));
         } else if entry.data.is_empty() {
-            outcome.hints = Hints {
-                first_in_term: true,
-                ..Hints::default()
-            };
+            outcome.hints = Hints { first_in_term: true, ..Hints::default() };
         } else {
             self.apply_request(entry, has_waiter, now, &mut outcome)?;
         }

@@ -90,11 +90,7 @@ pub fn check_auth_name(name: &str) -> Result<(), Error> {
 /// # Errors
 /// An empty key.
 pub fn check_delete_request(request: &DeleteRangeRequest) -> Result<(), Error> {
-    if request.key.is_empty() {
-        Err(Error::EmptyKey)
-    } else {
-        Ok(())
-    }
+    if request.key.is_empty() { Err(Error::EmptyKey) } else { Ok(()) }
 }
 
 /// Validates a transaction: the number of operations, each operation, and that no key is changed
@@ -113,11 +109,7 @@ pub fn check_txn_request(request: &TxnRequest, ops_max: usize) -> Result<(), Err
 /// The operations of a level are counted as the longest of its lists. Each transaction nested in it
 /// may use the rest of the maximum.
 fn check_ops(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
-    let ops = request
-        .compare
-        .len()
-        .max(request.success.len())
-        .max(request.failure.len());
+    let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
     let Some(rest) = ops_max.checked_sub(ops) else {
         return Err(Error::TooManyOps);
     };
@@ -199,12 +191,7 @@ pub fn check_visited_keys(view: &dyn ReadView, request: &TxnRequest) -> Result<u
     let mut waiting = vec![request];
     while let Some(txn) = waiting.pop() {
         for (key, end, limit) in ranges_of(txn) {
-            let options = RangeOptions {
-                key,
-                end,
-                count_only: true,
-                ..RangeOptions::default()
-            };
+            let options = RangeOptions { key, end, count_only: true, ..RangeOptions::default() };
             let count = view.range(&options).map_or(0, |range| range.count);
             ranges += 1;
             keys += usize::try_from(count).map_or(0, |count| count.min(limit));
@@ -230,10 +217,8 @@ pub(crate) fn nested(txn: &TxnRequest) -> impl Iterator<Item = &TxnRequest> {
 /// The ranges that one level compares or reads: first key, end, and how many keys are visited at
 /// most. Deletes are not among them, because each key can be deleted only once.
 fn ranges_of(txn: &TxnRequest) -> impl Iterator<Item = (&[u8], &[u8], usize)> {
-    let compares = txn
-        .compare
-        .iter()
-        .map(|compare| (&compare.key[..], &compare.range_end[..], usize::MAX));
+    let compares =
+        txn.compare.iter().map(|compare| (&compare.key[..], &compare.range_end[..], usize::MAX));
     let ops = txn.success.iter().chain(&txn.failure);
     let reads = ops.filter_map(|op| match &op.request {
         Some(Request::RequestRange(range)) => {
@@ -347,11 +332,7 @@ impl<'a> End<'a> {
 
     fn max(self, other: End<'a>) -> End<'a> {
         // `After(k)` is the same as `Before(k + "\0")`, because no key is between them.
-        if self.order() >= other.order() {
-            self
-        } else {
-            other
-        }
+        if self.order() >= other.order() { self } else { other }
     }
 }
 
@@ -382,10 +363,8 @@ impl<'a> Ranges<'a> {
             begin = before;
             end = end.max(its_end);
         }
-        while let Some((next, its_end)) = self
-            .by_begin
-            .range::<[u8], _>((Bound::Included(begin), Bound::Unbounded))
-            .next()
+        while let Some((next, its_end)) =
+            self.by_begin.range::<[u8], _>((Bound::Included(begin), Bound::Unbounded)).next()
             && (end.is_beyond(next) || *next == begin)
         {
             end = end.max(*its_end);
@@ -401,10 +380,8 @@ impl<'a> Ranges<'a> {
 
     /// Returns the last range that begins at or before `key`.
     fn before(&self, key: &[u8]) -> Option<(&'a [u8], End<'a>)> {
-        let (begin, end) = self
-            .by_begin
-            .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
-            .next_back()?;
+        let (begin, end) =
+            self.by_begin.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
         Some((begin, *end))
     }
 }
@@ -418,9 +395,7 @@ mod tests {
     /// next compaction.
     #[test]
     fn a_put_into_a_deleted_range_without_end_is_rejected() {
-        let op = |request| RequestOp {
-            request: Some(request),
-        };
+        let op = |request| RequestOp { request: Some(request) };
         let delete = |key: &str, range_end: &str| {
             op(Request::RequestDeleteRange(DeleteRangeRequest {
                 key: key.to_owned().into(),
@@ -434,23 +409,13 @@ mod tests {
                 ..PutRequest::default()
             }))
         };
-        let nested = |success| {
-            op(Request::RequestTxn(TxnRequest {
-                success,
-                ..TxnRequest::default()
-            }))
-        };
+        let nested =
+            |success| op(Request::RequestTxn(TxnRequest { success, ..TxnRequest::default() }));
         let check = |success| {
-            let txn = TxnRequest {
-                success,
-                ..TxnRequest::default()
-            };
+            let txn = TxnRequest { success, ..TxnRequest::default() };
             check_txn_request(&txn, 128)
         };
-        assert_eq!(
-            check(vec![delete("b", "\0"), put("c")]),
-            Err(Error::DuplicateKey)
-        );
+        assert_eq!(check(vec![delete("b", "\0"), put("c")]), Err(Error::DuplicateKey));
         assert_eq!(
             check(vec![delete("b", "\0"), nested(vec![put("b")])]),
             Err(Error::DuplicateKey)
@@ -463,9 +428,8 @@ mod tests {
     #[test]
     fn merged_ranges_contain_the_same_keys_as_the_single_ones() {
         let mut rng = SeededRng::new(7);
-        let keys: Vec<Vec<u8>> = (0..16u8)
-            .flat_map(|first| [vec![first], vec![first, 0], vec![first, 1]])
-            .collect();
+        let keys: Vec<Vec<u8>> =
+            (0..16u8).flat_map(|first| [vec![first], vec![first, 0], vec![first, 1]]).collect();
         for round in 0..400 {
             let mut merged = Ranges::default();
             let mut single = Vec::new();
@@ -489,11 +453,7 @@ mod tests {
                         key >= *begin && &key[..] < *end
                     }
                 });
-                assert_eq!(
-                    merged.contains(key),
-                    expected,
-                    "round {round}: {key:?} in {single:?}"
-                );
+                assert_eq!(merged.contains(key), expected, "round {round}: {key:?} in {single:?}");
             }
         }
     }

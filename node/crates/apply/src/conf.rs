@@ -34,10 +34,8 @@ fn decode(entry: &Entry) -> (ConfChange, Result<Change, membership::Error>) {
             (raft, change)
         }
         Err(error) => {
-            let error = membership::Error::BadJson {
-                what: "conf change",
-                reason: error.to_string(),
-            };
+            let error =
+                membership::Error::BadJson { what: "conf change", reason: error.to_string() };
             (ConfChange::default(), Err(error))
         }
     }
@@ -55,11 +53,7 @@ pub(crate) fn apply(
     let (result, applied, refused) = match membership.validate(&change) {
         Ok(()) => {
             let applied = membership.apply(&change, writer);
-            (
-                Ok(membership.members().cloned().collect()),
-                Some(applied),
-                None,
-            )
+            (Ok(membership.members().cloned().collect()), Some(applied), None)
         }
         Err(error) => {
             raft.node_id = 0;
@@ -68,16 +62,7 @@ pub(crate) fn apply(
     };
     let request_id = raft.id;
     let conf_state = membership.conf_state().clone();
-    Ok((
-        request_id,
-        ConfResult {
-            raft,
-            conf_state,
-            result,
-            applied,
-            refused,
-        },
-    ))
+    Ok((request_id, ConfResult { raft, conf_state, result, applied, refused }))
 }
 
 /// Returns the result for an entry that the database has already applied. Raft either started with

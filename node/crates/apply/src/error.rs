@@ -39,18 +39,12 @@ pub enum Fatal {
     #[error(
         "failed to update; member unknown: entry {index} publishes member {id}, which the cluster has added and this member has not. Give all members the same --max-learners, and start this member again: it adds the member if its log still has the addition. Otherwise remove this member, delete its data directory and add it again"
     )]
-    UnknownMember {
-        index: u64,
-        id: membership::MemberId,
-    },
+    UnknownMember { index: u64, id: membership::MemberId },
     /// etcd members either stop at such a change too, or accept it.
     #[error(
         "entry {index} is a membership change that cannot be read: {error}. Skipping it could leave this member with other voters than its cluster: remove this member, delete its data directory and add it again"
     )]
-    ConfChange {
-        index: u64,
-        error: membership::Error,
-    },
+    ConfChange { index: u64, error: membership::Error },
     /// An entry that this program does not support, but must not skip.
     #[error("entry {index} has a type that this server does not support: {what}")]
     Unsupported { index: u64, what: &'static str },

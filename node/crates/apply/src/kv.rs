@@ -57,13 +57,8 @@ pub(crate) fn put(
     prior: Option<KeyValue>,
 ) -> Result<PutResponse, mvcc::Error> {
     let kept = prior.as_ref();
-    let value = kept
-        .filter(|_| put.ignore_value)
-        .map_or(&put.value, |kv| &kv.value)
-        .clone();
-    let lease = kept
-        .filter(|_| put.ignore_lease)
-        .map_or(put.lease, |kv| kv.lease);
+    let value = kept.filter(|_| put.ignore_value).map_or(&put.value, |kv| &kv.value).clone();
+    let lease = kept.filter(|_| put.ignore_lease).map_or(put.lease, |kv| kv.lease);
     let done = txn.put(put.key.clone(), value, lease)?;
     if done.prior_lease != 0 || lease != 0 {
         moves.push(KeyMove {
@@ -72,10 +67,7 @@ pub(crate) fn put(
             to: LeaseId(lease),
         });
     }
-    Ok(PutResponse {
-        header: header(done.revision),
-        prev_kv: prior.filter(|_| put.prev_kv),
-    })
+    Ok(PutResponse { header: header(done.revision), prev_kv: prior.filter(|_| put.prev_kv) })
 }
 
 /// Deletes a range; `moves` is that of [`put`].
@@ -101,11 +93,7 @@ pub(crate) fn delete_range(
     };
     let deleted = txn.delete_range(&delete.key, &delete.range_end)?;
     for key in deleted.iter().filter(|key| key.lease != 0) {
-        moves.push(KeyMove {
-            key: key.key.clone(),
-            from: LeaseId(key.lease),
-            to: LeaseId::NONE,
-        });
+        moves.push(KeyMove { key: key.key.clone(), from: LeaseId(key.lease), to: LeaseId::NONE });
     }
     Ok(DeleteRangeResponse {
         header: header(txn.revision()),

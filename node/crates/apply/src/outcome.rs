@@ -88,8 +88,5 @@ impl Response {
 
 /// Creates a header that contains only the revision.
 pub(crate) fn header(revision: i64) -> Option<pb::ResponseHeader> {
-    Some(pb::ResponseHeader {
-        revision,
-        ..pb::ResponseHeader::default()
-    })
+    Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() })
 }

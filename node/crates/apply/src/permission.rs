@@ -25,10 +25,7 @@ impl<'a> PermissionCheck<'a> {
     /// Checks for the user `caller`.
     #[must_use]
     pub fn new(auth: &'a Auth, lessor: &'a Lessor, caller: &'a Identity) -> PermissionCheck<'a> {
-        PermissionCheck {
-            check: auth.check(caller),
-            lessor,
-        }
+        PermissionCheck { check: auth.check(caller), lessor }
     }
 
     /// Checks any request that goes through the log.
@@ -144,8 +141,7 @@ impl<'a> PermissionCheck<'a> {
             return Ok(());
         }
         // A lease that does not exist has no keys; the request then fails for this reason.
-        self.lessor
-            .with_keys(LeaseId(id), |keys| permit_keys(keys, permit))
+        self.lessor.with_keys(LeaseId(id), |keys| permit_keys(keys, permit))
     }
 
     /// Returns all leases, if the user may read all their keys.

@@ -33,20 +33,14 @@ impl Quota {
             0 => Some(BYTES_DEFAULT),
             _ => u64::try_from(bytes).ok(),
         };
-        Quota {
-            bytes,
-            ignores_free_pages: false,
-        }
+        Quota { bytes, ignores_free_pages: false }
     }
 
     /// The quota of a member that defragments by itself. It limits the part in use; the file may
     /// exceed it by a quarter until it is replaced.
     #[must_use]
     pub fn without_free_pages(self) -> Quota {
-        Quota {
-            ignores_free_pages: true,
-            ..self
-        }
+        Quota { ignores_free_pages: true, ..self }
     }
 
     /// The quota in bytes; `None` if it is disabled.
@@ -115,23 +109,17 @@ mod tests {
             value: value.to_owned().into(),
             ..PutRequest::default()
         };
-        RequestOp {
-            request: Some(Request::RequestPut(put)),
-        }
+        RequestOp { request: Some(Request::RequestPut(put)) }
     }
 
     #[test]
     fn requests_are_allowed_up_to_the_quota() {
-        let nested = TxnRequest {
-            success: vec![put("a", ""), put("b", "12")],
-            ..TxnRequest::default()
-        };
+        let nested =
+            TxnRequest { success: vec![put("a", ""), put("b", "12")], ..TxnRequest::default() };
         let txn = TxnRequest {
             success: vec![put("abc", "")],
             failure: vec![
-                RequestOp {
-                    request: Some(Request::RequestTxn(nested)),
-                },
+                RequestOp { request: Some(Request::RequestTxn(nested)) },
                 RequestOp { request: None },
             ],
             ..TxnRequest::default()

@@ -31,87 +31,31 @@ pub fn request_type(request: &InternalRaftRequest) -> &'static str {
         InternalRaftRequest { put: Some(_), .. } => "Put",
         InternalRaftRequest { txn: Some(_), .. } => "Txn",
         InternalRaftRequest { range: Some(_), .. } => "Range",
-        InternalRaftRequest {
-            delete_range: Some(_),
-            ..
-        } => "DeleteRange",
-        InternalRaftRequest {
-            compaction: Some(_),
-            ..
-        } => "Compaction",
-        InternalRaftRequest {
-            lease_grant: Some(_),
-            ..
-        } => "LeaseGrant",
-        InternalRaftRequest {
-            lease_revoke: Some(_),
-            ..
-        } => "LeaseRevoke",
-        InternalRaftRequest {
-            lease_checkpoint: Some(_),
-            ..
-        } => "LeaseCheckpoint",
+        InternalRaftRequest { delete_range: Some(_), .. } => "DeleteRange",
+        InternalRaftRequest { compaction: Some(_), .. } => "Compaction",
+        InternalRaftRequest { lease_grant: Some(_), .. } => "LeaseGrant",
+        InternalRaftRequest { lease_revoke: Some(_), .. } => "LeaseRevoke",
+        InternalRaftRequest { lease_checkpoint: Some(_), .. } => "LeaseCheckpoint",
         InternalRaftRequest { alarm: Some(_), .. } => "Alarm",
-        InternalRaftRequest {
-            authenticate: Some(_),
-            ..
-        } => "Authenticate",
-        InternalRaftRequest {
-            auth_enable: Some(_),
-            ..
-        } => "AuthEnable",
-        InternalRaftRequest {
-            auth_disable: Some(_),
-            ..
-        } => "AuthDisable",
-        InternalRaftRequest {
-            auth_user_add: Some(_),
-            ..
-        } => "AuthUserAdd",
-        InternalRaftRequest {
-            auth_user_delete: Some(_),
-            ..
-        } => "AuthUserDelete",
-        InternalRaftRequest {
-            auth_user_change_password: Some(_),
-            ..
-        } => "AuthUserChangePassword",
-        InternalRaftRequest {
-            auth_user_grant_role: Some(_),
-            ..
-        } => "AuthUserGrantRole",
-        InternalRaftRequest {
-            auth_user_revoke_role: Some(_),
-            ..
-        } => "AuthUserRevokeRole",
-        InternalRaftRequest {
-            auth_role_add: Some(_),
-            ..
-        } => "AuthRoleAdd",
-        InternalRaftRequest {
-            auth_role_delete: Some(_),
-            ..
-        } => "AuthRoleDelete",
-        InternalRaftRequest {
-            auth_role_grant_permission: Some(_),
-            ..
-        } => "AuthRoleGrantPermission",
-        InternalRaftRequest {
-            auth_role_revoke_permission: Some(_),
-            ..
-        } => "AuthRoleRevokePermission",
-        InternalRaftRequest {
-            cluster_version_set: Some(_),
-            ..
-        } => "ClusterVersionSet",
-        InternalRaftRequest {
-            cluster_member_attr_set: Some(_),
-            ..
-        } => "ClusterMemberAttrSet",
-        InternalRaftRequest {
-            downgrade_info_set: Some(_),
-            ..
-        } => "DowngradeInfoSet",
+        InternalRaftRequest { authenticate: Some(_), .. } => "Authenticate",
+        InternalRaftRequest { auth_enable: Some(_), .. } => "AuthEnable",
+        InternalRaftRequest { auth_disable: Some(_), .. } => "AuthDisable",
+        InternalRaftRequest { auth_user_add: Some(_), .. } => "AuthUserAdd",
+        InternalRaftRequest { auth_user_delete: Some(_), .. } => "AuthUserDelete",
+        InternalRaftRequest { auth_user_change_password: Some(_), .. } => "AuthUserChangePassword",
+        InternalRaftRequest { auth_user_grant_role: Some(_), .. } => "AuthUserGrantRole",
+        InternalRaftRequest { auth_user_revoke_role: Some(_), .. } => "AuthUserRevokeRole",
+        InternalRaftRequest { auth_role_add: Some(_), .. } => "AuthRoleAdd",
+        InternalRaftRequest { auth_role_delete: Some(_), .. } => "AuthRoleDelete",
+        InternalRaftRequest { auth_role_grant_permission: Some(_), .. } => {
+            "AuthRoleGrantPermission"
+        }
+        InternalRaftRequest { auth_role_revoke_permission: Some(_), .. } => {
+            "AuthRoleRevokePermission"
+        }
+        InternalRaftRequest { cluster_version_set: Some(_), .. } => "ClusterVersionSet",
+        InternalRaftRequest { cluster_member_attr_set: Some(_), .. } => "ClusterMemberAttrSet",
+        InternalRaftRequest { downgrade_info_set: Some(_), .. } => "DowngradeInfoSet",
         _ => "",
     }
 }
@@ -144,11 +88,7 @@ impl Applier {
             },
         };
         let header_id = request.header.as_ref().map_or(0, |header| header.id);
-        outcome.request_id = if request.id == 0 {
-            header_id
-        } else {
-            request.id
-        };
+        outcome.request_id = if request.id == 0 { header_id } else { request.id };
         outcome.request_type = request_type(&request);
         let is_awaited = outcome.request_id != 0 && has_waiter(outcome.request_id);
 
@@ -156,10 +96,7 @@ impl Applier {
             return Ok(());
         }
         let header = request.header.take().unwrap_or_default();
-        let caller = Identity {
-            user: header.username,
-            revision: header.auth_revision,
-        };
+        let caller = Identity { user: header.username, revision: header.auth_revision };
         if let Some(result) = self.apply_auth(&request, &caller, entry.index, now) {
             outcome.result = Some(result);
             return Ok(());
@@ -179,10 +116,7 @@ impl Applier {
             }
             Err(Failure::Client(error)) => Err(error),
             Err(Failure::Node(error)) => {
-                return Err(Fatal::Mvcc {
-                    index: entry.index,
-                    error,
-                });
+                return Err(Fatal::Mvcc { index: entry.index, error });
             }
         };
         outcome.result = Some(result);
@@ -219,9 +153,7 @@ impl Applier {
             return Ok(Some(Response::DeleteRange(results.complete(response)?)));
         }
         if let Some(txn) = &request.txn {
-            return self
-                .txn(txn, caller, is_awaited, &mut outcome.hints)
-                .map(Some);
+            return self.txn(txn, caller, is_awaited, &mut outcome.hints).map(Some);
         }
         if let Some(compaction) = &request.compaction {
             self.reject_if_corrupt()?;
@@ -319,9 +251,7 @@ impl Applier {
         let mut revoked = (self.lessor.revoke(id)).map_err(|error| lease_error(&error))?;
         txn.end_with_deletions(revoked.take_keys());
         revoked.finish(&mut self.writer);
-        Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse {
-            header: self.header(),
-        }))
+        Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse { header: self.header() }))
     }
 
     fn lease_checkpoint(
@@ -330,40 +260,27 @@ impl Applier {
         now: Duration,
     ) -> Response {
         let cluster = self.cluster.get();
-        let is_new = cluster
-            .version()
-            .is_some_and(|version| *version >= PERSISTS_CHECKPOINTS);
+        let is_new = cluster.version().is_some_and(|version| *version >= PERSISTS_CHECKPOINTS);
         let persist = is_new || self.config.persist_checkpoints;
         for checkpoint in &request.checkpoints {
             let id = LeaseId(checkpoint.id);
-            self.lessor
-                .checkpoint(id, checkpoint.remaining_ttl, persist, now, &mut self.writer);
+            self.lessor.checkpoint(id, checkpoint.remaining_ttl, persist, now, &mut self.writer);
         }
-        Response::LeaseCheckpoint(pb::LeaseCheckpointResponse {
-            header: self.header(),
-        })
+        Response::LeaseCheckpoint(pb::LeaseCheckpointResponse { header: self.header() })
     }
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> Response {
-        let alarm = pb::AlarmMember {
-            member_id: request.member_id,
-            alarm: request.alarm,
-        };
+        let alarm = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => self.alarms.get(request.alarm),
             Ok(AlarmAction::Activate) if request.alarm == AlarmType::None as i32 => Vec::new(),
             Ok(AlarmAction::Activate) => vec![self.alarms.activate(alarm, &mut self.writer)],
-            Ok(AlarmAction::Deactivate) => self
-                .alarms
-                .deactivate(alarm, &mut self.writer)
-                .into_iter()
-                .collect(),
+            Ok(AlarmAction::Deactivate) => {
+                self.alarms.deactivate(alarm, &mut self.writer).into_iter().collect()
+            }
             Err(_) => Vec::new(),
         };
-        Response::Alarm(pb::AlarmResponse {
-            header: self.header(),
-            alarms,
-        })
+        Response::Alarm(pb::AlarmResponse { header: self.header(), alarms })
     }
 
     /// Applies a request between members about the cluster. Returns whether it was one.
@@ -384,16 +301,11 @@ impl Applier {
             )?;
         } else if let Some(set) = &request.downgrade_info_set {
             let info = DowngradeInfo {
-                target_version: if set.enabled {
-                    set.ver.clone()
-                } else {
-                    String::new()
-                },
+                target_version: if set.enabled { set.ver.clone() } else { String::new() },
                 enabled: set.enabled,
             };
             let writer = &mut self.writer;
-            self.cluster
-                .update(|membership| membership.set_downgrade(info, writer));
+            self.cluster.update(|membership| membership.set_downgrade(info, writer));
             outcome.result = Some(Ok(Response::Empty));
         } else if request.downgrade_version_test.is_some() {
             outcome.result = Some(Ok(Response::Empty));
@@ -411,11 +323,7 @@ impl Applier {
         }
         match legacy::read(request) {
             Ok(LegacyRequest::Version(version)) => self.set_version(&version, outcome)?,
-            Ok(LegacyRequest::Attributes {
-                id,
-                name,
-                client_urls,
-            }) => {
+            Ok(LegacyRequest::Attributes { id, name, client_urls }) => {
                 self.set_attributes(id, name, client_urls, outcome)?;
             }
             Err(ignored) => outcome.ignored = Some(ignored),
@@ -440,9 +348,8 @@ impl Applier {
             });
         }
         let writer = &mut self.writer;
-        let prior = self
-            .cluster
-            .update(|membership| membership.set_version(version.clone(), writer));
+        let prior =
+            self.cluster.update(|membership| membership.set_version(version.clone(), writer));
         outcome.hints.version_changed = true;
         outcome.hints.force_snapshot = prior.is_some_and(|prior| version < prior);
         outcome.result = Some(Ok(Response::Empty));

@@ -16,10 +16,7 @@ pub(crate) struct Results {
 
 impl Results {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self {
-            bytes: Cell::new(0),
-            bytes_max,
-        }
+        Self { bytes: Cell::new(0), bytes_max }
     }
 
     pub(crate) fn bytes_max(&self) -> usize {
@@ -32,11 +29,7 @@ impl Results {
 
     /// Returns the response, unless pairs are missing in it.
     pub(crate) fn complete<T>(&self, response: T) -> Result<T, api::Error> {
-        if self.is_exceeded() {
-            Err(api::Error::ResponseTooLarge)
-        } else {
-            Ok(response)
-        }
+        if self.is_exceeded() { Err(api::Error::ResponseTooLarge) } else { Ok(response) }
     }
 }
 

@@ -35,25 +35,15 @@ pub(crate) struct Node {
 const NOW: Duration = Duration::from_secs(100);
 
 fn database() -> (Backend, backend::Writer, Committer) {
-    let options = Options {
-        growth_bytes: 1 << 16,
-        map_bytes: 1 << 20,
-        ..Options::default()
-    };
+    let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
     Backend::open(Arc::new(MemDisk::new()), Path::new("db"), options).expect("a new database")
 }
 
 fn config() -> Config {
     Config {
         quota: Quota::from_flag(0),
-        lease: lease::Config {
-            ttl_seconds_min: 2,
-            checkpoint_interval: None,
-        },
-        auth: auth::Config {
-            simple_token_ttl: Some(Duration::from_secs(300)),
-            bcrypt_cost: 4,
-        },
+        lease: lease::Config { ttl_seconds_min: 2, checkpoint_interval: None },
+        auth: auth::Config { simple_token_ttl: Some(Duration::from_secs(300)), bcrypt_cost: 4 },
         persist_checkpoints: false,
         results_bytes_max: usize::MAX,
         server_version: Version::new(3, 7),
@@ -69,17 +59,10 @@ fn node_with(config: Config) -> Node {
     let bootstrap = membership::bootstrap_entries(&membership);
     let applier = Applier::open(backend, writer, Arc::new(Cluster::new(membership)), config)
         .expect("a new database");
-    let mut node = Node {
-        applier,
-        committer,
-        index: 0,
-    };
+    let mut node = Node { applier, committer, index: 0 };
     for entry in bootstrap {
         node.index += 1;
-        let outcome = node
-            .applier
-            .apply_entry(&entry, &|_| false, NOW)
-            .expect("a bootstrap entry");
+        let outcome = node.applier.apply_entry(&entry, &|_| false, NOW).expect("a bootstrap entry");
         assert!(outcome.conf_change.expect("a conf change").result.is_ok());
     }
     node
@@ -92,24 +75,16 @@ pub(crate) fn node() -> Node {
 impl Node {
     fn entry(&mut self, entry_type: EntryType, data: Vec<u8>) -> Result<Outcome, Fatal> {
         self.index += 1;
-        let entry = Entry {
-            entry_type: entry_type.into(),
-            term: 2,
-            index: self.index,
-            data: data.into(),
-        };
+        let entry =
+            Entry { entry_type: entry_type.into(), term: 2, index: self.index, data: data.into() };
         self.applier.apply_entry(&entry, &|_| true, NOW)
     }
 
     fn request(&mut self, request: InternalRaftRequest) -> Outcome {
-        let header = Some(pb::RequestHeader {
-            id: 7,
-            ..pb::RequestHeader::default()
-        });
+        let header = Some(pb::RequestHeader { id: 7, ..pb::RequestHeader::default() });
         let request = InternalRaftRequest { header, ..request };
-        let outcome = self
-            .entry(EntryType::EntryNormal, request.encode_to_vec())
-            .expect("a request");
+        let outcome =
+            self.entry(EntryType::EntryNormal, request.encode_to_vec()).expect("a request");
         assert_eq!(
             self.applier.applied().index,
             self.index,
@@ -120,27 +95,16 @@ impl Node {
 
     fn conf(&mut self, change: &Change) -> Outcome {
         let data = change.to_conf_change(9).encode_to_vec();
-        self.entry(EntryType::EntryConfChange, data)
-            .expect("a conf change")
+        self.entry(EntryType::EntryConfChange, data).expect("a conf change")
     }
 
     fn put(&mut self, put: pb::PutRequest) -> Outcome {
-        self.request(InternalRaftRequest {
-            put: Some(put),
-            ..InternalRaftRequest::default()
-        })
+        self.request(InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() })
     }
 
     fn alarm(&mut self, action: pb::alarm_request::AlarmAction, alarm: AlarmType) -> Outcome {
-        let alarm = pb::AlarmRequest {
-            action: action.into(),
-            member_id: 3,
-            alarm: alarm.into(),
-        };
-        self.request(InternalRaftRequest {
-            alarm: Some(alarm),
-            ..InternalRaftRequest::default()
-        })
+        let alarm = pb::AlarmRequest { action: action.into(), member_id: 3, alarm: alarm.into() };
+        self.request(InternalRaftRequest { alarm: Some(alarm), ..InternalRaftRequest::default() })
     }
 
     /// Replaces the database, as a received snapshot does.
@@ -162,15 +126,8 @@ impl Node {
     }
 
     fn value(&self, key: &str) -> Option<String> {
-        let found = self
-            .applier
-            .mvcc()
-            .range(&RangeOptions::key(key.as_bytes()))
-            .expect("a read");
-        found
-            .kvs
-            .first()
-            .map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
+        let found = self.applier.mvcc().range(&RangeOptions::key(key.as_bytes())).expect("a read");
+        found.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
     }
 }
 
@@ -183,39 +140,23 @@ fn put(key: &str, value: &str) -> pb::PutRequest {
 }
 
 fn error(outcome: &Outcome) -> Option<api::Error> {
-    outcome
-        .result
-        .as_ref()
-        .and_then(|result| result.as_ref().err())
-        .cloned()
+    outcome.result.as_ref().and_then(|result| result.as_ref().err()).cloned()
 }
 
 #[test]
 fn exceeding_the_quota_requests_one_alarm_which_then_rejects_writes() {
-    let mut node = node_with(Config {
-        quota: Quota::from_flag(1),
-        ..config()
-    });
+    let mut node = node_with(Config { quota: Quota::from_flag(1), ..config() });
     let outcome = node.put(put("a", "1"));
-    assert_eq!(
-        error(&outcome),
-        None,
-        "an error must mean that nothing was stored"
-    );
+    assert_eq!(error(&outcome), None, "an error must mean that nothing was stored");
     assert!(outcome.hints.raise_no_space);
     assert_eq!(
         node.value("a").as_deref(),
         Some("1"),
         "the put must be applied, as on members with a smaller database"
     );
-    let nested = pb::RequestOp {
-        request: Some(Request::RequestPut(put("t", "1"))),
-    };
+    let nested = pb::RequestOp { request: Some(Request::RequestPut(put("t", "1"))) };
     let txn = InternalRaftRequest {
-        txn: Some(pb::TxnRequest {
-            success: vec![nested],
-            ..pb::TxnRequest::default()
-        }),
+        txn: Some(pb::TxnRequest { success: vec![nested], ..pb::TxnRequest::default() }),
         ..InternalRaftRequest::default()
     };
     let outcome = node.request(txn.clone());
@@ -240,10 +181,7 @@ fn exceeding_the_quota_requests_one_alarm_which_then_rejects_writes() {
     assert_eq!(error(&node.request(txn)), Some(api::Error::NoSpace));
     assert_eq!(node.applier.mvcc().revision(), revision);
     // Requests that free space are still applied.
-    let delete = pb::DeleteRangeRequest {
-        key: "a".into(),
-        ..pb::DeleteRangeRequest::default()
-    };
+    let delete = pb::DeleteRangeRequest { key: "a".into(), ..pb::DeleteRangeRequest::default() };
     let outcome = node.request(InternalRaftRequest {
         delete_range: Some(delete),
         ..InternalRaftRequest::default()
@@ -262,32 +200,20 @@ fn alarms_are_saved_in_the_database() {
     let mut node = node();
     node.alarm(Activate, AlarmType::Corrupt);
     let outcome = node.alarm(Get, AlarmType::None);
-    let Some(Ok(Response::Alarm(response))) = outcome.result else {
-        panic!("{outcome:?}")
-    };
+    let Some(Ok(Response::Alarm(response))) = outcome.result else { panic!("{outcome:?}") };
     assert_eq!(
         response.alarms,
-        [pb::AlarmMember {
-            member_id: 3,
-            alarm: AlarmType::Corrupt.into()
-        }]
+        [pb::AlarmMember { member_id: 3, alarm: AlarmType::Corrupt.into() }]
     );
     let loaded = crate::Alarms::load(&node.applier.backend().view()).expect("sound");
     assert!(loaded.is_raised(AlarmType::Corrupt) && !loaded.is_raised(AlarmType::Nospace));
-    let range = pb::RangeRequest {
-        key: "a".into(),
-        ..pb::RangeRequest::default()
-    };
-    let outcome = node.request(InternalRaftRequest {
-        range: Some(range),
-        ..InternalRaftRequest::default()
-    });
+    let range = pb::RangeRequest { key: "a".into(), ..pb::RangeRequest::default() };
+    let outcome =
+        node.request(InternalRaftRequest { range: Some(range), ..InternalRaftRequest::default() });
     assert_eq!(error(&outcome), Some(api::Error::Corrupt));
     node.alarm(Deactivate, AlarmType::Corrupt);
     assert!(node.applier.alarms().get(0).is_empty());
-    node.applier
-        .writer()
-        .put(Bucket::Alarm, b"\xff", bytes::Bytes::new());
+    node.applier.writer().put(Bucket::Alarm, b"\xff", bytes::Bytes::new());
     assert!(matches!(
         node.applier.alarms().reload(&node.applier.backend().view()),
         Err(Fatal::Alarm { .. })
@@ -312,15 +238,8 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
         ..InternalRaftRequest::default()
     });
     assert_eq!(outcome.result, Some(Ok(Response::Empty)));
-    let name = |node: &Node| {
-        node.applier
-            .cluster()
-            .get()
-            .member(id)
-            .expect("a member")
-            .name
-            .clone()
-    };
+    let name =
+        |node: &Node| node.applier.cluster().get().member(id).expect("a member").name.clone();
     assert_eq!(name(&node), "x");
 
     // Even older: the entry itself is a v2 request.
@@ -328,14 +247,8 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
     let outcome = node.entry(EntryType::EntryNormal, bare).expect("readable");
     assert_eq!((outcome.request_id, name(&node).as_str()), (11, "y"));
     let version = v2("PUT", "/0/version", "3.5.0");
-    node.request(InternalRaftRequest {
-        v2: Some(version),
-        ..InternalRaftRequest::default()
-    });
-    assert_eq!(
-        node.applier.cluster().get().version(),
-        Some(&Version::new(3, 5))
-    );
+    node.request(InternalRaftRequest { v2: Some(version), ..InternalRaftRequest::default() });
+    assert_eq!(node.applier.cluster().get().version(), Some(&Version::new(3, 5)));
 
     for ignored in [
         v2("SYNC", "", ""),
@@ -346,14 +259,9 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
         v2("PUT", "/0/version", "three"),
     ] {
         let what = format!("{ignored:?}");
-        let outcome = node.request(InternalRaftRequest {
-            v2: Some(ignored),
-            ..InternalRaftRequest::default()
-        });
-        assert!(
-            outcome.ignored.is_some() && outcome.result.is_none(),
-            "{what}: {outcome:?}"
-        );
+        let outcome = node
+            .request(InternalRaftRequest { v2: Some(ignored), ..InternalRaftRequest::default() });
+        assert!(outcome.ignored.is_some() && outcome.result.is_none(), "{what}: {outcome:?}");
     }
 
     // The cluster has a member that this one has not added.
@@ -370,78 +278,47 @@ fn v2_requests_of_older_members_set_attributes_and_cluster_version() {
 #[test]
 fn entries_without_a_meaning_are_skipped() {
     let mut node = node();
-    let outcome = node
-        .entry(EntryType::EntryNormal, Vec::new())
-        .expect("an empty entry");
+    let outcome = node.entry(EntryType::EntryNormal, Vec::new()).expect("an empty entry");
     assert!(outcome.hints.first_in_term && outcome.result.is_none());
-    let outcome = node
-        .entry(EntryType::EntryNormal, b"\xff\xff\xff".to_vec())
-        .expect("no request");
+    let outcome = node.entry(EntryType::EntryNormal, b"\xff\xff\xff".to_vec()).expect("no request");
     assert!(outcome.ignored.expect("garbage").contains("3 bytes"));
     let outcome = node.request(InternalRaftRequest::default());
     assert!(outcome.ignored.is_some() && outcome.result.is_none());
     assert_eq!(node.applier.applied().index, node.index);
     assert_eq!(node.applier.applied().term, 2);
-    let test = pb::DowngradeVersionTestRequest {
-        ver: "3.7.0".to_owned(),
-    };
+    let test = pb::DowngradeVersionTestRequest { ver: "3.7.0".to_owned() };
     let outcome = node.request(InternalRaftRequest {
         downgrade_version_test: Some(test),
         ..InternalRaftRequest::default()
     });
-    assert_eq!(
-        (outcome.result, outcome.ignored),
-        (Some(Ok(Response::Empty)), None)
-    );
+    assert_eq!((outcome.result, outcome.ignored), (Some(Ok(Response::Empty)), None));
 }
 
 #[test]
 fn a_range_is_read_only_if_a_client_waits() {
     let mut node = node();
     node.put(put("a", "1"));
-    let range = pb::RangeRequest {
-        key: "a".into(),
-        ..pb::RangeRequest::default()
-    };
-    let request = InternalRaftRequest {
-        range: Some(range),
-        id: 4,
-        ..InternalRaftRequest::default()
-    };
-    let entry = |index| Entry {
-        index,
-        term: 2,
-        data: request.encode_to_vec().into(),
-        ..Entry::default()
-    };
-    let outcome = node
-        .applier
-        .apply_entry(&entry(node.index + 1), &|_| false, NOW)
-        .expect("a range");
+    let range = pb::RangeRequest { key: "a".into(), ..pb::RangeRequest::default() };
+    let request =
+        InternalRaftRequest { range: Some(range), id: 4, ..InternalRaftRequest::default() };
+    let entry =
+        |index| Entry { index, term: 2, data: request.encode_to_vec().into(), ..Entry::default() };
+    let outcome =
+        node.applier.apply_entry(&entry(node.index + 1), &|_| false, NOW).expect("a range");
     assert_eq!((outcome.request_id, outcome.result), (4, None));
-    let outcome = node
-        .applier
-        .apply_entry(&entry(node.index + 2), &|id| id == 4, NOW)
-        .expect("a range");
+    let outcome =
+        node.applier.apply_entry(&entry(node.index + 2), &|id| id == 4, NOW).expect("a range");
     let Some(Ok(Response::Range(response))) = outcome.result else {
         panic!("not a range response")
     };
-    assert_eq!(
-        (
-            response.kvs.len(),
-            response.header.expect("a header").revision
-        ),
-        (1, 2)
-    );
+    assert_eq!((response.kvs.len(), response.header.expect("a header").revision), (1, 2));
 }
 
 #[test]
 fn the_cluster_version_can_change_up_to_the_version_of_the_server() {
     let mut node = node();
     let mut set = |ver: &str| {
-        let set = membershippb::ClusterVersionSetRequest {
-            ver: ver.to_owned(),
-        };
+        let set = membershippb::ClusterVersionSetRequest { ver: ver.to_owned() };
         node.request(InternalRaftRequest {
             cluster_version_set: Some(set),
             ..InternalRaftRequest::default()
@@ -451,67 +328,43 @@ fn the_cluster_version_can_change_up_to_the_version_of_the_server() {
     assert!(outcome.hints.version_changed && !outcome.hints.force_snapshot);
     assert!(set("3.6.0").hints.force_snapshot);
     assert!(set("x").ignored.is_some());
-    let info = membershippb::DowngradeInfoSetRequest {
-        enabled: true,
-        ver: "3.6.0".to_owned(),
-    };
+    let info = membershippb::DowngradeInfoSetRequest { enabled: true, ver: "3.6.0".to_owned() };
     node.request(InternalRaftRequest {
         downgrade_info_set: Some(info),
         ..InternalRaftRequest::default()
     });
-    assert_eq!(
-        node.applier.cluster().get().downgrade().target_version,
-        "3.6.0"
-    );
-    let info = membershippb::DowngradeInfoSetRequest {
-        enabled: false,
-        ver: "3.6.0".to_owned(),
-    };
+    assert_eq!(node.applier.cluster().get().downgrade().target_version, "3.6.0");
+    let info = membershippb::DowngradeInfoSetRequest { enabled: false, ver: "3.6.0".to_owned() };
     node.request(InternalRaftRequest {
         downgrade_info_set: Some(info),
         ..InternalRaftRequest::default()
     });
     assert_eq!(node.applier.cluster().get().downgrade().target_version, "");
 
-    let set = membershippb::ClusterVersionSetRequest {
-        ver: "3.8.0".to_owned(),
-    };
-    let data = InternalRaftRequest {
-        cluster_version_set: Some(set),
-        ..InternalRaftRequest::default()
-    }
-    .encode_to_vec();
-    let fatal = node
-        .entry(EntryType::EntryNormal, data)
-        .expect_err("too new for this server");
+    let set = membershippb::ClusterVersionSetRequest { ver: "3.8.0".to_owned() };
+    let data =
+        InternalRaftRequest { cluster_version_set: Some(set), ..InternalRaftRequest::default() }
+            .encode_to_vec();
+    let fatal = node.entry(EntryType::EntryNormal, data).expect_err("too new for this server");
     assert!(matches!(fatal, Fatal::TooOld { .. }), "{fatal}");
     assert_eq!(
         node.applier.applied().index,
         node.index - 1,
         "the entry must not be applied, so that a newer version can apply it"
     );
-    assert_eq!(
-        node.applier.cluster().get().version(),
-        Some(&Version::new(3, 6))
-    );
+    assert_eq!(node.applier.cluster().get().version(), Some(&Version::new(3, 6)));
 }
 
 /// A request with the user who sent it.
 fn by(user: &str, revision: u64, request: InternalRaftRequest) -> Vec<u8> {
-    let header = Some(pb::RequestHeader {
-        id: 7,
-        username: user.to_owned(),
-        auth_revision: revision,
-    });
+    let header =
+        Some(pb::RequestHeader { id: 7, username: user.to_owned(), auth_revision: revision });
     InternalRaftRequest { header, ..request }.encode_to_vec()
 }
 
 fn add_user(name: &str) -> InternalRaftRequest {
     InternalRaftRequest {
-        auth_user_add: Some(pb::AuthUserAddRequest {
-            name: name.to_owned(),
-            ..Default::default()
-        }),
+        auth_user_add: Some(pb::AuthUserAddRequest { name: name.to_owned(), ..Default::default() }),
         ..Default::default()
     }
 }
@@ -525,10 +378,8 @@ fn enable_auth(node: &mut Node) {
         }),
         ..Default::default()
     };
-    let enable = InternalRaftRequest {
-        auth_enable: Some(pb::AuthEnableRequest {}),
-        ..Default::default()
-    };
+    let enable =
+        InternalRaftRequest { auth_enable: Some(pb::AuthEnableRequest {}), ..Default::default() };
     for request in [add_user("root"), add_user("alice"), grant, enable] {
         assert!(matches!(node.request(request).result, Some(Ok(_))));
     }
@@ -538,20 +389,13 @@ fn enable_auth(node: &mut Node) {
 fn every_key_of_a_lease_needs_the_permission_and_is_checked_once() {
     const MANY: usize = 50_000;
     let mut node = node();
-    for (id, keys) in [
-        (1, &["a1", "a2", "a3"][..]),
-        (2, &["a4", "b", "c"]),
-        (3, &["c1"]),
-    ] {
+    for (id, keys) in [(1, &["a1", "a2", "a3"][..]), (2, &["a4", "b", "c"]), (3, &["c1"])] {
         node.request(InternalRaftRequest {
             lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 60 }),
             ..Default::default()
         });
         for key in keys {
-            node.put(pb::PutRequest {
-                lease: id,
-                ..put(key, "v")
-            });
+            node.put(pb::PutRequest { lease: id, ..put(key, "v") });
         }
     }
     // No single permission covers the keys of this lease.
@@ -575,9 +419,7 @@ fn every_key_of_a_lease_needs_the_permission_and_is_checked_once() {
         ..Default::default()
     };
     let role = InternalRaftRequest {
-        auth_role_add: Some(pb::AuthRoleAddRequest {
-            name: "r".to_owned(),
-        }),
+        auth_role_add: Some(pb::AuthRoleAddRequest { name: "r".to_owned() }),
         ..Default::default()
     };
     let grant = InternalRaftRequest {
@@ -592,24 +434,16 @@ fn every_key_of_a_lease_needs_the_permission_and_is_checked_once() {
         let outcome = node.entry(EntryType::EntryNormal, data).expect("an entry");
         assert!(matches!(outcome.result, Some(Ok(_))));
     }
-    let alice = auth::Identity {
-        user: "alice".to_owned(),
-        revision: node.applier.auth().revision(),
-    };
+    let alice =
+        auth::Identity { user: "alice".to_owned(), revision: node.applier.auth().revision() };
     let check = crate::PermissionCheck::new(node.applier.auth(), node.applier.lessor(), &alice);
     let denied = Err(api::Error::PermissionDenied);
     // With one check of the lease for each put, this takes hours.
     for (lease, expected) in [(1, Ok(())), (2, denied.clone()), (3, Ok(()))] {
         let op = pb::RequestOp {
-            request: Some(Request::RequestPut(pb::PutRequest {
-                lease,
-                ..put("a", "v")
-            })),
+            request: Some(Request::RequestPut(pb::PutRequest { lease, ..put("a", "v") })),
         };
-        let txn = pb::TxnRequest {
-            failure: vec![op; 10 * MANY],
-            ..Default::default()
-        };
+        let txn = pb::TxnRequest { failure: vec![op; 10 * MANY], ..Default::default() };
         assert_eq!(check.txn(&txn), expected, "lease {lease}");
     }
     // The keys from a leader count, not those of this member.
@@ -623,10 +457,7 @@ fn a_request_without_permission_changes_nothing() {
     enable_auth(&mut node);
     let revision = node.applier.auth().revision();
     let put = || InternalRaftRequest {
-        put: Some(pb::PutRequest {
-            key: "k".into(),
-            ..Default::default()
-        }),
+        put: Some(pb::PutRequest { key: "k".into(), ..Default::default() }),
         ..Default::default()
     };
     let txn = || InternalRaftRequest {
@@ -649,24 +480,16 @@ fn a_request_without_permission_changes_nothing() {
     assert_eq!(result(by("", 0, put())), Some(UserEmpty));
     assert_eq!(result(by("alice", revision, put())), Some(PermissionDenied));
     assert_eq!(result(by("alice", revision, txn())), Some(PermissionDenied));
-    assert_eq!(
-        result(by("root", revision - 1, put())),
-        Some(AuthOldRevision)
-    );
-    assert_eq!(
-        result(by("alice", revision, add_user("bob"))),
-        Some(PermissionDenied)
-    );
+    assert_eq!(result(by("root", revision - 1, put())), Some(AuthOldRevision));
+    assert_eq!(result(by("alice", revision, add_user("bob"))), Some(PermissionDenied));
     assert_eq!(node.applier.mvcc().revision(), 1, "nothing was written");
     let root = node.entry(EntryType::EntryNormal, by("root", revision, put()));
     assert!(matches!(root.expect("an entry").result, Some(Ok(_))));
     assert_eq!(node.applier.mvcc().revision(), 2);
 
     // Members of etcd send these for their own clients.
-    let status = InternalRaftRequest {
-        auth_status: Some(pb::AuthStatusRequest {}),
-        ..Default::default()
-    };
+    let status =
+        InternalRaftRequest { auth_status: Some(pb::AuthStatusRequest {}), ..Default::default() };
     assert_eq!(node.request(status).ignored.as_deref(), Some("auth status"));
 }
 
@@ -683,30 +506,15 @@ fn conf_changes_return_the_change_for_raft_and_the_server() {
     let change = outcome.conf_change.expect("a conf change");
     assert_eq!((outcome.request_id, change.raft.node_id), (9, 5));
     assert_eq!(change.applied, Some(Applied::Added(learner)));
-    assert_eq!(
-        (
-            change.conf_state.voters.len(),
-            &change.conf_state.learners[..]
-        ),
-        (2, &[5][..])
-    );
+    assert_eq!((change.conf_state.voters.len(), &change.conf_state.learners[..]), (2, &[5][..]));
     assert_eq!(change.result.expect("allowed").len(), 3);
 
-    let change = node
-        .conf(&Change::Promote(MemberId(6)))
-        .conf_change
-        .expect("a conf change");
+    let change = node.conf(&Change::Promote(MemberId(6))).conf_change.expect("a conf change");
     assert_eq!(change.result, Err(api::Error::MemberNotFound));
-    assert_eq!(
-        (change.raft.node_id, change.refused),
-        (0, Some(membership::Error::IdNotFound))
-    );
+    assert_eq!((change.raft.node_id, change.refused), (0, Some(membership::Error::IdNotFound)));
 
     let local = node.applier.local_id();
-    let change = node
-        .conf(&Change::Remove(local))
-        .conf_change
-        .expect("a conf change");
+    let change = node.conf(&Change::Remove(local)).conf_change.expect("a conf change");
     assert!(matches!(change.applied, Some(Applied::Removed(id)) if id == local));
     assert!(matches!(
         node.entry(EntryType::EntryConfChangeV2, Vec::new()),
@@ -720,16 +528,8 @@ fn conf_changes_return_the_change_for_raft_and_the_server() {
     // When an entry is replayed after a restart, it changes nothing.
     let entry = Change::Remove(MemberId(5)).to_entry(3);
     let again = Entry { index: 4, ..entry };
-    let outcome = node
-        .applier
-        .apply_entry(&again, &|_| true, NOW)
-        .expect("known");
-    assert!(
-        outcome.replayed
-            && outcome
-                .conf_change
-                .is_some_and(|change| change.applied.is_none())
-    );
+    let outcome = node.applier.apply_entry(&again, &|_| true, NOW).expect("known");
+    assert!(outcome.replayed && outcome.conf_change.is_some_and(|change| change.applied.is_none()));
     assert!(node.applier.cluster().get().member(MemberId(5)).is_some());
 }
 
@@ -744,46 +544,28 @@ fn puts_attach_keys_to_leases_and_a_revoke_deletes_them() {
         });
     }
     let keys = |node: &Node, id| {
-        node.applier.lessor().with_keys(LeaseId(id), |keys| {
-            keys.map(Bytes::copy_from_slice).collect::<Vec<_>>()
-        })
+        node.applier
+            .lessor()
+            .with_keys(LeaseId(id), |keys| keys.map(Bytes::copy_from_slice).collect::<Vec<_>>())
     };
-    let with = |key: &str, lease| pb::PutRequest {
-        lease,
-        ..put(key, "v")
-    };
+    let with = |key: &str, lease| pb::PutRequest { lease, ..put(key, "v") };
     node.put(with("b", 1));
     node.put(with("a", 1));
     assert_eq!(keys(&node, 1), ["a", "b"]);
     node.put(with("a", 2));
-    assert_eq!(
-        (keys(&node, 1), keys(&node, 2)),
-        (vec!["b".into()], vec!["a".into()])
-    );
-    let keep = pb::PutRequest {
-        ignore_lease: true,
-        ..put("a", "w")
-    };
+    assert_eq!((keys(&node, 1), keys(&node, 2)), (vec!["b".into()], vec!["a".into()]));
+    let keep = pb::PutRequest { ignore_lease: true, ..put("a", "w") };
     node.put(keep);
     assert_eq!(keys(&node, 2), ["a"]);
     node.put(put("b", "v"));
     assert!(keys(&node, 1).is_empty());
-    assert_eq!(
-        error(&node.put(with("c", 3))),
-        Some(api::Error::LeaseNotFound)
-    );
-    let nothing = pb::PutRequest {
-        ignore_value: true,
-        ..put("c", "")
-    };
+    assert_eq!(error(&node.put(with("c", 3))), Some(api::Error::LeaseNotFound));
+    let nothing = pb::PutRequest { ignore_value: true, ..put("c", "") };
     assert_eq!(error(&node.put(nothing)), Some(api::Error::KeyNotFound));
 
     // In clusters older than 3.6, a checkpoint is not saved in the database.
     let checkpoint = pb::LeaseCheckpointRequest {
-        checkpoints: vec![pb::LeaseCheckpoint {
-            id: 2,
-            remaining_ttl: 7,
-        }],
+        checkpoints: vec![pb::LeaseCheckpoint { id: 2, remaining_ttl: 7 }],
     };
     let request = InternalRaftRequest {
         lease_checkpoint: Some(checkpoint),
@@ -796,15 +578,11 @@ fn puts_attach_keys_to_leases_and_a_revoke_deletes_them() {
             .view()
             .get(Bucket::Lease, &2i64.to_be_bytes())
             .expect("readable");
-        api::leasepb::Lease::decode(record.expect("a lease"))
-            .expect("a lease")
-            .remaining_ttl
+        api::leasepb::Lease::decode(record.expect("a lease")).expect("a lease").remaining_ttl
     };
     node.request(request.clone());
     assert_eq!(record(&node), 0);
-    let set = membershippb::ClusterVersionSetRequest {
-        ver: "3.6.0".to_owned(),
-    };
+    let set = membershippb::ClusterVersionSetRequest { ver: "3.6.0".to_owned() };
     node.request(InternalRaftRequest {
         cluster_version_set: Some(set),
         ..InternalRaftRequest::default()
@@ -820,10 +598,7 @@ fn puts_attach_keys_to_leases_and_a_revoke_deletes_them() {
         lease_revoke: Some(revoke),
         ..InternalRaftRequest::default()
     });
-    assert_eq!(
-        (node.value("a"), lessor.contains(LeaseId(2))),
-        (None, false)
-    );
+    assert_eq!((node.value("a"), lessor.contains(LeaseId(2))), (None, false));
 }
 
 #[test]
@@ -856,14 +631,8 @@ fn a_read_only_transaction_sees_a_single_revision() {
         })
         .collect();
     assert_eq!(values, [1, 0]);
-    assert!(matches!(
-        read_only_txn(&pinned, &txn(3)),
-        Err(mvcc::Error::Future)
-    ));
-    assert!(matches!(
-        read_only_txn(&pinned, &txn(-2)),
-        Err(mvcc::Error::Compacted)
-    ));
+    assert!(matches!(read_only_txn(&pinned, &txn(3)), Err(mvcc::Error::Future)));
+    assert!(matches!(read_only_txn(&pinned, &txn(-2)), Err(mvcc::Error::Compacted)));
     assert!(crate::is_read_only(&txn(0)) && !crate::is_serializable(&txn(0)));
     assert!(!crate::is_serializable(&pb::TxnRequest::default()));
 }
@@ -878,28 +647,17 @@ fn always_true() -> pb::TxnRequest {
         target_union: Some(pb::compare::TargetUnion::CreateRevision(0)),
         ..pb::Compare::default()
     };
-    let range = pb::RangeRequest {
-        key: "a".into(),
-        ..pb::RangeRequest::default()
-    };
+    let range = pb::RangeRequest { key: "a".into(), ..pb::RangeRequest::default() };
     pb::TxnRequest {
         compare: vec![compare],
-        success: vec![pb::RequestOp {
-            request: Some(Request::RequestRange(range)),
-        }],
+        success: vec![pb::RequestOp { request: Some(Request::RequestRange(range)) }],
         ..pb::TxnRequest::default()
     }
 }
 
 fn compaction(revision: i64) -> InternalRaftRequest {
-    let compaction = pb::CompactionRequest {
-        revision,
-        physical: false,
-    };
-    InternalRaftRequest {
-        compaction: Some(compaction),
-        ..InternalRaftRequest::default()
-    }
+    let compaction = pb::CompactionRequest { revision, physical: false };
+    InternalRaftRequest { compaction: Some(compaction), ..InternalRaftRequest::default() }
 }
 
 /// A compare and a previous value are counted as ranges, and a transaction that writes is also
@@ -907,44 +665,24 @@ fn compaction(revision: i64) -> InternalRaftRequest {
 #[test]
 fn operations_are_counted_as_by_etcd() {
     let mut node = node();
-    let with_previous = pb::PutRequest {
-        prev_kv: true,
-        ..put("a", "1")
-    };
+    let with_previous = pb::PutRequest { prev_kv: true, ..put("a", "1") };
     node.put(put("a", "1"));
     node.put(with_previous.clone());
     let count = |node: &Node| {
         let operations = node.applier.mvcc().operations();
-        let mvcc::Operations {
-            ranges,
-            puts,
-            deletes,
-            txns,
-        } = operations;
+        let mvcc::Operations { ranges, puts, deletes, txns } = operations;
         [ranges, puts, deletes, txns]
     };
     assert_eq!(count(&node), [1, 2, 0, 1]);
     let mut txn = always_true();
-    txn.success.push(pb::RequestOp {
-        request: Some(Request::RequestPut(with_previous)),
-    });
-    node.request(InternalRaftRequest {
-        txn: Some(txn),
-        ..InternalRaftRequest::default()
-    });
+    txn.success.push(pb::RequestOp { request: Some(Request::RequestPut(with_previous)) });
+    node.request(InternalRaftRequest { txn: Some(txn), ..InternalRaftRequest::default() });
     assert_eq!(count(&node), [5, 3, 0, 3]);
     let mvcc = node.applier.mvcc().clone();
-    mvcc.read_pinned(|view| read_only_txn(view, &always_true()))
-        .expect("readable");
+    mvcc.read_pinned(|view| read_only_txn(view, &always_true())).expect("readable");
     assert_eq!(count(&node), [7, 3, 0, 4]);
-    let all = pb::DeleteRangeRequest {
-        key: "a".into(),
-        ..pb::DeleteRangeRequest::default()
-    };
-    node.request(InternalRaftRequest {
-        delete_range: Some(all),
-        ..InternalRaftRequest::default()
-    });
+    let all = pb::DeleteRangeRequest { key: "a".into(), ..pb::DeleteRangeRequest::default() };
+    node.request(InternalRaftRequest { delete_range: Some(all), ..InternalRaftRequest::default() });
     assert_eq!(count(&node), [7, 3, 1, 4]);
 }
 
@@ -989,45 +727,26 @@ fn the_database_of_a_snapshot_replaces_the_old_one() {
         lease_grant: Some(grant),
         ..InternalRaftRequest::default()
     });
-    sender.put(pb::PutRequest {
-        lease: 1,
-        ..put("a", "1")
-    });
+    sender.put(pb::PutRequest { lease: 1, ..put("a", "1") });
     sender.alarm(pb::alarm_request::AlarmAction::Activate, AlarmType::Nospace);
-    let remove = sender
-        .applier
-        .cluster()
-        .get()
-        .member_by_name("b")
-        .expect("a member")
-        .id;
+    let remove = sender.applier.cluster().get().member_by_name("b").expect("a member").id;
     sender.conf(&Change::Remove(remove));
     sender.committer.commit().expect("a commit");
 
     let mut receiver = node();
     receiver.put(put("old", "1"));
-    let (mvcc, lessor) = (
-        Arc::clone(receiver.applier.mvcc()),
-        Arc::clone(receiver.applier.lessor()),
-    );
+    let (mvcc, lessor) =
+        (Arc::clone(receiver.applier.mvcc()), Arc::clone(receiver.applier.lessor()));
     receiver.install_copy_of(&sender);
-    assert_eq!(
-        (receiver.value("old"), receiver.value("a").as_deref()),
-        (None, Some("1"))
-    );
+    assert_eq!((receiver.value("old"), receiver.value("a").as_deref()), (None, Some("1")));
     assert_eq!(mvcc.revision(), sender.applier.mvcc().revision());
     assert_eq!(
-        lessor.with_keys(LeaseId(1), |keys| keys
-            .map(Bytes::copy_from_slice)
-            .collect::<Vec<_>>()),
+        lessor.with_keys(LeaseId(1), |keys| keys.map(Bytes::copy_from_slice).collect::<Vec<_>>()),
         ["a"]
     );
     assert!(receiver.applier.alarms().is_raised(AlarmType::Nospace));
     assert!(receiver.applier.cluster().get().is_removed(remove));
-    assert_eq!(
-        receiver.applier.cluster().get().local_id(),
-        sender.applier.local_id()
-    );
+    assert_eq!(receiver.applier.cluster().get().local_id(), sender.applier.local_id());
     assert_eq!(receiver.applier.applied().index, sender.index);
 }
 
@@ -1098,26 +817,17 @@ fn hostile_request(rng: &mut SeededRng, depth: u32) -> InternalRaftRequest {
             });
         }
         4 => {
-            request.compaction = Some(pb::CompactionRequest {
-                revision: number(rng),
-                physical: rng.one_in(2),
-            });
+            request.compaction =
+                Some(pb::CompactionRequest { revision: number(rng), physical: rng.one_in(2) });
         }
         5 => {
-            request.lease_grant = Some(pb::LeaseGrantRequest {
-                ttl: number(rng),
-                id: number(rng),
-            });
+            request.lease_grant = Some(pb::LeaseGrantRequest { ttl: number(rng), id: number(rng) });
         }
         6 => request.lease_revoke = Some(pb::LeaseRevokeRequest { id: number(rng) }),
         7 => {
-            let checkpoint = pb::LeaseCheckpoint {
-                id: number(rng),
-                remaining_ttl: number(rng),
-            };
-            request.lease_checkpoint = Some(pb::LeaseCheckpointRequest {
-                checkpoints: vec![checkpoint],
-            });
+            let checkpoint = pb::LeaseCheckpoint { id: number(rng), remaining_ttl: number(rng) };
+            request.lease_checkpoint =
+                Some(pb::LeaseCheckpointRequest { checkpoints: vec![checkpoint] });
         }
         8 => {
             request.alarm = Some(pb::AlarmRequest {

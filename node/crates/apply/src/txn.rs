@@ -81,24 +81,14 @@ pub fn read_only_txn(
             _ => None,
         })
     };
-    ranges()
-        .flatten()
-        .try_for_each(|range| check_range(view, range))?;
+    ranges().flatten().try_for_each(|range| check_range(view, range))?;
     let responses = ranges()
         .map(|range| {
-            let response = range
-                .map(|range| mvcc::range_request(view, range))
-                .transpose()?;
-            Ok(ResponseOp {
-                response: response.map(Response::ResponseRange),
-            })
+            let response = range.map(|range| mvcc::range_request(view, range)).transpose()?;
+            Ok(ResponseOp { response: response.map(Response::ResponseRange) })
         })
         .collect::<Result<Vec<ResponseOp>, mvcc::Error>>()?;
-    Ok(TxnResponse {
-        header: header(view.revision()),
-        succeeded,
-        responses,
-    })
+    Ok(TxnResponse { header: header(view.revision()), succeeded, responses })
 }
 
 /// Executes a transaction. Without `answer_ranges`, its ranges are not read: no client waits for
@@ -123,9 +113,8 @@ pub(crate) fn txn(
     };
     // Every possible error of the client was checked. Any other error leaves part of the
     // transaction behind, and the member must stop.
-    let mut response = executor
-        .run(txn, request, &mut path.iter().copied())
-        .map_err(Failure::Node)?;
+    let mut response =
+        executor.run(txn, request, &mut path.iter().copied()).map_err(Failure::Node)?;
     lessor.move_keys(executor.moves);
     response.header = header(txn.revision());
     let response = executor.ranges.complete(response);
@@ -146,17 +135,12 @@ fn decide(view: &dyn ReadView, request: &TxnRequest, path: &mut Vec<bool>) -> Re
 }
 
 fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
-    if succeeded {
-        &request.success
-    } else {
-        &request.failure
-    }
+    if succeeded { &request.success } else { &request.failure }
 }
 
 /// Returns the result of the comparisons for the next transaction.
 fn next(path: &mut dyn Iterator<Item = bool>) -> bool {
-    path.next()
-        .expect("`decide` visited the same transactions in the same order")
+    path.next().expect("`decide` visited the same transactions in the same order")
 }
 
 fn check(
@@ -232,11 +216,7 @@ impl Executor {
             responses.push(ResponseOp { response });
         }
         // The response of a nested transaction has an empty header.
-        Ok(TxnResponse {
-            header: Some(ResponseHeader::default()),
-            succeeded,
-            responses,
-        })
+        Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
     }
 
     fn range(
@@ -245,19 +225,13 @@ impl Executor {
         range: &RangeRequest,
     ) -> Result<RangeResponse, mvcc::Error> {
         if self.answer_ranges && !self.ranges.is_exceeded() {
-            let view = MeteredView {
-                view: txn,
-                meter: &self.ranges,
-            };
+            let view = MeteredView { view: txn, meter: &self.ranges };
             match mvcc::range_request(&view, range) {
                 Err(mvcc::Error::TooLarge) => {}
                 result => return result,
             }
         }
-        Ok(RangeResponse {
-            header: header(txn.revision()),
-            ..RangeResponse::default()
-        })
+        Ok(RangeResponse { header: header(txn.revision()), ..RangeResponse::default() })
     }
 }
 
@@ -275,10 +249,8 @@ fn compares_hold(view: &dyn ReadView, compares: &[Compare]) -> Result<bool, mvcc
 fn compare_holds(view: &dyn ReadView, compare: &Compare) -> Result<bool, mvcc::Error> {
     let target = CompareTarget::try_from(compare.target);
     // The index has these properties; the records are read only for the others.
-    let keys_only = matches!(
-        target,
-        Ok(CompareTarget::Create | CompareTarget::Mod | CompareTarget::Version)
-    );
+    let keys_only =
+        matches!(target, Ok(CompareTarget::Create | CompareTarget::Mod | CompareTarget::Version));
     if keys_only && compare.range_end.is_empty() {
         let kv = view.revisions_of(&compare.key)?;
         return Ok(pair_holds(compare, &kv.unwrap_or_default()));

@@ -28,10 +28,7 @@ impl Applier {
         } else {
             return None;
         };
-        Some(result.map(|token| Response::Auth {
-            header: self.header(),
-            token,
-        }))
+        Some(result.map(|token| Response::Auth { header: self.header(), token }))
     }
 
     fn change_auth(
@@ -80,8 +77,5 @@ pub(crate) fn without_effect(request: &InternalRaftRequest) -> Option<&'static s
         (request.auth_role_get.is_some(), "auth role get"),
         (request.auth_role_list.is_some(), "auth role list"),
     ];
-    requests
-        .into_iter()
-        .find(|(is_set, _)| *is_set)
-        .map(|(_, name)| name)
+    requests.into_iter().find(|(is_set, _)| *is_set).map(|(_, name)| name)
 }

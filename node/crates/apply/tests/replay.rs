@@ -52,29 +52,21 @@ fn recording() -> Recording {
         rest = tail;
         let index = || u64::from_le_bytes(body[..8].try_into().expect("8 bytes"));
         match head[0] {
-            b'E' => recording
-                .entries
-                .push(Entry::decode(body).expect("an entry")),
+            b'E' => recording.entries.push(Entry::decode(body).expect("an entry")),
             b'A' => {
-                recording
-                    .answers
-                    .insert(index(), Answer::Response(body[8], &body[9..]));
+                recording.answers.insert(index(), Answer::Response(body[8], &body[9..]));
             }
             b'X' => {
                 let code = i32::from_le_bytes(body[8..12].try_into().expect("4 bytes"));
                 let text = String::from_utf8(body[12..].to_vec()).expect("text");
-                recording
-                    .answers
-                    .insert(index(), Answer::Rejected(code, text));
+                recording.answers.insert(index(), Answer::Rejected(code, text));
             }
             b'K' => {
                 let name = body[0] as usize;
                 let key = u32::from_le_bytes(body[1..5].try_into().expect("4 bytes")) as usize;
                 let (name, rest) = body[5..].split_at(name);
                 let (key, value) = rest.split_at(key);
-                recording
-                    .database
-                    .insert((name.to_vec(), key.to_vec()), value.to_vec());
+                recording.database.insert((name.to_vec(), key.to_vec()), value.to_vec());
             }
             b'H' => recording.hash = pb::HashKvResponse::decode(body).expect("a hash"),
             b'Q' => {
@@ -97,11 +89,7 @@ struct Member {
 
 impl Member {
     fn open(disk: Arc<MemDisk>) -> Member {
-        let options = Options {
-            growth_bytes: 1 << 16,
-            map_bytes: 1 << 20,
-            ..Options::default()
-        };
+        let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
         let (backend, writer, committer) =
             Backend::open(disk.clone(), Path::new("db"), options).expect("a database");
         let initial = parse_initial_cluster("a<1>=http://127.0.0.1:42380").expect("a cluster");
@@ -113,49 +101,27 @@ impl Member {
             seed.set_ids(local_id, seed.cluster_id());
             seed
         } else {
-            Membership::load(
-                &backend.view(),
-                seed.cluster_id(),
-                local_id,
-                LEARNERS_MAX_DEFAULT,
-            )
-            .expect("members")
+            Membership::load(&backend.view(), seed.cluster_id(), local_id, LEARNERS_MAX_DEFAULT)
+                .expect("members")
         };
         let config = Config {
             quota: Quota::from_flag(0),
-            lease: lease::Config {
-                ttl_seconds_min: 2,
-                checkpoint_interval: None,
-            },
-            auth: auth::Config {
-                simple_token_ttl: None,
-                bcrypt_cost: 4,
-            },
+            lease: lease::Config { ttl_seconds_min: 2, checkpoint_interval: None },
+            auth: auth::Config { simple_token_ttl: None, bcrypt_cost: 4 },
             persist_checkpoints: false,
             results_bytes_max: usize::MAX,
             server_version: Version::new(3, 7),
         };
         let applier = Applier::open(backend, writer, Arc::new(Cluster::new(membership)), config)
             .expect("valid data");
-        Member {
-            disk,
-            applier,
-            committer,
-        }
+        Member { disk, applier, committer }
     }
 
     fn apply(&mut self, entry: &Entry, waits: bool) -> Outcome {
-        let outcome = self
-            .applier
-            .apply_entry(entry, &|_| waits, Duration::ZERO)
-            .expect("applicable");
+        let outcome =
+            self.applier.apply_entry(entry, &|_| waits, Duration::ZERO).expect("applicable");
         if self.applier.mvcc().is_compacting() {
-            while self
-                .applier
-                .mvcc()
-                .compaction_hash_step(100)
-                .expect("a hash")
-            {}
+            while self.applier.mvcc().compaction_hash_step(100).expect("a hash") {}
             let (mvcc, writer) = self.applier.mvcc_writer();
             while mvcc.compact_step(writer, 100).expect("a step") == CompactStep::More {}
             writer.end_local();
@@ -200,10 +166,7 @@ fn assert_same(ours: &Database, theirs: &Database) {
             value.map(|value| value.escape_ascii().to_string())
         )
     };
-    for (key, value) in theirs
-        .iter()
-        .filter(|((name, key), _)| !is_foreign(name, key))
-    {
+    for (key, value) in theirs.iter().filter(|((name, key), _)| !is_foreign(name, key)) {
         assert_eq!(show(key, ours.get(key)), show(key, Some(value)));
     }
     for key in ours.keys() {
@@ -218,10 +181,7 @@ fn assert_same(ours: &Database, theirs: &Database) {
 /// Removes the fields of a header that the server fills in.
 fn without_ids(header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
-        *header = pb::ResponseHeader {
-            revision: header.revision,
-            ..pb::ResponseHeader::default()
-        };
+        *header = pb::ResponseHeader { revision: header.revision, ..pb::ResponseHeader::default() };
     }
 }
 
@@ -238,10 +198,7 @@ fn expected(kind: u8, bytes: &[u8]) -> Response {
         kind => panic!("response of kind {kind}"),
     };
     let header = response.header_mut().expect("all of these have one");
-    *header = pb::ResponseHeader {
-        revision: header.revision,
-        ..pb::ResponseHeader::default()
-    };
+    *header = pb::ResponseHeader { revision: header.revision, ..pb::ResponseHeader::default() };
     response
 }
 
@@ -251,16 +208,8 @@ fn assert_answer(outcome: Outcome, answer: &Answer) {
         match answer {
             Answer::Response(kind, bytes) => {
                 let theirs = match kind {
-                    b'M' => {
-                        pb::MemberAddResponse::decode(*bytes)
-                            .expect("a response")
-                            .members
-                    }
-                    _ => {
-                        pb::MemberRemoveResponse::decode(*bytes)
-                            .expect("a response")
-                            .members
-                    }
+                    b'M' => pb::MemberAddResponse::decode(*bytes).expect("a response").members,
+                    _ => pb::MemberRemoveResponse::decode(*bytes).expect("a response").members,
                 };
                 let ours = change.result.expect("allowed");
                 let ours: Vec<pb::Member> = ours
@@ -325,11 +274,7 @@ fn responses_and_database_are_the_same_as_in_etcd() {
     let (hash, _) = member.applier.mvcc().hash_by_revision(0).expect("a hash");
     assert_eq!(
         (hash.hash, hash.compact_revision, hash.revision),
-        (
-            recording.hash.hash,
-            recording.hash.compact_revision,
-            recording.hash.hash_revision
-        )
+        (recording.hash.hash, recording.hash.compact_revision, recording.hash.hash_revision)
     );
     let database = member.database();
     assert_same(&database, &recording.database);
@@ -353,12 +298,7 @@ fn the_database_does_not_depend_on_whether_clients_wait() {
                 Duration::ZERO,
             )
             .expect("applicable");
-        while member
-            .applier
-            .mvcc()
-            .compaction_hash_step(100)
-            .expect("a hash")
-        {}
+        while member.applier.mvcc().compaction_hash_step(100).expect("a hash") {}
         let (mvcc, writer) = member.applier.mvcc_writer();
         while mvcc.compact_step(writer, 100).expect("a step") == CompactStep::More {}
     }
@@ -395,10 +335,7 @@ fn the_database_does_not_depend_on_restarts() {
 #[test]
 fn transactions_are_validated_as_in_etcd() {
     let recording = recording();
-    let duplicate = (
-        api::Error::DuplicateKey.code() as i32,
-        api::Error::DuplicateKey.to_string(),
-    );
+    let duplicate = (api::Error::DuplicateKey.code() as i32, api::Error::DuplicateKey.to_string());
     let mut only_rejected_here = 0;
     for (position, (code, text, request)) in recording.validated.iter().enumerate() {
         let request = pb::TxnRequest::decode(*request).expect("a request");
@@ -412,17 +349,10 @@ fn transactions_are_validated_as_in_etcd() {
             only_rejected_here += 1;
             continue;
         }
-        assert_eq!(
-            ours,
-            (*code, text.clone()),
-            "transaction {position}: {request:?}"
-        );
+        assert_eq!(ours, (*code, text.clone()), "transaction {position}: {request:?}");
     }
     assert!(recording.validated.len() >= 500);
-    assert!(
-        only_rejected_here > 0,
-        "the recording has no put into a deleted range without an end"
-    );
+    assert!(only_rejected_here > 0, "the recording has no put into a deleted range without an end");
 }
 
 /// Whether a transaction, or one nested in it, deletes a range without an end.

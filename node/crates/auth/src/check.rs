@@ -77,10 +77,7 @@ impl Check<'_> {
     /// Whether the user has this role.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {
-        let user = self
-            .state
-            .as_ref()
-            .and_then(|state| state.users.get(&self.identity.user));
+        let user = self.state.as_ref().and_then(|state| state.users.get(&self.identity.user));
         user.is_some_and(|user| user.has_role(role))
     }
 

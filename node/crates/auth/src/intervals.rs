@@ -37,10 +37,7 @@ pub(crate) struct Intervals {
 
 impl Default for Intervals {
     fn default() -> Intervals {
-        Intervals {
-            nodes: Vec::new(),
-            root: NONE,
-        }
+        Intervals { nodes: Vec::new(), root: NONE }
     }
 }
 
@@ -251,10 +248,7 @@ impl Intervals {
 fn extend<'a>(coverage: &mut Option<Coverage<'a>>, node: &'a Node) -> bool {
     match coverage {
         None => {
-            *coverage = Some(Coverage {
-                begin: &node.begin,
-                end: &node.end,
-            });
+            *coverage = Some(Coverage { begin: &node.begin, end: &node.end });
             true
         }
         Some(covered) => {
@@ -297,11 +291,7 @@ mod tests {
             }
             for begin in 1..63 {
                 let is_covered = covered[usize::from(begin)];
-                assert_eq!(
-                    intervals.contains_key(&key(begin)),
-                    is_covered,
-                    "round {round}"
-                );
+                assert_eq!(intervals.contains_key(&key(begin)), is_covered, "round {round}");
                 for end in begin + 1..=63 {
                     let expected = covered[usize::from(begin)..usize::from(end)]
                         .iter()

@@ -55,9 +55,5 @@ pub enum Error {
     #[error("users and roles cannot be read from the database: {0}")]
     Backend(#[from] backend::Error),
     #[error("{kind} {name:?} in the database is damaged: {reason}")]
-    Damaged {
-        kind: &'static str,
-        name: String,
-        reason: String,
-    },
+    Damaged { kind: &'static str, name: String, reason: String },
 }

@@ -73,9 +73,6 @@ mod tests {
         let longest = "x".repeat(PASSWORD_BYTES_MAX);
         assert!(hash_password(&longest, 4, [0; 16]).is_ok());
         let error = hash_password(&format!("{longest}x"), 4, [0; 16]).expect_err("too long");
-        assert_eq!(
-            error.to_string(),
-            "bcrypt: password length exceeds 72 bytes"
-        );
+        assert_eq!(error.to_string(), "bcrypt: password length exceeds 72 bytes");
     }
 }

@@ -87,9 +87,7 @@ impl User {
     }
 
     fn has_no_password(&self) -> bool {
-        self.record
-            .options
-            .is_some_and(|options| options.no_password)
+        self.record.options.is_some_and(|options| options.no_password)
     }
 }
 
@@ -149,10 +147,7 @@ impl Auth {
     #[must_use]
     pub fn check<'a>(&'a self, identity: &'a Identity) -> Check<'a> {
         let state = self.is_enabled().then(|| self.state.read());
-        Check {
-            state: state.filter(|state| state.enabled),
-            identity,
-        }
+        Check { state: state.filter(|state| state.enabled), identity }
     }
 
     /// Returns the hash of a user's password, and the auth revision. The caller verifies the password
@@ -192,9 +187,7 @@ impl Auth {
             _ => return Err(Error::AuthFailed),
         }
         Ok(match self.config.simple_token_ttl {
-            Some(ttl) => self
-                .tokens
-                .create(&request.simple_token, index, &request.name, ttl, now),
+            Some(ttl) => self.tokens.create(&request.simple_token, index, &request.name, ttl, now),
             None => String::new(),
         })
     }
@@ -288,24 +281,17 @@ impl Auth {
         revision: u64,
     ) -> Result<Bytes, Error> {
         if !password.is_empty() && hashed.is_empty() {
-            let digest = Sha256::new()
-                .chain_update(revision.to_be_bytes())
-                .chain_update(name)
-                .finalize();
+            let digest =
+                Sha256::new().chain_update(revision.to_be_bytes()).chain_update(name).finalize();
             let mut salt = [0; 16];
             salt.copy_from_slice(&digest[..16]);
             return hash_password(password, self.config.bcrypt_cost, salt)
                 .map(Bytes::from)
                 .map_err(|_| Error::NoPasswordUser);
         }
-        let hashed: Vec<u8> = hashed
-            .bytes()
-            .filter(|byte| !matches!(byte, b'\r' | b'\n'))
-            .collect();
-        BASE64
-            .decode(hashed)
-            .map(Bytes::from)
-            .map_err(|_| Error::NoPasswordUser)
+        let hashed: Vec<u8> =
+            hashed.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
+        BASE64.decode(hashed).map(Bytes::from).map_err(|_| Error::NoPasswordUser)
     }
 
     /// Deletes a user. Its tokens end.
@@ -341,10 +327,7 @@ impl Auth {
             let new = (&*request.password, &*request.hashed_password);
             self.password(&request.name, new, state.revision)?
         };
-        let record = Record {
-            password,
-            ..user.record.clone()
-        };
+        let record = Record { password, ..user.record.clone() };
         state.put_user(record, writer);
         state.save_revision(writer);
         self.tokens.remove_user(&request.name);
@@ -552,18 +535,12 @@ impl State {
                 permissions.add(permission);
             }
         }
-        let user = User {
-            record,
-            permissions,
-        };
+        let user = User { record, permissions };
         self.users.insert(name, user);
     }
 
     fn put_role(&mut self, name: &str, permissions: Vec<Permission>, writer: &mut Writer) {
-        let role = Role {
-            name: name.to_owned().into(),
-            key_permission: permissions,
-        };
+        let role = Role { name: name.to_owned().into(), key_permission: permissions };
         let value = Bytes::from(role.encode_to_vec());
         writer.put(Bucket::AuthRoles, name.as_bytes(), value);
         self.roles.insert(name.to_owned(), role.key_permission);

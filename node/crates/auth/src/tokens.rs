@@ -46,10 +46,7 @@ impl Tokens {
             known.swept = now;
             known.tokens.retain(|_, token| token.expiry > now);
         }
-        let token = Token {
-            user: user.to_owned(),
-            expiry: now + ttl,
-        };
+        let token = Token { user: user.to_owned(), expiry: now + ttl };
         known.tokens.insert(text.clone(), token);
         text
     }
@@ -98,11 +95,7 @@ mod tests {
         assert_eq!(tokens.user(&token, TTL, at(598)), Some("alice".to_owned()));
         assert_eq!(tokens.user(&token, TTL, at(898)), None);
         tokens.create(LETTERS, 8, "bob", TTL, at(899));
-        assert_eq!(
-            tokens.0.lock().tokens.len(),
-            1,
-            "the expired token is removed"
-        );
+        assert_eq!(tokens.0.lock().tokens.len(), 1, "the expired token is removed");
     }
 
     #[test]

@@ -48,12 +48,7 @@ pub struct Leaves {
 
 impl Default for Arrival {
     fn default() -> Arrival {
-        Arrival {
-            leaves: Leaves::default(),
-            id: 0,
-            page: Vec::new(),
-            needed: META_BYTES,
-        }
+        Arrival { leaves: Leaves::default(), id: 0, page: Vec::new(), needed: META_BYTES }
     }
 }
 
@@ -114,11 +109,7 @@ impl Arrival {
         let keys = &keys[..page.count().min(2)];
         let mut outline = vec![0; PAGE_HEADER_BYTES + keys.len() * ELEMENT_BYTES];
         let count = keys.len() as u16;
-        PageHeader {
-            count,
-            ..PageHeader::read(&self.page)?
-        }
-        .write(&mut outline);
+        PageHeader { count, ..PageHeader::read(&self.page)? }.write(&mut outline);
         for (index, key) in keys.iter().enumerate() {
             let at = PAGE_HEADER_BYTES + index * ELEMENT_BYTES;
             let fields = [0, outline.len() - at, key.len(), 0];
@@ -181,10 +172,7 @@ impl Leaves {
             file: tree.pages.mapping.clone(),
             page_size: tree.pages.page_size as u64,
         });
-        let pages = Pages {
-            mapping,
-            ..tree.pages.clone()
-        };
+        let pages = Pages { mapping, ..tree.pages.clone() };
         Tree::load(pages, tree.meta).map(Some)
     }
 }

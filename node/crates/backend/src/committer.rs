@@ -24,11 +24,7 @@ pub struct Committer {
 
 impl Committer {
     pub(crate) fn new(shared: Arc<Shared>, store: Store) -> Committer {
-        Committer {
-            shared,
-            store,
-            copy: None,
-        }
+        Committer { shared, store, copy: None }
     }
 
     /// The check of the pages, if the open has deferred it and its result is still missing.

@@ -103,11 +103,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                 let value = Bytes::from(inline_value(0, &Node::Leaf(Vec::new()), &[]));
                 entries.insert(
                     at,
-                    RootEntry {
-                        name: Bytes::copy_from_slice(name),
-                        flags: ELEMENT_BUCKET,
-                        value,
-                    },
+                    RootEntry { name: Bytes::copy_from_slice(name), flags: ELEMENT_BUCKET, value },
                 );
             }
         }
@@ -116,9 +112,8 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                 .iter_mut()
                 .find(|entry| entry.name == bucket.name)
                 .expect("every bucket of the batch was added above");
-            let (root, sequence) = entry
-                .bucket(base.meta.root)
-                .map_err(|damage| self.pages.explain(damage))?;
+            let (root, sequence) =
+                entry.bucket(base.meta.root).map_err(|damage| self.pages.explain(damage))?;
             let sequence = bucket.sequence.unwrap_or(sequence);
             // The page must live as long as the old tree, so an inline one is copied; it has at
             // most a quarter of a page.
@@ -137,11 +132,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         self.fill_percent = FILL_PERCENT_DEFAULT;
         let root = entries
             .iter()
-            .map(|entry| Entry::New {
-                flags: entry.flags,
-                key: &entry.name,
-                value: &entry.value,
-            })
+            .map(|entry| Entry::New { flags: entry.flags, key: &entry.name, value: &entry.value })
             .collect();
         let page = self.write_root(Node::Leaf(root))?;
         self.writer.flush()?;
@@ -154,18 +145,12 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         let inline = match &node {
             Node::Leaf(entries) => {
                 node.bytes() <= self.pages.page_size / 4
-                    && entries
-                        .iter()
-                        .all(|entry| entry.flags() & ELEMENT_BUCKET == 0)
+                    && entries.iter().all(|entry| entry.flags() & ELEMENT_BUCKET == 0)
             }
             Node::Branch(children) => children.is_empty(),
         };
         if inline {
-            let leaf = if node.is_empty() {
-                Node::Leaf(Vec::new())
-            } else {
-                node
-            };
+            let leaf = if node.is_empty() { Node::Leaf(Vec::new()) } else { node };
             return Ok(inline_value(sequence, &leaf, &self.old));
         }
         let root = self.write_root(node)?;
@@ -192,14 +177,9 @@ impl<'a, 'w> Rewrite<'a, 'w> {
 
     /// Reads a page of the old tree and marks it as freed, because the new tree replaces it.
     fn take(&mut self, id: u64) -> Result<Page<'a>, Error> {
-        let (page, overflow) = self
-            .pages
-            .page_and_overflow(id)
-            .map_err(|damage| self.pages.explain(damage))?;
-        self.freed.push(Run {
-            start: id,
-            len: 1 + overflow,
-        });
+        let (page, overflow) =
+            self.pages.page_and_overflow(id).map_err(|damage| self.pages.explain(damage))?;
+        self.freed.push(Run { start: id, len: 1 + overflow });
         Ok(page)
     }
 
@@ -211,14 +191,12 @@ impl<'a, 'w> Rewrite<'a, 'w> {
     ) -> Result<Applied<'b>, Error> {
         let pages = self.pages;
         if depth > DEPTH_MAX {
-            return Err(pages.explain(Damage::new(
-                page.id(),
-                format!("more than {DEPTH_MAX} levels"),
-            )));
+            return Err(
+                pages.explain(Damage::new(page.id(), format!("more than {DEPTH_MAX} levels")))
+            );
         }
         if page.is_leaf() {
-            self.apply_to_leaf(page, changes)
-                .map_err(|damage| pages.explain(damage))
+            self.apply_to_leaf(page, changes).map_err(|damage| pages.explain(damage))
         } else {
             self.apply_to_branch(&page, changes, depth)
         }
@@ -234,19 +212,12 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         let mut shrunk = false;
         let mut changes = changes.iter().peekable();
         let new = |change: &Change<'b>| {
-            change.value.map(|value| Entry::New {
-                flags: 0,
-                key: change.key,
-                value,
-            })
+            change.value.map(|value| Entry::New { flags: 0, key: change.key, value })
         };
         for index in 0..page.count() {
             let element = page.leaf_element(index)?;
             if index > 0 && page.key(index - 1)? >= element.key {
-                return Err(Damage::new(
-                    page.id(),
-                    format!("element {index} is out of order"),
-                ));
+                return Err(Damage::new(page.id(), format!("element {index} is out of order")));
             }
             while let Some(change) = changes.next_if(|change| change.key < element.key) {
                 entries.extend(new(change));
@@ -274,10 +245,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         }
         entries.extend(changes.filter_map(new));
         self.old.push(page.into_bytes());
-        Ok(Applied {
-            node: Node::Leaf(entries),
-            shrunk,
-        })
+        Ok(Applied { node: Node::Leaf(entries), shrunk })
     }
 
     fn apply_to_branch<'b>(
@@ -327,10 +295,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
                 if let Some(held) = held.take() {
                     self.write(&held.node, &mut out)?;
                 }
-                out.push(Child {
-                    key: Key::new(key),
-                    page: id,
-                });
+                out.push(Child { key: Key::new(key), page: id });
                 untouched = true;
                 continue;
             }
@@ -364,10 +329,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             self.write(&last.node, &mut out)?;
         }
         shrunk |= out.len() < page.count();
-        Ok(Applied {
-            node: Node::Branch(out),
-            shrunk,
-        })
+        Ok(Applied { node: Node::Branch(out), shrunk })
     }
 
     fn apply_to_child<'b>(
@@ -385,10 +347,8 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             && let Some(next) = next
             && child.key(child.count() - 1).map_err(explain)? >= next
         {
-            let what = format!(
-                "its last key is not below the next one in branch page {}",
-                page.id()
-            );
+            let what =
+                format!("its last key is not below the next one in branch page {}", page.id());
             return Err(explain(Damage::new(child.id(), what)));
         }
         let child = self.take(child.id())?;
@@ -396,10 +356,7 @@ impl<'a, 'w> Rewrite<'a, 'w> {
     }
 
     fn is_underfull(&self, applied: &Applied<'_>) -> bool {
-        applied.shrunk
-            && applied
-                .node
-                .is_underfull(self.pages.page_size, self.fill_percent)
+        applied.shrunk && applied.node.is_underfull(self.pages.page_size, self.fill_percent)
     }
 
     fn join<'b>(&self, mut left: Applied<'b>, right: Applied<'b>) -> Result<Applied<'b>, Error> {
@@ -408,10 +365,9 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             (Node::Branch(left), Node::Branch(right)) => left.extend(right),
             _ => {
                 let what = "the leaves below a branch are at different depths";
-                return Err(self.pages.explain(Damage::new(
-                    self.freed.last().map_or(0, |run| run.start),
-                    what,
-                )));
+                return Err(self
+                    .pages
+                    .explain(Damage::new(self.freed.last().map_or(0, |run| run.start), what)));
             }
         }
         left.shrunk |= right.shrunk;
@@ -425,22 +381,17 @@ impl<'a, 'w> Rewrite<'a, 'w> {
             let count = node.range_bytes(&range).div_ceil(page_size) as u64;
             let run = self.allocator.take(count);
             let old = &self.old;
-            self.writer.page(run, |page| {
-                node.write(&range, run.start, (count - 1) as u32, old, page)
-            })?;
+            self.writer
+                .page(run, |page| node.write(&range, run.start, (count - 1) as u32, old, page))?;
             self.written.push(run.start);
             let key = Key::new(node.key(range.start, old));
             if above.last().is_some_and(|last| last.key >= key) {
                 let what = format!("key {key:?} is out of order between two pages below a branch");
-                return Err(self.pages.explain(Damage::new(
-                    self.freed.last().map_or(0, |run| run.start),
-                    what,
-                )));
+                return Err(self
+                    .pages
+                    .explain(Damage::new(self.freed.last().map_or(0, |run| run.start), what)));
             }
-            above.push(Child {
-                key,
-                page: run.start,
-            });
+            above.push(Child { key, page: run.start });
         }
         Ok(())
     }

@@ -25,13 +25,7 @@ pub(crate) struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     pub(crate) fn empty(pages: &'a Pages) -> Cursor<'a> {
-        Cursor {
-            pages,
-            stack: Vec::new(),
-            saw_nested: false,
-            leaves_left: 0,
-            reads_values: false,
-        }
+        Cursor { pages, stack: Vec::new(), saw_nested: false, leaves_left: 0, reads_values: false }
     }
 
     /// Moves to the first element whose key is not below `from`.
@@ -98,10 +92,7 @@ impl<'a> Cursor<'a> {
             let before = page.leaf_element(*index - 1)?;
             let now = page.leaf_element(*index)?;
             if before.key >= now.key {
-                return Err(Damage::new(
-                    page.id(),
-                    format!("element {index} is out of order"),
-                ));
+                return Err(Damage::new(page.id(), format!("element {index} is out of order")));
             }
             if !now.is_bucket() {
                 return Ok(());
@@ -149,10 +140,7 @@ impl<'a> Cursor<'a> {
             if *index < page.count() {
                 let before = page.branch_element(*index - 1)?.0;
                 if before >= page.branch_element(*index)?.0 {
-                    return Err(Damage::new(
-                        page.id(),
-                        format!("element {index} is out of order"),
-                    ));
+                    return Err(Damage::new(page.id(), format!("element {index} is out of order")));
                 }
                 break self.pages.child(page, *index)?;
             }
@@ -167,10 +155,7 @@ impl<'a> Cursor<'a> {
                 {
                     return Err(Damage::new(
                         page.id(),
-                        format!(
-                            "its first key is not above the last key of page {}",
-                            left.id()
-                        ),
+                        format!("its first key is not above the last key of page {}", left.id()),
                     ));
                 }
                 if self.reads_values && page.len_bytes() >= LARGE_LEAF_BYTES {

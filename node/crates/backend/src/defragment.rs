@@ -125,12 +125,7 @@ impl Committer {
         if copy_size_bytes < size_bytes && copy_in_use_bytes <= in_use_bytes.max(in_use_bytes_max) {
             return Ok(());
         }
-        Err(Error::CopyTooLarge {
-            size_bytes,
-            in_use_bytes,
-            copy_size_bytes,
-            copy_in_use_bytes,
-        })
+        Err(Error::CopyTooLarge { size_bytes, in_use_bytes, copy_size_bytes, copy_in_use_bytes })
     }
 
     fn begin_copy(&self) -> Result<Copy, Error> {
@@ -155,9 +150,7 @@ impl Committer {
         copy.temporary.rename(&path)?;
         // From here on the copy is the database, even if the directory cannot be synced: the next
         // commit first syncs it.
-        let Copy {
-            mut store, tree, ..
-        } = copy;
+        let Copy { mut store, tree, .. } = copy;
         (store.path, store.record) = (path, record);
         store.options = self.store.options;
         store.directory_unsynced = true;
@@ -228,17 +221,11 @@ enum Progress {
 
 impl Copy {
     fn begin(old: &Store, tree: &Tree) -> Result<Copy, Error> {
-        let options = StoreOptions {
-            sync: false,
-            ..old.options
-        };
+        let options = StoreOptions { sync: false, ..old.options };
         let (temporary, store, copy) =
             Store::create_temporary(Arc::clone(&old.disk), &old.path, old.page_size, options)?;
         let progress = match tree.entries.first() {
-            Some(entry) => Progress::In {
-                bucket: entry.name.clone(),
-                last: None,
-            },
+            Some(entry) => Progress::In { bucket: entry.name.clone(), last: None },
             None => Progress::End,
         };
         Ok(Copy {
@@ -292,26 +279,17 @@ impl Copy {
                 "bucket {} contains nested buckets, which etcd does not create; defragmentation is not supported",
                 bucket.escape_ascii()
             );
-            return Err(Error::Unsupported {
-                path: tree.pages.path.to_path_buf(),
-                what,
-            });
+            return Err(Error::Unsupported { path: tree.pages.path.to_path_buf(), what });
         }
-        let fill_percent = if bucket == Bucket::Key.name() {
-            key_fill_percent
-        } else {
-            FILL_PERCENT
-        };
+        let fill_percent =
+            if bucket == Bucket::Key.name() { key_fill_percent } else { FILL_PERCENT };
         let changes = BucketChanges {
             name: bucket,
             fill_percent,
             sequence: Some(sequence),
             changes: copied
                 .iter()
-                .map(|(key, value)| Change {
-                    key: key.as_ref(),
-                    value: Some(value),
-                })
+                .map(|(key, value)| Change { key: key.as_ref(), value: Some(value) })
                 .collect(),
         };
         let staged = self.store.stage(&self.tree, &[changes])?;
@@ -320,10 +298,7 @@ impl Copy {
             Some((key, _)) if bytes >= bytes_max => *last = Some(key),
             _ => {
                 self.progress = match tree.entries.get(at + 1) {
-                    Some(entry) => Progress::In {
-                        bucket: entry.name.clone(),
-                        last: None,
-                    },
+                    Some(entry) => Progress::In { bucket: entry.name.clone(), last: None },
                     None => Progress::End,
                 };
             }
@@ -350,15 +325,9 @@ impl Copy {
             let part: Vec<Change<'_>> = map
                 .iter()
                 .filter(|(key, _)| is_copied(bucket.name(), key))
-                .map(|(key, value)| Change {
-                    key,
-                    value: value.as_deref(),
-                })
+                .map(|(key, value)| Change { key, value: value.as_deref() })
                 .collect();
-            bytes += part
-                .iter()
-                .map(|change| change.value.map_or(0, <[u8]>::len))
-                .sum::<usize>();
+            bytes += part.iter().map(|change| change.value.map_or(0, <[u8]>::len)).sum::<usize>();
             let later = map.iter().filter(|(key, _)| !is_copied(bucket.name(), key));
             self.added_bytes += later
                 .filter_map(|(key, value)| Some(key.len() + value.as_ref()?.len()))
@@ -438,27 +407,16 @@ impl Copy {
         // Transaction IDs keep increasing across the replacement.
         let txid = self.tree.meta.txid.max(old.meta.txid) + 1;
         for txid in [txid - 1, txid] {
-            self.store.write_meta(&Meta {
-                txid,
-                ..self.tree.meta
-            })?;
+            self.store.write_meta(&Meta { txid, ..self.tree.meta })?;
         }
         self.sync()?;
-        let meta = Meta {
-            txid,
-            ..self.tree.meta
-        };
-        let pages = Pages {
-            path: Arc::clone(&old.pages.path),
-            ..self.tree.pages.clone()
-        };
+        let meta = Meta { txid, ..self.tree.meta };
+        let pages = Pages { path: Arc::clone(&old.pages.path), ..self.tree.pages.clone() };
         let tree = Tree::load(pages, meta)?;
         if tree.applied != old.applied {
             // The file was damaged while it was read: do not replace it with this copy.
-            let what = format!(
-                "the copy ends at {:?}, the file at {:?}",
-                tree.applied, old.applied
-            );
+            let what =
+                format!("the copy ends at {:?}, the file at {:?}", tree.applied, old.applied);
             return Err(old.pages.explain(Damage::new(old.meta.root, what)));
         }
         self.tree = Arc::new(tree);

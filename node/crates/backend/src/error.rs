@@ -17,12 +17,7 @@ pub enum Error {
     #[error(
         "{path} is not a bolt database: magic {seen:#010x} where {expected:#010x} was expected, {len} bytes long; restore it from a snapshot, or remove it if this member is new"
     )]
-    NotBolt {
-        path: PathBuf,
-        seen: u32,
-        expected: u32,
-        len: u64,
-    },
+    NotBolt { path: PathBuf, seen: u32, expected: u32, len: u64 },
     /// A bolt file with an unsupported format version or page size.
     #[error("database {path} cannot be read: {what}")]
     Unsupported {
@@ -45,11 +40,7 @@ pub enum Error {
     #[error(
         "database {path} is truncated: it has {len} bytes, its meta page requires {needed}; restore this member from a snapshot, or remove it from the cluster and add it again"
     )]
-    Truncated {
-        path: PathBuf,
-        len: u64,
-        needed: u64,
-    },
+    Truncated { path: PathBuf, len: u64, needed: u64 },
     /// A page with invalid content. Its byte offset is `page` times `page_size`.
     #[error(
         "database {file} is damaged: page {page} (offset {}): {what}; restore this member from a snapshot, or remove it from the cluster and add it again",
@@ -102,16 +93,10 @@ impl Error {
     pub(crate) fn io(path: &Path, action: &'static str, source: io::Error) -> Error {
         let path = path.to_path_buf();
         match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Full {
-                path,
-                action,
-                source,
-            },
-            _ => Error::Io {
-                path,
-                action,
-                source,
-            },
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                Error::Full { path, action, source }
+            }
+            _ => Error::Io { path, action, source },
         }
     }
 }
@@ -126,9 +111,6 @@ pub(crate) enum Damage {
 
 impl Damage {
     pub(crate) fn new(page: u64, what: impl Into<Cow<'static, str>>) -> Damage {
-        Damage::Page {
-            page,
-            what: what.into(),
-        }
+        Damage::Page { page, what: what.into() }
     }
 }

@@ -28,10 +28,7 @@ pub(crate) struct PageSet {
 impl PageSet {
     /// Creates an empty set with capacity for the pages below `pages`.
     pub(crate) fn with_capacity(pages: u64) -> PageSet {
-        PageSet {
-            words: vec![0; pages.div_ceil(64) as usize],
-            ..PageSet::default()
-        }
+        PageSet { words: vec![0; pages.div_ceil(64) as usize], ..PageSet::default() }
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -39,9 +36,7 @@ impl PageSet {
     }
 
     pub(crate) fn contains(&self, page: u64) -> bool {
-        self.words
-            .get((page / 64) as usize)
-            .is_some_and(|word| word & (1 << (page % 64)) != 0)
+        self.words.get((page / 64) as usize).is_some_and(|word| word & (1 << (page % 64)) != 0)
     }
 
     /// Adds pages. Returns false and changes nothing if the set already has one of them.
@@ -130,23 +125,13 @@ impl<'a> Allocator<'a> {
     pub(crate) fn new(free: &'a mut PageSet, high_water: u64) -> Allocator<'a> {
         let unknown = free.words.iter().skip(free.empty_words);
         free.empty_words += unknown.take_while(|word| **word == 0).count();
-        Allocator {
-            free,
-            high_water,
-            searched: BTreeMap::new(),
-            taken: Vec::new(),
-        }
+        Allocator { free, high_water, searched: BTreeMap::new(), taken: Vec::new() }
     }
 
     /// Returns the lowest free run of `len` pages, or new pages at the high water mark if there is
     /// none.
     pub(crate) fn take(&mut self, len: u64) -> Run {
-        let from = self
-            .searched
-            .range(..=len)
-            .map(|(_, from)| *from)
-            .max()
-            .unwrap_or(0);
+        let from = self.searched.range(..=len).map(|(_, from)| *from).max().unwrap_or(0);
         let run = match self.free.find(from, len) {
             Some(run) => {
                 self.free.remove(run);
@@ -155,10 +140,7 @@ impl<'a> Allocator<'a> {
             }
             None => {
                 self.searched.insert(len, u64::MAX);
-                let run = Run {
-                    start: self.high_water,
-                    len,
-                };
+                let run = Run { start: self.high_water, len };
                 self.high_water += len;
                 run
             }
@@ -183,10 +165,7 @@ mod tests {
     fn set(runs: &[(u64, u64)]) -> PageSet {
         let mut set = PageSet::default();
         for (start, len) in runs {
-            assert!(set.insert(Run {
-                start: *start,
-                len: *len
-            }));
+            assert!(set.insert(Run { start: *start, len: *len }));
         }
         set
     }

@@ -19,10 +19,7 @@ impl Key {
         if key.len() <= INLINE_BYTES {
             let mut bytes = [0; INLINE_BYTES];
             bytes[..key.len()].copy_from_slice(key);
-            Key::Inline {
-                len: key.len() as u8,
-                bytes,
-            }
+            Key::Inline { len: key.len() as u8, bytes }
         } else {
             Key::Heap(key.into())
         }

@@ -35,12 +35,8 @@ impl Layer {
         let bytes = key.len() + change.as_ref().map_or(0, Bytes::len) + ENTRY_OVERHEAD_BYTES;
         self.maps[bucket.index()].write().insert(key, change);
         // No other thread writes the counters, so load and store are enough.
-        self.changes
-            .store(self.changes.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        self.bytes.store(
-            self.bytes.load(Ordering::Relaxed) + bytes,
-            Ordering::Relaxed,
-        );
+        self.changes.store(self.changes.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.bytes.store(self.bytes.load(Ordering::Relaxed) + bytes, Ordering::Relaxed);
     }
 
     /// Returns the change of a key; `Some(None)` is a deletion.
@@ -70,14 +66,8 @@ impl Layer {
         from: &[u8],
         to: Option<&'a [u8]>,
     ) -> LayerWalk<'a> {
-        let mut walk = LayerWalk {
-            layer: self,
-            bucket,
-            to,
-            chunk: Vec::new(),
-            next: 0,
-            more: true,
-        };
+        let mut walk =
+            LayerWalk { layer: self, bucket, to, chunk: Vec::new(), next: 0, more: true };
         walk.refill(Bound::Included(from));
         walk
     }
@@ -137,10 +127,7 @@ impl Map {
             Bound::Excluded(from) => self.run.partition_point(|(key, _)| key.as_ref() <= from),
         };
         let mut run = self.run[start..].iter().peekable();
-        let mut rest = self
-            .rest
-            .range::<[u8], _>((from, Bound::Unbounded))
-            .peekable();
+        let mut rest = self.rest.range::<[u8], _>((from, Bound::Unbounded)).peekable();
         std::iter::from_fn(move || {
             let from_run = match (run.peek(), rest.peek()) {
                 (Some((a, _)), Some((b, _))) => a < *b,
@@ -170,9 +157,7 @@ pub(crate) struct LayerWalk<'a> {
 impl LayerWalk<'_> {
     /// Returns the current change, or `None` at the end.
     pub(crate) fn peek(&self) -> Option<(&[u8], &Change)> {
-        self.chunk
-            .get(self.next)
-            .map(|(key, change)| (key.as_ref(), change))
+        self.chunk.get(self.next).map(|(key, change)| (key.as_ref(), change))
     }
 
     /// Moves to the next change.

@@ -57,9 +57,7 @@ impl CommitRecord {
             return;
         };
         let last = self.last.lock();
-        let words = [*id, last.0]
-            .into_iter()
-            .chain(last.1.into_iter().flatten());
+        let words = [*id, last.0].into_iter().chain(last.1.into_iter().flatten());
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         let _ = file.write_all_at(&bytes, 0);
     }
@@ -94,11 +92,7 @@ impl Backend {
         let [id, free_pages, fingerprints @ ..] = read_words(file.as_ref())?;
         let own = fingerprint(&self.shared.layers().tree);
         let belongs = fingerprints.chunks(own.len()).any(|one| one == own);
-        belongs.then_some(Lineage {
-            id,
-            file,
-            free_pages,
-        })
+        belongs.then_some(Lineage { id, file, free_pages })
     }
 }
 
@@ -116,18 +110,10 @@ impl Committer {
 fn read_words(file: &dyn DiskFile) -> Option<[u64; WORDS]> {
     let mut bytes = [0; 8 * WORDS];
     file.read_exact_at(&mut bytes, 0).ok()?;
-    Some(std::array::from_fn(|at| {
-        read_u64(&bytes, 8 * at).unwrap_or(0)
-    }))
+    Some(std::array::from_fn(|at| read_u64(&bytes, 8 * at).unwrap_or(0)))
 }
 
 fn fingerprint(tree: &Tree) -> Fingerprint {
     let (meta, applied) = (tree.meta, tree.applied);
-    [
-        meta.txid,
-        meta.root,
-        meta.high_water,
-        applied.index,
-        applied.term,
-    ]
+    [meta.txid, meta.root, meta.high_water, applied.index, applied.term]
 }

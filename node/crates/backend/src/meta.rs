@@ -77,10 +77,7 @@ impl Meta {
         }
         let computed = fnv1a(&page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + CHECKSUMMED_BYTES]);
         if u64_at(CHECKSUMMED_BYTES) != computed {
-            return Err(BadMeta::Checksum {
-                stored: u64_at(CHECKSUMMED_BYTES),
-                computed,
-            });
+            return Err(BadMeta::Checksum { stored: u64_at(CHECKSUMMED_BYTES), computed });
         }
         let meta = Meta {
             page_size: u32_at(8),
@@ -102,11 +99,7 @@ impl Meta {
                 "page size {size}, expected a power of two from {PAGE_BYTES_MIN} to {PAGE_BYTES_MAX}"
             )));
         }
-        if self
-            .high_water
-            .checked_mul(size as u64)
-            .is_none_or(|bytes| bytes > i64::MAX as u64)
-        {
+        if self.high_water.checked_mul(size as u64).is_none_or(|bytes| bytes > i64::MAX as u64) {
             return Err(BadMeta::Field(format!(
                 "high water mark {} exceeds the largest possible file",
                 self.high_water
@@ -135,25 +128,13 @@ impl Meta {
     /// Encodes the meta as page number `id`; the rest of `page` is zeroed.
     pub(crate) fn write(&self, id: u64, page: &mut [u8]) {
         page.fill(0);
-        PageHeader {
-            id,
-            flags: FLAG_META,
-            count: 0,
-            overflow: 0,
-        }
-        .write(page);
+        PageHeader { id, flags: FLAG_META, count: 0, overflow: 0 }.write(page);
         let body = &mut page[PAGE_HEADER_BYTES..];
         body[0..4].copy_from_slice(&MAGIC.to_le_bytes());
         body[4..8].copy_from_slice(&VERSION.to_le_bytes());
         body[8..12].copy_from_slice(&self.page_size.to_le_bytes());
         body[12..16].copy_from_slice(&self.flags.to_le_bytes());
-        let words = [
-            self.root,
-            self.sequence,
-            self.freelist,
-            self.high_water,
-            self.txid,
-        ];
+        let words = [self.root, self.sequence, self.freelist, self.high_water, self.txid];
         for (at, word) in words.into_iter().enumerate() {
             body[16 + 8 * at..24 + 8 * at].copy_from_slice(&word.to_le_bytes());
         }

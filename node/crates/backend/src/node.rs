@@ -51,9 +51,9 @@ impl<'b> Entry<'b> {
         'b: 'p,
     {
         match self {
-            Entry::Old {
-                page, start, key, ..
-            } => &old[*page as usize][*start..*start + *key as usize],
+            Entry::Old { page, start, key, .. } => {
+                &old[*page as usize][*start..*start + *key as usize]
+            }
             Entry::New { key, .. } => key,
         }
     }
@@ -63,13 +63,7 @@ impl<'b> Entry<'b> {
         'b: 'p,
     {
         match self {
-            Entry::Old {
-                page,
-                start,
-                key,
-                value,
-                ..
-            } => {
+            Entry::Old { page, start, key, value, .. } => {
                 let start = *start + *key as usize;
                 &old[*page as usize][start..start + *value as usize]
             }
@@ -145,10 +139,9 @@ impl Node<'_> {
     pub(crate) fn range_bytes(&self, range: &Range<usize>) -> usize {
         PAGE_HEADER_BYTES
             + match self {
-                Node::Leaf(entries) => entries[range.clone()]
-                    .iter()
-                    .map(Entry::bytes)
-                    .sum::<usize>(),
+                Node::Leaf(entries) => {
+                    entries[range.clone()].iter().map(Entry::bytes).sum::<usize>()
+                }
                 Node::Branch(children) => children[range.clone()].iter().map(Child::bytes).sum(),
             }
     }
@@ -162,20 +155,10 @@ impl Node<'_> {
         old: &[Cow<'_, [u8]>],
         page: &mut [u8],
     ) {
-        let flags = if matches!(self, Node::Leaf(_)) {
-            FLAG_LEAF
-        } else {
-            FLAG_BRANCH
-        };
+        let flags = if matches!(self, Node::Leaf(_)) { FLAG_LEAF } else { FLAG_BRANCH };
         // `split` returns no range longer than ELEMENTS_MAX.
         let count = range.len() as u16;
-        PageHeader {
-            id,
-            flags,
-            count,
-            overflow,
-        }
-        .write(page);
+        PageHeader { id, flags, count, overflow }.write(page);
         let mut at = PAGE_HEADER_BYTES;
         let mut data = PAGE_HEADER_BYTES + range.len() * ELEMENT_BYTES;
         let word = |page: &mut [u8], at: usize, word: u32| {
@@ -227,10 +210,7 @@ fn split<T>(
         return Vec::new();
     }
     if total <= page_size && entries.len() <= ELEMENTS_MAX {
-        return vec![Range {
-            start: 0,
-            end: entries.len(),
-        }];
+        return vec![Range { start: 0, end: entries.len() }];
     }
     let threshold = page_size * fill_percent / 100;
     let large = LARGE_ENTRY_PAGES * page_size;

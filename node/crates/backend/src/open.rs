@@ -38,9 +38,7 @@ impl Store {
         let io = |action| move |source| Error::io(path, action, source);
         let file = disk.open(path, OpenMode::Create).map_err(io("open"))?;
         if !file.try_lock_exclusive().map_err(io("lock"))? {
-            return Err(Error::Locked {
-                path: path.to_path_buf(),
-            });
+            return Err(Error::Locked { path: path.to_path_buf() });
         }
         if is_uninitialized(&*file).map_err(io("read"))? {
             initialize(&*file, path, options.page_bytes)?;
@@ -73,15 +71,9 @@ impl Store {
         }
         let page_size = meta.page_size as usize;
         let needed = meta.high_water * page_size as u64;
-        let len = file
-            .len()
-            .map_err(|source| Error::io(path, "get the size of", source))?;
+        let len = file.len().map_err(|source| Error::io(path, "get the size of", source))?;
         if len < needed {
-            return Err(Error::Truncated {
-                path: path.to_path_buf(),
-                len,
-                needed,
-            });
+            return Err(Error::Truncated { path: path.to_path_buf(), len, needed });
         }
         let mapping = map(path, &*file, needed, options.map_bytes)?;
         let path = Arc::new(path.to_path_buf());
@@ -128,10 +120,7 @@ impl Store {
                 Err(source) => return Err(Error::io(&temporary, "create", source)),
             }
         };
-        if !file
-            .try_lock_exclusive()
-            .map_err(|source| Error::io(&temporary, "lock", source))?
-        {
+        if !file.try_lock_exclusive().map_err(|source| Error::io(&temporary, "lock", source))? {
             return Err(Error::Locked { path: temporary });
         }
         initialize(&*file, &temporary, page_size)?;
@@ -197,14 +186,10 @@ fn initialize(file: &dyn DiskFile, path: &Path, page_size: usize) -> Result<(), 
         let what = format!(
             "the requested page size is {page_size}, expected a power of two from {PAGE_BYTES_MIN} to {PAGE_BYTES_MAX}"
         );
-        return Err(Error::Unsupported {
-            path: path.to_path_buf(),
-            what,
-        });
+        return Err(Error::Unsupported { path: path.to_path_buf(), what });
     }
     let io = |source| Error::io(path, "create", source);
-    file.write_all_at(&new_root(page_size), 2 * page_size as u64)
-        .map_err(io)?;
+    file.write_all_at(&new_root(page_size), 2 * page_size as u64).map_err(io)?;
     file.sync_data().map_err(io)?;
     let mut metas = vec![0; 2 * page_size];
     for txid in 0..2 {
@@ -229,30 +214,13 @@ fn new_root(page_size: usize) -> Vec<u8> {
     let mut names = Bucket::ALL.map(Bucket::name);
     names.sort_unstable();
     let mut empty = [0; 32];
-    PageHeader {
-        id: 0,
-        flags: FLAG_LEAF,
-        count: 0,
-        overflow: 0,
-    }
-    .write(&mut empty[16..]);
+    PageHeader { id: 0, flags: FLAG_LEAF, count: 0, overflow: 0 }.write(&mut empty[16..]);
     let mut page = vec![0; page_size];
-    PageHeader {
-        id: 2,
-        flags: FLAG_LEAF,
-        count: names.len() as u16,
-        overflow: 0,
-    }
-    .write(&mut page);
+    PageHeader { id: 2, flags: FLAG_LEAF, count: names.len() as u16, overflow: 0 }.write(&mut page);
     let mut data = PAGE_HEADER_BYTES + names.len() * ELEMENT_BYTES;
     for (index, name) in names.into_iter().enumerate() {
         let at = PAGE_HEADER_BYTES + index * ELEMENT_BYTES;
-        let words = [
-            ELEMENT_BUCKET,
-            (data - at) as u32,
-            name.len() as u32,
-            empty.len() as u32,
-        ];
+        let words = [ELEMENT_BUCKET, (data - at) as u32, name.len() as u32, empty.len() as u32];
         for (place, word) in words.into_iter().enumerate() {
             page[at + 4 * place..at + 4 * place + 4].copy_from_slice(&word.to_le_bytes());
         }
@@ -298,10 +266,7 @@ fn read_meta(path: &Path, file: &dyn DiskFile) -> Result<Meta, Error> {
             if meta.page_size as usize == size {
                 Ok(meta)
             } else {
-                Err(BadMeta::Field(format!(
-                    "page size {} at offset {size}",
-                    meta.page_size
-                )))
+                Err(BadMeta::Field(format!("page size {} at offset {size}", meta.page_size)))
             }
         });
         let done = found.is_ok();
@@ -316,29 +281,15 @@ fn read_meta(path: &Path, file: &dyn DiskFile) -> Result<Meta, Error> {
     }
     let second = second.unwrap_or(Err(BadMeta::Short(0)));
     match (first, second) {
-        (Ok(first), Ok(second)) => Ok(if second.txid > first.txid {
-            second
-        } else {
-            first
-        }),
+        (Ok(first), Ok(second)) => Ok(if second.txid > first.txid { second } else { first }),
         (Ok(meta), Err(_)) | (Err(_), Ok(meta)) => Ok(meta),
         (Err(BadMeta::Version(seen)), Err(_)) => Err(Error::Unsupported {
             path: path.to_path_buf(),
-            what: format!(
-                "bolt format version {seen}, expected {}",
-                crate::meta::VERSION
-            ),
+            what: format!("bolt format version {seen}, expected {}", crate::meta::VERSION),
         }),
         (Err(BadMeta::Magic(seen)), Err(BadMeta::Magic(_) | BadMeta::Short(_))) => {
-            let len = file
-                .len()
-                .map_err(|source| Error::io(path, "get the size of", source))?;
-            Err(Error::NotBolt {
-                path: path.to_path_buf(),
-                seen,
-                expected: MAGIC,
-                len,
-            })
+            let len = file.len().map_err(|source| Error::io(path, "get the size of", source))?;
+            Err(Error::NotBolt { path: path.to_path_buf(), seen, expected: MAGIC, len })
         }
         (Err(first), Err(second)) => Err(Error::BadMeta {
             path: path.to_path_buf(),

@@ -85,10 +85,7 @@ impl<'a> Page<'a> {
             Damage::new(id, format!("{} bytes are too few for a page", bytes.len()))
         })?;
         if header.id != id {
-            return Err(Damage::new(
-                id,
-                format!("its header has page number {}", header.id),
-            ));
+            return Err(Damage::new(id, format!("its header has page number {}", header.id)));
         }
         Page::parse_body(bytes, header)
     }
@@ -97,21 +94,12 @@ impl<'a> Page<'a> {
     /// bbolt writes any number there. `at` is the page that contains it, for error messages.
     pub(crate) fn parse_inline(bytes: Cow<'a, [u8]>, at: u64) -> Result<Page<'a>, Damage> {
         let mut header = PageHeader::read(&bytes).ok_or_else(|| {
-            Damage::new(
-                at,
-                format!(
-                    "inline bucket: {} bytes are too few for a page",
-                    bytes.len()
-                ),
-            )
+            Damage::new(at, format!("inline bucket: {} bytes are too few for a page", bytes.len()))
         })?;
         if header.flags != FLAG_LEAF {
             return Err(Damage::new(
                 at,
-                format!(
-                    "inline bucket: flags {:#06x}, expected a leaf",
-                    header.flags
-                ),
+                format!("inline bucket: flags {:#06x}, expected a leaf", header.flags),
             ));
         }
         header.id = at;
@@ -139,12 +127,7 @@ impl<'a> Page<'a> {
         if !leaf && count == 0 {
             return Err(Damage::new(header.id, "a branch without elements"));
         }
-        Ok(Page {
-            bytes,
-            id: header.id,
-            count,
-            leaf,
-        })
+        Ok(Page { bytes, id: header.id, count, leaf })
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -259,24 +242,15 @@ impl<'a> Page<'a> {
 }
 
 pub(crate) fn read_u16(bytes: &[u8], at: usize) -> Option<u16> {
-    bytes
-        .get(at..)?
-        .first_chunk()
-        .map(|bytes| u16::from_le_bytes(*bytes))
+    bytes.get(at..)?.first_chunk().map(|bytes| u16::from_le_bytes(*bytes))
 }
 
 pub(crate) fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
-    bytes
-        .get(at..)?
-        .first_chunk()
-        .map(|bytes| u32::from_le_bytes(*bytes))
+    bytes.get(at..)?.first_chunk().map(|bytes| u32::from_le_bytes(*bytes))
 }
 
 pub(crate) fn read_u64(bytes: &[u8], at: usize) -> Option<u64> {
-    bytes
-        .get(at..)?
-        .first_chunk()
-        .map(|bytes| u64::from_le_bytes(*bytes))
+    bytes.get(at..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 
 /// Reads from an element, which has 16 bytes.

@@ -109,9 +109,7 @@ impl Pages {
         // No overflow: `id` is below the high water mark, whose product with the page size was
         // checked with the meta page.
         let size = self.page_size as u64;
-        self.mapping
-            .peek(id * size, (count * size) as usize)
-            .map_err(Damage::Io)
+        self.mapping.peek(id * size, (count * size) as usize).map_err(Damage::Io)
     }
 
     /// Converts damage to an error with the path of the file.

@@ -26,10 +26,7 @@ struct Held {
 
 impl Passing {
     pub(crate) fn new(memory_bytes: u64) -> Passing {
-        Passing {
-            memory_bytes,
-            held: Mutex::default(),
-        }
+        Passing { memory_bytes, held: Mutex::default() }
     }
 
     /// Whether a file of this size can stay in memory next to the rest of the process.

@@ -56,11 +56,7 @@ impl ReplacedFile {
         if self.is_in_use() || !file.is_unlinked() || file.may_be_open_elsewhere() {
             return false;
         }
-        let Some(kept) = file
-            .len()
-            .ok()
-            .and_then(|len| len.checked_sub(SHRINK_BYTES))
-        else {
+        let Some(kept) = file.len().ok().and_then(|len| len.checked_sub(SHRINK_BYTES)) else {
             return false;
         };
         // Without the sync, the next one of the log would pay for all steps since the last.

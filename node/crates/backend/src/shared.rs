@@ -112,9 +112,7 @@ impl Backend {
     pub fn wait_for_room(&self, timeout: Duration) -> bool {
         let mut handover = self.shared.handover.lock();
         let full = |_: &mut Handover| self.shared.full.load(Ordering::Relaxed);
-        self.shared
-            .room
-            .wait_while_for(&mut handover, full, timeout);
+        self.shared.room.wait_while_for(&mut handover, full, timeout);
         self.has_room()
     }
 }
@@ -179,11 +177,7 @@ impl Handover {
 impl Shared {
     pub(crate) fn new(options: Options, tree: Arc<Tree>, store: &Store) -> Arc<Shared> {
         let applied = tree.applied;
-        let layers = Layers {
-            pending: Arc::default(),
-            frozen: None,
-            tree,
-        };
+        let layers = Layers { pending: Arc::default(), frozen: None, tree };
         let shared = Shared {
             options,
             record: Arc::clone(&store.record),
@@ -234,11 +228,7 @@ impl Shared {
         failpoint!("commitBeforePreCommitHook");
         if handover.must_write_index() {
             let number = |number: u64| Some(Bytes::copy_from_slice(&number.to_be_bytes()));
-            batch.insert(
-                Bucket::Meta,
-                CONSISTENT_INDEX_KEY,
-                number(handover.applied.index),
-            );
+            batch.insert(Bucket::Meta, CONSISTENT_INDEX_KEY, number(handover.applied.index));
             batch.insert(Bucket::Meta, TERM_KEY, number(handover.applied.term));
             handover.frozen_applied = handover.applied;
             handover.rewrites_index = false;
@@ -256,19 +246,11 @@ impl Shared {
     /// Publishes a committed tree, which contains the frozen batch if there was one. The caller
     /// holds the lock on `handover`.
     pub(crate) fn publish(&self, handover: &mut Handover, tree: Arc<Tree>, store: &Store) {
-        self.committed_index
-            .store(tree.applied.index, Ordering::Release);
+        self.committed_index.store(tree.applied.index, Ordering::Release);
         let before = {
             let mut layers = self.layers.write();
             let pending = Arc::clone(&layers.pending);
-            std::mem::replace(
-                &mut *layers,
-                Arc::new(Layers {
-                    pending,
-                    frozen: None,
-                    tree,
-                }),
-            )
+            std::mem::replace(&mut *layers, Arc::new(Layers { pending, frozen: None, tree }))
         };
         self.commits.fetch_add(1, Ordering::Relaxed);
         self.report_sizes(store);
@@ -294,11 +276,7 @@ impl Shared {
         let mut layers = self.layers.write();
         let (pending, frozen) = (Arc::clone(&layers.pending), layers.frozen.clone());
         self.track_previous(&layers.tree);
-        *layers = Arc::new(Layers {
-            pending,
-            frozen,
-            tree,
-        });
+        *layers = Arc::new(Layers { pending, frozen, tree });
     }
 
     /// Keeps track of a replaced tree as long as readers use it.
@@ -310,12 +288,7 @@ impl Shared {
 
     /// See [`Backend::open_reads`].
     fn open_reads(&self) -> usize {
-        let previous: usize = self
-            .previous_trees
-            .lock()
-            .iter()
-            .map(Weak::strong_count)
-            .sum();
+        let previous: usize = self.previous_trees.lock().iter().map(Weak::strong_count).sum();
         let layers = self.layers.read();
         // Subtract the reference held here, and that of the layers to the tree.
         previous + Arc::strong_count(&layers) - 1 + Arc::strong_count(&layers.tree) - 1

@@ -32,10 +32,7 @@ impl Snapshot {
     }
 
     /// Length in bytes.
-    #[expect(
-        clippy::len_without_is_empty,
-        reason = "never empty: there are always two meta pages"
-    )]
+    #[expect(clippy::len_without_is_empty, reason = "never empty: there are always two meta pages")]
     pub fn len(&self) -> u64 {
         self.tree.pages.bytes()
     }
@@ -62,10 +59,7 @@ impl Snapshot {
         let buffer = &mut buffer[..wanted];
         let metas_end = 2 * pages.page_size as u64;
         if offset >= metas_end {
-            for (at, part) in (offset..)
-                .step_by(TURN_BYTES)
-                .zip(buffer.chunks_mut(TURN_BYTES))
-            {
+            for (at, part) in (offset..).step_by(TURN_BYTES).zip(buffer.chunks_mut(TURN_BYTES)) {
                 platform::give_way();
                 self.read_ahead(at, at + part.len() as u64);
                 (pages.file.read_exact_at(part, at))

@@ -116,10 +116,8 @@ impl Store {
         free: PageSet,
         freelist: Option<Run>,
     ) -> Result<Store, Error> {
-        let file_bytes = pages
-            .file
-            .len()
-            .map_err(|source| Error::io(&pages.path, "get the size of", source))?;
+        let file_bytes =
+            pages.file.len().map_err(|source| Error::io(&pages.path, "get the size of", source))?;
         Ok(Store {
             disk,
             path: Arc::clone(&pages.path),
@@ -161,10 +159,7 @@ impl Store {
     pub(crate) fn sizes(&self) -> (u64, u64) {
         let page = self.page_size as u64;
         let free = self.free_count();
-        (
-            self.high_water * page,
-            self.high_water.saturating_sub(free) * page,
-        )
+        (self.high_water * page, self.high_water.saturating_sub(free) * page)
     }
 
     /// Writes a batch durably. `base` is the last committed tree. After an error the state is
@@ -187,10 +182,7 @@ impl Store {
                 sequence: None,
                 changes: map
                     .iter()
-                    .map(|(key, value)| Change {
-                        key,
-                        value: value.as_deref(),
-                    })
+                    .map(|(key, value)| Change { key, value: value.as_deref() })
                     .collect(),
             })
             .collect();
@@ -212,10 +204,7 @@ impl Store {
                     "meta/{} reads back as {found}, expected {expected:?}",
                     key.escape_ascii()
                 );
-                let error = staged
-                    .tree
-                    .pages
-                    .explain(Damage::new(staged.tree.meta.root, what));
+                let error = staged.tree.pages.explain(Damage::new(staged.tree.meta.root, what));
                 self.free_unused(staged.taken, base.meta.high_water);
                 return Err(error);
             }
@@ -254,12 +243,7 @@ impl Store {
         };
         let mut rewrite = Rewrite::new(&base.pages, allocator, writer);
         let root = rewrite.run(base, batch);
-        let Rewrite {
-            allocator,
-            freed,
-            written,
-            ..
-        } = rewrite;
+        let Rewrite { allocator, freed, written, .. } = rewrite;
         let (taken, high_water) = allocator.finish();
         let staged = root.and_then(|root| {
             let meta = Meta {
@@ -280,12 +264,7 @@ impl Store {
             Ok((Arc::new(Tree::load(pages, meta)?), freed))
         });
         match staged {
-            Ok((tree, freed)) => Ok(Staged {
-                tree,
-                taken,
-                freed,
-                written,
-            }),
+            Ok((tree, freed)) => Ok(Staged { tree, taken, freed, written }),
             Err(error) => {
                 self.free_unused(taken, high_water_before);
                 Err(error)
@@ -296,19 +275,13 @@ impl Store {
     /// Makes a staged transaction the current one.
     pub(crate) fn accept(&mut self, base: &Arc<Tree>, staged: Staged) -> Arc<Tree> {
         let txid = staged.tree.meta.txid;
-        self.trees_in_use
-            .push_back((base.meta.txid, Arc::downgrade(base)));
+        self.trees_in_use.push_back((base.meta.txid, Arc::downgrade(base)));
         for freed in &staged.freed {
             self.written.remove(&freed.run.start);
             let added = self.pending.insert(freed.run);
-            assert!(
-                added,
-                "pages {}+{} must not be freed twice",
-                freed.run.start, freed.run.len
-            );
+            assert!(added, "pages {}+{} must not be freed twice", freed.run.start, freed.run.len);
         }
-        self.written
-            .extend(staged.written.into_iter().map(|page| (page, txid)));
+        self.written.extend(staged.written.into_iter().map(|page| (page, txid)));
         self.freed.extend(staged.freed);
         self.freelist = None;
         self.high_water = staged.tree.meta.high_water;
@@ -334,9 +307,7 @@ impl Store {
         // next writes to its pages.
         fence(Ordering::Acquire);
         for freed in released {
-            let above = self
-                .trees_in_use
-                .partition_point(|(txid, _)| *txid < freed.to);
+            let above = self.trees_in_use.partition_point(|(txid, _)| *txid < freed.to);
             match above.checked_sub(1).map(|at| self.trees_in_use[at].0) {
                 Some(newest) if newest >= freed.from => {
                     self.waiting.entry(newest).or_default().push(freed)
@@ -357,9 +328,7 @@ impl Store {
         if !self.options.sync {
             return Ok(());
         }
-        self.file
-            .sync_data()
-            .map_err(|source| Error::io(&self.path, "sync", source))
+        self.file.sync_data().map_err(|source| Error::io(&self.path, "sync", source))
     }
 
     /// Writes the meta page of a transaction and syncs it.
@@ -405,9 +374,7 @@ impl Store {
             .find(|pair| pair[0].run.end() > pair[1].run.start)
             .map(|pair| pair[1].run.start);
         if let Some(page) = twice {
-            return Err(base
-                .pages
-                .explain(Damage::new(page, "it is in the tree twice")));
+            return Err(base.pages.explain(Damage::new(page, "it is in the tree twice")));
         }
         let mut taken = taken.to_vec();
         taken.sort_unstable();
@@ -424,15 +391,12 @@ impl Store {
             }
         }
         let unused = |page: &u64| self.free.contains(*page) || self.pending.contains(*page);
-        if let Some(page) = freed
-            .iter()
-            .flat_map(|freed| freed.run.start..freed.run.end())
-            .find(unused)
+        if let Some(page) =
+            freed.iter().flat_map(|freed| freed.run.start..freed.run.end()).find(unused)
         {
-            return Err(base.pages.explain(Damage::new(
-                page,
-                "it is in the tree, but was already freed",
-            )));
+            return Err(base
+                .pages
+                .explain(Damage::new(page, "it is in the tree, but was already freed")));
         }
         Ok(freed)
     }
@@ -466,10 +430,7 @@ impl Store {
             // it.
             let end = run.end().min(high_water);
             if run.start < end {
-                self.set_free(Run {
-                    start: run.start,
-                    len: end - run.start,
-                });
+                self.set_free(Run { start: run.start, len: end - run.start });
             }
         }
     }
@@ -487,11 +448,8 @@ pub(crate) fn map(
     needed: u64,
     map_bytes: u64,
 ) -> Result<Arc<dyn Mapping>, Error> {
-    let len = (needed + needed / 2)
-        .max(map_bytes)
-        .next_multiple_of(1 << 20);
-    file.map(len)
-        .map_err(|source| Error::io(path, "map", source))
+    let len = (needed + needed / 2).max(map_bytes).next_multiple_of(1 << 20);
+    file.map(len).map_err(|source| Error::io(path, "map", source))
 }
 
 pub(crate) fn directory_of(path: &Path) -> &Path {
@@ -523,8 +481,7 @@ impl PageWriter<'_> {
             self.start = run.start;
         }
         let at = self.buffer.len();
-        self.buffer
-            .resize(at + run.len as usize * self.page_size, 0);
+        self.buffer.resize(at + run.len as usize * self.page_size, 0);
         fill(&mut self.buffer[at..]);
         Ok(())
     }
@@ -551,16 +508,10 @@ impl PageWriter<'_> {
         let step = needed.next_multiple_of(self.growth_bytes.max(1));
         let grown = self.file.allocate(from, step - from).or_else(|error| {
             // There is no space for a whole step, but what is needed now may still fit.
-            if step == needed {
-                Err(error)
-            } else {
-                self.file.allocate(from, needed - from)
-            }
+            if step == needed { Err(error) } else { self.file.allocate(from, needed - from) }
         });
-        let len = self
-            .file
-            .len()
-            .map_err(|source| Error::io(self.path, "get the size of", source))?;
+        let len =
+            self.file.len().map_err(|source| Error::io(self.path, "get the size of", source))?;
         *self.file_bytes = len;
         match grown {
             Ok(()) => Ok(()),

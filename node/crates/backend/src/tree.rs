@@ -50,10 +50,7 @@ impl RootEntry {
         if self.flags & ELEMENT_BUCKET == 0 {
             return Err(Damage::new(
                 page,
-                format!(
-                    "root bucket: entry {} is not a bucket",
-                    self.name.escape_ascii()
-                ),
+                format!("root bucket: entry {} is not a bucket", self.name.escape_ascii()),
             ));
         }
         bucket_header(&self.value, page)
@@ -80,26 +77,17 @@ pub(crate) fn bucket_header(value: &Bytes, page: u64) -> Result<(Root, u64), Dam
 impl Tree {
     /// Reads the root bucket of a transaction, which refers to the roots of all buckets.
     pub(crate) fn load(pages: Pages, meta: Meta) -> Result<Tree, Error> {
-        Tree::load_inner(&pages, &meta)
-            .map_err(|damage| pages.explain(damage))
-            .and_then(|(entries, root_pages, roots)| {
-                let mut tree = Tree {
-                    pages,
-                    meta,
-                    entries,
-                    root_pages,
-                    roots,
-                    applied: Applied::default(),
-                };
+        Tree::load_inner(&pages, &meta).map_err(|damage| pages.explain(damage)).and_then(
+            |(entries, root_pages, roots)| {
+                let mut tree =
+                    Tree { pages, meta, entries, root_pages, roots, applied: Applied::default() };
                 tree.applied = tree.read_applied()?;
                 Ok(tree)
-            })
+            },
+        )
     }
 
-    #[expect(
-        clippy::type_complexity,
-        reason = "three parts of a Tree, used only here"
-    )]
+    #[expect(clippy::type_complexity, reason = "three parts of a Tree, used only here")]
     fn load_inner(
         pages: &Pages,
         meta: &Meta,
@@ -109,10 +97,7 @@ impl Tree {
         let mut todo = vec![(meta.root, 0)];
         while let Some((id, depth)) = todo.pop() {
             let (page, overflow) = pages.page_and_overflow(id)?;
-            runs.push(Run {
-                start: id,
-                len: 1 + overflow,
-            });
+            runs.push(Run { start: id, len: 1 + overflow });
             if depth > DEPTH_MAX || runs.len() > ROOT_ENTRIES_MAX {
                 return Err(Damage::new(id, "the pages of the root bucket form a cycle"));
             }
@@ -132,10 +117,7 @@ impl Tree {
                     ));
                 }
                 if entries.len() == ROOT_ENTRIES_MAX {
-                    return Err(Damage::new(
-                        id,
-                        format!("more than {ROOT_ENTRIES_MAX} buckets"),
-                    ));
+                    return Err(Damage::new(id, format!("more than {ROOT_ENTRIES_MAX} buckets")));
                 }
                 entries.push(RootEntry {
                     name: Bytes::copy_from_slice(element.key),
@@ -175,8 +157,7 @@ impl Tree {
         let Some(root) = self.root(bucket) else {
             return Ok(None);
         };
-        self.get_below(root, key)
-            .map_err(|damage| self.pages.explain(damage))
+        self.get_below(root, key).map_err(|damage| self.pages.explain(damage))
     }
 
     fn get_below(&self, root: &Root, key: &[u8]) -> Result<Option<Bytes>, Damage> {
@@ -191,10 +172,7 @@ impl Tree {
             }
             page = self.pages.child(&page, page.child_for(key)?)?;
         }
-        Err(Damage::new(
-            page.id(),
-            format!("more than {DEPTH_MAX} levels: the pages form a cycle"),
-        ))
+        Err(Damage::new(page.id(), format!("more than {DEPTH_MAX} levels: the pages form a cycle")))
     }
 
     /// The keys of the highest level of branches that has `count` of them, or of the lowest one.
@@ -242,17 +220,10 @@ impl Tree {
                 Some(bytes) if value.len() == 8 => Ok(u64::from_be_bytes(*bytes)),
                 _ => Err(self.pages.explain(Damage::new(
                     self.meta.root,
-                    format!(
-                        "meta/{} has {} bytes, expected 8",
-                        key.escape_ascii(),
-                        value.len()
-                    ),
+                    format!("meta/{} has {} bytes, expected 8", key.escape_ascii(), value.len()),
                 ))),
             }
         };
-        Ok(Applied {
-            index: number(CONSISTENT_INDEX_KEY)?,
-            term: number(TERM_KEY)?,
-        })
+        Ok(Applied { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY)? })
     }
 }

@@ -59,11 +59,7 @@ impl View {
         if let Some(change) = layers.pending.get(bucket, key) {
             return Ok(change);
         }
-        if let Some(change) = layers
-            .frozen
-            .as_ref()
-            .and_then(|frozen| frozen.get(bucket, key))
-        {
+        if let Some(change) = layers.frozen.as_ref().and_then(|frozen| frozen.get(bucket, key)) {
             return Ok(change);
         }
         layers.tree.get(bucket, key)
@@ -104,12 +100,7 @@ impl View {
 
     /// The names of all buckets in the committed file, sorted, including unknown ones.
     pub fn bucket_names(&self) -> Vec<Bytes> {
-        self.layers
-            .tree
-            .entries
-            .iter()
-            .map(|entry| entry.name.clone())
-            .collect()
+        self.layers.tree.entries.iter().map(|entry| entry.name.clone()).collect()
     }
 
     /// Like [`View::scan`] over a whole bucket, but for any bucket of the file; for hashes and
@@ -122,12 +113,10 @@ impl View {
         let Some(entry) = tree.entries.iter().find(|entry| entry.name == name) else {
             return Ok(());
         };
-        let (root, _) = entry
-            .bucket(tree.meta.root)
-            .map_err(|damage| tree.pages.explain(damage))?;
-        let mut cursor = tree
-            .cursor(Some(&root), &[])
-            .map_err(|damage| tree.pages.explain(damage))?;
+        let (root, _) =
+            entry.bucket(tree.meta.root).map_err(|damage| tree.pages.explain(damage))?;
+        let mut cursor =
+            tree.cursor(Some(&root), &[]).map_err(|damage| tree.pages.explain(damage))?;
         loop {
             let element = cursor.peek().map_err(|damage| tree.pages.explain(damage))?;
             let Some(LeafElement { key, value, .. }) = element else {
@@ -136,9 +125,7 @@ impl View {
             if f(key, value).is_break() {
                 return Ok(());
             }
-            cursor
-                .advance()
-                .map_err(|damage| tree.pages.explain(damage))?;
+            cursor.advance().map_err(|damage| tree.pages.explain(damage))?;
         }
     }
 

@@ -66,12 +66,7 @@ pub(crate) fn free_pages(
     if let Some(run) = freelist_run(pages, meta)? {
         let _ = used.insert(run);
     }
-    let mut reader = Reader {
-        pages,
-        arrived,
-        buffer: Vec::new(),
-        start: 0,
-    };
+    let mut reader = Reader { pages, arrived, buffer: Vec::new(), start: 0 };
     let mut level = vec![meta.root];
     // Terminates, because a second visit of the same page is an error.
     while !level.is_empty() {
@@ -100,10 +95,7 @@ fn visit(
         return Ok(());
     };
     let (page, overflow) = reader.page(id, ahead)?;
-    if !used.insert(Run {
-        start: id,
-        len: 1 + overflow,
-    }) {
+    if !used.insert(Run { start: id, len: 1 + overflow }) {
         return Err(Damage::new(
             id,
             format!("it, or one of its {overflow} overflow pages, is in the tree twice"),
@@ -147,10 +139,7 @@ fn check_inline(value: &[u8], at: u64) -> Result<(), Damage> {
             return Err(Damage::new(at, "an inline bucket contains a nested bucket"));
         }
         if index > 0 && page.key(index - 1)? >= page.key(index)? {
-            return Err(Damage::new(
-                at,
-                format!("inline bucket: element {index} is out of order"),
-            ));
+            return Err(Damage::new(at, format!("inline bucket: element {index} is out of order")));
         }
     }
     Ok(())
@@ -163,10 +152,8 @@ pub(crate) fn freelist_run(pages: &Pages, meta: &Meta) -> Result<Option<Run>, Da
         NO_FREELIST => return Ok(None),
         page => page,
     };
-    let bytes = pages
-        .mapping
-        .peek(page * pages.page_size as u64, pages.page_size)
-        .map_err(Damage::Io)?;
+    let bytes =
+        pages.mapping.peek(page * pages.page_size as u64, pages.page_size).map_err(Damage::Io)?;
     let header =
         PageHeader::read(&bytes).ok_or_else(|| Damage::new(page, "too short for a page"))?;
     if header.id != page || header.flags != FLAG_FREELIST {
@@ -180,10 +167,7 @@ pub(crate) fn freelist_run(pages: &Pages, meta: &Meta) -> Result<Option<Run>, Da
     if len > pages.high_water - page {
         return Err(Damage::new(
             page,
-            format!(
-                "a freelist of {len} pages reaches beyond {}",
-                pages.high_water
-            ),
+            format!("a freelist of {len} pages reaches beyond {}", pages.high_water),
         ));
     }
     Ok(Some(Run { start: page, len }))
@@ -202,10 +186,7 @@ impl Reader<'_> {
     /// Reads page `id`, the first of `ahead`, which lists the next pages in ascending order.
     fn page(&mut self, id: u64, ahead: &[u64]) -> Result<(Page<'_>, u64), Damage> {
         if !(2..self.pages.high_water).contains(&id) {
-            return Err(Damage::new(
-                id,
-                format!("outside 2..{}", self.pages.high_water),
-            ));
+            return Err(Damage::new(id, format!("outside 2..{}", self.pages.high_water)));
         }
         if self.arrived.get(id).is_some() {
             return self.pages.page_and_overflow(id);
@@ -241,9 +222,6 @@ impl Reader<'_> {
         }
         self.buffer.resize((end - offset) as usize, 0);
         self.start = offset;
-        self.pages
-            .file
-            .read_exact_at(&mut self.buffer, offset)
-            .map_err(Damage::Io)
+        self.pages.file.read_exact_at(&mut self.buffer, offset).map_err(Damage::Io)
     }
 }

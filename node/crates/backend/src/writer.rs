@@ -22,29 +22,20 @@ pub struct Writer {
 
 impl Writer {
     pub(crate) fn new(shared: Arc<Shared>) -> Writer {
-        Writer {
-            shared,
-            entry: None,
-        }
+        Writer { shared, entry: None }
     }
 
     /// Puts a key. The key must not be empty: bbolt does not support that, so callers reject it
     /// earlier. `value` stays in memory until the batch is committed, together with the buffer that
     /// it is a slice of.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        assert!(
-            !key.is_empty(),
-            "the key for bucket {bucket:?} must not be empty"
-        );
+        assert!(!key.is_empty(), "the key for bucket {bucket:?} must not be empty");
         self.entry().pending.insert(bucket, key, Some(value));
     }
 
     /// Deletes a key; without effect if it does not exist.
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
-        assert!(
-            !key.is_empty(),
-            "the key for bucket {bucket:?} must not be empty"
-        );
+        assert!(!key.is_empty(), "the key for bucket {bucket:?} must not be empty");
         self.entry().pending.insert(bucket, key, None);
     }
 

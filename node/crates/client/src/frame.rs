@@ -37,19 +37,14 @@ impl Messages {
             return;
         }
         if !self.whole.is_empty() {
-            self.joined
-                .extend_from_slice(&std::mem::take(&mut self.whole));
+            self.joined.extend_from_slice(&std::mem::take(&mut self.whole));
         }
         self.joined.extend_from_slice(&data);
     }
 
     /// The next complete message.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let head = if self.joined.is_empty() {
-            &self.whole[..]
-        } else {
-            &self.joined[..]
-        };
+        let head = if self.joined.is_empty() { &self.whole[..] } else { &self.joined[..] };
         let Some((&[flag, a, b, c, d], rest)) = head.split_first_chunk::<HEAD_BYTES>() else {
             return Ok(None);
         };

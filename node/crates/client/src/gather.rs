@@ -23,12 +23,7 @@ pub(crate) struct Gather<T> {
 
 impl<T: AsyncWrite + Unpin> Gather<T> {
     pub(crate) fn new(inner: T) -> Self {
-        Self {
-            inner,
-            buffer: Vec::with_capacity(4 << 10),
-            written: 0,
-            flush_pending: false,
-        }
+        Self { inner, buffer: Vec::with_capacity(4 << 10), written: 0, flush_pending: false }
     }
 
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

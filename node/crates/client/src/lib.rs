@@ -170,11 +170,7 @@ impl Connection {
         // If the driver ends, each stream of the connection returns an error.
         tokio::spawn(driver);
         let template = template(endpoint)?;
-        let connection = Self {
-            sender,
-            template,
-            received: None,
-        };
+        let connection = Self { sender, template, received: None };
         Ok((connection, pings))
     }
 
@@ -185,10 +181,7 @@ impl Connection {
 
     /// Calls `Authenticate`, and returns the token; `None` if auth is not enabled.
     pub async fn log_in(&mut self, name: &str, password: &str) -> Result<Option<String>, Error> {
-        let request = AuthenticateRequest {
-            name: name.to_owned(),
-            password: password.to_owned(),
-        };
+        let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
         let path = "/etcdserverpb.Auth/Authenticate";
         match self.unary::<AuthenticateResponse>(path, &request).await {
             Ok(response) => Ok(Some(response.token)),
@@ -230,15 +223,10 @@ impl Connection {
         let (mut send, answer) = self.begin(method).await?;
         // A server may respond and reset the stream before it has the request.
         let _ = send.send_data(request, true);
-        let (head, mut body) = answer
-            .await
-            .map_err(|error| Error::broken("no response", error))?
-            .into_parts();
+        let (head, mut body) =
+            answer.await.map_err(|error| Error::broken("no response", error))?.into_parts();
         if head.status != http::StatusCode::OK {
-            return Err(Error::Broken(format!(
-                "HTTP status {}, expected 200",
-                head.status
-            )));
+            return Err(Error::Broken(format!("HTTP status {}, expected 200", head.status)));
         }
         let mut reply = Reply::default();
         let mut messages = Messages::default();
@@ -306,10 +294,7 @@ pub struct Exchange {
 #[derive(Debug)]
 enum Receive {
     Waiting(h2::client::ResponseFuture),
-    Open {
-        headers: HeaderMap,
-        body: RecvStream,
-    },
+    Open { headers: HeaderMap, body: RecvStream },
 }
 
 impl Exchange {
@@ -330,14 +315,9 @@ impl Exchange {
     /// Receives the next message; `None` if the server ended the stream without an error.
     pub async fn next<Answer: Message + Default>(&mut self) -> Result<Option<Answer>, Error> {
         if let Receive::Waiting(answer) = &mut self.receive {
-            let (head, body) = answer
-                .await
-                .map_err(|error| Error::broken("no response", error))?
-                .into_parts();
-            self.receive = Receive::Open {
-                headers: head.headers,
-                body,
-            };
+            let (head, body) =
+                answer.await.map_err(|error| Error::broken("no response", error))?.into_parts();
+            self.receive = Receive::Open { headers: head.headers, body };
         }
         let Receive::Open { headers, body } = &mut self.receive else {
             unreachable!("opened just now")
@@ -377,10 +357,7 @@ fn template(endpoint: &str) -> Result<Request<()>, Error> {
         .header(USER_AGENT, AGENT)
         .body(())
         .map_err(|error| {
-            Error::broken(
-                &format!("invalid endpoint {endpoint:?}, expected host:port"),
-                error,
-            )
+            Error::broken(&format!("invalid endpoint {endpoint:?}, expected host:port"), error)
         })
 }
 
@@ -414,10 +391,7 @@ async fn finish(headers: &HeaderMap, body: &mut RecvStream) -> Result<(), Error>
         .ok()
         .and_then(|code| code.parse().ok())
         .ok_or_else(|| Error::Broken(format!("grpc-status {code:?}, expected a number")))?;
-    let mut text = trailers
-        .get(MESSAGE)
-        .map(|text| unescaped(text.as_bytes()))
-        .unwrap_or_default();
+    let mut text = trailers.get(MESSAGE).map(|text| unescaped(text.as_bytes())).unwrap_or_default();
     if let Some(reason) = trailers.get(REASON).and_then(|reason| reason.to_str().ok()) {
         text = format!("{text}: {reason}");
     }
@@ -454,13 +428,7 @@ mod tests {
 
     #[test]
     fn a_status_message_is_unescaped() {
-        assert_eq!(
-            unescaped(b"etcdserver: too many requests"),
-            "etcdserver: too many requests"
-        );
-        assert_eq!(
-            unescaped(b"100%25 of %C3%A9, %zz, %"),
-            "100% of \u{e9}, %zz, %"
-        );
+        assert_eq!(unescaped(b"etcdserver: too many requests"), "etcdserver: too many requests");
+        assert_eq!(unescaped(b"100%25 of %C3%A9, %zz, %"), "100% of \u{e9}, %zz, %");
     }
 }

@@ -40,9 +40,7 @@ impl Page {
         path: &str,
         body_bytes_max: u64,
     ) -> io::Result<Page> {
-        let host = endpoint
-            .split_once("://")
-            .map_or(endpoint, |(_, host)| host);
+        let host = endpoint.split_once("://").map_or(endpoint, |(_, host)| host);
         let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
         socket.write_all(request.as_bytes()).await?;
         socket.flush().await?;
@@ -111,9 +109,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_ends_with_its_length_the_limit_or_the_connection() {
-        let page = get("HTTP/1.0 404 No\r\ncontent-length: 2\r\n\r\nabc", false, 9)
-            .await
-            .unwrap();
+        let page = get("HTTP/1.0 404 No\r\ncontent-length: 2\r\n\r\nabc", false, 9).await.unwrap();
         assert_eq!((page.status, page.body.as_str()), (404, "ab"));
         let endless = "HTTP/1.0 200 OK\r\n\r\nabc";
         assert_eq!(get(endless, false, 1).await.unwrap().body, "a");

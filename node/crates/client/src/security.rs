@@ -77,10 +77,7 @@ impl Security {
     /// Endpoints without a scheme use TLS, as with `--insecure-transport=false`.
     #[must_use]
     pub fn with_tls_by_default(self) -> Security {
-        Security {
-            is_given: true,
-            ..self
-        }
+        Security { is_given: true, ..self }
     }
 
     /// The servers need a certificate for this name, instead of one for their host.

@@ -38,9 +38,7 @@ pub struct Error(String);
 impl Error {
     /// An error of the discovery service: etcd's text, then the details.
     fn service(cause: &str, details: &str) -> Error {
-        Error(format!(
-            "failed to join discovery cluster ({cause}): {details}"
-        ))
+        Error(format!("failed to join discovery cluster ({cause}): {details}"))
     }
 
     /// An error of the SRV records: etcd's text, then the details.

@@ -30,10 +30,7 @@ impl Keys {
     /// As in etcd, a token is a relative path: empty parts and `.` are dropped.
     pub(crate) fn new(token: &str) -> Keys {
         let mut cluster = PREFIX.to_owned();
-        for part in token
-            .split('/')
-            .filter(|part| !part.is_empty() && *part != ".")
-        {
+        for part in token.split('/').filter(|part| !part.is_empty() && *part != ".") {
             cluster.push('/');
             cluster.push_str(part);
         }
@@ -60,10 +57,7 @@ impl Keys {
 
 /// The value of a member's key.
 pub(crate) fn registration(name: &str, peer_urls: &[String]) -> String {
-    let mut pairs: Vec<String> = peer_urls
-        .iter()
-        .map(|url| format!("{name}={url}"))
-        .collect();
+    let mut pairs: Vec<String> = peer_urls.iter().map(|url| format!("{name}={url}")).collect();
     pairs.sort();
     pairs.join(",")
 }
@@ -110,10 +104,8 @@ impl Registry {
         }
         registrations.sort_by_key(|registration| registration.create_revision);
         let size_key = keys.size();
-        let size = stored
-            .iter()
-            .find(|pair| pair.key == size_key.as_bytes())
-            .map(|pair| &pair.value);
+        let size =
+            stored.iter().find(|pair| pair.key == size_key.as_bytes()).map(|pair| &pair.value);
         let Some(size) = size else {
             let reason = if registrations.is_empty() {
                 "the service does not know this --discovery-token, or it has expired: use the token that was created for this cluster, or create it"
@@ -126,10 +118,9 @@ impl Registry {
             ));
         };
         match std::str::from_utf8(size).map(str::parse::<i64>) {
-            Ok(Ok(size)) if size > 0 => Ok(Registry {
-                size: usize::try_from(size).unwrap_or(usize::MAX),
-                registrations,
-            }),
+            Ok(Ok(size)) if size > 0 => {
+                Ok(Registry { size: usize::try_from(size).unwrap_or(usize::MAX), registrations })
+            }
             _ => Err(Error::service(
                 "discovery: size key is bad",
                 &format!(
@@ -183,11 +174,7 @@ impl Registry {
         let prefix = keys.members();
         for registration in self.chosen() {
             let key = registration.key.as_str();
-            for pair in registration
-                .value
-                .split(',')
-                .filter(|pair| !pair.is_empty())
-            {
+            for pair in registration.value.split(',').filter(|pair| !pair.is_empty()) {
                 let Some((name, url)) = pair.split_once('=') else {
                     return Err(Error::service(
                         "discovery: invalid peer URL",
@@ -217,10 +204,7 @@ impl Registry {
                         ),
                     ));
                 }
-                peers.push(Peer {
-                    name: name.to_owned(),
-                    url: url.to_owned(),
-                });
+                peers.push(Peer { name: name.to_owned(), url: url.to_owned() });
             }
         }
         Ok(peers)
@@ -259,9 +243,7 @@ mod tests {
     fn peers(pairs: &[(&str, &str)]) -> Result<String, String> {
         let peers = read(pairs)?.peers(&Keys::new("t"));
         let peers = peers.map_err(|error| error.to_string())?;
-        let peers = peers
-            .iter()
-            .map(|peer| format!("{}={}", peer.name, peer.url));
+        let peers = peers.iter().map(|peer| format!("{}={}", peer.name, peer.url));
         Ok(peers.collect::<Vec<_>>().join(","))
     }
 
@@ -269,10 +251,7 @@ mod tests {
     fn keys_are_those_of_etcd() {
         let keys = Keys::new("/a//b/./");
         assert_eq!(keys.size(), "/_etcd/registry/a/b/_config/size");
-        assert_eq!(
-            keys.member(MemberId(0x0a1b)),
-            "/_etcd/registry/a/b/members/a1b"
-        );
+        assert_eq!(keys.member(MemberId(0x0a1b)), "/_etcd/registry/a/b/members/a1b");
         let urls = ["http://b:1".to_owned(), "http://a:1".to_owned()];
         assert_eq!(registration("m", &urls), "m=http://a:1,m=http://b:1");
     }
@@ -308,10 +287,7 @@ mod tests {
         assert!(deleted.contains("but its size was deleted"), "{deleted}");
         for size in ["", "three", "0", "-1", " 3", "1.5", "99999999999999999999"] {
             let bad = error(&[("_config/size", size)]);
-            assert!(
-                bad.contains("(discovery: size key is bad)"),
-                "{size}: {bad}"
-            );
+            assert!(bad.contains("(discovery: size key is bad)"), "{size}: {bad}");
         }
         assert!(read(&[("_config/size", "9223372036854775807")]).is_ok());
     }
@@ -320,27 +296,14 @@ mod tests {
     fn a_name_or_url_can_be_registered_once() {
         let error = |second: &str| {
             let first = "a=http://a:1,a=http://a:2";
-            peers(&[
-                ("_config/size", "2"),
-                ("members/1", first),
-                ("members/2", second),
-            ])
-            .expect_err("a duplicate")
+            peers(&[("_config/size", "2"), ("members/1", first), ("members/2", second)])
+                .expect_err("a duplicate")
         };
         let name = error("a=http://b:1");
-        assert!(
-            name.contains("the members 1 and 2 have both registered with --name=a"),
-            "{name}"
-        );
+        assert!(name.contains("the members 1 and 2 have both registered with --name=a"), "{name}");
         let url = error("b=http://a:2");
-        assert!(
-            url.contains("has duplicate url): http://a:2 is registered twice"),
-            "{url}"
-        );
+        assert!(url.contains("has duplicate url): http://a:2 is registered twice"), "{url}");
         let invalid = error("b=http://b:1,c");
-        assert!(
-            invalid.contains("(discovery: invalid peer URL)"),
-            "{invalid}"
-        );
+        assert!(invalid.contains("(discovery: invalid peer URL)"), "{invalid}");
     }
 }

@@ -172,10 +172,7 @@ impl Registrant<'_> {
             progress.registered = true;
             if registry.is_complete() {
                 let peers = registry.peers(&self.keys)?;
-                tracing::info!(
-                    cluster = registry.list(),
-                    "discovery joined cluster successfully"
-                );
+                tracing::info!(cluster = registry.list(), "discovery joined cluster successfully");
                 return Ok(peers);
             }
             if last.as_ref() != Some(&registry) {
@@ -253,16 +250,15 @@ impl Registrant<'_> {
                 Ok(connection)
             }
             Ok(None) => Ok(connection),
-            Err(client::Error::Status {
-                code: INVALID_ARGUMENT,
-                text,
-            }) => Err(Failure::Invalid(Error::service(
-                &text,
-                &format!(
-                    "the service rejects --discovery-user={}: correct the user or --discovery-password",
-                    login.user.split(':').next().unwrap_or_default()
-                ),
-            ))),
+            Err(client::Error::Status { code: INVALID_ARGUMENT, text }) => {
+                Err(Failure::Invalid(Error::service(
+                    &text,
+                    &format!(
+                        "the service rejects --discovery-user={}: correct the user or --discovery-password",
+                        login.user.split(':').next().unwrap_or_default()
+                    ),
+                )))
+            }
             Err(error) => Err(error.into()),
         }
     }

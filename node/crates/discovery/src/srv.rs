@@ -48,9 +48,7 @@ struct Resolved {
 
 impl Resolved {
     fn is_same_host(&self, other: &Resolved) -> bool {
-        self.addresses
-            .iter()
-            .any(|address| other.addresses.contains(address))
+        self.addresses.iter().any(|address| other.addresses.contains(address))
     }
 
     fn scheme(&self) -> &str {
@@ -84,9 +82,9 @@ pub async fn lookup(config: &Config, own: Own<'_>) -> Result<Vec<Peer>, Error> {
                     )),
                 }
             }
-            Err(reason) => reasons.push(format!(
-                "error querying DNS SRV records for {name}: {reason}"
-            )),
+            Err(reason) => {
+                reasons.push(format!("error querying DNS SRV records for {name}: {reason}"))
+            }
         }
     }
     for reason in &reasons {
@@ -115,9 +113,7 @@ async fn resolve(url: String) -> Result<Resolved, Error> {
     let addresses = match lookup_host(host_port).await {
         Ok(addresses) => addresses.collect(),
         Err(error) => {
-            let host = host_port
-                .rsplit_once(':')
-                .map_or(host_port, |(host, _)| host);
+            let host = host_port.rsplit_once(':').map_or(host_port, |(host, _)| host);
             return Err(Error::srv(&format!(
                 "failed to resolve {url}: {error}: check the name (`getent hosts {host}`) and its records in the DNS"
             )));
@@ -130,10 +126,8 @@ async fn resolve(url: String) -> Result<Resolved, Error> {
 /// that it advertises. Such records are for a cluster with other URLs.
 fn check_schemes(found: &[Resolved], advertised: &[Resolved]) -> Result<(), String> {
     for member in found {
-        let same_host: Vec<&Resolved> = advertised
-            .iter()
-            .filter(|own| member.is_same_host(own))
-            .collect();
+        let same_host: Vec<&Resolved> =
+            advertised.iter().filter(|own| member.is_same_host(own)).collect();
         if let Some(own) = same_host.first()
             && same_host.iter().all(|own| own.scheme() != member.scheme())
         {
@@ -163,10 +157,7 @@ fn name_members(
         } else {
             url.split_once("://").map_or(url.as_str(), |(_, host)| host)
         };
-        peers.push(Peer {
-            name: name.to_owned(),
-            url: url.clone(),
-        });
+        peers.push(Peer { name: name.to_owned(), url: url.clone() });
     }
     if is_listed {
         return Ok(peers);
@@ -187,27 +178,15 @@ mod tests {
     use super::*;
 
     fn host(url: &str, address: &str) -> Resolved {
-        Resolved {
-            url: url.to_owned(),
-            addresses: vec![address.parse().expect("an address")],
-        }
+        Resolved { url: url.to_owned(), addresses: vec![address.parse().expect("an address")] }
     }
 
     #[test]
     fn the_service_name_is_a_suffix_of_the_service() {
-        let mut config = Config {
-            domain: "example.com".to_owned(),
-            service_name: String::new(),
-        };
-        assert_eq!(
-            config.record_name("etcd-server"),
-            "_etcd-server._tcp.example.com"
-        );
+        let mut config = Config { domain: "example.com".to_owned(), service_name: String::new() };
+        assert_eq!(config.record_name("etcd-server"), "_etcd-server._tcp.example.com");
         config.service_name = "blue".to_owned();
-        assert_eq!(
-            config.record_name("etcd-server-ssl"),
-            "_etcd-server-ssl-blue._tcp.example.com"
-        );
+        assert_eq!(config.record_name("etcd-server-ssl"), "_etcd-server-ssl-blue._tcp.example.com");
     }
 
     #[test]
@@ -224,9 +203,7 @@ mod tests {
         };
         let names = ["a.test:1", "m1", "c.test:1"].map(str::to_owned);
         assert_eq!(named("m1", "10.0.0.2:1"), Ok(names.to_vec()));
-        let error = named("m1", "10.0.0.2:9")
-            .expect_err("another port")
-            .to_string();
+        let error = named("m1", "10.0.0.2:9").expect_err("another port").to_string();
         let part = "cannot find local etcd member \"m1\" in SRV records: they list http://a.test:1,http://b.test:1,http://c.test:1,";
         assert!(error.contains(part), "{error}");
     }

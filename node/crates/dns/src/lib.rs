@@ -72,13 +72,7 @@ pub async fn lookup_names(address: IpAddr) -> Result<Vec<String>, String> {
     }
     let name = Name::<Vec<u8>>::reverse_from_addr(address)
         .map_err(|error| format!("{address} has no name for a query: {error}"))?;
-    lookup_at(
-        &read_config().await?,
-        &name.to_string(),
-        Rtype::PTR,
-        names_in,
-    )
-    .await
+    lookup_at(&read_config().await?, &name.to_string(), Rtype::PTR, names_in).await
 }
 
 fn names_in_hosts(text: &str, address: IpAddr) -> Vec<String> {
@@ -89,9 +83,7 @@ fn names_in_hosts(text: &str, address: IpAddr) -> Vec<String> {
         (found == address).then_some(words)
     });
     let names = lines.flatten();
-    names
-        .map(|name| name.trim_end_matches('.').to_owned())
-        .collect()
+    names.map(|name| name.trim_end_matches('.').to_owned()).collect()
 }
 
 /// Reads on another thread, because the caller also serves peers. A file system that hangs occupies
@@ -127,11 +119,7 @@ fn candidates(config: &Config, name: &str) -> Vec<String> {
         .map(|domain| format!("{name}.{domain}"));
     let mut names: Vec<String> = searched.collect();
     let dots = name.matches('.').count();
-    let at = if dots >= config.ndots as usize {
-        0
-    } else {
-        names.len()
-    };
+    let at = if dots >= config.ndots as usize { 0 } else { names.len() };
     names.insert(at, name.to_owned());
     names
 }
@@ -175,16 +163,13 @@ type Query = Message<Vec<u8>>;
 type Response = Message<Vec<u8>>;
 
 fn query(name: &str, rtype: Rtype, id: u16) -> Result<Query, String> {
-    let name: Name<Vec<u8>> = name
-        .parse()
-        .map_err(|error| format!("{name:?} is not a domain name: {error}"))?;
+    let name: Name<Vec<u8>> =
+        name.parse().map_err(|error| format!("{name:?} is not a domain name: {error}"))?;
     let mut message = MessageBuilder::new_vec();
     message.header_mut().set_id(id);
     message.header_mut().set_rd(true);
     let mut message = message.question();
-    message
-        .push((name, rtype))
-        .map_err(|error| format!("the query is too long: {error}"))?;
+    message.push((name, rtype)).map_err(|error| format!("the query is too long: {error}"))?;
     Ok(message.into_message())
 }
 
@@ -250,9 +235,7 @@ fn check_code(response: &Response) -> Result<(), Unusable> {
     match response.header().rcode() {
         Rcode::NOERROR => Ok(()),
         Rcode::NXDOMAIN => Err(Unusable::NoRecord),
-        code => Err(Unusable::Response(format!(
-            "the server has answered {code}"
-        ))),
+        code => Err(Unusable::Response(format!("the server has answered {code}"))),
     }
 }
 
@@ -272,10 +255,7 @@ fn targets(response: &Response) -> Result<Vec<Target>, Unusable> {
         let host = record.data().target().to_string();
         // The root as target means that the service does not exist (RFC 2782).
         if !host.is_empty() {
-            targets.push(Target {
-                host,
-                port: record.data().port(),
-            });
+            targets.push(Target { host, port: record.data().port() });
         }
     }
     at_least_one(targets)
@@ -317,15 +297,9 @@ mod tests {
 
     #[test]
     fn targets_have_no_final_dot() {
-        let target = Target {
-            host: "a.test".to_owned(),
-            port: 2380,
-        };
+        let target = Target { host: "a.test".to_owned(), port: 2380 };
         let two = [RECORD, RECORD].concat();
-        assert_eq!(
-            read_bytes(response(2, &two)),
-            Ok(vec![target.clone(), target])
-        );
+        assert_eq!(read_bytes(response(2, &two)), Ok(vec![target.clone(), target]));
         let mut nowhere = RECORD[..18].to_vec();
         nowhere[11] = 7;
         nowhere.push(0);
@@ -341,10 +315,7 @@ mod tests {
         // Every shorter response, with and without the right number of records.
         for length in 0..good.len() {
             if let Some(response) = response_to(&query, good[..length].to_vec()) {
-                assert!(
-                    matches!(targets(&response), Err(Unusable::Response(_))),
-                    "{length}"
-                );
+                assert!(matches!(targets(&response), Err(Unusable::Response(_))), "{length}");
             }
         }
         // The target refers to itself, to a later position, and beyond the end.
@@ -354,10 +325,7 @@ mod tests {
             record[11] = 8;
             record.extend([0xc0, pointer]);
             let read = read_bytes(response(1, &record));
-            assert!(
-                matches!(read, Err(Unusable::Response(_))),
-                "{pointer}: {read:?}"
-            );
+            assert!(matches!(read, Err(Unusable::Response(_))), "{pointer}: {read:?}");
         }
         // Any single byte may be wrong: an error or other targets, but no panic.
         for at in 0..good.len() {
@@ -382,14 +350,8 @@ mod tests {
     #[test]
     fn search_domains_are_used_as_by_the_c_library() {
         let config = Config::parse("search x.test y.test\noptions ndots:2").expect("valid");
-        assert_eq!(
-            candidates(&config, "a.b.c"),
-            ["a.b.c", "a.b.c.x.test", "a.b.c.y.test"]
-        );
-        assert_eq!(
-            candidates(&config, "a.b"),
-            ["a.b.x.test", "a.b.y.test", "a.b"]
-        );
+        assert_eq!(candidates(&config, "a.b.c"), ["a.b.c", "a.b.c.x.test", "a.b.c.y.test"]);
+        assert_eq!(candidates(&config, "a.b"), ["a.b.x.test", "a.b.y.test", "a.b"]);
         assert_eq!(candidates(&config, "a.b."), ["a.b."]);
         assert_eq!(candidates(&Config::new(), "a.b"), ["a.b"]);
     }

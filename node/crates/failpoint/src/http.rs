@@ -27,9 +27,7 @@ pub fn start() {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(text) = variable("GOFAIL_FAILPOINTS") {
         let list = parse_list(&text).unwrap_or_else(|error| {
-            exit(&format!(
-                "GOFAIL_FAILPOINTS: fail to parse failpoint: {error}"
-            ))
+            exit(&format!("GOFAIL_FAILPOINTS: fail to parse failpoint: {error}"))
         });
         for (name, terms) in list {
             if let Err(error) = points::set(name, terms) {
@@ -86,11 +84,7 @@ fn serve_one(stream: &TcpStream) -> std::io::Result<()> {
         return Err(std::io::ErrorKind::UnexpectedEof.into());
     }
     points::without_crash(|| {
-        let Response {
-            status,
-            text,
-            allow,
-        } = respond(&method, &target, &body);
+        let Response { status, text, allow } = respond(&method, &target, &body);
         let allow = allow.map_or(String::new(), |allow| format!("Allow: {allow}\r\n"));
         let length = match status {
             204 => String::new(),
@@ -114,11 +108,7 @@ pub(crate) struct Response {
 
 impl Response {
     fn new(status: u16, text: String) -> Response {
-        Response {
-            status,
-            text,
-            allow: None,
-        }
+        Response { status, text, allow: None }
     }
 
     /// As Go's `http.Error`.
@@ -153,10 +143,7 @@ pub(crate) fn respond(method: &str, target: &str, body: &str) -> Response {
         "DELETE" => Response::done(
             points::clear(name).map_err(|error| format!("failed to delete failpoint {error}")),
         ),
-        _ => Response {
-            allow: Some("PUT"),
-            ..Response::error(405, "Method not allowed")
-        },
+        _ => Response { allow: Some("PUT"), ..Response::error(405, "Method not allowed") },
     }
 }
 
@@ -182,8 +169,7 @@ fn set(name: &str, terms: &str) -> Result<(), String> {
 
 fn set_all(body: &str) -> Result<(), String> {
     let list = parse_list(body).map_err(|error| format!("fail to parse failpoint: {error}"))?;
-    list.into_iter()
-        .try_for_each(|(name, terms)| set(name, terms))
+    list.into_iter().try_for_each(|(name, terms)| set(name, terms))
 }
 
 /// Parses `NAME=TERMS;NAME=TERMS`.

@@ -148,10 +148,7 @@ struct Running {
 impl Hit {
     /// The action runs when this future is polled for the first time.
     pub fn new(point: usize) -> Hit {
-        Hit {
-            point,
-            running: None,
-        }
+        Hit { point, running: None }
     }
 }
 
@@ -171,10 +168,8 @@ impl Future for Hit {
         if current(point).is_none() {
             return Poll::Ready(());
         }
-        let running = Arc::new(Mutex::new(Running {
-            done: false,
-            waker: Some(context.waker().clone()),
-        }));
+        let running =
+            Arc::new(Mutex::new(Running { done: false, waker: Some(context.waker().clone()) }));
         self.running = Some(running.clone());
         std::thread::spawn(move || {
             hit(point);
@@ -192,10 +187,7 @@ impl Future for Hit {
 pub(crate) fn set(name: &str, text: &str) -> Result<(), Error> {
     let point = find(name)?;
     let terms = Terms::parse(text).ok_or_else(|| {
-        eprintln!(
-            "failed to enable \"{name}={text}\" ({})",
-            Error::InvalidTerms
-        );
+        eprintln!("failed to enable \"{name}={text}\" ({})", Error::InvalidTerms);
         Error::InvalidTerms
     })?;
     *point.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(terms));
@@ -229,10 +221,7 @@ fn find(name: &str) -> Result<&'static Point, Error> {
 }
 
 fn current(point: usize) -> Option<Arc<Terms>> {
-    POINTS[point]
-        .read()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone()
+    POINTS[point].read().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
 /// Runs the next action of the failpoint, and returns the value of a `return`.
@@ -264,10 +253,7 @@ fn crash(name: &str) -> ! {
 }
 
 fn wrong_type(point: usize, value: &Value, expected: &str) {
-    eprintln!(
-        "failpoint: {:?} got value {value} but expected type {expected:?}",
-        NAMES[point]
-    );
+    eprintln!("failpoint: {:?} got value {value} but expected type {expected:?}", NAMES[point]);
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -111,9 +111,7 @@ impl Terms {
     /// Runs the action of the first term that is allowed now. Other threads wait until it ends.
     pub(crate) fn next<T>(&self, run: impl FnOnce(&Action) -> Option<T>) -> Option<T> {
         let mut chain = self.chain.lock().unwrap_or_else(PoisonError::into_inner);
-        let term = chain
-            .iter_mut()
-            .find_map(|term| term.is_allowed().then_some(&*term))?;
+        let term = chain.iter_mut().find_map(|term| term.is_allowed().then_some(&*term))?;
         self.count.fetch_add(1, Ordering::Relaxed);
         run(&term.action)
     }

@@ -56,11 +56,8 @@ fn returned(name: &str) -> String {
 }
 
 fn only_recorded(text: &str) -> String {
-    let is_recorded = |line: &&str| {
-        RECORDED
-            .iter()
-            .any(|name| line.starts_with(&format!("{name}=")))
-    };
+    let is_recorded =
+        |line: &&str| RECORDED.iter().any(|name| line.starts_with(&format!("{name}=")));
     let lines = text.lines().filter(is_recorded);
     lines.map(|line| format!("{line}\n")).collect()
 }
@@ -68,14 +65,12 @@ fn only_recorded(text: &str) -> String {
 #[test]
 fn every_failpoint_of_etcds_tests_exists() {
     assert!(NAMES.is_sorted(), "`find` uses a binary search");
-    let wanted: BTreeSet<&str> = [
-        include_str!("../testdata/robustness.txt"),
-        include_str!("../testdata/e2e.txt"),
-    ]
-    .into_iter()
-    .flat_map(str::lines)
-    .filter(|line| !line.starts_with('#'))
-    .collect();
+    let wanted: BTreeSet<&str> =
+        [include_str!("../testdata/robustness.txt"), include_str!("../testdata/e2e.txt")]
+            .into_iter()
+            .flat_map(str::lines)
+            .filter(|line| !line.starts_with('#'))
+            .collect();
     assert_eq!(wanted, NAMES.into_iter().collect());
 }
 
@@ -88,18 +83,13 @@ fn every_failpoint_is_at_one_place_in_the_code_and_in_the_documentation() {
     for file in walkdir::WalkDir::new(crates).into_iter().flatten() {
         let path = file.path();
         if path.extension().is_none_or(|extension| extension != "rs")
-            || path
-                .components()
-                .any(|part| part.as_os_str() == "failpoint")
+            || path.components().any(|part| part.as_os_str() == "failpoint")
         {
             continue;
         }
         let text = std::fs::read_to_string(path).expect("a source file");
         for invocation in text.split("failpoint!(").skip(1) {
-            let name = invocation
-                .split('"')
-                .nth(1)
-                .expect("a failpoint has a name");
+            let name = invocation.split('"').nth(1).expect("a failpoint has a name");
             // This form runs no action.
             if !invocation.starts_with(&format!("\"{name}\", is set")) {
                 found.push(name.to_owned());
@@ -122,11 +112,8 @@ fn failpoints_are_set_over_http() {
     let request = |head: &str, body: &str| {
         let mut stream = TcpStream::connect(address).expect("the port listens");
         let length = body.len();
-        write!(
-            stream,
-            "{head} HTTP/1.1\r\nHost: a\r\ncontent-length: {length}\r\n\r\n{body}"
-        )
-        .expect("a request");
+        write!(stream, "{head} HTTP/1.1\r\nHost: a\r\ncontent-length: {length}\r\n\r\n{body}")
+            .expect("a request");
         let mut response = String::new();
         stream.read_to_string(&mut response).expect("a response");
         response
@@ -176,10 +163,7 @@ fn a_sleep_blocks_the_thread_or_only_the_task() {
         std::thread::park();
     }
     assert!(start.elapsed() >= SLEEP);
-    assert_eq!(
-        points::status("defragBeforeCopy").map(|(_, count)| count),
-        Ok(2)
-    );
+    assert_eq!(points::status("defragBeforeCopy").map(|(_, count)| count), Ok(2));
 }
 
 /// The test runs its own program again, with a variable that makes this function crash.
@@ -193,18 +177,11 @@ fn a_panic_ends_the_process_at_once() {
     }
     let program = std::env::current_exe().expect("the path of the test program");
     let output = Command::new(program)
-        .args([
-            "--exact",
-            "tests::a_panic_ends_the_process_at_once",
-            "--nocapture",
-        ])
+        .args(["--exact", "tests::a_panic_ends_the_process_at_once", "--nocapture"])
         .env(CRASH, "1")
         .output()
         .expect("the test program starts");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(2), "{stderr}");
-    assert!(
-        stderr.contains("panic: failpoint panic: raftAfterSave"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("panic: failpoint panic: raftAfterSave"), "{stderr}");
 }

@@ -77,10 +77,7 @@ impl Block {
     /// Response headers with this `:status`. Trailers start as `Block::default()`.
     pub fn status(status: u16) -> Block {
         let status = status.to_string();
-        match STATIC_TABLE
-            .iter()
-            .position(|entry| *entry == (":status", &status))
-        {
+        match STATIC_TABLE.iter().position(|entry| *entry == (":status", &status)) {
             Some(at) => Block(vec![0x80 | (at as u8 + 1)]),
             None => Block::default().with(":status", status),
         }
@@ -90,9 +87,7 @@ impl Block {
     #[must_use]
     pub fn with(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Block {
         let name = name.as_ref();
-        let known = STATIC_TABLE
-            .iter()
-            .position(|entry| entry.0.as_bytes() == name);
+        let known = STATIC_TABLE.iter().position(|entry| entry.0.as_bytes() == name);
         put_integer(&mut self.0, 0, 4, known.map_or(0, |at| at + 1));
         if known.is_none() {
             self.put_text(name);

@@ -61,10 +61,7 @@ pub(crate) enum Phase {
 impl Connection {
     /// A connection whose output starts with the server's SETTINGS.
     pub fn new(mut config: Config, now: Duration) -> Connection {
-        for window in [
-            &mut config.stream_window_bytes,
-            &mut config.connection_window_bytes,
-        ] {
+        for window in [&mut config.stream_window_bytes, &mut config.connection_window_bytes] {
             *window = (*window).clamp(WINDOW_BYTES_DEFAULT, U31_MAX);
         }
         let mut settings = Vec::new();
@@ -104,9 +101,7 @@ impl Connection {
 
     /// Whether the caller can still send on the stream.
     pub fn is_open(&self, stream: Stream) -> bool {
-        self.streams
-            .get(stream)
-            .is_some_and(|state| state.response == Response::Open)
+        self.streams.get(stream).is_some_and(|state| state.response == Response::Open)
     }
 
     /// The number of streams that are open or have a queue.
@@ -117,11 +112,7 @@ impl Connection {
     /// Ends the stream with RST_STREAM and drops its queue. This also works after the caller has
     /// ended the stream, as long as a part of the response is queued.
     pub fn reset(&mut self, stream: Stream, code: Code) {
-        if self
-            .streams
-            .get(stream)
-            .is_some_and(|state| state.response != Response::Ended)
-        {
+        if self.streams.get(stream).is_some_and(|state| state.response != Response::Ended) {
             self.reset_id(stream.id, code);
         }
     }
@@ -162,11 +153,8 @@ impl Connection {
     /// stream. The connection is closed when all streams up to that one have ended.
     pub fn shut_down(&mut self, now: Duration) {
         if self.phase == Phase::Open {
-            self.phase = Phase::Announced {
-                deadline: now.saturating_add(GOAWAY_PING_TIME),
-            };
-            self.output
-                .go_away(U31_MAX, Code::NO_ERROR, "graceful_stop");
+            self.phase = Phase::Announced { deadline: now.saturating_add(GOAWAY_PING_TIME) };
+            self.output.go_away(U31_MAX, Code::NO_ERROR, "graceful_stop");
             self.output.frame(kind::PING, 0, 0, GOAWAY_PING);
         }
     }
@@ -182,9 +170,7 @@ impl Connection {
 
     /// A limit that was reached since this function last returned it.
     pub fn take_limit(&mut self) -> Option<Limit> {
-        let limit = Limit::ALL
-            .into_iter()
-            .find(|limit| self.limits & (1 << *limit as u8) != 0)?;
+        let limit = Limit::ALL.into_iter().find(|limit| self.limits & (1 << *limit as u8) != 0)?;
         self.limits &= !(1 << limit as u8);
         Some(limit)
     }
@@ -196,8 +182,7 @@ impl Connection {
     /// Sends the second GOAWAY.
     pub(crate) fn drain(&mut self) {
         self.phase = Phase::Draining;
-        self.output
-            .go_away(self.accepted_id, Code::NO_ERROR, "graceful_stop");
+        self.output.go_away(self.accepted_id, Code::NO_ERROR, "graceful_stop");
     }
 
     /// Ends the connection and all of its streams.

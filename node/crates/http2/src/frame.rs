@@ -63,12 +63,7 @@ impl Header {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Header> {
         let [a, b, c, kind, flags, id @ ..] = *bytes.first_chunk::<HEADER_BYTES>()?;
         let length = u32::from_be_bytes([0, a, b, c]) as usize;
-        Some(Header {
-            length,
-            kind,
-            flags,
-            id: u32::from_be_bytes(id) & U31_MAX,
-        })
+        Some(Header { length, kind, flags, id: u32::from_be_bytes(id) & U31_MAX })
     }
 
     pub(crate) fn encode(self) -> [u8; HEADER_BYTES] {
@@ -94,7 +89,5 @@ impl Header {
 
 /// The number in the first four bytes, or 0 if there are fewer.
 pub(crate) fn number(bytes: &[u8]) -> u32 {
-    bytes
-        .first_chunk()
-        .map_or(0, |bytes| u32::from_be_bytes(*bytes))
+    bytes.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }

@@ -50,11 +50,7 @@ fn frames_get_an_output_that_follows_the_protocol() {
                 _ => server.tick(now),
             }
             assert!(server.streams() <= config.streams_max as usize);
-            assert!(
-                server.memory_bytes() < 2 << 20,
-                "{} bytes",
-                server.memory_bytes()
-            );
+            assert!(server.memory_bytes() < 2 << 20, "{} bytes", server.memory_bytes());
         }
         observer.received(&write(&mut server, usize::MAX));
         observer.finish(&server, &application);
@@ -89,9 +85,7 @@ fn hpack_is_decoded_as_by_a_naive_decoder() {
                 return false;
             };
             assert!(
-                decoder
-                    .fields()
-                    .eq(expected.iter().map(|(name, value)| (&name[..], &value[..])))
+                decoder.fields().eq(expected.iter().map(|(name, value)| (&name[..], &value[..])))
             );
             assert_eq!(
                 (summary.bytes, summary.is_malformed),
@@ -101,11 +95,7 @@ fn hpack_is_decoded_as_by_a_naive_decoder() {
                 true => decoder.shrink(),
                 false => decoder.trim(),
             }
-            assert!(
-                decoder.memory_bytes() < 96 * 1024,
-                "{} bytes",
-                decoder.memory_bytes()
-            );
+            assert!(decoder.memory_bytes() < 96 * 1024, "{} bytes", decoder.memory_bytes());
         }
         true
     });
@@ -161,17 +151,13 @@ fn config(rng: &mut SeededRng) -> Config {
         header_list_bytes_max: *pick(rng, &[400, 100_000]),
         strict: rng.one_in(2),
         keepalive: rng.one_in(2).then_some(Keepalive { interval, timeout }),
-        ping_policy: rng.one_in(4).then_some(PingPolicy {
-            interval_min: interval,
-        }),
+        ping_policy: rng.one_in(4).then_some(PingPolicy { interval_min: interval }),
     }
 }
 
 fn piece<'a>(rng: &mut SeededRng, bytes: &mut &'a [u8]) -> &'a [u8] {
     let bound = *pick(rng, &[1, 12, 20_000, 20_000]);
-    bytes
-        .split_off(..bytes.len().min(1 + below(rng, bound)))
-        .unwrap()
+    bytes.split_off(..bytes.len().min(1 + below(rng, bound))).unwrap()
 }
 
 /// What a client sends after the preface. Most frames are valid.
@@ -184,11 +170,7 @@ fn frames(rng: &mut SeededRng) -> Vec<u8> {
         let mut part = match if next_id == 1 { 0 } else { rng.below(20) } {
             0..4 => {
                 next_id += 2;
-                let length: &[u8] = if rng.one_in(8) {
-                    b"\x0f\x0d\x03100"
-                } else {
-                    b""
-                };
+                let length: &[u8] = if rng.one_in(8) { b"\x0f\x0d\x03100" } else { b"" };
                 let block = [POST, length, &block(rng, 0, false)].concat();
                 headers(rng, next_id - 2, end, &block)
             }
@@ -220,11 +202,7 @@ fn headers(rng: &mut SeededRng, id: u32, mut flags: u8, mut block: &[u8]) -> Vec
         (first, flags) = (vec![0, 0, 0, 1, 9], flags | flag::PRIORITY);
     }
     let last = |rest: &[u8]| {
-        if rest.is_empty() {
-            flag::END_HEADERS
-        } else {
-            0
-        }
+        if rest.is_empty() { flag::END_HEADERS } else { 0 }
     };
     first.extend_from_slice(piece(rng, &mut block));
     let mut bytes = padded(rng, kind::HEADERS, flags | last(block), id, &first);
@@ -265,23 +243,17 @@ fn block(rng: &mut SeededRng, entries: usize, is_odd: bool) -> Vec<u8> {
         put_integer(&mut block, flags, bits, if has_name { 0 } else { index });
         for _ in 0..usize::from(has_name) + usize::from(flags != 0x80) {
             let bound = if is_odd && rng.one_in(10) { 4200 } else { 20 };
-            let mut text: Vec<u8> = (0..=below(rng, bound))
-                .map(|_| *pick(rng, b"ae0z-_|~"))
-                .collect();
+            let mut text: Vec<u8> =
+                (0..=below(rng, bound)).map(|_| *pick(rng, b"ae0z-_|~")).collect();
             match rng.below(16) {
                 0 if is_odd => overwrite(rng, &mut text),
                 1 if is_odd => {
-                    text = pick(rng, &[":path", ":protocol", ":", ""])
-                        .as_bytes()
-                        .to_vec()
+                    text = pick(rng, &[":path", ":protocol", ":", ""]).as_bytes().to_vec()
                 }
                 _ => {}
             }
-            let (flags, text) = if rng.one_in(2) {
-                (0x80, huffman::encode(&text))
-            } else {
-                (0, text)
-            };
+            let (flags, text) =
+                if rng.one_in(2) { (0x80, huffman::encode(&text)) } else { (0, text) };
             put_integer(&mut block, flags, 7, text.len());
             block.extend(text);
         }

@@ -176,13 +176,7 @@ impl Decoder {
         let value = self.string(block)?;
         let is_allowed = |byte: &u8| !byte.is_ascii_control() || *byte == b'\t';
         let is_value_valid = value.of(&self.text).iter().all(is_allowed);
-        Some(Field {
-            name,
-            value,
-            pseudo,
-            is_name_valid,
-            is_value_valid,
-        })
+        Some(Field { name, value, pseudo, is_name_valid, is_value_valid })
     }
 
     fn string(&mut self, block: &mut &[u8]) -> Option<Text> {
@@ -221,10 +215,7 @@ impl Decoder {
                 if let Text::Decoded { .. } = text {
                     let start = kept.len() as u32;
                     kept.extend_from_slice(text.of(&self.text));
-                    *text = Text::Decoded {
-                        start,
-                        end: kept.len() as u32,
-                    };
+                    *text = Text::Decoded { start, end: kept.len() as u32 };
                 }
             }
         }
@@ -302,18 +293,13 @@ mod tests {
 
     /// Decodes blocks in hexadecimal, and compares their fields and the size of the table.
     fn check(table_bytes_max: usize, blocks: [&str; 3], expected: [(&str, usize); 3]) {
-        let mut decoder = Decoder {
-            table_bytes_max,
-            ..Decoder::new()
-        };
+        let mut decoder = Decoder { table_bytes_max, ..Decoder::new() };
         for (hex, (fields, table_bytes)) in blocks.into_iter().zip(expected) {
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
             let block: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
             assert!(!decoder.decode(&block, 4096).unwrap().is_malformed);
-            let lines: Vec<_> = decoder
-                .fields()
-                .map(|(name, value)| [name, value].join(&b' '))
-                .collect();
+            let lines: Vec<_> =
+                decoder.fields().map(|(name, value)| [name, value].join(&b' ')).collect();
             assert_eq!(String::from_utf8(lines.join(&b'|')).unwrap(), fields);
             assert_eq!(decoder.table_bytes, table_bytes);
         }
@@ -322,10 +308,7 @@ mod tests {
     #[test]
     fn the_requests_of_the_rfc_are_decoded() {
         let expected = [
-            (
-                ":method GET|:scheme http|:path /|:authority www.example.com",
-                57,
-            ),
+            (":method GET|:scheme http|:path /|:authority www.example.com", 57),
             (
                 ":method GET|:scheme http|:path /|:authority www.example.com|cache-control no-cache",
                 110,

@@ -36,10 +36,7 @@ struct Tables {
 }
 
 static TABLES: Tables = {
-    let mut tables = Tables {
-        sorted: [(0, 0); 257],
-        short: [(0, 0); 1 << SHORT_BITS],
-    };
+    let mut tables = Tables { sorted: [(0, 0); 257], short: [(0, 0); 1 << SHORT_BITS] };
     let (mut code, mut count, mut length) = (0_u32, 0, 1);
     while length <= 30 {
         let mut symbol = 0;
@@ -100,10 +97,7 @@ pub(crate) fn decode(input: &[u8], output: &mut Vec<u8>) -> Option<()> {
 pub(crate) fn encode(text: &[u8]) -> Vec<u8> {
     let (mut output, mut bits, mut count) = (Vec::new(), 0_u64, 0);
     for byte in text {
-        let entry = TABLES
-            .sorted
-            .iter()
-            .find(|entry| entry.1 == u16::from(*byte));
+        let entry = TABLES.sorted.iter().find(|entry| entry.1 == u16::from(*byte));
         bits |= u64::from(entry.unwrap().0) << (32 - count);
         count += LENGTHS[usize::from(*byte)];
         while count >= 8 {

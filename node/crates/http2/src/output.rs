@@ -33,12 +33,7 @@ impl Output {
     }
 
     fn header(&mut self, kind: u8, flags: u8, id: u32, length: usize) {
-        let header = Header {
-            length,
-            kind,
-            flags,
-            id,
-        };
+        let header = Header { length, kind, flags, id };
         self.buffer.extend_from_slice(&header.encode());
     }
 
@@ -56,12 +51,7 @@ impl Output {
     }
 
     pub(crate) fn go_away(&mut self, last_id: u32, code: Code, text: &str) {
-        let payload = [
-            &last_id.to_be_bytes(),
-            &code.0.to_be_bytes(),
-            text.as_bytes(),
-        ]
-        .concat();
+        let payload = [&last_id.to_be_bytes(), &code.0.to_be_bytes(), text.as_bytes()].concat();
         self.frame(kind::GOAWAY, 0, 0, &payload);
     }
 
@@ -86,8 +76,7 @@ impl Output {
             return data.advance(length);
         }
         self.header(kind, flags, id, length);
-        self.shared
-            .push_back((self.buffer.len(), data.split_to(length)));
+        self.shared.push_back((self.buffer.len(), data.split_to(length)));
         self.shared_bytes += length;
     }
 
@@ -104,8 +93,7 @@ impl Output {
     pub(crate) fn keep(&mut self, id: u32, length: usize) {
         let data = self.buffer.len() - length;
         let frames = length.div_ceil(PAYLOAD_BYTES_MAX).max(1);
-        self.buffer
-            .resize(self.buffer.len() + (frames - 1) * HEADER_BYTES, 0);
+        self.buffer.resize(self.buffer.len() + (frames - 1) * HEADER_BYTES, 0);
         for frame in (0..frames).rev() {
             let from = data + frame * PAYLOAD_BYTES_MAX;
             let to = from + frame * HEADER_BYTES;
@@ -113,12 +101,7 @@ impl Output {
             if frame > 0 {
                 self.buffer.copy_within(from..from + length, to);
             }
-            let header = Header {
-                length,
-                kind: kind::DATA,
-                flags: 0,
-                id,
-            };
+            let header = Header { length, kind: kind::DATA, flags: 0, id };
             self.buffer[to - HEADER_BYTES..to].copy_from_slice(&header.encode());
         }
     }
@@ -155,11 +138,7 @@ impl Output {
 
     /// Removes `bytes` from the start.
     pub(crate) fn advance(&mut self, mut bytes: usize) {
-        assert!(
-            bytes <= self.len(),
-            "{bytes} bytes were written, of {}",
-            self.len()
-        );
+        assert!(bytes <= self.len(), "{bytes} bytes were written, of {}", self.len());
         while let Some((at, data)) = self.shared.front_mut()
             && bytes > *at - self.start
         {

@@ -118,12 +118,7 @@ pub(crate) enum Due {
 impl Timer {
     pub(crate) fn new(settings: Keepalive, now: Duration) -> Timer {
         let deadline = now.saturating_add(settings.interval);
-        Timer {
-            settings,
-            last_input: now,
-            expires: None,
-            deadline,
-        }
+        Timer { settings, last_input: now, expires: None, deadline }
     }
 
     pub(crate) fn input(&mut self, now: Duration) {

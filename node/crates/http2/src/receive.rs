@@ -98,9 +98,7 @@ impl Connection {
             let bytes = bytes - data.len();
             reader.body = (bytes > 0).then_some(Body { stream, bytes, end });
             let end = end && bytes == 0;
-            return Ok(self
-                .is_open(stream)
-                .then_some(Event::Data { stream, data, end }));
+            return Ok(self.is_open(stream).then_some(Event::Data { stream, data, end }));
         }
         if reader.skipped_bytes > 0 {
             reader.skipped_bytes -= take(input, reader.skipped_bytes).len();

@@ -59,9 +59,7 @@ impl Connection {
                 | b"transfer-encoding" | b"upgrade" => is_valid = false,
                 b"te" => is_valid &= matches!(value, b"trailers" | b""),
                 b"content-length" if length.is_none() => {
-                    length = str::from_utf8(value)
-                        .ok()
-                        .and_then(|text| text.parse().ok());
+                    length = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
                     is_valid &= length.is_some();
                 }
                 _ => {}
@@ -114,11 +112,8 @@ impl Connection {
     pub(crate) fn on_headers(&mut self, header: Header, mut payload: &[u8]) -> Outcome {
         let too_short =
             Close::Violation(Code::FRAME_SIZE_ERROR, "HEADERS is too short for its flags");
-        let mut head = Head {
-            id: header.id,
-            end: header.has(flag::END_STREAM),
-            is_malformed: false,
-        };
+        let mut head =
+            Head { id: header.id, end: header.has(flag::END_STREAM), is_malformed: false };
         let mut padding = 0;
         if header.has(flag::PADDED) {
             padding = usize::from(*payload.split_off_first().ok_or(too_short)?);
@@ -132,11 +127,8 @@ impl Connection {
         if header.has(flag::END_HEADERS) {
             return self.on_block(head, block);
         }
-        self.reader.continued = Some(Continued {
-            head,
-            block: block.to_vec(),
-            frame_bytes: header.length,
-        });
+        self.reader.continued =
+            Some(Continued { head, block: block.to_vec(), frame_bytes: header.length });
         Ok(None)
     }
 
@@ -197,12 +189,8 @@ impl Connection {
         }
         self.accepted_id = id;
         let window = ReceiveWindow::new(self.config.stream_window_bytes);
-        let stream = self.streams.insert(State {
-            id,
-            has_request_ended: end,
-            window,
-            ..State::default()
-        });
+        let stream =
+            self.streams.insert(State { id, has_request_ended: end, window, ..State::default() });
         if summary.bytes > list_bytes_max {
             self.reach(Limit::HeaderList);
             self.send_headers(stream, &Block::status(431), true);
@@ -228,19 +216,14 @@ impl Connection {
         if state.response == Response::Ended {
             self.remove(stream);
         }
-        self.is_open(stream).then_some(Event::Data {
-            stream,
-            data: &[],
-            end,
-        })
+        self.is_open(stream).then_some(Event::Data { stream, data: &[], end })
     }
 
     /// Accounts for a whole DATA frame, of which only the length of the padding has been read.
     pub(crate) fn on_data(&mut self, header: Header, prefix: &[u8]) -> Outcome {
         let padding = prefix.first().map_or(0, |bytes| usize::from(*bytes));
-        let Some(length) = header
-            .length
-            .checked_sub(padding + usize::from(header.has(flag::PADDED)))
+        let Some(length) =
+            header.length.checked_sub(padding + usize::from(header.has(flag::PADDED)))
         else {
             return violation("the padding of DATA is longer than the frame");
         };
@@ -276,27 +259,15 @@ impl Connection {
         }
         state.has_request_ended = end;
         let response = state.response;
-        let passed_on = if response == Response::Open {
-            length
-        } else {
-            0
-        };
+        let passed_on = if response == Response::Open { length } else { 0 };
         self.release(stream, header.length - passed_on);
         match response {
             Response::Open if length > 0 => {
-                self.reader.body = Some(Body {
-                    stream,
-                    bytes: length,
-                    end,
-                });
+                self.reader.body = Some(Body { stream, bytes: length, end });
                 self.reader.skipped_bytes = padding;
             }
             Response::Open if end => {
-                return Ok(Some(Event::Data {
-                    stream,
-                    data: &[],
-                    end,
-                }));
+                return Ok(Some(Event::Data { stream, data: &[], end }));
             }
             Response::Open | Response::Ending => {}
             Response::Ended if end => _ = self.remove(stream),

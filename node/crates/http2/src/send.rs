@@ -31,13 +31,7 @@ impl Connection {
             return;
         }
         if !self.streams[stream].queue.is_empty() {
-            return self.enqueue(
-                stream,
-                Queued::Headers {
-                    block: block.clone(),
-                    end,
-                },
-            );
+            return self.enqueue(stream, Queued::Headers { block: block.clone(), end });
         }
         self.output.headers(stream.id, &block.0, end);
         self.sent(stream, 0, end);
@@ -84,9 +78,7 @@ impl Connection {
 
     /// The bytes of data in the queue of the stream. A producer waits while this is not zero.
     pub fn queued(&self, stream: Stream) -> usize {
-        self.streams
-            .get(stream)
-            .map_or(0, |state| state.queued_bytes)
+        self.streams.get(stream).map_or(0, |state| state.queued_bytes)
     }
 
     /// An open stream whose queue has become empty, by `receive` or `written`.
@@ -145,8 +137,7 @@ impl Connection {
     }
 
     pub(crate) fn stream_window(&self, state: &State) -> i64 {
-        self.send_window_initial
-            .saturating_add(state.send_window_offset)
+        self.send_window_initial.saturating_add(state.send_window_offset)
     }
 
     /// The data that the stream can send at once, or `None` if it has ended or has a queue.
@@ -159,9 +150,7 @@ impl Connection {
 
     /// How many of `bytes` both windows allow.
     fn allowed(&self, state: &State, bytes: usize) -> usize {
-        self.stream_window(state)
-            .min(self.send_window)
-            .clamp(0, bytes as i64) as usize
+        self.stream_window(state).min(self.send_window).clamp(0, bytes as i64) as usize
     }
 
     fn enqueue(&mut self, stream: Stream, part: Queued) {

@@ -63,10 +63,7 @@ pub(crate) struct ReceiveWindow {
 
 impl ReceiveWindow {
     pub(crate) fn new(bytes: u32) -> ReceiveWindow {
-        ReceiveWindow {
-            open_bytes: bytes.into(),
-            released_bytes: 0,
-        }
+        ReceiveWindow { open_bytes: bytes.into(), released_bytes: 0 }
     }
 
     /// Returns the increment of a WINDOW_UPDATE if one is due: after a quarter of the window, or
@@ -119,8 +116,7 @@ impl Streams {
     /// Adds a stream whose identifier is above all earlier ones.
     pub(crate) fn insert(&mut self, state: State) -> Stream {
         if self.by_id.len() > 2 * self.len() + 16 {
-            self.by_id
-                .retain(|stream| self.slots[stream.slot()].id == stream.id);
+            self.by_id.retain(|stream| self.slots[stream.slot()].id == stream.id);
         }
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(State::default());
@@ -138,48 +134,30 @@ impl Streams {
     }
 
     pub(crate) fn get(&self, stream: Stream) -> Option<&State> {
-        self.slots
-            .get(stream.slot())
-            .filter(|state| state.id == stream.id)
+        self.slots.get(stream.slot()).filter(|state| state.id == stream.id)
     }
 
     /// The stream in a slot, unless that is free.
     pub(crate) fn at(&self, slot: usize) -> Option<Stream> {
         let id = self.slots.get(slot)?.id;
-        (id != 0).then_some(Stream {
-            id,
-            slot: slot as u32,
-        })
+        (id != 0).then_some(Stream { id, slot: slot as u32 })
     }
 
     pub(crate) fn find(&self, id: u32) -> Option<Stream> {
         let stream = match self.by_id.last()? {
             last if last.id == id => *last,
-            _ => {
-                self.by_id[self
-                    .by_id
-                    .binary_search_by_key(&id, |stream| stream.id)
-                    .ok()?]
-            }
+            _ => self.by_id[self.by_id.binary_search_by_key(&id, |stream| stream.id).ok()?],
         };
         self.get(stream).map(|_| stream)
     }
 
     /// Frees the slots after the last one in use, and the queues that are empty.
     pub(crate) fn shrink(&mut self) {
-        self.by_id
-            .retain(|stream| self.slots[stream.slot()].id == stream.id);
-        let used = self
-            .by_id
-            .iter()
-            .map(|stream| stream.slot + 1)
-            .max()
-            .unwrap_or(0);
+        self.by_id.retain(|stream| self.slots[stream.slot()].id == stream.id);
+        let used = self.by_id.iter().map(|stream| stream.slot + 1).max().unwrap_or(0);
         self.slots.truncate(used as usize);
         self.free.retain(|slot| *slot < used);
-        self.slots
-            .iter_mut()
-            .for_each(|state| state.queue.shrink_to_fit());
+        self.slots.iter_mut().for_each(|state| state.queue.shrink_to_fit());
         self.slots.shrink_to_fit();
         self.free.shrink_to_fit();
         self.by_id.shrink_to_fit();

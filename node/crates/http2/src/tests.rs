@@ -27,17 +27,7 @@ pub(crate) const POST: &[u8] = b"\x83\x86\x84";
 
 pub(crate) fn frame(kind: u8, flags: u8, id: u32, payload: &[u8]) -> Vec<u8> {
     let length = payload.len();
-    [
-        &Header {
-            length,
-            kind,
-            flags,
-            id,
-        }
-        .encode(),
-        payload,
-    ]
-    .concat()
+    [&Header { length, kind, flags, id }.encode(), payload].concat()
 }
 
 fn headers(id: u32, block: &[u8], end: bool) -> Vec<u8> {
@@ -61,12 +51,7 @@ pub(crate) fn window_update(id: u32, bytes: u32) -> Vec<u8> {
 }
 
 pub(crate) fn settings(id: u16, value: u32) -> Vec<u8> {
-    frame(
-        kind::SETTINGS,
-        0,
-        0,
-        &[&id.to_be_bytes()[..], &value.to_be_bytes()].concat(),
-    )
+    frame(kind::SETTINGS, 0, 0, &[&id.to_be_bytes()[..], &value.to_be_bytes()].concat())
 }
 
 /// The block of a POST with one more field.
@@ -77,10 +62,7 @@ fn post_with(name: &str, value: &str) -> Vec<u8> {
 /// Takes a complete frame from the start of `bytes`.
 pub(crate) fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<(Header, &'a [u8])> {
     let header = Header::parse(bytes)?;
-    Some((
-        header,
-        &bytes.split_off(..HEADER_BYTES + header.length)?[HEADER_BYTES..],
-    ))
+    Some((header, &bytes.split_off(..HEADER_BYTES + header.length)?[HEADER_BYTES..]))
 }
 
 /// Takes up to `bytes_max` of the output, as a socket does.
@@ -106,10 +88,7 @@ struct Client {
 impl Client {
     fn new(config: Config) -> Client {
         let now = Duration::ZERO;
-        let mut client = Client {
-            server: Connection::new(config, now),
-            now,
-        };
+        let mut client = Client { server: Connection::new(config, now), now };
         client.send(&[PREFACE, &frame(kind::SETTINGS, 0, 0, &[])[..]].concat());
         client.read();
         client
@@ -119,9 +98,7 @@ impl Client {
         let mut events = Vec::new();
         while !input.is_empty() {
             assert!(!self.server.is_backed_up());
-            events.extend(std::iter::from_fn(|| {
-                self.server.receive(&mut input, self.now)
-            }));
+            events.extend(std::iter::from_fn(|| self.server.receive(&mut input, self.now)));
         }
         events
     }
@@ -139,11 +116,7 @@ impl Client {
         let mut rest = &bytes[..];
         let frames = std::iter::from_fn(|| take_frame(&mut rest)).map(|(header, payload)| {
             let Header { id, length, .. } = header;
-            let (end, ack) = if header.has(flag::END_STREAM) {
-                (" end", " ack")
-            } else {
-                ("", "")
-            };
+            let (end, ack) = if header.has(flag::END_STREAM) { (" end", " ack") } else { ("", "") };
             match header.kind {
                 kind::DATA => format!("data {id} {length}{end}"),
                 kind::HEADERS => format!("headers {id} {length}{end}"),

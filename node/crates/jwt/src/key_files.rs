@@ -79,13 +79,9 @@ pub(crate) fn load(
         let public = public.ok_or_else(|| missing("priv-key or pub-key"))?;
         return Ok((None, Verifier::Key(algorithm, public)));
     };
-    let key = file.parse("private", algorithm, Block::private_key, |key| {
-        key.public_key()
-    })?;
+    let key = file.parse("private", algorithm, Block::private_key, |key| key.public_key())?;
     if public.is_some_and(|public| public != *key.public_key()) {
-        return Err(Error::Options(
-            "auth: public and private keys don't match".to_owned(),
-        ));
+        return Err(Error::Options("auth: public and private keys don't match".to_owned()));
     }
     let verifier = Verifier::Key(algorithm, key.public_key().clone());
     Ok((Some(Signer::Key(algorithm, key)), verifier))

@@ -34,17 +34,11 @@ static METHODS: [Method; 13] = [
 ];
 
 const fn hmac(name: &'static str, algorithm: &'static hmac::Algorithm) -> Method {
-    Method {
-        name,
-        algorithm: Algorithm::Hmac(algorithm),
-    }
+    Method { name, algorithm: Algorithm::Hmac(algorithm) }
 }
 
 const fn signature(name: &'static str, algorithm: x509::Algorithm) -> Method {
-    Method {
-        name,
-        algorithm: Algorithm::Signature(algorithm),
-    }
+    Method { name, algorithm: Algorithm::Signature(algorithm) }
 }
 
 impl Method {

@@ -94,11 +94,7 @@ impl Jwt {
             "revision": auth_revision,
             "username": username,
         });
-        let signed = format!(
-            "{}.{}",
-            BASE64.encode(header),
-            BASE64.encode(claims.to_string())
-        );
+        let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims.to_string()));
         let signature = signer.sign(signed.as_bytes()).ok_or(Error::Signing)?;
         Ok(format!("{signed}.{}", BASE64.encode(signature)))
     }
@@ -131,9 +127,7 @@ impl Jwt {
             return Err(Error::Token("token has invalid claims: token is expired"));
         }
         if date(&claims, "nbf")?.is_some_and(|start| now < start) {
-            return Err(Error::Token(
-                "token has invalid claims: token is not valid yet",
-            ));
+            return Err(Error::Token("token has invalid claims: token is not valid yet"));
         }
         let username = claims.get("username").and_then(Value::as_str);
         let revision = claims.get("revision").and_then(Value::as_f64);
@@ -177,9 +171,9 @@ fn date(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, Error> {
     let Some(value) = claims.get(name) else {
         return Ok(None);
     };
-    let seconds = value.as_f64().ok_or(Error::Token(
-        "token has invalid claims: exp or nbf is not a number",
-    ))?;
+    let seconds = value
+        .as_f64()
+        .ok_or(Error::Token("token has invalid claims: exp or nbf is not a number"))?;
     if seconds == 0.0 {
         return Ok(None);
     }

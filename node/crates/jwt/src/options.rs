@@ -16,10 +16,8 @@ const KNOWN: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
 pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Jwt, Error> {
     let mut options = BTreeMap::new();
     for option in text.split(',') {
-        let (name, value) = option
-            .split_once('=')
-            .filter(|(_, value)| !value.contains('='))
-            .ok_or_else(|| {
+        let (name, value) =
+            option.split_once('=').filter(|(_, value)| !value.contains('=')).ok_or_else(|| {
                 invalid(&format!(
                     "expected NAME=VALUE, for example sign-method=RS256, found {option:?}"
                 ))
@@ -50,9 +48,7 @@ pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Jwt, Error
     let name = get("sign-method").unwrap_or_default();
     let method = Method::find(name).ok_or_else(|| {
         let names = Method::names();
-        invalid(&format!(
-            "sign-method={name:?} is unknown; use one of {names}"
-        ))
+        invalid(&format!("sign-method={name:?} is unknown; use one of {names}"))
     })?;
 
     for name in options.keys().filter(|name| !KNOWN.contains(name)) {
@@ -62,12 +58,7 @@ pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Jwt, Error
         ));
     }
     let (signer, verifier) = key_files::load(method, private, public)?;
-    Ok(Jwt {
-        method: method.name,
-        signer,
-        verifier,
-        ttl_seconds,
-    })
+    Ok(Jwt { method: method.name, signer, verifier, ttl_seconds })
 }
 
 pub(crate) fn invalid(reason: &str) -> Error {

@@ -25,18 +25,11 @@ fn token(header: &str, claims: &str) -> String {
     let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
     let jwt = jwt("sign-method=HS256,priv-key=secret.txt");
     let signature = jwt.signer.and_then(|signer| signer.sign(signed.as_bytes()));
-    format!(
-        "{signed}.{}",
-        BASE64.encode(signature.expect("a signature"))
-    )
+    format!("{signed}.{}", BASE64.encode(signature.expect("a signature")))
 }
 
 fn root(expiry: impl Into<Option<i64>>) -> Claims {
-    Claims {
-        username: "root".to_owned(),
-        revision: 4,
-        expiry_unix_seconds: expiry.into(),
-    }
+    Claims { username: "root".to_owned(), revision: 4, expiry_unix_seconds: expiry.into() }
 }
 
 #[test]
@@ -84,19 +77,10 @@ fn fields(line: &str) -> [&str; 4] {
 #[test]
 fn a_token_of_one_method_is_rejected_by_all_others() {
     for configured in TOKENS.lines().map(fields) {
-        let jwt = jwt(&format!(
-            "sign-method={},priv-key={}",
-            configured[0], configured[1]
-        ));
+        let jwt = jwt(&format!("sign-method={},priv-key={}", configured[0], configured[1]));
         for other in TOKENS.lines().map(fields) {
             let accepted = jwt.verify(other[3], NOW).is_ok();
-            assert_eq!(
-                accepted,
-                configured[0] == other[0],
-                "{} {}",
-                configured[0],
-                other[0]
-            );
+            assert_eq!(accepted, configured[0] == other[0], "{} {}", configured[0], other[0]);
         }
     }
 }
@@ -120,9 +104,7 @@ fn keys_are_read_in_every_format() {
         ("ES512", "p521-pkcs8.pem", "p521-pub.pem"),
         ("EdDSA", "ed25519.pem", "ed25519-pub.pem"),
     ] {
-        let both = jwt(&format!(
-            "sign-method={method},priv-key={private},pub-key={public}"
-        ));
+        let both = jwt(&format!("sign-method={method},priv-key={private},pub-key={public}"));
         let public = jwt(&format!("sign-method={method},pub-key={public}"));
         let alone = jwt(&format!("sign-method={method},priv-key={private}"));
         let token = alone.sign("root", 4, NOW).expect("there is a private key");
@@ -149,20 +131,14 @@ fn invalid_options_are_reported_with_etcds_texts() {
         ("priv-key=rsa.pem", options),
         ("sign-method=rs256,priv-key=rsa.pem", options),
         ("sign-method=none,priv-key=rsa.pem", options),
-        (
-            "sign-method=RS256,sign-method=RS256,priv-key=rsa.pem",
-            options,
-        ),
+        ("sign-method=RS256,sign-method=RS256,priv-key=rsa.pem", options),
         ("sign-method=RS256,priv-key=absent.pem", options),
         ("sign-method=RS256,priv-key=rsa.pem,ttl=5", options),
         ("sign-method=RS256,priv-key=rsa.pem,ttl=0s", options),
         ("sign-method=RS256,priv-key=rsa.pem,ttl=1.5h30m", options),
         ("sign-method=RS256", missing),
         ("sign-method=HS256,pub-key=secret.txt", missing),
-        (
-            "sign-method=ES256,priv-key=p256.pem,pub-key=p256-other-pub.pem",
-            mismatch,
-        ),
+        ("sign-method=ES256,priv-key=p256.pem,pub-key=p256-other-pub.pem", mismatch),
         (
             "sign-method=RS256,priv-key=secret.txt",
             "invalid key: Key must be a PEM encoded PKCS1 or PKCS8 key",
@@ -174,18 +150,9 @@ fn invalid_options_are_reported_with_etcds_texts() {
             "sign-method=ES256,priv-key=p256-with-parameters.pem",
             "key is not a valid ECDSA private key: ",
         ),
-        (
-            "sign-method=ES384,priv-key=p256.pem",
-            "key is not a valid ECDSA private key: ",
-        ),
-        (
-            "sign-method=ES512,pub-key=p384-pub.pem",
-            "key is not a valid ECDSA public key: ",
-        ),
-        (
-            "sign-method=EdDSA,pub-key=rsa-pub.pem",
-            "key is not a valid Ed25519 public key: ",
-        ),
+        ("sign-method=ES384,priv-key=p256.pem", "key is not a valid ECDSA private key: "),
+        ("sign-method=ES512,pub-key=p384-pub.pem", "key is not a valid ECDSA public key: "),
+        ("sign-method=EdDSA,pub-key=rsa-pub.pem", "key is not a valid Ed25519 public key: "),
     ] {
         let error = configure(given).expect_err(given).to_string();
         assert!(error.starts_with(text), "{given}: {error}");
@@ -252,14 +219,7 @@ fn claims_are_checked_as_in_golang_jwt() {
         let result = jwt.verify(&token(r#"{"alg":"HS256"}"#, &claims), NOW);
         assert_eq!(result.is_ok(), accepted, "{claim}: {result:?}");
     }
-    for claims in [
-        "",
-        "null",
-        "[]",
-        "{}",
-        r#"{"username":"root"}"#,
-        r#"{"revision":4}"#,
-    ] {
+    for claims in ["", "null", "[]", "{}", r#"{"username":"root"}"#, r#"{"revision":4}"#] {
         let result = jwt.verify(&token(r#"{"alg":"HS256"}"#, claims), NOW);
         assert!(result.is_err(), "{claims}");
     }
@@ -286,22 +246,15 @@ fn a_damaged_token_is_rejected() {
         let [method, key, _, token] = fields(line);
         let jwt = jwt(&format!("sign-method={method},priv-key={key}"));
         for at in (0..token.len()).step_by(11) {
-            let replaced = if token.as_bytes()[at] == b'Q' {
-                "R"
-            } else {
-                "Q"
-            };
+            let replaced = if token.as_bytes()[at] == b'Q' { "R" } else { "Q" };
             let changed = format!("{}{replaced}{}", &token[..at], &token[at + 1..]);
             for damaged in [&token[..at], &token[at + 1..], &changed] {
                 assert!(jwt.verify(damaged, NOW).is_err(), "{method}: {damaged}");
             }
         }
-        for damaged in [
-            format!("{token}."),
-            format!("{token}="),
-            format!(".{token}"),
-            "..".to_owned(),
-        ] {
+        for damaged in
+            [format!("{token}."), format!("{token}="), format!(".{token}"), "..".to_owned()]
+        {
             assert!(jwt.verify(&damaged, NOW).is_err(), "{method}: {damaged}");
         }
     }
@@ -317,19 +270,10 @@ fn tokens_that_only_golang_jwt_accepts_are_rejected() {
     let jwt = jwt("sign-method=HS256,priv-key=secret.txt");
     let header = r#"{"alg":"HS256"}"#;
     let claims = |more: &str| format!(r#"{{"revision":4,"username":"root","x":{more}}}"#);
-    for more in [
-        r#""\ud800""#,
-        &format!("{}{}", "[".repeat(127), "]".repeat(127)),
-    ] {
-        assert!(
-            jwt.verify(&token(header, &claims(more)), NOW).is_err(),
-            "{more}"
-        );
+    for more in [r#""\ud800""#, &format!("{}{}", "[".repeat(127), "]".repeat(127))] {
+        assert!(jwt.verify(&token(header, &claims(more)), NOW).is_err(), "{more}");
     }
     let long = |length| token(header, &claims(&format!("{:?}", "a".repeat(length))));
-    assert_eq!(
-        jwt.verify(&long(TOKEN_BYTES_MAX * 3 / 4 - 200), NOW),
-        Ok(root(None))
-    );
+    assert_eq!(jwt.verify(&long(TOKEN_BYTES_MAX * 3 / 4 - 200), NOW), Ok(root(None)));
     assert!(jwt.verify(&long(TOKEN_BYTES_MAX * 3 / 4), NOW).is_err());
 }

@@ -57,7 +57,6 @@ impl Keys {
             Keys::One(key) => (Some(&**key), None),
             Keys::Many(keys) => (None, Some(keys)),
         };
-        one.into_iter()
-            .chain(many.into_iter().flatten().map(|key| &**key))
+        one.into_iter().chain(many.into_iter().flatten().map(|key| &**key))
     }
 }

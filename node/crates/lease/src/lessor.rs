@@ -152,13 +152,7 @@ impl Lessor {
     /// A damaged record, or a read error.
     pub fn load(view: &View, config: Config) -> Result<Lessor, Error> {
         let leases = load_leases(view, &config)?;
-        Ok(Lessor {
-            config,
-            state: RwLock::new(State {
-                leases,
-                ..State::default()
-            }),
-        })
+        Ok(Lessor { config, state: RwLock::new(State { leases, ..State::default() }) })
     }
 
     /// Replaces all leases by those of another database, with these keys, after this member has
@@ -176,17 +170,9 @@ impl Lessor {
         move_keys(&mut leases, keys);
         let mut old = {
             let mut state = self.state.write();
-            std::mem::replace(
-                &mut *state,
-                State {
-                    leases,
-                    ..State::default()
-                },
-            )
+            std::mem::replace(&mut *state, State { leases, ..State::default() })
         };
-        old.leases
-            .values_mut()
-            .for_each(|lease| lease.waiting.wake(WaitEnd::Demoted));
+        old.leases.values_mut().for_each(|lease| lease.waiting.wake(WaitEnd::Demoted));
         Ok(())
     }
 
@@ -442,12 +428,7 @@ impl Lessor {
         let mut order: Vec<(u64, LeaseId)> = state
             .leases
             .iter()
-            .map(|(id, lease)| {
-                (
-                    lease.expiry.load(Ordering::Relaxed).saturating_sub(now),
-                    *id,
-                )
-            })
+            .map(|(id, lease)| (lease.expiry.load(Ordering::Relaxed).saturating_sub(now), *id))
             .collect();
         order.sort_unstable();
         let Some(&(mut base, _)) = order.first() else {
@@ -505,13 +486,7 @@ impl Lessor {
     /// primary.
     pub fn expired(&self, now: Duration, limit: usize) -> Vec<LeaseId> {
         let now = nanos(now);
-        let due = |state: &State| {
-            state
-                .expiries
-                .first()
-                .copied()
-                .filter(|(time, _)| *time <= now)
-        };
+        let due = |state: &State| state.expiries.first().copied().filter(|(time, _)| *time <= now);
         // Usually nothing is due, and a read lock does not delay renewals.
         if due(&self.state.read()).is_none() {
             return Vec::new();
@@ -542,12 +517,8 @@ impl Lessor {
     /// seconds left (see [`CHECKPOINTS_PER_ENTRY_MAX`](crate::CHECKPOINTS_PER_ENTRY_MAX)).
     pub fn due_checkpoints(&self, now: Duration, limit: usize) -> Vec<(LeaseId, i64)> {
         let now = nanos(now);
-        let due = |state: &State| {
-            state
-                .checkpoints
-                .peek()
-                .is_some_and(|Reverse((time, _))| *time <= now)
-        };
+        let due =
+            |state: &State| state.checkpoints.peek().is_some_and(|Reverse((time, _))| *time <= now);
         if self.config.checkpoint_interval.is_none() || !due(&self.state.read()) {
             return Vec::new();
         }
@@ -599,11 +570,7 @@ impl Lease {
 
     /// The time that the lease gets from a new leader.
     fn seconds(&self) -> i64 {
-        if self.remaining_ttl > 0 {
-            self.remaining_ttl
-        } else {
-            self.ttl
-        }
+        if self.remaining_ttl > 0 { self.remaining_ttl } else { self.ttl }
     }
 
     fn has_expired(&self, now: u64) -> bool {
@@ -632,16 +599,8 @@ impl Lease {
     }
 
     fn persist(&self, id: LeaseId, writer: &mut Writer) {
-        let record = leasepb::Lease {
-            id: id.0,
-            ttl: self.ttl,
-            remaining_ttl: self.remaining_ttl,
-        };
-        writer.put(
-            Bucket::Lease,
-            &record_key(id),
-            record.encode_to_vec().into(),
-        );
+        let record = leasepb::Lease { id: id.0, ttl: self.ttl, remaining_ttl: self.remaining_ttl };
+        writer.put(Bucket::Lease, &record_key(id), record.encode_to_vec().into());
     }
 }
 
@@ -661,25 +620,17 @@ fn move_keys(leases: &mut BTreeMap<LeaseId, Lease>, moves: impl IntoIterator<Ite
 fn load_leases(view: &View, config: &Config) -> Result<BTreeMap<LeaseId, Lease>, Error> {
     let mut leases = BTreeMap::new();
     let mut result = Ok(());
-    view.scan(
-        Bucket::Lease,
-        &[],
-        None,
-        &mut |key, value| match leasepb::Lease::decode(value) {
-            Ok(record) => {
-                let ttl = record.ttl.max(config.ttl_seconds_min);
-                leases.insert(LeaseId(record.id), Lease::new(ttl, record.remaining_ttl));
-                ControlFlow::Continue(())
-            }
-            Err(error) => {
-                result = Err(Error::Damaged {
-                    key: key.to_vec(),
-                    reason: error.to_string(),
-                });
-                ControlFlow::Break(())
-            }
-        },
-    )
+    view.scan(Bucket::Lease, &[], None, &mut |key, value| match leasepb::Lease::decode(value) {
+        Ok(record) => {
+            let ttl = record.ttl.max(config.ttl_seconds_min);
+            leases.insert(LeaseId(record.id), Lease::new(ttl, record.remaining_ttl));
+            ControlFlow::Continue(())
+        }
+        Err(error) => {
+            result = Err(Error::Damaged { key: key.to_vec(), reason: error.to_string() });
+            ControlFlow::Break(())
+        }
+    })
     .map_err(|error| Error::Backend(error.to_string()))?;
     result.map(|()| leases)
 }

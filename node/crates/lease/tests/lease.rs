@@ -14,10 +14,7 @@ use lease::{
 };
 use platform::{MemDisk, Rng, SeededRng};
 
-const CONFIG: Config = Config {
-    ttl_seconds_min: 2,
-    checkpoint_interval: None,
-};
+const CONFIG: Config = Config { ttl_seconds_min: 2, checkpoint_interval: None };
 
 struct Fixture {
     lessor: Lessor,
@@ -27,20 +24,11 @@ struct Fixture {
 }
 
 fn fixture(config: Config) -> Fixture {
-    let options = Options {
-        growth_bytes: 1 << 16,
-        map_bytes: 1 << 20,
-        ..Options::default()
-    };
+    let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
     let (backend, writer, committer) =
         Backend::open(Arc::new(MemDisk::new()), Path::new("db"), options).expect("a new database");
     let lessor = Lessor::load(&backend.view(), config).expect("no leases");
-    Fixture {
-        lessor,
-        writer,
-        backend,
-        _committer: committer,
-    }
+    Fixture { lessor, writer, backend, _committer: committer }
 }
 
 impl Fixture {
@@ -73,16 +61,11 @@ impl Fixture {
 
     fn reload(&mut self) {
         self.writer.end_local();
-        self.lessor
-            .reload(&self.backend.view(), [])
-            .expect("valid records");
+        self.lessor.reload(&self.backend.view(), []).expect("valid records");
     }
 
     fn remaining(&self, id: i64, now: Duration) -> Option<i64> {
-        self.lessor
-            .time_to_live(LeaseId(id), false, now)
-            .expect("there")
-            .remaining_seconds
+        self.lessor.time_to_live(LeaseId(id), false, now).expect("there").remaining_seconds
     }
 }
 
@@ -98,10 +81,7 @@ fn millis(millis: u64) -> Duration {
 fn grants_are_validated_and_short_ttls_raised() {
     let mut f = fixture(CONFIG);
     assert_eq!(f.grant(0, 10, seconds(0)), Err(Error::NotFound));
-    assert_eq!(
-        f.grant(1, TTL_SECONDS_MAX + 1, seconds(0)),
-        Err(Error::TtlTooLarge)
-    );
+    assert_eq!(f.grant(1, TTL_SECONDS_MAX + 1, seconds(0)), Err(Error::TtlTooLarge));
     assert_eq!(f.grant(1, TTL_SECONDS_MAX, seconds(0)), Ok(TTL_SECONDS_MAX));
     assert_eq!(f.grant(1, 10, seconds(0)), Err(Error::Exists));
     assert_eq!(f.grant(-2, -5, seconds(0)), Ok(2));
@@ -119,10 +99,8 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
     f.grant(1, 10, seconds(0)).expect("new");
     f.grant(2, 20, seconds(0)).expect("new");
     f.attach(LeaseId(1), b"a");
-    f.lessor
-        .checkpoint(LeaseId(2), 7, true, seconds(0), &mut f.writer);
-    f.lessor
-        .checkpoint(LeaseId(3), 7, true, seconds(0), &mut f.writer);
+    f.lessor.checkpoint(LeaseId(2), 7, true, seconds(0), &mut f.writer);
+    f.lessor.checkpoint(LeaseId(3), 7, true, seconds(0), &mut f.writer);
     f.grant(4, 5, seconds(0)).expect("new");
     f.revoke(4).expect("there");
     f.reload();
@@ -133,13 +111,9 @@ fn leases_are_loaded_from_the_database_without_their_keys() {
     assert_eq!(f.remaining(1, seconds(100)), Some(11));
     assert_eq!(f.remaining(2, seconds(100)), Some(8));
 
-    f.writer
-        .put(backend::Bucket::Lease, b"x", vec![0xff].into());
+    f.writer.put(backend::Bucket::Lease, b"x", vec![0xff].into());
     f.writer.end_local();
-    assert!(matches!(
-        f.lessor.reload(&f.backend.view(), []),
-        Err(Error::Damaged { .. })
-    ));
+    assert!(matches!(f.lessor.reload(&f.backend.view(), []), Err(Error::Damaged { .. })));
     assert_eq!(f.lessor.count(), 2);
 }
 
@@ -162,9 +136,7 @@ fn the_keys_of_a_lease_are_sorted() {
     f.grant(1, 10, seconds(0)).expect("new");
     let id = LeaseId(1);
     let keys = |f: &Fixture| {
-        f.lessor.with_keys(id, |keys| {
-            keys.map(bytes::Bytes::copy_from_slice).collect::<Vec<_>>()
-        })
+        f.lessor.with_keys(id, |keys| keys.map(bytes::Bytes::copy_from_slice).collect::<Vec<_>>())
     };
     for key in ["b", "b", "a", "c"] {
         f.attach(id, key.as_bytes());
@@ -174,13 +146,7 @@ fn the_keys_of_a_lease_are_sorted() {
         f.detach(id, key.as_bytes());
     }
     assert_eq!(keys(&f), ["c"]);
-    assert_eq!(
-        f.lessor
-            .time_to_live(id, true, seconds(0))
-            .expect("there")
-            .keys,
-        ["c"]
-    );
+    assert_eq!(f.lessor.time_to_live(id, true, seconds(0)).expect("there").keys, ["c"]);
     f.detach(id, b"c");
     f.detach(LeaseId(9), b"c");
     assert!(keys(&f).is_empty());
@@ -193,36 +159,23 @@ fn the_keys_of_a_lease_are_sorted() {
 fn leases_expire_only_on_the_primary() {
     let mut f = fixture(CONFIG);
     f.grant(1, 5, seconds(0)).expect("new");
-    assert_eq!(
-        f.lessor.renew(LeaseId(1), seconds(0)),
-        Err(Error::NotPrimary)
-    );
+    assert_eq!(f.lessor.renew(LeaseId(1), seconds(0)), Err(Error::NotPrimary));
     assert_eq!(f.remaining(1, seconds(1000)), None);
-    assert!(
-        f.lessor
-            .expired(seconds(1000), EXPIRED_PER_CHECK)
-            .is_empty()
-    );
+    assert!(f.lessor.expired(seconds(1000), EXPIRED_PER_CHECK).is_empty());
 
     f.lessor.promote(2, seconds(1), seconds(1000));
     assert!(f.lessor.primary_term().is_some());
     assert_eq!(f.remaining(1, millis(1_000_500)), Some(5));
     f.grant(2, 3, seconds(1001)).expect("new");
     assert_eq!(f.leases(), [LeaseId(2), LeaseId(1)]);
-    assert_eq!(
-        f.lessor.renew(LeaseId(9), seconds(1001)),
-        Err(Error::NotFound)
-    );
+    assert_eq!(f.lessor.renew(LeaseId(9), seconds(1001)), Err(Error::NotFound));
     assert!(f.lessor.expired(millis(1_003_999), 9).is_empty());
     assert_eq!(f.lessor.expired(seconds(1004), 9), [LeaseId(2)]);
     assert_eq!(f.remaining(2, millis(1_004_900)), Some(0));
     assert_eq!(f.remaining(2, seconds(1006)), Some(-2));
 
     f.lessor.demote(2);
-    assert_eq!(
-        f.lessor.renew(LeaseId(1), seconds(1004)),
-        Err(Error::NotPrimary)
-    );
+    assert_eq!(f.lessor.renew(LeaseId(1), seconds(1004)), Err(Error::NotPrimary));
     assert!(f.lessor.expired(seconds(9999), 9).is_empty());
 }
 
@@ -271,18 +224,9 @@ fn the_renewal_of_an_expired_lease_waits_for_its_revoke() {
     f.lessor.promote(2, seconds(1), seconds(0));
     f.grant(1, 5, seconds(0)).expect("new");
     f.grant(2, 5, seconds(0)).expect("new");
-    assert_eq!(
-        f.lessor.renew(LeaseId(1), millis(4999)),
-        Ok(Renewal::Renewed(5))
-    );
-    assert_eq!(
-        f.lessor.renew(LeaseId(1), millis(9998)),
-        Ok(Renewal::Renewed(5))
-    );
-    assert_eq!(
-        f.lessor.renew(LeaseId(1), millis(14_998)),
-        Ok(Renewal::Expired)
-    );
+    assert_eq!(f.lessor.renew(LeaseId(1), millis(4999)), Ok(Renewal::Renewed(5)));
+    assert_eq!(f.lessor.renew(LeaseId(1), millis(9998)), Ok(Renewal::Renewed(5)));
+    assert_eq!(f.lessor.renew(LeaseId(1), millis(14_998)), Ok(Renewal::Expired));
     let (revoked, demoted) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     for id in [1, 1, 2] {
         let (revoked, demoted) = (Arc::clone(&revoked), Arc::clone(&demoted));
@@ -295,33 +239,19 @@ fn the_renewal_of_an_expired_lease_waits_for_its_revoke() {
         });
         f.lessor.wait(LeaseId(id), wait).expect("there");
     }
-    let counts = || {
-        (
-            revoked.load(Ordering::Relaxed),
-            demoted.load(Ordering::Relaxed),
-        )
-    };
+    let counts = || (revoked.load(Ordering::Relaxed), demoted.load(Ordering::Relaxed));
     f.revoke(1).expect("there");
     assert_eq!(counts(), (2, 0));
-    assert_eq!(
-        f.lessor.wait(LeaseId(1), Box::new(|_| {})),
-        Err(Error::NotFound)
-    );
+    assert_eq!(f.lessor.wait(LeaseId(1), Box::new(|_| {})), Err(Error::NotFound));
     f.lessor.demote(2);
     assert_eq!(counts(), (2, 1));
-    assert_eq!(
-        f.lessor.wait(LeaseId(2), Box::new(|_| {})),
-        Err(Error::NotPrimary)
-    );
+    assert_eq!(f.lessor.wait(LeaseId(2), Box::new(|_| {})), Err(Error::NotPrimary));
 }
 
 #[test]
 fn long_leases_are_checkpointed() {
     let interval = CHECKPOINT_INTERVAL;
-    let mut f = fixture(Config {
-        checkpoint_interval: Some(interval),
-        ..CONFIG
-    });
+    let mut f = fixture(Config { checkpoint_interval: Some(interval), ..CONFIG });
     f.lessor.promote(2, seconds(1), seconds(0));
     f.grant(1, 1000, seconds(0)).expect("new");
     f.grant(2, 1000, seconds(1)).expect("new");
@@ -331,33 +261,19 @@ fn long_leases_are_checkpointed() {
     assert_eq!(f.lessor.due_checkpoints(now, 9), [(LeaseId(1), 700)]);
     // It is due again only after the checkpoint was applied.
     assert!(f.lessor.due_checkpoints(now, 9).is_empty());
-    f.lessor
-        .checkpoint(LeaseId(1), 700, true, now, &mut f.writer);
-    assert_eq!(
-        f.lessor.due_checkpoints(now + interval, 1),
-        [(LeaseId(2), 401)]
-    );
-    assert_eq!(
-        f.lessor.due_checkpoints(now + interval, 9),
-        [(LeaseId(1), 400)]
-    );
+    f.lessor.checkpoint(LeaseId(1), 700, true, now, &mut f.writer);
+    assert_eq!(f.lessor.due_checkpoints(now + interval, 1), [(LeaseId(2), 401)]);
+    assert_eq!(f.lessor.due_checkpoints(now + interval, 9), [(LeaseId(1), 400)]);
     // Before a renewal, the checkpoint must be cleared.
-    assert_eq!(
-        f.lessor.renew(LeaseId(1), now),
-        Ok(Renewal::ClearCheckpoint)
-    );
+    assert_eq!(f.lessor.renew(LeaseId(1), now), Ok(Renewal::ClearCheckpoint));
     f.lessor.checkpoint(LeaseId(1), 0, true, now, &mut f.writer);
     assert_eq!(f.lessor.renew(LeaseId(1), now), Ok(Renewal::Renewed(1000)));
     // If checkpoints are disabled, those of other members do not shorten a renewal.
     let mut off = fixture(CONFIG);
     off.lessor.promote(2, seconds(0), seconds(0));
     off.grant(1, 1000, seconds(0)).expect("new");
-    off.lessor
-        .checkpoint(LeaseId(1), 10, true, seconds(0), &mut off.writer);
-    assert_eq!(
-        off.lessor.renew(LeaseId(1), seconds(0)),
-        Ok(Renewal::Renewed(1000))
-    );
+    off.lessor.checkpoint(LeaseId(1), 10, true, seconds(0), &mut off.writer);
+    assert_eq!(off.lessor.renew(LeaseId(1), seconds(0)), Ok(Renewal::Renewed(1000)));
     assert_eq!(off.remaining(1, seconds(0)), Some(1000));
     assert!(off.lessor.due_checkpoints(seconds(9999), 9).is_empty());
 }
@@ -373,17 +289,11 @@ fn a_new_leader_spreads_the_expiries_of_many_leases() {
     let mut per_second: BTreeMap<i64, usize> = BTreeMap::new();
     for id in 1..=count {
         let remaining = f.remaining(id as i64, seconds(0)).expect("a primary");
-        assert!(
-            remaining >= 11,
-            "no lease may expire earlier than without spreading"
-        );
+        assert!(remaining >= 11, "no lease may expire earlier than without spreading");
         *per_second.entry(remaining).or_default() += 1;
     }
     assert!(per_second.len() >= 5, "{per_second:?}");
-    assert!(
-        per_second.values().all(|ends| *ends <= REVOKES_PER_SECOND),
-        "{per_second:?}"
-    );
+    assert!(per_second.values().all(|ends| *ends <= REVOKES_PER_SECOND), "{per_second:?}");
     // A renewal removes the additional time, and the lease then expires on time.
     let last = f.leases().pop().expect("many");
     assert!(f.remaining(last.0, seconds(0)) > Some(15));
@@ -450,9 +360,7 @@ fn the_lessor_matches_a_naive_model() {
                     let key = [rng.below(6) as u8];
                     if rng.below(2) == 0 {
                         f.attach(LeaseId(id), &key);
-                        model
-                            .get_mut(&id)
-                            .map(|lease| lease.keys.insert(key.to_vec()));
+                        model.get_mut(&id).map(|lease| lease.keys.insert(key.to_vec()));
                     } else {
                         f.detach(LeaseId(id), &key);
                         model.get_mut(&id).map(|lease| lease.keys.remove(&key[..]));
@@ -489,36 +397,19 @@ fn the_lessor_matches_a_naive_model() {
                             lease.reported = Some(now);
                         }
                     }
-                    assert!(
-                        expired.iter().all(|id| model.contains_key(&id.0)),
-                        "{context}"
-                    );
+                    assert!(expired.iter().all(|id| model.contains_key(&id.0)), "{context}");
                 }
             }
             let ids: BTreeSet<LeaseId> = f.leases().into_iter().collect();
-            assert!(
-                ids.iter().map(|id| id.0).eq(model.keys().copied()),
-                "{context}"
-            );
+            assert!(ids.iter().map(|id| id.0).eq(model.keys().copied()), "{context}");
             if let Some(lease) = model.get(&id) {
-                let known = f
-                    .lessor
-                    .time_to_live(LeaseId(id), true, now)
-                    .expect("there");
+                let known = f.lessor.time_to_live(LeaseId(id), true, now).expect("there");
                 assert_eq!(known.granted_seconds, lease.ttl, "{context}");
                 assert!(
-                    known
-                        .keys
-                        .iter()
-                        .map(|key| key.to_vec())
-                        .eq(lease.keys.iter().cloned()),
+                    known.keys.iter().map(|key| key.to_vec()).eq(lease.keys.iter().cloned()),
                     "{context}"
                 );
-                assert_eq!(
-                    known.remaining_seconds.is_some(),
-                    lease.end.is_some(),
-                    "{context}"
-                );
+                assert_eq!(known.remaining_seconds.is_some(), lease.end.is_some(), "{context}");
             }
         }
     }

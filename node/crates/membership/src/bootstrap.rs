@@ -20,12 +20,7 @@ pub fn bootstrap_entries(membership: &Membership) -> Vec<Entry> {
         .zip(membership.members())
         .map(|(index, member)| {
             let entry = Change::Add(member.clone()).to_entry(0);
-            Entry {
-                term: 1,
-                index,
-                data: [&ZERO_FIELDS, &entry.data[..]].concat().into(),
-                ..entry
-            }
+            Entry { term: 1, index, data: [&ZERO_FIELDS, &entry.data[..]].concat().into(), ..entry }
         })
         .collect()
 }
@@ -46,10 +41,7 @@ pub fn adopt_ids(
     let mut members: Vec<Member> = local.members().cloned().collect();
     let count = running.members().count();
     if members.len() != count {
-        return Err(Error::CountUnequal {
-            local: members.len(),
-            remote: count,
-        });
+        return Err(Error::CountUnequal { local: members.len(), remote: count });
     }
     for existing in running.members() {
         let mut reason = "<nil>".to_owned();
@@ -74,10 +66,8 @@ pub fn adopt_ids(
             });
         }
     }
-    let by_id: BTreeMap<MemberId, Member> = members
-        .into_iter()
-        .map(|member| (member.id, member))
-        .collect();
+    let by_id: BTreeMap<MemberId, Member> =
+        members.into_iter().map(|member| (member.id, member)).collect();
     local.replace_members(by_id);
     local.set_ids(local.local_id(), running.cluster_id());
     Ok(())

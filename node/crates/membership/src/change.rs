@@ -48,11 +48,7 @@ impl Change {
         let kind = ConfChangeType::try_from(change.change_type)
             .map_err(|_| Error::UnknownChange(change.change_type))?;
         let node = MemberId(change.node_id);
-        let json::Context {
-            member,
-            is_promote,
-            learners_max,
-        } = match kind {
+        let json::Context { member, is_promote, learners_max } = match kind {
             ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
                 json::decode_context(&change.context)?
             }
@@ -61,27 +57,14 @@ impl Change {
                 ..json::Context::default()
             },
             ConfChangeType::ConfChangeRemoveNode => json::Context {
-                member: Member {
-                    id: node,
-                    ..Member::default()
-                },
+                member: Member { id: node, ..Member::default() },
                 ..json::Context::default()
             },
         };
         if member.id != node {
-            return Err(Error::IdMismatch {
-                entry: node,
-                context: member.id,
-            });
+            return Err(Error::IdMismatch { entry: node, context: member.id });
         }
-        Ok(Change {
-            request_id: change.id,
-            kind,
-            node,
-            member,
-            is_promote,
-            learners_max,
-        })
+        Ok(Change { request_id: change.id, kind, node, member, is_promote, learners_max })
     }
 }
 
@@ -116,10 +99,7 @@ impl Membership {
                 self.check_peer_urls(change)?;
                 let learner = change.member.is_learner;
                 if learner && change.kind == ConfChangeType::ConfChangeAddLearnerNode {
-                    let learners = self
-                        .stored_members()
-                        .filter(|member| member.is_learner)
-                        .count();
+                    let learners = self.stored_members().filter(|member| member.is_learner).count();
                     let learners_max = match change.learners_max {
                         Some(learners_max) => learners_max,
                         None if self.member(change.node).is_some() => usize::MAX,
@@ -150,10 +130,7 @@ impl Membership {
     #[must_use]
     pub fn depends_on_learners_max(&self, change: &Change, lowest: usize, highest: usize) -> bool {
         let validate = |learners_max| {
-            self.validate(&Change {
-                learners_max: Some(learners_max),
-                ..change.clone()
-            })
+            self.validate(&Change { learners_max: Some(learners_max), ..change.clone() })
         };
         change.learners_max.is_none() && validate(lowest) != validate(highest)
     }
@@ -164,11 +141,7 @@ impl Membership {
             .filter(|member| member.id != change.node)
             .flat_map(|member| &member.peer_urls)
             .any(|url| change.member.peer_urls.contains(url));
-        if taken {
-            Err(Error::PeerUrlExists)
-        } else {
-            Ok(())
-        }
+        if taken { Err(Error::PeerUrlExists) } else { Ok(()) }
     }
 
     /// Applies a change that [`validate`](Membership::validate) allowed, and writes the member and

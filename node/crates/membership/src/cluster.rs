@@ -52,17 +52,10 @@ impl Membership {
         let mut members = BTreeMap::new();
         for (name, urls) in initial {
             let id = member_id(urls, token, None);
-            let member = Member {
-                id,
-                peer_urls: urls.clone(),
-                name: name.clone(),
-                ..Member::default()
-            };
+            let member =
+                Member { id, peer_urls: urls.clone(), name: name.clone(), ..Member::default() };
             if id.0 == 0 || members.insert(id, member).is_some() {
-                return Err(Error::SameId {
-                    name: name.clone(),
-                    id,
-                });
+                return Err(Error::SameId { name: name.clone(), id });
             }
         }
         Ok(Membership {
@@ -76,14 +69,8 @@ impl Membership {
     /// cluster.
     #[must_use]
     pub fn of_remote(cluster_id: u64, members: Vec<Member>) -> Membership {
-        let members = members
-            .into_iter()
-            .map(|member| (member.id, member))
-            .collect();
-        Membership {
-            cluster_id,
-            ..Membership::from_members(members)
-        }
+        let members = members.into_iter().map(|member| (member.id, member)).collect();
+        Membership { cluster_id, ..Membership::from_members(members) }
     }
 
     /// Loads the membership from the database. `cluster_id` and `local_id` come from the WAL.
@@ -195,17 +182,14 @@ impl Membership {
     /// Whether this member is a learner. False if it is not in the cluster.
     #[must_use]
     pub fn is_local_learner(&self) -> bool {
-        self.member(self.local_id)
-            .is_some_and(|member| member.is_learner)
+        self.member(self.local_id).is_some_and(|member| member.is_learner)
     }
 
     /// All peer URLs, sorted.
     #[must_use]
     pub fn peer_urls(&self) -> Vec<String> {
-        let mut urls: Vec<String> = self
-            .members()
-            .flat_map(|member| member.peer_urls.iter().cloned())
-            .collect();
+        let mut urls: Vec<String> =
+            self.members().flat_map(|member| member.peer_urls.iter().cloned()).collect();
         urls.sort();
         urls
     }
@@ -327,11 +311,7 @@ impl Membership {
 fn conf_state_of<'a>(members: impl Iterator<Item = &'a Member>) -> ConfState {
     let mut state = ConfState::default();
     for member in members {
-        let ids = if member.is_learner {
-            &mut state.learners
-        } else {
-            &mut state.voters
-        };
+        let ids = if member.is_learner { &mut state.learners } else { &mut state.voters };
         ids.push(member.id.0);
     }
     state
@@ -347,9 +327,7 @@ pub struct Cluster {
 impl Cluster {
     #[must_use]
     pub fn new(membership: Membership) -> Cluster {
-        Cluster {
-            current: RwLock::new(Arc::new(membership)),
-        }
+        Cluster { current: RwLock::new(Arc::new(membership)) }
     }
 
     /// Returns the current membership.

@@ -80,31 +80,19 @@ pub fn force_new_cluster(
     }
     let promotion = is_learner.then_some(Change::Promote(local_id));
     let others = members.keys().filter(|id| **id != local_id);
-    let changes = promotion
-        .into_iter()
-        .chain(others.map(|id| Change::Remove(*id)));
+    let changes = promotion.into_iter().chain(others.map(|id| Change::Remove(*id)));
     let forced: Vec<Entry> = (end + 1..)
         .zip(changes)
-        .map(|(index, change)| Entry {
-            term: hard_state.term,
-            index,
-            ..change.to_entry(0)
-        })
+        .map(|(index, change)| Entry { term: hard_state.term, index, ..change.to_entry(0) })
         .collect();
     hard_state.commit = end + forced.len() as u64;
-    Ok(ForcedLog {
-        kept,
-        forced,
-        hard_state,
-    })
+    Ok(ForcedLog { kept, forced, hard_state })
 }
 
 /// Returns the members after these entries, and whether each is a learner.
 fn members_after(before: &[Member], entries: &[Entry]) -> Result<BTreeMap<MemberId, bool>, Error> {
-    let mut members: BTreeMap<MemberId, bool> = before
-        .iter()
-        .map(|member| (member.id, member.is_learner))
-        .collect();
+    let mut members: BTreeMap<MemberId, bool> =
+        before.iter().map(|member| (member.id, member.is_learner)).collect();
     for entry in entries {
         if entry.entry_type != i32::from(EntryType::EntryConfChange) {
             continue;
@@ -117,9 +105,7 @@ fn members_after(before: &[Member], entries: &[Entry]) -> Result<BTreeMap<Member
         let id = change.node;
         match change.kind {
             ConfChangeType::ConfChangeAddNode if change.is_promote => {
-                members
-                    .entry(id)
-                    .and_modify(|is_learner| *is_learner = false);
+                members.entry(id).and_modify(|is_learner| *is_learner = false);
             }
             ConfChangeType::ConfChangeAddNode => {
                 members.entry(id).or_insert(false);
@@ -147,18 +133,11 @@ mod tests {
     const C: MemberId = MemberId(0xc);
 
     fn entry(index: u64, change: &Change) -> Entry {
-        Entry {
-            term: 2,
-            index,
-            ..change.to_entry(7)
-        }
+        Entry { term: 2, index, ..change.to_entry(7) }
     }
 
     fn member(id: MemberId) -> Member {
-        Member {
-            id,
-            ..Member::default()
-        }
+        Member { id, ..Member::default() }
     }
 
     fn changes(entries: &[Entry]) -> Vec<(u64, u64, i32, u64)> {
@@ -182,43 +161,23 @@ mod tests {
         uncommitted: Uncommitted,
     ) -> Result<ForcedLog, Error> {
         let begin = entries.first().map_or(committed, |entry| entry.index - 1);
-        let hard_state = HardState {
-            term: 5,
-            vote: B.0,
-            commit: committed,
-        };
+        let hard_state = HardState { term: 5, vote: B.0, commit: committed };
         let state = snapshot.cloned().unwrap_or_default();
         let ids = state.voters.iter().chain(&state.learners);
         let members: Vec<Member> = ids
-            .map(|id| Member {
-                is_learner: state.learners.contains(id),
-                ..member(MemberId(*id))
-            })
+            .map(|id| Member { is_learner: state.learners.contains(id), ..member(MemberId(*id)) })
             .collect();
-        let log = Log {
-            members: &members,
-            begin: (begin, 2),
-            hard_state,
-            entries,
-            applied: begin,
-        };
+        let log = Log { members: &members, begin: (begin, 2), hard_state, entries, applied: begin };
         force_new_cluster(&log, local_id, uncommitted)
     }
 
     fn normal(index: u64) -> Entry {
-        Entry {
-            term: 2,
-            index,
-            ..Entry::default()
-        }
+        Entry { term: 2, index, ..Entry::default() }
     }
 
     #[test]
     fn all_other_members_are_removed_also_those_added_after_the_snapshot() {
-        let snapshot = ConfState {
-            voters: vec![A.0, B.0],
-            ..ConfState::default()
-        };
+        let snapshot = ConfState { voters: vec![A.0, B.0], ..ConfState::default() };
         let log = [
             entry(11, &Change::Remove(B)),
             normal(12),
@@ -238,16 +197,10 @@ mod tests {
     /// A dropped entry may be the one that added or removed a member.
     #[test]
     fn dropped_conf_changes_have_no_effect() {
-        let snapshot = ConfState {
-            voters: vec![A.0, B.0],
-            ..ConfState::default()
-        };
+        let snapshot = ConfState { voters: vec![A.0, B.0], ..ConfState::default() };
         let log = [normal(11), entry(12, &Change::Remove(B))];
         let dropped = alone(Some(&snapshot), &log, 11, A, Uncommitted::Drop);
-        assert_eq!(
-            changes(&dropped.expect("a member of the log").forced),
-            [(12, 5, 1, B.0)]
-        );
+        assert_eq!(changes(&dropped.expect("a member of the log").forced), [(12, 5, 1, B.0)]);
         let kept = alone(Some(&snapshot), &log, 11, A, Uncommitted::Keep);
         assert_eq!(kept.expect("a member of the log").forced, []);
     }
@@ -269,17 +222,11 @@ mod tests {
 
     #[test]
     fn a_learner_is_promoted_before_the_voters_are_removed() {
-        let snapshot = ConfState {
-            voters: vec![A.0, B.0],
-            learners: vec![C.0],
-            ..ConfState::default()
-        };
+        let snapshot =
+            ConfState { voters: vec![A.0, B.0], learners: vec![C.0], ..ConfState::default() };
         let alone =
             alone(Some(&snapshot), &[], 20, C, Uncommitted::Drop).expect("a member of the log");
-        assert_eq!(
-            changes(&alone.forced),
-            [(21, 5, 0, C.0), (22, 5, 1, A.0), (23, 5, 1, B.0)]
-        );
+        assert_eq!(changes(&alone.forced), [(21, 5, 0, C.0), (22, 5, 1, A.0), (23, 5, 1, B.0)]);
         assert!(
             String::from_utf8_lossy(&alone.forced[0].data).contains("\"isPromote\":true"),
             "the first entry must be a promotion, not an add"
@@ -288,10 +235,7 @@ mod tests {
 
     #[test]
     fn a_member_that_is_not_in_the_log_is_rejected() {
-        let log = [
-            entry(1, &Change::Add(member(A))),
-            entry(2, &Change::Remove(A)),
-        ];
+        let log = [entry(1, &Change::Add(member(A))), entry(2, &Change::Remove(A))];
         let alone = |log: &[Entry]| alone(None, log, 2, A, Uncommitted::Drop);
         assert_eq!(alone(&log), Err(Error::IdNotFound));
         assert_eq!(alone(&[]), Err(Error::IdNotFound));
@@ -300,10 +244,7 @@ mod tests {
     #[test]
     fn a_log_without_all_committed_entries_is_rejected() {
         let log = [entry(1, &Change::Add(member(A)))];
-        let expected = Error::LogEndsEarly {
-            last: 1,
-            committed: 3,
-        };
+        let expected = Error::LogEndsEarly { last: 1, committed: 3 };
         assert_eq!(alone(None, &log, 3, A, Uncommitted::Keep), Err(expected));
     }
 }

@@ -55,10 +55,7 @@ pub(crate) fn encode_attributes(member: &Member) -> String {
         #[serde(rename = "clientURLs", skip_serializing_if = "<[String]>::is_empty")]
         client_urls: &'a [String],
     }
-    go_json(&Attributes {
-        name: &member.name,
-        client_urls: &member.client_urls,
-    })
+    go_json(&Attributes { name: &member.name, client_urls: &member.client_urls })
 }
 
 /// Encodes the value of `meta/confState`. `auto_leave` is always written, because raft always sets
@@ -95,10 +92,7 @@ pub(crate) fn encode_downgrade(info: &DowngradeInfo) -> String {
         target_version: &'a str,
         enabled: bool,
     }
-    go_json(&Fields {
-        target_version: &info.target_version,
-        enabled: info.enabled,
-    })
+    go_json(&Fields { target_version: &info.target_version, enabled: info.enabled })
 }
 
 /// Decodes a member; missing fields are zero.
@@ -141,10 +135,9 @@ pub(crate) fn decode_context(bytes: &[u8]) -> Result<Context, Error> {
 pub fn decode_member_list(bytes: &[u8]) -> Result<Vec<Member>, Error> {
     match parse("member list", bytes)? {
         Value::Null => Ok(Vec::new()),
-        Value::Array(values) => values
-            .iter()
-            .map(|value| member_of(value, "member list"))
-            .collect(),
+        Value::Array(values) => {
+            values.iter().map(|value| member_of(value, "member list")).collect()
+        }
         _ => Err(bad("member list", "not an array")),
     }
 }
@@ -184,10 +177,7 @@ pub(crate) fn decode_conf_state(bytes: &[u8]) -> Result<ConfState, Error> {
         None | Some(Value::Null) => Ok(Vec::new()),
         Some(Value::Array(ids)) => ids
             .iter()
-            .map(|id| {
-                id.as_u64()
-                    .ok_or_else(|| bad(WHAT, "an ID is not a number"))
-            })
+            .map(|id| id.as_u64().ok_or_else(|| bad(WHAT, "an ID is not a number")))
             .collect(),
         Some(_) => Err(bad(WHAT, "the IDs are not an array")),
     };
@@ -222,28 +212,19 @@ fn parse(what: &'static str, bytes: &[u8]) -> Result<Value, Error> {
         return Err(bad(what, "longer than 1 MiB"));
     }
     // Like Go, replace invalid UTF-8 in strings.
-    let value: Value =
-        serde_json::from_str(&String::from_utf8_lossy(bytes)).map_err(|error| Error::BadJson {
-            what,
-            reason: error.to_string(),
-        })?;
+    let value: Value = serde_json::from_str(&String::from_utf8_lossy(bytes))
+        .map_err(|error| Error::BadJson { what, reason: error.to_string() })?;
     Ok(value)
 }
 
 fn bad(what: &'static str, reason: &str) -> Error {
-    Error::BadJson {
-        what,
-        reason: reason.to_owned(),
-    }
+    Error::BadJson { what, reason: reason.to_owned() }
 }
 
 fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     let object = value.as_object()?;
     object.get(name).or_else(|| {
-        object
-            .iter()
-            .find(|(key, _)| key.eq_ignore_ascii_case(name))
-            .map(|(_, value)| value)
+        object.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     })
 }
 
@@ -271,10 +252,7 @@ fn strings(value: &Value, name: &str, what: &'static str) -> Result<Vec<String>,
             .map(|text| match text {
                 Value::String(text) => Ok(text.clone()),
                 Value::Null => Ok(String::new()),
-                _ => Err(bad(
-                    what,
-                    &format!("{name} contains a value that is not a string"),
-                )),
+                _ => Err(bad(what, &format!("{name} contains a value that is not a string"))),
             })
             .collect(),
         Some(_) => Err(bad(what, &format!("{name} is not an array"))),
@@ -301,18 +279,12 @@ mod tests {
         assert_eq!(decode_member(text.as_bytes()).expect("valid"), member());
         let list = encode_member_list([&member(), &member()]);
         assert_eq!(list, format!("[{text},{text}]\n"));
-        assert_eq!(
-            decode_member_list(list.as_bytes()).expect("valid"),
-            [member(), member()]
-        );
+        assert_eq!(decode_member_list(list.as_bytes()).expect("valid"), [member(), member()]);
         assert_eq!(encode_member_list([]), "null\n");
         assert_eq!(decode_member_list(b"null\n").expect("no member"), []);
 
         let attributes = encode_attributes(&member());
-        assert_eq!(
-            attributes,
-            r#"{"name":"a\u003cb","clientURLs":["http://127.0.0.1:2379"]}"#
-        );
+        assert_eq!(attributes, r#"{"name":"a\u003cb","clientURLs":["http://127.0.0.1:2379"]}"#);
         assert_eq!(
             decode_attributes(attributes.as_bytes()).expect("valid"),
             (member().name, member().client_urls)
@@ -321,10 +293,7 @@ mod tests {
             encode_raft_attributes(&member()),
             r#"{"peerURLs":["http://127.0.0.1:2380"],"isLearner":true}"#
         );
-        assert_eq!(
-            encode_raft_attributes(&Member::default()),
-            r#"{"peerURLs":null}"#
-        );
+        assert_eq!(encode_raft_attributes(&Member::default()), r#"{"peerURLs":null}"#);
     }
 
     #[test]
@@ -343,31 +312,21 @@ mod tests {
             br#"{"id":1.5}"#,
             br#"{"peerURLs":"x"}"#,
         ] {
-            assert!(
-                decode_member(text).is_err(),
-                "{}",
-                String::from_utf8_lossy(text)
-            );
+            assert!(decode_member(text).is_err(), "{}", String::from_utf8_lossy(text));
         }
     }
 
     #[test]
     fn conf_state_and_downgrade_survive_encoding_and_decoding() {
-        let state = ConfState {
-            voters: vec![1, u64::MAX],
-            learners: vec![3],
-            ..ConfState::default()
-        };
+        let state =
+            ConfState { voters: vec![1, u64::MAX], learners: vec![3], ..ConfState::default() };
         let text = encode_conf_state(&state);
         assert_eq!(
             text,
             r#"{"voters":[1,18446744073709551615],"learners":[3],"auto_leave":false}"#
         );
         assert_eq!(decode_conf_state(text.as_bytes()).expect("valid"), state);
-        let info = DowngradeInfo {
-            target_version: "3.6.0".to_owned(),
-            enabled: true,
-        };
+        let info = DowngradeInfo { target_version: "3.6.0".to_owned(), enabled: true };
         let text = encode_downgrade(&info);
         assert_eq!(text, r#"{"target-version":"3.6.0","enabled":true}"#);
         assert_eq!(decode_downgrade(text.as_bytes()).expect("valid"), info);

@@ -10,11 +10,7 @@ use crate::{MemberId, json};
 pub enum LegacyRequest {
     /// `PUT /0/members/<hexadecimal ID>/attributes`: a member of version 3.5 publishes its name and
     /// client URLs.
-    Attributes {
-        id: MemberId,
-        name: String,
-        client_urls: Vec<String>,
-    },
+    Attributes { id: MemberId, name: String, client_urls: Vec<String> },
     /// `PUT /0/version`: the cluster version, in clusters that were older than 3.5.
     Version(String),
 }
@@ -40,11 +36,7 @@ pub fn read(request: &RequestV2) -> Result<LegacyRequest, String> {
         .ok_or_else(ignored)?;
     let (name, client_urls) = json::decode_attributes(request.val.as_bytes())
         .map_err(|error| format!("{}: {error}", ignored()))?;
-    Ok(LegacyRequest::Attributes {
-        id,
-        name,
-        client_urls,
-    })
+    Ok(LegacyRequest::Attributes { id, name, client_urls })
 }
 
 /// Whether a client of the v2 API writes a key. Such keys are below `/1`.

@@ -80,9 +80,6 @@ mod tests {
         let sorted = ["http://a:1".to_owned(), "http://b:1".to_owned()];
         assert_eq!(member_id(&urls, "t", None), member_id(&sorted, "t", None));
         assert_ne!(member_id(&urls, "", Some(1)), member_id(&urls, "", Some(2)));
-        assert_eq!(
-            cluster_id([MemberId(2), MemberId(1)]),
-            cluster_id([MemberId(1), MemberId(2)])
-        );
+        assert_eq!(cluster_id([MemberId(2), MemberId(1)]), cluster_id([MemberId(1), MemberId(2)]));
     }
 }

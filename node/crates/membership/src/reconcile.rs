@@ -70,12 +70,7 @@ impl Membership {
             replay.has_v2_keys = v2_store.has_keys;
         }
         let added_later = replay.run(history);
-        let Replay {
-            mut members,
-            mut removed,
-            has_v2_keys,
-            ..
-        } = replay;
+        let Replay { mut members, mut removed, has_v2_keys, .. } = replay;
 
         members.retain(|id, _| self.member(*id).is_some() || !self.is_removed(*id));
         // Before version 3.6, etcd may never change a record of the bucket after it has created it.
@@ -197,11 +192,7 @@ struct Replay<'a> {
 /// An entry that concerns the members.
 enum Event {
     Change(Change),
-    Published {
-        id: MemberId,
-        name: String,
-        client_urls: Vec<String>,
-    },
+    Published { id: MemberId, name: String, client_urls: Vec<String> },
 }
 
 impl Replay<'_> {
@@ -226,11 +217,7 @@ impl Replay<'_> {
                     later.insert(change.node);
                 }
                 Event::Change(change) => self.change(change, &published),
-                Event::Published {
-                    id,
-                    name,
-                    client_urls,
-                } => {
+                Event::Published { id, name, client_urls } => {
                     if index <= history.applied
                         && let Some(member) = self.members.get_mut(&id)
                     {
@@ -263,15 +250,9 @@ impl Replay<'_> {
         };
         self.has_v2_keys |= legacy::writes_key(&request);
         match legacy::read(&request).ok()? {
-            LegacyRequest::Attributes {
-                id,
-                name,
-                client_urls,
-            } => Some(Event::Published {
-                id,
-                name,
-                client_urls,
-            }),
+            LegacyRequest::Attributes { id, name, client_urls } => {
+                Some(Event::Published { id, name, client_urls })
+            }
             LegacyRequest::Version(_) => None,
         }
     }
@@ -279,13 +260,7 @@ impl Replay<'_> {
     /// The log does not record whether an addition was valid, and that may depend on the flags of
     /// an earlier process. It was if the database has the ID, or if the member has started.
     fn change(&mut self, change: Change, published: &BTreeSet<MemberId>) {
-        let Change {
-            kind,
-            node: id,
-            member: given,
-            is_promote,
-            ..
-        } = change;
+        let Change { kind, node: id, member: given, is_promote, .. } = change;
         let shares_url = |other: &Member| {
             let mut urls = other.peer_urls.iter();
             other.id != id && urls.any(|url| given.peer_urls.contains(url))
@@ -339,14 +314,10 @@ fn corrections(database: &Membership, correct: &Membership, snapshot: &ConfState
             continue;
         };
         if record.is_learner != member.is_learner {
-            found.push(format!(
-                "member {id} is a voter, but the database listed it as a learner"
-            ));
+            found.push(format!("member {id} is a voter, but the database listed it as a learner"));
         }
         if record.peer_urls != member.peer_urls {
-            found.push(format!(
-                "member {id} is at {urls}, but the database had its previous URLs"
-            ));
+            found.push(format!("member {id} is at {urls}, but the database had its previous URLs"));
         }
     }
     for id in database.members().map(|record| record.id) {

@@ -98,11 +98,7 @@ pub(crate) fn delete_member(writer: &mut Writer, id: MemberId) {
 
 pub(crate) fn remove_member(writer: &mut Writer, id: MemberId) {
     delete_member(writer, id);
-    writer.put(
-        Bucket::MembersRemoved,
-        id.to_string().as_bytes(),
-        Bytes::from_static(REMOVED),
-    );
+    writer.put(Bucket::MembersRemoved, id.to_string().as_bytes(), Bytes::from_static(REMOVED));
 }
 
 pub(crate) fn save_cluster_version(writer: &mut Writer, version: &Version) {
@@ -110,21 +106,13 @@ pub(crate) fn save_cluster_version(writer: &mut Writer, version: &Version) {
 }
 
 pub(crate) fn save_downgrade(writer: &mut Writer, info: &DowngradeInfo) {
-    writer.put(
-        Bucket::Cluster,
-        DOWNGRADE,
-        json::encode_downgrade(info).into(),
-    );
+    writer.put(Bucket::Cluster, DOWNGRADE, json::encode_downgrade(info).into());
 }
 
 /// Saves raft's configuration, which etcd expects in a database. Restores and crashes of etcd leave
 /// an old value there, so this program never takes the voters from it.
 pub fn save_conf_state(writer: &mut Writer, state: &ConfState) {
-    writer.put(
-        Bucket::Meta,
-        CONF_STATE,
-        json::encode_conf_state(state).into(),
-    );
+    writer.put(Bucket::Meta, CONF_STATE, json::encode_conf_state(state).into());
 }
 
 /// Returns the storage version stored in the database. As in etcd, an invalid one is ignored.
@@ -146,9 +134,7 @@ pub fn schema_version(view: &View) -> Result<Option<Version>, Error> {
         return Ok(Some(version));
     }
     let term = get(view, Bucket::Meta, TERM)?;
-    Ok(term
-        .filter(|term| term.iter().any(|byte| *byte != 0))
-        .map(|_| STORAGE_VERSION_NONE))
+    Ok(term.filter(|term| term.iter().any(|byte| *byte != 0)).map(|_| STORAGE_VERSION_NONE))
 }
 
 /// Checks that this program can open a database with this storage version.
@@ -203,23 +189,18 @@ pub fn migrate(
 /// Checks that all versions between the two are supported.
 fn check_plan(current: &Version, target: &Version) -> Result<(), Error> {
     if current.major != target.major {
-        return Err(Error::Migration(
-            "changing major storage version is not supported".to_owned(),
-        ));
+        return Err(Error::Migration("changing major storage version is not supported".to_owned()));
     }
     for version in [current, target] {
         if *version < STORAGE_VERSION_NONE || *version > STORAGE_VERSION_MAX {
-            return Err(Error::Migration(format!(
-                "version \"{version}\" is not supported"
-            )));
+            return Err(Error::Migration(format!("version \"{version}\" is not supported")));
         }
     }
     Ok(())
 }
 
 fn get(view: &View, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
-    view.get(bucket, key)
-        .map_err(|error| Error::Backend(error.to_string()))
+    view.get(bucket, key).map_err(|error| Error::Backend(error.to_string()))
 }
 
 fn for_each(
@@ -230,22 +211,15 @@ fn for_each(
     let mut result = Ok(());
     view.scan(bucket, &[], None, &mut |key, value| {
         result = each(key, value);
-        if result.is_ok() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
+        if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })
     .map_err(|error| Error::Backend(error.to_string()))?;
     result
 }
 
 fn member_id_of(bucket: &'static str, key: &[u8]) -> Result<MemberId, Error> {
-    std::str::from_utf8(key)
-        .ok()
-        .and_then(MemberId::from_hex)
-        .ok_or_else(|| Error::BadMemberKey {
-            bucket,
-            key: String::from_utf8_lossy(key).into_owned(),
-        })
+    std::str::from_utf8(key).ok().and_then(MemberId::from_hex).ok_or_else(|| Error::BadMemberKey {
+        bucket,
+        key: String::from_utf8_lossy(key).into_owned(),
+    })
 }

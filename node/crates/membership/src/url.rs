@@ -13,15 +13,10 @@ use crate::Error;
 /// [`Error::BadUrl`] with the URL and the reason; also for an empty list.
 pub fn parse_urls<S: AsRef<str>>(urls: &[S]) -> Result<Vec<String>, Error> {
     if urls.is_empty() {
-        return Err(Error::BadUrl {
-            url: String::new(),
-            reason: "no valid URLs given",
-        });
+        return Err(Error::BadUrl { url: String::new(), reason: "no valid URLs given" });
     }
-    let mut parsed = urls
-        .iter()
-        .map(|url| parse_url(url.as_ref()))
-        .collect::<Result<Vec<String>, Error>>()?;
+    let mut parsed =
+        urls.iter().map(|url| parse_url(url.as_ref())).collect::<Result<Vec<String>, Error>>()?;
     parsed.sort();
     Ok(parsed)
 }
@@ -37,10 +32,7 @@ pub fn parse_initial_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>
         let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
         by_name.entry(name.to_owned()).or_default().push(url);
     }
-    by_name
-        .into_iter()
-        .map(|(name, urls)| Ok((name, parse_urls(&urls)?)))
-        .collect()
+    by_name.into_iter().map(|(name, urls)| Ok((name, parse_urls(&urls)?))).collect()
 }
 
 /// The inverse of [`parse_initial_cluster`]. The pairs are sorted as text, as etcd prints them.
@@ -56,10 +48,7 @@ pub fn format_initial_cluster(by_name: &BTreeMap<String, Vec<String>>) -> String
 
 fn parse_url(text: &str) -> Result<String, Error> {
     let text = text.trim();
-    let bad = |reason| Error::BadUrl {
-        url: text.to_owned(),
-        reason,
-    };
+    let bad = |reason| Error::BadUrl { url: text.to_owned(), reason };
     if text.bytes().any(|byte| byte < 0x20 || byte == 0x7f) {
         return Err(bad("a URL must not contain control characters"));
     }
@@ -76,9 +65,7 @@ fn parse_url(text: &str) -> Result<String, Error> {
             };
             let end = after.find(['/', '?', '#']).unwrap_or(after.len());
             let (authority, tail) = after.split_at(end);
-            let host = authority
-                .rsplit_once('@')
-                .map_or(authority, |(_, host)| host);
+            let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
             check_host_port(host).map_err(bad)?;
             if tail.starts_with('/') {
                 return Err(bad("URL must not contain a path"));
@@ -107,16 +94,11 @@ fn check_host_port(host: &str) -> Result<(), &'static str> {
         return Err("invalid port");
     }
     if name.bytes().any(|byte| {
-        matches!(
-            byte,
-            b' ' | b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}'
-        )
+        matches!(byte, b' ' | b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}')
     }) {
         return Err("invalid character in host name");
     }
-    let escapes = name
-        .match_indices('%')
-        .map(|(at, _)| &name.as_bytes()[at..]);
+    let escapes = name.match_indices('%').map(|(at, _)| &name.as_bytes()[at..]);
     if !host.starts_with('[') && !escapes.into_iter().all(is_host_escape) {
         return Err("invalid URL escape in host name");
     }
@@ -182,10 +164,7 @@ mod tests {
             parse_initial_cluster("b=http://h2:2,a=http://h1:9,,a=http://h1:1").expect("valid");
         assert_eq!(parsed["a"], ["http://h1:1", "http://h1:9"]);
         assert_eq!(parsed["b"], ["http://h2:2"]);
-        assert_eq!(
-            format_initial_cluster(&parsed),
-            "a=http://h1:1,a=http://h1:9,b=http://h2:2"
-        );
+        assert_eq!(format_initial_cluster(&parsed), "a=http://h1:1,a=http://h1:9,b=http://h2:2");
         assert!(parse_initial_cluster("a").is_err());
         assert!(parse_initial_cluster("").expect("no member").is_empty());
     }

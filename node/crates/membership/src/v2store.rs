@@ -24,15 +24,9 @@ pub fn encode(membership: &Membership) -> String {
     let mut store = Store::default();
     for member in membership.members() {
         let path = format!("/0/members/{}", member.id);
-        store.create(
-            &format!("{path}/raftAttributes"),
-            json::encode_raft_attributes(member),
-        );
+        store.create(&format!("{path}/raftAttributes"), json::encode_raft_attributes(member));
         if !member.client_urls.is_empty() {
-            store.set(
-                &format!("{path}/attributes"),
-                json::encode_attributes(member),
-            );
+            store.set(&format!("{path}/attributes"), json::encode_attributes(member));
         }
     }
     for id in membership.removed() {
@@ -87,15 +81,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Contents> {
         }
     }
 
-    let spaces = serde_json::from_slice::<Document>(bytes)
-        .ok()?
-        .root
-        .children?;
+    let spaces = serde_json::from_slice::<Document>(bytes).ok()?.root.children?;
     let directory = |name| {
         let children = spaces.cluster.child(name);
-        children
-            .into_iter()
-            .flat_map(|tree| tree.children.iter().flatten())
+        children.into_iter().flat_map(|tree| tree.children.iter().flatten())
     };
     let mut members = BTreeMap::new();
     for (id, tree) in directory("members") {
@@ -146,16 +135,10 @@ struct Event {
 
 impl Default for Store {
     fn default() -> Store {
-        let directory = || Node {
-            index: 0,
-            kind: Kind::Directory(BTreeMap::new()),
-        };
+        let directory = || Node { index: 0, kind: Kind::Directory(BTreeMap::new()) };
         let spaces = BTreeMap::from([("0".to_owned(), directory()), ("1".to_owned(), directory())]);
         Store {
-            root: Node {
-                index: 0,
-                kind: Kind::Directory(spaces),
-            },
+            root: Node { index: 0, kind: Kind::Directory(spaces) },
             events: Vec::new(),
             sets: 0,
             creates: 0,
@@ -192,12 +175,7 @@ impl Store {
                 },
             });
         }
-        self.events.push(Event {
-            action,
-            path: path.to_owned(),
-            value,
-            index,
-        });
+        self.events.push(Event { action, path: path.to_owned(), value, index });
     }
 
     fn encode(&self) -> String {
@@ -218,11 +196,7 @@ impl Store {
             }
         }
         let size = count.min(EVENTS_MAX);
-        let front = if count > EVENTS_MAX {
-            count % EVENTS_MAX
-        } else {
-            0
-        };
+        let front = if count > EVENTS_MAX { count % EVENTS_MAX } else { 0 };
         let first = count - size;
         let _ = write!(
             out,
@@ -275,11 +249,7 @@ fn write_event(out: &mut String, event: &Event) {
     // In Go, this is a pointer to a string, and so it is written even if the string is empty.
     out.push_str(",\"value\":");
     write_string(out, &event.value);
-    let _ = write!(
-        out,
-        ",\"modifiedIndex\":{0},\"createdIndex\":{0}}}}}",
-        event.index
-    );
+    let _ = write!(out, ",\"modifiedIndex\":{0},\"createdIndex\":{0}}}}}", event.index);
 }
 
 fn write_string(out: &mut String, text: &str) {

@@ -25,13 +25,7 @@ impl Version {
     /// `major.minor.0`.
     #[must_use]
     pub const fn new(major: i64, minor: i64) -> Version {
-        Version {
-            major,
-            minor,
-            patch: 0,
-            pre_release: String::new(),
-            metadata: String::new(),
-        }
+        Version { major, minor, patch: 0, pre_release: String::new(), metadata: String::new() }
     }
 
     /// This version without patch, pre-release and metadata, as in cluster and storage versions.
@@ -64,18 +58,13 @@ impl FromStr for Version {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Version, Error> {
-        let bad = || Error::BadVersion {
-            text: text.to_owned(),
-        };
+        let bad = || Error::BadVersion { text: text.to_owned() };
         let (rest, metadata) = text.split_once('+').unwrap_or((text, ""));
         let (rest, pre_release) = rest.split_once('-').unwrap_or((rest, ""));
         let mut numbers = [0i64; 3];
         let mut parts = rest.splitn(3, '.');
         for number in &mut numbers {
-            *number = parts
-                .next()
-                .and_then(|part| part.parse().ok())
-                .ok_or_else(bad)?;
+            *number = parts.next().and_then(|part| part.parse().ok()).ok_or_else(bad)?;
         }
         if !is_identifier(pre_release) || !is_identifier(metadata) {
             return Err(bad());
@@ -96,9 +85,7 @@ fn is_identifier(text: &str) -> bool {
     text.is_empty()
         || text.split('.').all(|part| {
             !part.is_empty()
-                && part
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         })
 }
 
@@ -155,26 +142,11 @@ mod tests {
 
     #[test]
     fn versions_are_parsed_and_formatted() {
-        for text in [
-            "3.7.3",
-            "3.0.0",
-            "3.8.0-alpha.0",
-            "3.5.0-rc.1+git.12",
-            "3.6.0+x",
-        ] {
+        for text in ["3.7.3", "3.0.0", "3.8.0-alpha.0", "3.5.0-rc.1+git.12", "3.6.0+x"] {
             assert_eq!(version(text).to_string(), text);
         }
-        for text in [
-            "",
-            "3",
-            "3.7",
-            "3.7.",
-            "a.b.c",
-            "3.7.0.1",
-            "3.7.0-",
-            "3.7.0-a..b",
-            "3.7.0-ä",
-        ] {
+        for text in ["", "3", "3.7", "3.7.", "a.b.c", "3.7.0.1", "3.7.0-", "3.7.0-a..b", "3.7.0-ä"]
+        {
             // go-semver also accepts a trailing `-` as an empty pre-release.
             if text == "3.7.0-" {
                 assert_eq!(version(text).to_string(), "3.7.0");

@@ -22,18 +22,10 @@ struct Database {
 }
 
 fn database() -> Database {
-    let options = Options {
-        growth_bytes: 1 << 16,
-        map_bytes: 1 << 20,
-        ..Options::default()
-    };
+    let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
     let (backend, writer, committer) =
         Backend::open(Arc::new(MemDisk::new()), Path::new("db"), options).expect("a new database");
-    Database {
-        backend,
-        writer,
-        _committer: committer,
-    }
+    Database { backend, writer, _committer: committer }
 }
 
 impl Database {
@@ -60,12 +52,7 @@ impl Database {
 }
 
 fn member(id: u64, url: &str, is_learner: bool) -> Member {
-    Member {
-        id: MemberId(id),
-        peer_urls: vec![url.to_owned()],
-        is_learner,
-        ..Member::default()
-    }
+    Member { id: MemberId(id), peer_urls: vec![url.to_owned()], is_learner, ..Member::default() }
 }
 
 fn change(proposal: &Proposal) -> Change {
@@ -100,18 +87,9 @@ fn conf_changes_are_validated_with_the_rules_of_etcd() {
     let check = |proposal: Proposal| membership.validate(&change(&proposal));
 
     assert_eq!(check(Proposal::Add(member(5, "http://e:1", false))), Ok(()));
-    assert_eq!(
-        check(Proposal::Add(member(9, "http://e:1", false))),
-        Err(Error::IdRemoved)
-    );
-    assert_eq!(
-        check(Proposal::Add(member(4, "http://e:1", false))),
-        Err(Error::IdExists)
-    );
-    assert_eq!(
-        check(Proposal::Add(member(5, "http://b:2", false))),
-        Err(Error::PeerUrlExists)
-    );
+    assert_eq!(check(Proposal::Add(member(9, "http://e:1", false))), Err(Error::IdRemoved));
+    assert_eq!(check(Proposal::Add(member(4, "http://e:1", false))), Err(Error::IdExists));
+    assert_eq!(check(Proposal::Add(member(5, "http://b:2", false))), Err(Error::PeerUrlExists));
     assert_eq!(
         check(Proposal::AddLearner(member(5, "http://e:1", true))),
         Err(Error::TooManyLearners)
@@ -121,22 +99,14 @@ fn conf_changes_are_validated_with_the_rules_of_etcd() {
         Err(Error::PeerUrlExists)
     );
     assert_eq!(check(Proposal::Promote(MemberId(4))), Ok(()));
-    assert_eq!(
-        check(Proposal::Promote(MemberId(1))),
-        Err(Error::NotLearner)
-    );
-    assert_eq!(
-        check(Proposal::Promote(MemberId(5))),
-        Err(Error::IdNotFound)
-    );
+    assert_eq!(check(Proposal::Promote(MemberId(1))), Err(Error::NotLearner));
+    assert_eq!(check(Proposal::Promote(MemberId(5))), Err(Error::IdNotFound));
     assert_eq!(check(Proposal::Promote(MemberId(9))), Err(Error::IdRemoved));
     assert_eq!(check(Proposal::Remove(MemberId(2))), Ok(()));
     assert_eq!(check(Proposal::Remove(MemberId(5))), Err(Error::IdNotFound));
     assert_eq!(check(Proposal::Remove(MemberId(9))), Err(Error::IdRemoved));
-    let update = |id, url: &str| Proposal::Update {
-        id: MemberId(id),
-        peer_urls: vec![url.to_owned()],
-    };
+    let update =
+        |id, url: &str| Proposal::Update { id: MemberId(id), peer_urls: vec![url.to_owned()] };
     assert_eq!(check(update(2, "http://b:2")), Ok(()));
     assert_eq!(check(update(2, "http://c:1")), Err(Error::PeerUrlExists));
     assert_eq!(check(update(5, "http://e:1")), Err(Error::IdNotFound));
@@ -184,10 +154,7 @@ fn the_learner_limit_of_the_leader_applies_on_all_members() {
     let by_leader_with = |flag| second.to_conf_change_limited(5, flag);
     for flag in [1, 2, 10] {
         assert_eq!(validate(flag, &by_leader_with(2)), Ok(()));
-        assert_eq!(
-            validate(flag, &by_leader_with(1)),
-            Err(Error::TooManyLearners)
-        );
+        assert_eq!(validate(flag, &by_leader_with(1)), Err(Error::TooManyLearners));
     }
     // A change from an etcd leader contains no limit: each member uses its own flag, like etcd.
     let by_etcd = second.to_conf_change(5);
@@ -209,11 +176,7 @@ fn a_change_is_disputed_if_members_with_different_flags_would_disagree() {
     assert!(!disputed(&by_etcd, 1, 1), "all members reject it");
     assert!(!disputed(&by_etcd, 2, 9), "all members allow it");
     assert!(!disputed(&second.to_conf_change_limited(5, 2), 1, 2));
-    assert!(!disputed(
-        &Proposal::Remove(MemberId(4)).to_conf_change(5),
-        1,
-        2
-    ));
+    assert!(!disputed(&Proposal::Remove(MemberId(4)).to_conf_change(5), 1, 2));
 }
 
 /// etcd adds such a member, so it is added here too.
@@ -227,10 +190,7 @@ fn an_added_voter_with_the_learner_flag_does_not_count_as_a_learner() {
         node_id: 5,
         context: member(5, "http://e:1", true).to_json().into(),
     };
-    assert_eq!(
-        membership.validate(&Change::decode(&odd).expect("readable")),
-        Ok(())
-    );
+    assert_eq!(membership.validate(&Change::decode(&odd).expect("readable")), Ok(()));
 }
 
 #[test]
@@ -241,21 +201,12 @@ fn invalid_conf_changes_are_rejected() {
         change(&mut add);
         Change::decode(&add)
     };
-    assert_eq!(
-        with(&|add| add.change_type = 4),
-        Err(Error::UnknownChange(4))
-    );
-    let ids = Error::IdMismatch {
-        entry: MemberId(6),
-        context: MemberId(5),
-    };
+    assert_eq!(with(&|add| add.change_type = 4), Err(Error::UnknownChange(4)));
+    let ids = Error::IdMismatch { entry: MemberId(6), context: MemberId(5) };
     assert_eq!(with(&|add| add.node_id = 6), Err(ids));
     for context in ["", "x", "[]", "{\"id\":\"5\"}"] {
         let result = with(&|add| add.context = context.to_owned().into());
-        assert!(
-            matches!(result, Err(Error::BadJson { .. })),
-            "{context:?}: {result:?}"
-        );
+        assert!(matches!(result, Err(Error::BadJson { .. })), "{context:?}: {result:?}");
     }
 }
 
@@ -267,10 +218,7 @@ fn conf_changes_write_the_same_buckets_as_etcd() {
     let promoted = membership.apply(&change(&Proposal::Promote(MemberId(4))), writer);
     assert_eq!(promoted, Applied::Promoted(MemberId(4)));
     let urls = vec!["http://c:9".to_owned()];
-    let update = Proposal::Update {
-        id: MemberId(3),
-        peer_urls: urls.clone(),
-    };
+    let update = Proposal::Update { id: MemberId(3), peer_urls: urls.clone() };
     let updated = membership.apply(&change(&update), writer);
     assert_eq!(updated, Applied::Updated(MemberId(3), Some(urls)));
     let clients = vec!["http://a:2".to_owned()];
@@ -283,14 +231,8 @@ fn conf_changes_write_the_same_buckets_as_etcd() {
     let unknown = membership.set_attributes(MemberId(7), "y".to_owned(), clients, writer);
     assert_eq!(unknown, Err(Error::UnknownMember(MemberId(7))));
     assert_eq!(membership.set_version(Version::new(3, 6), writer), None);
-    assert_eq!(
-        membership.set_version(Version::new(3, 7), writer),
-        Some(Version::new(3, 6))
-    );
-    let info = DowngradeInfo {
-        target_version: "3.6.0".to_owned(),
-        enabled: true,
-    };
+    assert_eq!(membership.set_version(Version::new(3, 7), writer), Some(Version::new(3, 6)));
+    let info = DowngradeInfo { target_version: "3.6.0".to_owned(), enabled: true };
     membership.set_downgrade(info, writer);
 
     let record = |key: &str, value: &str| (key.to_owned(), value.to_owned());
@@ -306,10 +248,7 @@ fn conf_changes_write_the_same_buckets_as_etcd() {
             record("4", r#"{"id":4,"peerURLs":["http://d:1"]}"#),
         ]
     );
-    assert_eq!(
-        database.dump(Bucket::MembersRemoved),
-        [record("9", "removed")]
-    );
+    assert_eq!(database.dump(Bucket::MembersRemoved), [record("9", "removed")]);
     assert_eq!(
         database.dump(Bucket::Cluster),
         [
@@ -319,10 +258,7 @@ fn conf_changes_write_the_same_buckets_as_etcd() {
     );
     assert_eq!(
         database.dump(Bucket::Meta),
-        [record(
-            "confState",
-            r#"{"voters":[1,2,3,4],"auto_leave":false}"#
-        )]
+        [record("confState", r#"{"voters":[1,2,3,4],"auto_leave":false}"#)]
     );
     assert_eq!(database.load(&membership), membership);
 }
@@ -331,37 +267,23 @@ fn conf_changes_write_the_same_buckets_as_etcd() {
 fn invalid_buckets_are_rejected() {
     let put = |bucket, key: &str, value: &str| {
         let mut database = database();
-        database
-            .writer
-            .put(bucket, key.as_bytes(), value.to_owned().into());
+        database.writer.put(bucket, key.as_bytes(), value.to_owned().into());
         database.writer.end_local();
         Membership::load(&database.backend.view(), 1, MemberId(1), 1).err()
     };
-    assert!(matches!(
-        put(Bucket::Members, "x", "{}"),
-        Some(Error::BadMemberKey { .. })
-    ));
+    assert!(matches!(put(Bucket::Members, "x", "{}"), Some(Error::BadMemberKey { .. })));
     assert!(matches!(
         put(Bucket::MembersRemoved, "g", "removed"),
         Some(Error::BadMemberKey { .. })
     ));
-    assert!(matches!(
-        put(Bucket::Members, "1", "{"),
-        Some(Error::BadJson { .. })
-    ));
-    assert!(matches!(
-        put(Bucket::Cluster, "clusterVersion", "3"),
-        Some(Error::BadVersion { .. })
-    ));
+    assert!(matches!(put(Bucket::Members, "1", "{"), Some(Error::BadJson { .. })));
+    assert!(matches!(put(Bucket::Cluster, "clusterVersion", "3"), Some(Error::BadVersion { .. })));
     assert!(matches!(
         put(Bucket::Cluster, "downgrade", r#"{"enabled":true}"#),
         Some(Error::BadVersion { .. })
     ));
     assert_eq!(put(Bucket::Meta, "confState", "null,"), None, "not used");
-    assert_eq!(
-        put(Bucket::Cluster, "downgrade", r#"{"enabled":false}"#),
-        None
-    );
+    assert_eq!(put(Bucket::Cluster, "downgrade", r#"{"enabled":false}"#), None);
 }
 
 /// The v2 store from a `.snap` file of etcd 3.7.3: a single member with client URLs and cluster
@@ -377,10 +299,7 @@ fn the_v2_store_is_encoded_as_by_etcd() {
         .set_attributes(added.id, "a<b".to_owned(), clients, &mut database.writer)
         .expect("a member");
     alone.set_version(Version::new(3, 7), &mut database.writer);
-    assert_eq!(
-        v2store::encode(&alone),
-        include_str!("../testdata/v2store.json")
-    );
+    assert_eq!(v2store::encode(&alone), include_str!("../testdata/v2store.json"));
 
     // Parts of the encoding of a larger cluster, with a learner, a removed ID and members without a
     // name.
@@ -415,23 +334,12 @@ fn a_new_cluster_starts_with_its_members_in_the_log() {
         membership.apply(&change, &mut database.writer);
         assert_eq!(membership.validate(&change), Err(Error::IdExists));
     }
-    assert_eq!(
-        membership
-            .member_by_name("a")
-            .map(|member| member.peer_urls.len()),
-        Some(2)
-    );
+    assert_eq!(membership.member_by_name("a").map(|member| member.peer_urls.len()), Some(2));
     assert_eq!(membership.conf_state().voters, [ids[0].0, ids[1].0]);
-    assert_eq!(
-        membership.peer_urls(),
-        ["http://a:1", "http://a:2", "http://b:1"]
-    );
+    assert_eq!(membership.peer_urls(), ["http://a:1", "http://a:2", "http://b:1"]);
 
     let same_urls = parse_initial_cluster("a=http://a:1,b=http://a:1").expect("valid");
-    assert!(matches!(
-        Membership::seed(&same_urls, "token", 1),
-        Err(Error::SameId { .. })
-    ));
+    assert!(matches!(Membership::seed(&same_urls, "token", 1), Err(Error::SameId { .. })));
 }
 
 #[test]
@@ -439,18 +347,12 @@ fn a_joining_member_gets_its_ids_from_the_running_cluster() {
     let initial = parse_initial_cluster("a=http://a:1,b=http://B:1").expect("valid");
     let running = Membership::of_remote(
         77,
-        vec![
-            member(1, "http://a:1", false),
-            member(2, "http://b:1", false),
-        ],
+        vec![member(1, "http://a:1", false), member(2, "http://b:1", false)],
     );
     // "Resolves" host names by converting them to lower case.
     let mut same = |left: &[String], right: &[String]| -> Result<bool, String> {
-        let lower = |urls: &[String]| {
-            urls.iter()
-                .map(|url| url.to_lowercase())
-                .collect::<Vec<String>>()
-        };
+        let lower =
+            |urls: &[String]| urls.iter().map(|url| url.to_lowercase()).collect::<Vec<String>>();
         if right.iter().any(|url| url.contains("unknown")) {
             return Err("no such host".to_owned());
         }
@@ -459,36 +361,18 @@ fn a_joining_member_gets_its_ids_from_the_running_cluster() {
     let mut local = Membership::seed(&initial, "t", 1).expect("two members");
     adopt_ids(&mut local, &running, &mut same).expect("the same members");
     assert_eq!(local.cluster_id(), 77);
-    assert_eq!(
-        local.member_by_name("b").map(|member| member.id),
-        Some(MemberId(2))
-    );
+    assert_eq!(local.member_by_name("b").map(|member| member.id), Some(MemberId(2)));
 
     let alone = parse_initial_cluster("a=http://a:1").expect("valid");
     let mut local = Membership::seed(&alone, "t", 1).expect("one member");
     let unequal = adopt_ids(&mut local, &running, &mut same);
-    assert_eq!(
-        unequal,
-        Err(Error::CountUnequal {
-            local: 1,
-            remote: 2
-        })
-    );
+    assert_eq!(unequal, Err(Error::CountUnequal { local: 1, remote: 2 }));
 
     let other = parse_initial_cluster("a=http://a:1,b=http://unknown:1").expect("valid");
     let mut local = Membership::seed(&other, "t", 1).expect("two members");
     let no_match = adopt_ids(&mut local, &running, &mut same)
         .expect_err("an error, because the URL of b differs");
-    assert!(
-        matches!(
-            no_match,
-            Error::NoMatch {
-                id: MemberId(2),
-                ..
-            }
-        ),
-        "{no_match}"
-    );
+    assert!(matches!(no_match, Error::NoMatch { id: MemberId(2), .. }), "{no_match}");
     assert!(no_match.to_string().contains("no such host"));
 }
 
@@ -507,11 +391,7 @@ fn conf_changes_update_the_conf_state_as_in_raft() {
     ];
     for (kind, node, voters, learners) in steps {
         membership::update_conf_state(&mut state, kind, MemberId(node));
-        assert_eq!(
-            (&state.voters[..], &state.learners[..]),
-            (voters, learners),
-            "{kind:?} {node}"
-        );
+        assert_eq!((&state.voters[..], &state.learners[..]), (voters, learners), "{kind:?} {node}");
     }
 }
 
@@ -519,9 +399,7 @@ fn conf_changes_update_the_conf_state_as_in_raft() {
 fn the_storage_version_can_be_changed_between_supported_versions() {
     let mut database = database();
     let set = |database: &mut Database, key: &[u8], value: &[u8]| {
-        database
-            .writer
-            .put(Bucket::Meta, key, value.to_vec().into());
+        database.writer.put(Bucket::Meta, key, value.to_vec().into());
         database.writer.end_local();
     };
     let migrate = |database: &mut Database, minor, wal: Option<&Version>| {
@@ -534,29 +412,17 @@ fn the_storage_version_can_be_changed_between_supported_versions() {
         |database: &Database| store::storage_version(&database.backend.view()).expect("readable");
 
     // A new database has no term yet, so its version is unknown.
-    assert!(matches!(
-        migrate(&mut database, 7, None),
-        Err(Error::Migration(_))
-    ));
+    assert!(matches!(migrate(&mut database, 7, None), Err(Error::Migration(_))));
     set(&mut database, b"term", &1u64.to_be_bytes());
     assert_eq!(migrate(&mut database, 7, None), Ok(Version::new(3, 5)));
     assert_eq!(version(&database), Some(Version::new(3, 7)));
     let newer = Version::new(3, 7);
-    assert!(matches!(
-        migrate(&mut database, 6, Some(&newer)),
-        Err(Error::Migration(_))
-    ));
-    assert_eq!(
-        migrate(&mut database, 6, Some(&Version::new(3, 6))),
-        Ok(Version::new(3, 7))
-    );
+    assert!(matches!(migrate(&mut database, 6, Some(&newer)), Err(Error::Migration(_))));
+    assert_eq!(migrate(&mut database, 6, Some(&Version::new(3, 6))), Ok(Version::new(3, 7)));
     assert_eq!(migrate(&mut database, 5, None), Ok(Version::new(3, 6)));
     assert_eq!(version(&database), None);
     for minor in [4, 8] {
-        assert!(matches!(
-            migrate(&mut database, minor, None),
-            Err(Error::Migration(_))
-        ));
+        assert!(matches!(migrate(&mut database, minor, None), Err(Error::Migration(_))));
     }
     assert_eq!(store::check_schema(&database.backend.view()), Ok(()));
     set(&mut database, b"storageVersion", b"3.8.0");

@@ -172,18 +172,11 @@ impl Text {
         for (bound, count) in bounds.iter().zip(&histogram.counts) {
             total += count.load(Ordering::Relaxed);
             let le = in_units(*bound);
-            let _ = writeln!(
-                self.out,
-                "{name}_bucket{{{labels}{comma}le=\"{le}\"}} {total}"
-            );
+            let _ = writeln!(self.out, "{name}_bucket{{{labels}{comma}le=\"{le}\"}} {total}");
         }
         total += histogram.counts[histogram.buckets].load(Ordering::Relaxed);
         let sum = in_units(histogram.sum_nanos.load(Ordering::Relaxed));
-        let of = if labels.is_empty() {
-            String::new()
-        } else {
-            format!("{{{labels}}}")
-        };
+        let of = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
         let _ = writeln!(
             self.out,
             "{name}_bucket{{{labels}{comma}le=\"+Inf\"}} {total}\n{name}_sum{of} {sum}\n{name}_count{of} {total}"

@@ -177,10 +177,7 @@ pub(crate) struct Findings {
 
 impl Findings {
     pub(crate) fn of(wanted: Option<Method>) -> Findings {
-        Findings {
-            wanted,
-            found: Vec::new(),
-        }
+        Findings { wanted, found: Vec::new() }
     }
 
     pub(crate) fn add(
@@ -216,8 +213,7 @@ impl Findings {
     }
 
     pub(crate) fn sorted(mut self) -> Vec<Finding> {
-        self.found
-            .sort_by_key(|one| (one.code.severity(), one.code));
+        self.found.sort_by_key(|one| (one.code.severity(), one.code));
         self.found
     }
 }

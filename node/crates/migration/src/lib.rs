@@ -85,9 +85,7 @@ pub fn assess(observed: &Observed, wanted: Option<Method>) -> Report {
         Some(cluster) if !cluster.members.iter().all(Member::runs_quorate) => cluster,
         cluster => {
             return Report {
-                verdict: cluster
-                    .as_ref()
-                    .map_or(Verdict::Unknown, |_| Verdict::Moved),
+                verdict: cluster.as_ref().map_or(Verdict::Unknown, |_| Verdict::Moved),
                 cluster,
                 methods: Vec::new(),
                 findings: findings.sorted(),
@@ -107,13 +105,7 @@ pub fn assess(observed: &Observed, wanted: Option<Method>) -> Report {
         Verdict::Ready(method) => procedure::steps(method, &cluster),
         _ => Vec::new(),
     };
-    Report {
-        verdict,
-        cluster: Some(cluster),
-        methods,
-        findings,
-        procedure,
-    }
+    Report { verdict, cluster: Some(cluster), methods, findings, procedure }
 }
 
 fn verdict(cluster: &Cluster, methods: &[(Method, bool)], findings: &[Finding]) -> Verdict {

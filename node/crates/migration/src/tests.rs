@@ -61,10 +61,7 @@ fn healthy(voters: u64) -> Observed {
                 ..NewCertificate::default()
             }),
         },
-        disk: Some(Disk {
-            path: "/data".to_owned(),
-            free_bytes: 10_000_000_000,
-        }),
+        disk: Some(Disk { path: "/data".to_owned(), free_bytes: 10_000_000_000 }),
     }
 }
 
@@ -101,14 +98,8 @@ impl Observed {
     }
 
     fn login(&mut self, token: Option<Token>) -> &mut Login {
-        self.access = Access::Granted(Login {
-            is_root: true,
-            lacks_root_role: false,
-            token,
-        });
-        let Access::Granted(login) = &mut self.access else {
-            unreachable!("set just now")
-        };
+        self.access = Access::Granted(Login { is_root: true, lacks_root_role: false, token });
+        let Access::Granted(login) = &mut self.access else { unreachable!("set just now") };
         login
     }
 
@@ -137,21 +128,14 @@ fn jwt(rsa_bits: usize) -> Option<Token> {
 /// The possible methods or else the verdict, and each code with the IDs of its members.
 fn outcome(observed: &Observed, wanted: Option<Method>) -> String {
     let report = assess(observed, wanted);
-    let possible = report
-        .methods
-        .iter()
-        .filter(|(_, is_possible)| *is_possible);
+    let possible = report.methods.iter().filter(|(_, is_possible)| *is_possible);
     let mut text = match (report.verdict, possible.count()) {
         (Verdict::Ready(_), 2) => "both:".to_owned(),
         (Verdict::Ready(method), _) => format!("{}:", method.as_str()),
         (verdict, _) => format!("{}:", verdict.as_str()),
     };
     // Every visible command line has this note.
-    for finding in report
-        .findings
-        .iter()
-        .filter(|one| one.code != Code::VariablesUnseen)
-    {
+    for finding in report.findings.iter().filter(|one| one.code != Code::VariablesUnseen) {
         assert!(!finding.next_step.is_empty());
         text += &format!(" {}", finding.code.as_str());
         text.extend(finding.members.iter().map(|id| format!("@{id}")));
@@ -281,10 +265,7 @@ fn a_method_has_only_its_own_findings() {
     // Enough only for a disk that has the database already.
     observed.free(4_000_000_000);
     assert_eq!(outcome(&observed, Some(Method::InPlace)), "in-place:");
-    assert_eq!(
-        outcome(&observed, Some(Method::Join)),
-        "not_yet: peer_untrusted@1 disk_small"
-    );
+    assert_eq!(outcome(&observed, Some(Method::Join)), "not_yet: peer_untrusted@1 disk_small");
 }
 
 #[test]
@@ -297,10 +278,7 @@ fn the_procedure_keeps_the_quorum_and_the_way_back() {
         let report = assess(&healthy(voters), None);
         assert_eq!(report.verdict, Verdict::Ready(method));
         let steps = report.procedure.join("\n");
-        assert!(
-            steps.contains(order) && steps.contains("--hold-cluster-version=3.6\n"),
-            "{steps}"
-        );
+        assert!(steps.contains(order) && steps.contains("--hold-cluster-version=3.6\n"), "{steps}");
     }
 }
 
@@ -332,11 +310,7 @@ fn the_page_lists_each_code_with_its_severity_and_method() {
     let page = include_str!("../../../../docs/migrate-check.md");
     for code in Code::ALL {
         let method = code.method().map_or("both", Method::as_str);
-        let row = format!(
-            "| `{}` | {} | {method} |",
-            code.as_str(),
-            code.severity().as_str()
-        );
+        let row = format!("| `{}` | {} | {method} |", code.as_str(), code.severity().as_str());
         assert!(page.contains(&row), "{row}");
     }
 }

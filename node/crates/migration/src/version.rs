@@ -12,11 +12,7 @@ pub struct Version {
 
 impl Version {
     pub(crate) const fn new(major: u64, minor: u64, patch: u64) -> Version {
-        Version {
-            major,
-            minor,
-            patch,
-        }
+        Version { major, minor, patch }
     }
 
     /// Parses `3.5.16` or `3.6.0-rc.1`.

@@ -43,10 +43,7 @@ impl Arriving {
     }
 
     pub fn finish(self) -> Arrived {
-        Arrived {
-            leaves: self.arrival.finish(),
-            runs: self.runs,
-        }
+        Arrived { leaves: self.arrival.finish(), runs: self.runs }
     }
 }
 

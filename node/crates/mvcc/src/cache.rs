@@ -94,12 +94,7 @@ impl Mvcc {
             next = block.next;
         }
         write_block(file, &mut sum, &[])?;
-        Ok(CacheHeader {
-            is_old: false,
-            lineage,
-            revision,
-            compacted,
-        })
+        Ok(CacheHeader { is_old: false, lineage, revision, compacted })
     }
 }
 
@@ -196,24 +191,15 @@ impl<'a> Reader<'a> {
         let mut sum = 0;
         read_block(file, &mut sum, &mut block)?;
         let numbers = block.as_chunks().0.iter().copied().map(i64::from_le_bytes);
-        let [
-            format @ (FORMAT | FORMAT_OLD),
-            written_in,
-            revision @ (1..),
-            compacted,
-        ] = numbers.collect::<Vec<_>>()[..]
+        let [format @ (FORMAT | FORMAT_OLD), written_in, revision @ (1..), compacted] =
+            numbers.collect::<Vec<_>>()[..]
         else {
             return Err(CacheError::Damaged);
         };
         if written_in as u64 != lineage {
             return Err(CacheError::OtherDatabase);
         }
-        let header = CacheHeader {
-            is_old: format == FORMAT_OLD,
-            lineage,
-            revision,
-            compacted,
-        };
+        let header = CacheHeader { is_old: format == FORMAT_OLD, lineage, revision, compacted };
         Ok(Reader { header, file, sum })
     }
 

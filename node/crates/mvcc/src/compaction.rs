@@ -195,11 +195,7 @@ impl MvccWriter {
         let mut queue = self.mvcc.compactions.lock();
         let Some((scheduled, mut deletion)) = queue.take_deletion() else {
             return Ok(CompactWork {
-                step: if queue.is_empty() {
-                    CompactStep::Idle
-                } else {
-                    CompactStep::Hashing
-                },
+                step: if queue.is_empty() { CompactStep::Idle } else { CompactStep::Hashing },
                 keys_visited: 0,
                 deleted: 0,
             });
@@ -238,11 +234,7 @@ impl MvccWriter {
             more_time = more_time && (deleted % DELETIONS_PER_CHECK != 0 || keep_going());
         }
         deletion.removed += deleted;
-        let work = |step| CompactWork {
-            step,
-            keys_visited,
-            deleted,
-        };
+        let work = |step| CompactWork { step, keys_visited, deleted };
         if deletion.next.is_some() || !deletion.to_delete.is_empty() {
             failpoint!("compactBeforeCommitBatch");
             let stage = Stage::Deleting(deletion);
@@ -256,11 +248,7 @@ impl MvccWriter {
             scheduled.revision
         );
         failpoint!("compactBeforeSetFinishedCompact");
-        writer.put(
-            Bucket::Meta,
-            FINISHED_COMPACT,
-            meta_value(scheduled.revision),
-        );
+        writer.put(Bucket::Meta, FINISHED_COMPACT, meta_value(scheduled.revision));
         failpoint!("compactAfterSetFinishedCompact");
         if scheduled.stores_hash {
             self.mvcc.store_hash(deletion.hash);

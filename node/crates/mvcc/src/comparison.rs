@@ -63,11 +63,7 @@ impl Mvcc {
             lineage: state.backend.lineage(),
             keep_going,
         };
-        let comparison = Comparison {
-            source,
-            compacted: state.compacted,
-            revision: state.current,
-        };
+        let comparison = Comparison { source, compacted: state.compacted, revision: state.current };
         drop(state);
         match comparison.run() {
             Ok(difference) => Ok(Some(difference)),
@@ -86,15 +82,7 @@ pub(crate) fn compare_fixed(
     revision: i64,
     read_bytes: &AtomicU64,
 ) -> Result<Difference, Error> {
-    let comparison = Comparison {
-        source: Fixed {
-            index,
-            view,
-            read_bytes,
-        },
-        compacted,
-        revision,
-    };
+    let comparison = Comparison { source: Fixed { index, view, read_bytes }, compacted, revision };
     comparison.run().map_err(|stop| match stop {
         Stop::Failed(error) => error,
         Stop::Interrupted => unreachable!("only a running store interrupts a comparison"),
@@ -123,11 +111,10 @@ struct Fixed<'a> {
 impl Source for Fixed<'_> {
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut backend::Visit<'_>) -> Result<(), Error> {
         let mut bytes = 0;
-        self.view
-            .scan(Bucket::Key, from, Some(to), &mut |key, value| {
-                bytes += (key.len() + value.len()) as u64;
-                visit(key, value)
-            })?;
+        self.view.scan(Bucket::Key, from, Some(to), &mut |key, value| {
+            bytes += (key.len() + value.len()) as u64;
+            visit(key, value)
+        })?;
         self.read_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
     }

@@ -27,22 +27,9 @@ impl RangeCursor {
     /// A stream for a request in key order and without revision filters, see
     /// [`crate::is_key_order`] and [`crate::has_revision_filters`].
     pub fn new(request: pb::RangeRequest) -> Self {
-        let pairs_max = if request.limit <= 0 {
-            i64::MAX
-        } else {
-            request.limit
-        };
-        let request = pb::RangeRequest {
-            limit: pairs_max.min(FIRST_CHUNK_PAIRS),
-            ..request
-        };
-        Self {
-            request,
-            pairs_max,
-            sent: 0,
-            revision: 0,
-            done: false,
-        }
+        let pairs_max = if request.limit <= 0 { i64::MAX } else { request.limit };
+        let request = pb::RangeRequest { limit: pairs_max.min(FIRST_CHUNK_PAIRS), ..request };
+        Self { request, pairs_max, sent: 0, revision: 0, done: false }
     }
 
     /// Returns the next chunk, of about `target_bytes`, and `None` after the last one. Only the
@@ -80,10 +67,7 @@ impl RangeCursor {
         let revision = response.header.map_or(0, |header| header.revision);
         if self.request.count_only {
             self.done = true;
-            let header = Some(pb::ResponseHeader {
-                revision,
-                ..Default::default()
-            });
+            let header = Some(pb::ResponseHeader { revision, ..Default::default() });
             return Ok(Some(pb::RangeResponse {
                 header,
                 count: response.count,
@@ -98,15 +82,8 @@ impl RangeCursor {
         }
         self.sent += response.kvs.len() as i64;
         let size = response.kvs.iter().map(Message::encoded_len).sum();
-        let next_key = response
-            .kvs
-            .last()
-            .filter(|_| response.more)
-            .map(|last| after(&last.key));
-        let mut chunk = pb::RangeResponse {
-            kvs: response.kvs,
-            ..Default::default()
-        };
+        let next_key = response.kvs.last().filter(|_| response.more).map(|last| after(&last.key));
+        let mut chunk = pb::RangeResponse { kvs: response.kvs, ..Default::default() };
         match next_key {
             Some(key) if self.sent != self.pairs_max => {
                 self.request.key = key;
@@ -115,10 +92,8 @@ impl RangeCursor {
             }
             next_key => {
                 self.done = true;
-                chunk.header = Some(pb::ResponseHeader {
-                    revision: self.revision,
-                    ..Default::default()
-                });
+                chunk.header =
+                    Some(pb::ResponseHeader { revision: self.revision, ..Default::default() });
                 chunk.more = response.more;
                 chunk.count = self.sent;
                 if let Some(key) = next_key {

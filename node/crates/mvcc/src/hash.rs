@@ -58,12 +58,7 @@ impl Mvcc {
     /// they compacted at different times. Reads the whole bucket, so it must not run on the
     /// applier's thread.
     pub fn hash_by_revision(&self, revision: i64) -> Result<(KeyValueHash, i64), Error> {
-        if let Some(stored) = self
-            .hashes
-            .lock()
-            .iter()
-            .find(|hash| hash.revision == revision)
-        {
+        if let Some(stored) = self.hashes.lock().iter().find(|hash| hash.revision == revision) {
             return Ok((*stored, self.revision()));
         }
         // A compaction in the meantime removes revisions from the index: start again.
@@ -162,10 +157,7 @@ impl Hashing {
 
     /// The hash of the compaction at `revision`. The one at `previous` must have finished.
     pub(crate) fn of_compaction(previous: i64, revision: i64) -> Self {
-        Self {
-            stale: Some(BTreeSet::new()),
-            ..Self::new(previous, revision)
-        }
+        Self { stale: Some(BTreeSet::new()), ..Self::new(previous, revision) }
     }
 
     /// Hashes up to `records_max` records and returns whether more steps are left. Returns `None` if
@@ -255,11 +247,7 @@ impl Hashing {
                 ControlFlow::Break(())
             })?;
         }
-        Ok(if keeps_any {
-            self.revision
-        } else {
-            self.compact_revision
-        })
+        Ok(if keeps_any { self.revision } else { self.compact_revision })
     }
 
     /// A key between the records of `revision` and the later ones.

@@ -57,12 +57,7 @@ impl Indexed {
         // if the crash came before the compaction was marked as finished.
         let current = last.max(1).max(compacted);
         Ok(Indexed {
-            state: State {
-                backend,
-                index,
-                current,
-                compacted,
-            },
+            state: State { backend, index, current, compacted },
             restored: Restored { leases },
         })
     }
@@ -133,13 +128,9 @@ fn read_meta(view: &View, name: &'static str, key: &[u8]) -> Result<Option<i64>,
         return Ok(None);
     };
     match RecordKey::from_bytes(&value) {
-        Ok(RecordKey {
-            revision: Revision { main, .. },
-            ..
-        }) if main <= REVISION_MAX => Ok(Some(main)),
-        _ => Err(Error::MalformedMeta {
-            name,
-            value: value.to_vec(),
-        }),
+        Ok(RecordKey { revision: Revision { main, .. }, .. }) if main <= REVISION_MAX => {
+            Ok(Some(main))
+        }
+        _ => Err(Error::MalformedMeta { name, value: value.to_vec() }),
     }
 }

@@ -32,10 +32,7 @@ impl Listing {
 
     /// Adds a record and returns it, unless it is missing. `view` is the same in each call.
     pub(crate) fn add(&mut self, view: &View, at: Revision) -> Result<Option<Bytes>, Error> {
-        let (settled, key) = (
-            self.settled.get_or_insert_with(|| view.settled()),
-            at.to_bytes(),
-        );
+        let (settled, key) = (self.settled.get_or_insert_with(|| view.settled()), at.to_bytes());
         let mut record = settled.get(Bucket::Key, &key)?;
         if record.is_none() {
             record = view.get(Bucket::Key, &key)?;

@@ -59,10 +59,7 @@ pub struct MeteredView<'a> {
 
 impl ReadView for MeteredView<'_> {
     fn range(&self, options: &RangeOptions<'_>) -> Result<RangeResult, Error> {
-        self.view.range(&RangeOptions {
-            meter: Some(self.meter),
-            ..*options
-        })
+        self.view.range(&RangeOptions { meter: Some(self.meter), ..*options })
     }
 
     fn revision(&self) -> i64 {
@@ -88,17 +85,11 @@ pub struct RangeResult {
 impl<'a> RangeOptions<'a> {
     /// A single key at the current revision.
     pub fn key(key: &'a [u8]) -> Self {
-        Self {
-            key,
-            ..Self::default()
-        }
+        Self { key, ..Self::default() }
     }
 
     fn keys(&self) -> Keys<'a> {
-        Keys {
-            from: self.key,
-            end: (self.end != b"\0").then_some(self.end),
-        }
+        Keys { from: self.key, end: (self.end != b"\0").then_some(self.end) }
     }
 
     fn wants_one_record(&self) -> bool {
@@ -114,11 +105,7 @@ impl<'a> RangeOptions<'a> {
     }
 
     fn limit(&self) -> usize {
-        if self.limit > 0 {
-            usize::try_from(self.limit).unwrap_or(usize::MAX)
-        } else {
-            usize::MAX
-        }
+        if self.limit > 0 { usize::try_from(self.limit).unwrap_or(usize::MAX) } else { usize::MAX }
     }
 }
 
@@ -145,10 +132,7 @@ pub trait ReadView {
 
 impl ReadView for Mvcc {
     fn range(&self, options: &RangeOptions<'_>) -> Result<RangeResult, Error> {
-        self.operations.count(Operations {
-            ranges: 1,
-            ..Operations::default()
-        });
+        self.operations.count(Operations { ranges: 1, ..Operations::default() });
         loop {
             match self.try_range(options, None)? {
                 Some(result) => return Ok(result),
@@ -208,10 +192,8 @@ impl Mvcc {
             match read(&view) {
                 Err(Error::Compacted) if view.revision < Mvcc::compact_revision(self) => {}
                 result => {
-                    self.operations.count(Operations {
-                        ranges: view.ranges.get(),
-                        ..Operations::default()
-                    });
+                    self.operations
+                        .count(Operations { ranges: view.ranges.get(), ..Operations::default() });
                     return result;
                 }
             }
@@ -278,11 +260,7 @@ impl Mvcc {
             kvs.push(kv);
             Ok(true)
         })?;
-        Ok(walked.map(|(count, revision)| RangeResult {
-            kvs,
-            count,
-            revision,
-        }))
+        Ok(walked.map(|(count, revision)| RangeResult { kvs, count, revision }))
     }
 
     /// Reads all pairs of a range, but keeps only their positions. Returns them with the current
@@ -342,13 +320,7 @@ impl Mvcc {
             if at < state.compacted {
                 return Ok(None);
             }
-            chunk = lookup.chunk(
-                &state.index,
-                at,
-                Some(&next),
-                lookup.limit - taken,
-                WALK_MAX,
-            );
+            chunk = lookup.chunk(&state.index, at, Some(&next), lookup.limit - taken, WALK_MAX);
         }
         if total.is_none() && (options.count_only || options.total_count) {
             let Some(walked) = self.walk_count(&lookup, at) else {
@@ -391,9 +363,7 @@ impl Mvcc {
 impl ReadView for PinnedView<'_> {
     fn range(&self, options: &RangeOptions<'_>) -> Result<RangeResult, Error> {
         self.ranges.update(|ranges| ranges + 1);
-        self.mvcc
-            .try_range(options, Some(self.revision))?
-            .ok_or(Error::Compacted)
+        self.mvcc.try_range(options, Some(self.revision))?.ok_or(Error::Compacted)
     }
 
     fn revision(&self) -> i64 {
@@ -428,16 +398,10 @@ pub(crate) fn range_inside(
         });
     }
     let lookup = Lookup::new(options);
-    let mut result = RangeResult {
-        revision: current,
-        ..RangeResult::default()
-    };
+    let mut result = RangeResult { revision: current, ..RangeResult::default() };
     let total = lookup.total(&state.index, at);
     if !options.count_only {
-        for found in lookup
-            .chunk(&state.index, at, None, lookup.limit, usize::MAX)
-            .found
-        {
+        for found in lookup.chunk(&state.index, at, None, lookup.limit, usize::MAX).found {
             let modified = found.located.modified;
             if let Some(kv) = found.pair(|| record(modified))? {
                 options.meter(&kv)?;
@@ -500,11 +464,9 @@ impl Found {
                 version: origin.version,
                 ..KeyValue::default()
             })),
-            (Some(_), None) => Ok(record()?.map(|kv| KeyValue {
-                value: Bytes::new(),
-                lease: 0,
-                ..kv
-            })),
+            (Some(_), None) => {
+                Ok(record()?.map(|kv| KeyValue { value: Bytes::new(), lease: 0, ..kv }))
+            }
         }
     }
 }
@@ -544,15 +506,10 @@ impl<'a> Lookup<'a> {
         };
         if self.single {
             let located = index.get(self.keys.from, at);
-            chunk
-                .found
-                .extend(located.map(|located| found(self.keys.from, located)));
+            chunk.found.extend(located.map(|located| found(self.keys.from, located)));
             return chunk;
         }
-        let keys = Keys {
-            from: from.unwrap_or(self.keys.from),
-            end: self.keys.end,
-        };
+        let keys = Keys { from: from.unwrap_or(self.keys.from), end: self.keys.end };
         let mut walked = 0;
         index.visit(keys, at, &mut |key, located| {
             if walked == walk_max || chunk.found.len() == limit {
@@ -560,9 +517,7 @@ impl<'a> Lookup<'a> {
                 return ControlFlow::Break(());
             }
             walked += 1;
-            chunk
-                .found
-                .extend(located.map(|located| found(key, located)));
+            chunk.found.extend(located.map(|located| found(key, located)));
             ControlFlow::Continue(())
         });
         chunk
@@ -575,10 +530,7 @@ impl<'a> Lookup<'a> {
         from: Option<&[u8]>,
         walk_max: usize,
     ) -> (usize, Option<Box<[u8]>>) {
-        let keys = Keys {
-            from: from.unwrap_or(self.keys.from),
-            end: self.keys.end,
-        };
+        let keys = Keys { from: from.unwrap_or(self.keys.from), end: self.keys.end };
         let (mut count, mut walked, mut next) = (0, 0, None);
         index.visit(keys, at, &mut |key, located| {
             if walked == walk_max {
@@ -595,8 +547,5 @@ impl<'a> Lookup<'a> {
 
 /// The key of the record of a put.
 pub(crate) fn put_key(revision: Revision) -> RecordKey {
-    RecordKey {
-        revision,
-        tombstone: false,
-    }
+    RecordKey { revision, tombstone: false }
 }

@@ -31,10 +31,8 @@ const LEASE: u32 = 6;
 impl<'a> RecordHead<'a> {
     /// Decodes the fields of the record at revision `at`.
     pub(crate) fn decode(at: Revision, record: &'a [u8]) -> Result<Self, Error> {
-        Self::try_decode(record).map_err(|what| Error::MalformedRecord {
-            at,
-            what: what.to_string(),
-        })
+        Self::try_decode(record)
+            .map_err(|what| Error::MalformedRecord { at, what: what.to_string() })
     }
 
     /// [`RecordHead::decode`], and the length of the value.
@@ -83,10 +81,7 @@ impl<'a> RecordHead<'a> {
 
 /// Decodes a whole record; key and value are slices of it.
 pub(crate) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, Error> {
-    KeyValue::decode(record).map_err(|what| Error::MalformedRecord {
-        at,
-        what: what.to_string(),
-    })
+    KeyValue::decode(record).map_err(|what| Error::MalformedRecord { at, what: what.to_string() })
 }
 
 pub(crate) fn encode(kv: &KeyValue) -> Bytes {
@@ -137,15 +132,7 @@ mod tests {
     fn a_record_head_has_the_fields_of_the_record() {
         let record = encode(&kv());
         let head = RecordHead::decode(Revision::new(301, 0), &record).unwrap();
-        assert_eq!(
-            head,
-            RecordHead {
-                key: b"foo",
-                created: 300,
-                version: 2,
-                lease: i64::MIN
-            }
-        );
+        assert_eq!(head, RecordHead { key: b"foo", created: 300, version: 2, lease: i64::MIN });
         assert_eq!(decode(Revision::new(301, 0), record).unwrap(), kv());
     }
 
@@ -167,10 +154,7 @@ mod tests {
     #[test]
     fn a_tombstone_contains_only_the_key() {
         assert_eq!(
-            &encode(&KeyValue {
-                key: Bytes::from_static(b"foo"),
-                ..KeyValue::default()
-            })[..],
+            &encode(&KeyValue { key: Bytes::from_static(b"foo"), ..KeyValue::default() })[..],
             b"\x0a\x03foo"
         );
     }
@@ -179,10 +163,8 @@ mod tests {
     fn a_truncated_record_is_rejected() {
         let record = encode(&kv());
         for len in 1..record.len() {
-            let (head, whole) = (
-                RecordHead::try_decode(&record[..len]),
-                KeyValue::decode(&record[..len]),
-            );
+            let (head, whole) =
+                (RecordHead::try_decode(&record[..len]), KeyValue::decode(&record[..len]));
             assert_eq!(head.is_ok(), whole.is_ok(), "{len} bytes");
         }
     }

@@ -50,10 +50,5 @@ impl Mvcc {
 fn size_of_record(key: &[u8], record: &[u8]) -> Result<RecordSize, Error> {
     let revision = RecordKey::from_bytes(key)?.revision;
     let (head, value_bytes) = RecordHead::decode_with_size(revision, record)?;
-    Ok(RecordSize {
-        key: head.key.into(),
-        value_bytes,
-        revision,
-        is_live: false,
-    })
+    Ok(RecordSize { key: head.key.into(), value_bytes, revision, is_live: false })
 }

@@ -52,9 +52,7 @@ pub(crate) fn range_with_total(
     if let Some(sort) = sort {
         sort.apply(&mut kvs);
     }
-    let limit = usize::try_from(request.limit)
-        .ok()
-        .filter(|limit| *limit > 0);
+    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     let more = limit.is_some_and(|limit| kvs.len() > limit);
     kvs.truncate(limit.unwrap_or(usize::MAX));
     if request.keys_only {
@@ -90,15 +88,8 @@ fn passes_revision_filters(request: &pb::RangeRequest, kv: &KeyValue) -> bool {
     let within = |revision: i64, min: i64, max: i64| {
         (min == 0 || revision >= min) && (max == 0 || revision <= max)
     };
-    within(
-        kv.mod_revision,
-        request.min_mod_revision,
-        request.max_mod_revision,
-    ) && within(
-        kv.create_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    )
+    within(kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
+        && within(kv.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 struct Sort {
@@ -129,12 +120,6 @@ impl Sort {
     }
 
     fn by(&self, kvs: &mut [KeyValue], order: impl Fn(&KeyValue, &KeyValue) -> std::cmp::Ordering) {
-        kvs.sort_by(|a, b| {
-            if self.descending {
-                order(b, a)
-            } else {
-                order(a, b)
-            }
-        });
+        kvs.sort_by(|a, b| if self.descending { order(b, a) } else { order(a, b) });
     }
 }

@@ -52,11 +52,7 @@ impl RecordKey {
     pub fn to_bytes(self) -> RecordKeyBytes {
         let mut bytes = [TOMBSTONE_MARK; TOMBSTONE_KEY_LEN];
         bytes[..RECORD_KEY_LEN].copy_from_slice(&self.revision.to_bytes());
-        let len = if self.tombstone {
-            TOMBSTONE_KEY_LEN
-        } else {
-            RECORD_KEY_LEN
-        };
+        let len = if self.tombstone { TOMBSTONE_KEY_LEN } else { RECORD_KEY_LEN };
         RecordKeyBytes { bytes, len }
     }
 
@@ -64,26 +60,19 @@ impl RecordKey {
     ///
     /// As in etcd, 18 bytes that do not end in `t` are a put.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
-        let malformed = || Error::MalformedRecordKey {
-            key: bytes.to_vec(),
-        };
+        let malformed = || Error::MalformedRecordKey { key: bytes.to_vec() };
         if bytes.len() != RECORD_KEY_LEN && bytes.len() != TOMBSTONE_KEY_LEN {
             return Err(malformed());
         }
         let number = |at: usize| {
-            bytes[at..at + 8]
-                .iter()
-                .fold(0u64, |sum, byte| sum << 8 | u64::from(*byte)) as i64
+            bytes[at..at + 8].iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte)) as i64
         };
         let (main, sub) = (number(0), number(9));
         if bytes[8] != SEPARATOR || main < 0 || sub < 0 {
             return Err(malformed());
         }
         let tombstone = bytes.get(RECORD_KEY_LEN) == Some(&TOMBSTONE_MARK);
-        Ok(Self {
-            revision: Revision { main, sub },
-            tombstone,
-        })
+        Ok(Self { revision: Revision { main, sub }, tombstone })
     }
 }
 
@@ -109,10 +98,7 @@ mod tests {
     #[test]
     fn record_keys_survive_encoding_and_decoding() {
         for tombstone in [false, true] {
-            let key = RecordKey {
-                revision: Revision::new(0x0102_0304, 7),
-                tombstone,
-            };
+            let key = RecordKey { revision: Revision::new(0x0102_0304, 7), tombstone };
             let bytes = key.to_bytes();
             assert_eq!(bytes.len(), if tombstone { 18 } else { 17 });
             assert_eq!(&bytes[..9], b"\0\0\0\0\x01\x02\x03\x04_");

@@ -117,16 +117,7 @@ impl Mvcc {
     /// The number of live keys.
     pub fn keys(&self) -> usize {
         let state = self.state.read();
-        state
-            .index
-            .count(
-                crate::index::Keys {
-                    from: &[],
-                    end: None,
-                },
-                i64::MAX,
-            )
-            .unwrap_or_default()
+        state.index.count(crate::index::Keys { from: &[], end: None }, i64::MAX).unwrap_or_default()
     }
 
     /// The error of the first read that has not found a record. It proves that the index and the

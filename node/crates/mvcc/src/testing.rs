@@ -48,22 +48,11 @@ impl Fixture {
     }
 
     pub(crate) fn open(disk: Arc<MemDisk>) -> Self {
-        let options = Options {
-            growth_bytes: 1 << 16,
-            map_bytes: 1 << 20,
-            ..Options::default()
-        };
+        let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
         let (backend, mut writer, committer) =
             Backend::open(disk.clone(), Path::new("db"), options).unwrap();
         let (mvcc, mvcc_writer, restored) = Mvcc::open(backend, &mut writer).unwrap();
-        Self {
-            disk,
-            writer,
-            committer,
-            mvcc,
-            mvcc_writer,
-            restored,
-        }
+        Self { disk, writer, committer, mvcc, mvcc_writer, restored }
     }
 
     /// Commits all changes to the disk.
@@ -81,16 +70,13 @@ impl Fixture {
 
     pub(crate) fn put(&mut self, key: &str, value: &str) -> i64 {
         let mut txn = self.mvcc_writer.txn(&mut self.writer);
-        txn.put(key.to_owned().into(), value.to_owned().into(), 0)
-            .unwrap();
+        txn.put(key.to_owned().into(), value.to_owned().into(), 0).unwrap();
         txn.end().unwrap().revision
     }
 
     pub(crate) fn delete(&mut self, key: &str, end: &str) -> usize {
         let mut txn = self.mvcc_writer.txn(&mut self.writer);
-        txn.delete_range(key.as_bytes(), end.as_bytes())
-            .unwrap()
-            .len()
+        txn.delete_range(key.as_bytes(), end.as_bytes()).unwrap().len()
     }
 
     /// The keys of all records.
@@ -106,10 +92,7 @@ impl Fixture {
 
     /// Writes a record without telling the index, as a tool that edits the file does.
     pub(crate) fn forge(&mut self, key: &str, main: i64) -> RecordKey {
-        let record = RecordKey {
-            revision: Revision::new(main, 0),
-            tombstone: false,
-        };
+        let record = RecordKey { revision: Revision::new(main, 0), tombstone: false };
         let kv = KeyValue {
             key: key.to_owned().into(),
             create_revision: main,
@@ -124,9 +107,7 @@ impl Fixture {
 
     /// Runs a whole compaction.
     pub(crate) fn compact(&mut self, revision: i64) -> KeyValueHash {
-        self.mvcc_writer
-            .compact(&mut self.writer, revision)
-            .unwrap();
+        self.mvcc_writer.compact(&mut self.writer, revision).unwrap();
         self.finish_compaction().0
     }
 

@@ -23,11 +23,7 @@ struct Model {
 
 impl Model {
     fn new() -> Self {
-        Self {
-            history: vec![Pairs::new(), Pairs::new()],
-            records: Vec::new(),
-            compacted: -1,
-        }
+        Self { history: vec![Pairs::new(), Pairs::new()], records: Vec::new(), compacted: -1 }
     }
 
     fn current(&self) -> i64 {
@@ -47,11 +43,7 @@ impl Model {
         request: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, &'static str> {
         use pb::range_request::{SortOrder, SortTarget};
-        let at = if request.revision <= 0 {
-            current
-        } else {
-            request.revision
-        };
+        let at = if request.revision <= 0 { current } else { request.revision };
         if at > current {
             return Err("future");
         }
@@ -64,22 +56,11 @@ impl Model {
             b"\0" => *key >= request.key,
             end => *key >= request.key && key < end,
         };
-        let all: Vec<_> = pairs
-            .values()
-            .filter(|kv| inside(&kv.key))
-            .cloned()
-            .collect();
-        let header = Some(pb::ResponseHeader {
-            revision: current,
-            ..Default::default()
-        });
+        let all: Vec<_> = pairs.values().filter(|kv| inside(&kv.key)).cloned().collect();
+        let header = Some(pb::ResponseHeader { revision: current, ..Default::default() });
         let count = all.len() as i64;
         if request.count_only {
-            return Ok(pb::RangeResponse {
-                header,
-                count,
-                ..Default::default()
-            });
+            return Ok(pb::RangeResponse { header, count, ..Default::default() });
         }
         let mut kvs = all;
         kvs.retain(|kv| {
@@ -112,12 +93,7 @@ impl Model {
                 }
             }
         }
-        Ok(pb::RangeResponse {
-            header,
-            kvs,
-            more,
-            count,
-        })
+        Ok(pb::RangeResponse { header, kvs, more, count })
     }
 
     /// The hash by etcd's rules once the compaction at `compacted` has finished, from all records
@@ -126,11 +102,7 @@ impl Model {
         let is_kept_tombstone = |key: &RecordKey| key.tombstone && key.revision.main == revision;
         let keeps_any = !self.pairs(revision).is_empty()
             || (is_of_compaction && self.records.iter().any(|(key, _)| is_kept_tombstone(key)));
-        let kept = self.pairs(if keeps_any {
-            revision
-        } else {
-            compacted.max(0)
-        });
+        let kept = self.pairs(if keeps_any { revision } else { compacted.max(0) });
         let mut bytes = b"key".to_vec();
         for (key, value) in &self.records {
             let main = key.revision.main;
@@ -189,18 +161,9 @@ impl Run {
         let current = self.model.current() as u64;
         let rng = &mut self.rng;
         let mut rarely = |bound: u64| {
-            if rng.below(8) == 0 {
-                rng.below(bound + 1) as i64
-            } else {
-                0
-            }
+            if rng.below(8) == 0 { rng.below(bound + 1) as i64 } else { 0 }
         };
-        let filters = [
-            rarely(current),
-            rarely(current),
-            rarely(current),
-            rarely(current),
-        ];
+        let filters = [rarely(current), rarely(current), rarely(current), rarely(current)];
         pb::RangeRequest {
             key,
             range_end,
@@ -208,21 +171,9 @@ impl Run {
                 0 => current as i64 - rng.below(30) as i64 + 1,
                 _ => 0,
             },
-            limit: if rng.below(2) == 0 {
-                rng.below(7) as i64
-            } else {
-                0
-            },
-            sort_order: if rng.below(2) == 0 {
-                rng.below(3) as i32
-            } else {
-                0
-            },
-            sort_target: if rng.below(2) == 0 {
-                rng.below(5) as i32
-            } else {
-                0
-            },
+            limit: if rng.below(2) == 0 { rng.below(7) as i64 } else { 0 },
+            sort_order: if rng.below(2) == 0 { rng.below(3) as i32 } else { 0 },
+            sort_target: if rng.below(2) == 0 { rng.below(5) as i32 } else { 0 },
             keys_only: rng.below(5) == 0,
             count_only: rng.below(5) == 0,
             min_mod_revision: filters[0],
@@ -255,13 +206,7 @@ impl Run {
                     let prior = now.get(&request.key).cloned();
                     let put = txn.put(request.key.clone(), value.clone(), lease).unwrap();
                     let prior_lease = prior.as_ref().map_or(0, |prior| prior.lease);
-                    assert_eq!(
-                        put,
-                        Put {
-                            revision: begin + 1,
-                            prior_lease
-                        }
-                    );
+                    assert_eq!(put, Put { revision: begin + 1, prior_lease });
                     let kv = KeyValue {
                         key: request.key.clone(),
                         create_revision: prior
@@ -273,10 +218,7 @@ impl Run {
                         lease,
                     };
                     records.push((
-                        RecordKey {
-                            revision,
-                            tombstone: false,
-                        },
+                        RecordKey { revision, tombstone: false },
                         kv.encode_to_vec().into(),
                     ));
                     now.insert(request.key, kv);
@@ -292,23 +234,14 @@ impl Run {
                     let deleted = txn.delete_range(&inside.key, &inside.range_end).unwrap();
                     let expected_deleted: Vec<_> = expected
                         .iter()
-                        .map(|kv| Deleted {
-                            key: kv.key.clone(),
-                            lease: kv.lease,
-                        })
+                        .map(|kv| Deleted { key: kv.key.clone(), lease: kv.lease })
                         .collect();
                     assert_eq!(deleted, expected_deleted);
                     for kv in expected {
                         let revision = Revision::new(begin + 1, records.len() as i64);
-                        let record = KeyValue {
-                            key: kv.key.clone(),
-                            ..Default::default()
-                        };
+                        let record = KeyValue { key: kv.key.clone(), ..Default::default() };
                         records.push((
-                            RecordKey {
-                                revision,
-                                tombstone: true,
-                            },
+                            RecordKey { revision, tombstone: true },
                             record.encode_to_vec().into(),
                         ));
                         now.remove(&kv.key);
@@ -341,10 +274,7 @@ impl Run {
 
     fn compact(&mut self) {
         let revision = self.model.current() - self.rng.below(12) as i64 + 1;
-        let result = self
-            .store
-            .mvcc_writer
-            .compact(&mut self.store.writer, revision);
+        let result = self.store.mvcc_writer.compact(&mut self.store.writer, revision);
         if revision <= self.model.compacted {
             assert!(matches!(result, Err(Error::Compacted)));
         } else if revision > self.model.current() {
@@ -353,12 +283,7 @@ impl Run {
             result.unwrap();
             let hash_stored = self.begun.len() == self.stored.len() && revision > 0;
             let previous = self.model.compacted;
-            self.begun.push(Begun {
-                revision,
-                previous,
-                hash_stored,
-                resumed: false,
-            });
+            self.begun.push(Begun { revision, previous, hash_stored, resumed: false });
             self.model.compacted = revision;
         }
     }
@@ -366,17 +291,10 @@ impl Run {
     fn compaction_step(&mut self) {
         let records = 1 + self.rng.below(6) as usize;
         self.store.mvcc.compaction_hash_step(records).unwrap();
-        let step = self
-            .store
-            .mvcc_writer
-            .compact_step(&mut self.store.writer, records)
-            .unwrap();
+        let step = self.store.mvcc_writer.compact_step(&mut self.store.writer, records).unwrap();
         if let CompactStep::Finished { hash, .. } = step {
             let begun = self.begun[self.stored.len()];
-            assert_eq!(
-                (hash.revision, hash.compact_revision),
-                (begun.revision, begun.previous)
-            );
+            assert_eq!((hash.revision, hash.compact_revision), (begun.revision, begun.previous));
             let hash_stored = self.store.mvcc.stored_hashes().contains(&hash);
             assert_eq!(hash_stored, begun.hash_stored);
             if !begun.resumed {
@@ -395,41 +313,22 @@ impl Run {
     fn reads(&mut self) {
         let request = self.request();
         let current = self.model.current();
-        let expected = self
-            .model
-            .range(self.model.pairs(current), current, &request);
-        check_same(
-            range_request(&*self.store.mvcc, &request),
-            expected.clone(),
-            &request,
-        );
-        check_same(
-            range_request(&self.store.mvcc.pin(), &request),
-            expected.clone(),
-            &request,
-        );
+        let expected = self.model.range(self.model.pairs(current), current, &request);
+        check_same(range_request(&*self.store.mvcc, &request), expected.clone(), &request);
+        check_same(range_request(&self.store.mvcc.pin(), &request), expected.clone(), &request);
         if is_key_order(&request) && !has_revision_filters(&request) {
             self.stream(&request, expected);
         }
         let at = self.model.current() - self.rng.below(8) as i64;
         let hash = self.store.mvcc.hash_by_revision(at);
-        match self
-            .store
-            .mvcc
-            .stored_hashes()
-            .into_iter()
-            .find(|hash| hash.revision == at)
-        {
+        match self.store.mvcc.stored_hashes().into_iter().find(|hash| hash.revision == at) {
             Some(stored) => assert_eq!(hash.unwrap().0, stored),
             None if at > 0 && at < self.model.compacted => {
                 assert!(matches!(hash, Err(Error::Compacted)))
             }
             None => {
                 let (hash, seen) = hash.unwrap();
-                assert_eq!(
-                    (hash.compact_revision, seen),
-                    (self.model.compacted, current)
-                );
+                assert_eq!((hash.compact_revision, seen), (self.model.compacted, current));
                 if at > 0 {
                     let expected = self.model.hash(self.model.compacted, at, false);
                     assert_eq!((hash.hash, hash.revision), (expected, at));
@@ -448,10 +347,7 @@ impl Run {
         loop {
             match cursor.next(&*self.store.mvcc, 40) {
                 Ok(Some(chunk)) => {
-                    assert!(
-                        merged.header.is_none(),
-                        "a chunk before the last one has a header"
-                    );
+                    assert!(merged.header.is_none(), "a chunk before the last one has a header");
                     merged = pb::RangeResponse {
                         header: chunk.header,
                         more: chunk.more,
@@ -474,12 +370,8 @@ impl Run {
             self.store.disk.crash(&mut rng);
         }
         self.store = self.store.reopen();
-        let leases: Vec<_> = self
-            .model
-            .pairs(self.model.current())
-            .values()
-            .filter(|kv| kv.lease != 0)
-            .collect();
+        let leases: Vec<_> =
+            self.model.pairs(self.model.current()).values().filter(|kv| kv.lease != 0).collect();
         let expected: Vec<_> = leases.iter().map(|kv| (kv.key.clone(), kv.lease)).collect();
         assert_eq!(self.store.restored.leases, expected);
         assert_eq!(self.store.mvcc.revision(), self.model.current());
@@ -543,16 +435,9 @@ fn the_store_matches_a_naive_model() {
 #[test]
 fn a_new_store_starts_at_revision_1() {
     let mut store = Fixture::new();
-    assert_eq!(
-        (store.mvcc.revision(), store.mvcc.compact_revision()),
-        (1, -1)
-    );
+    assert_eq!((store.mvcc.revision(), store.mvcc.compact_revision()), (1, -1));
     assert_eq!(store.delete("a", ""), 0);
-    assert_eq!(
-        store.mvcc.revision(),
-        1,
-        "a delete without effect must not increment the revision"
-    );
+    assert_eq!(store.mvcc.revision(), 1, "a delete without effect must not increment the revision");
     assert_eq!(store.put("a", "1"), 2);
     let store = store.reopen();
     assert_eq!(store.mvcc.revision(), 2);
@@ -571,10 +456,7 @@ fn the_revision_survives_a_compaction_that_removes_all_records() {
     store.compact(last);
     assert_eq!(store.mvcc.keys(), 0);
     let store = store.reopen();
-    assert_eq!(
-        (store.mvcc.revision(), store.mvcc.compact_revision()),
-        (last, last)
-    );
+    assert_eq!((store.mvcc.revision(), store.mvcc.compact_revision()), (last, last));
 }
 
 #[test]
@@ -631,11 +513,7 @@ fn a_compaction_does_not_change_a_listing_that_is_not_sent_yet() {
     store.commit();
     store.put("a", "pending");
     store.put("c", "pending too");
-    let options = RangeOptions {
-        key: b"a",
-        end: b"z",
-        ..Default::default()
-    };
+    let options = RangeOptions { key: b"a", end: b"z", ..Default::default() };
     let expected = ReadView::range(&*store.mvcc, &options).unwrap().kvs;
     let (listing, _) = store.mvcc.list(&options).unwrap();
     store.delete("a", "z");
@@ -676,12 +554,8 @@ fn a_listing_that_a_compaction_passes_is_metered_once() {
     }
     let mvcc = store.mvcc.clone();
     let meter = Compacting(RefCell::new(store), Cell::new(0));
-    let options = RangeOptions {
-        key: b"\0",
-        end: b"\0",
-        meter: Some(&meter),
-        ..Default::default()
-    };
+    let options =
+        RangeOptions { key: b"\0", end: b"\0", meter: Some(&meter), ..Default::default() };
     let (_, revision) = mvcc.list(&options).unwrap();
     assert_eq!((revision, meter.1.get()), (5002, 5000));
 }
@@ -695,9 +569,7 @@ fn a_store_with_a_malformed_record_does_not_open() {
         (&Revision::new(2, 1 << 32).to_bytes()[..], b"\x0a\x01a"),
     ] {
         let mut store = Fixture::new();
-        store
-            .writer
-            .put(backend::Bucket::Key, key, Bytes::copy_from_slice(value));
+        store.writer.put(backend::Bucket::Key, key, Bytes::copy_from_slice(value));
         store.writer.end_local();
         assert!(Mvcc::open(store.writer.backend(), &mut store.writer).is_err());
     }
@@ -712,12 +584,7 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
     let mut store = Fixture::new();
     let key = |number: usize| Bytes::from(format!("k{number:02}"));
     let value = |units: u64| Bytes::from(units.to_string());
-    let units_of = |kv: &KeyValue| {
-        std::str::from_utf8(&kv.value)
-            .unwrap()
-            .parse::<u64>()
-            .unwrap()
-    };
+    let units_of = |kv: &KeyValue| std::str::from_utf8(&kv.value).unwrap().parse::<u64>().unwrap();
     let mut units = [10u64; KEYS];
     let mut txn = store.mvcc_writer.txn(&mut store.writer);
     for number in 0..KEYS {
@@ -750,13 +617,7 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
                 };
                 while !is_done() {
                     let revision = if reader == 0 { 0 } else { mvcc.revision() };
-                    match range_request(
-                        &**mvcc,
-                        &pb::RangeRequest {
-                            revision,
-                            ..all.clone()
-                        },
-                    ) {
+                    match range_request(&**mvcc, &pb::RangeRequest { revision, ..all.clone() }) {
                         Ok(response) => {
                             assert_eq!(
                                 response.kvs.iter().map(units_of).sum::<u64>(),
@@ -780,22 +641,15 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
             }
         });
         let watcher = scope.spawn(|| {
-            let all = pb::RangeRequest {
-                key: "\0".into(),
-                range_end: "\0".into(),
-                ..Default::default()
-            };
+            let all =
+                pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
             let (mut units, mut revision, mut watch_id) = (BTreeMap::new(), 0, 1);
             loop {
                 let over = is_done();
                 mvcc.sync_watchers(200).unwrap();
                 while let Some(response) = stream.next() {
                     match response {
-                        watch::Response::Events {
-                            events,
-                            watch_id: of,
-                            ..
-                        } if of == watch_id => {
+                        watch::Response::Events { events, watch_id: of, .. } if of == watch_id => {
                             for event in events.iter() {
                                 assert!(event.change.kv.mod_revision >= revision);
                                 revision = event.change.kv.mod_revision;
@@ -814,11 +668,8 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
                             // Like real clients: list, then watch from there.
                             let list = range_request(&*mvcc, &all).unwrap();
                             revision = list.header.unwrap().revision;
-                            units = list
-                                .kvs
-                                .iter()
-                                .map(|kv| (kv.key.clone(), units_of(kv)))
-                                .collect();
+                            units =
+                                list.kvs.iter().map(|kv| (kv.key.clone(), units_of(kv))).collect();
                             watch_id += 1;
                             watch(watch_id, revision + 1);
                         }
@@ -842,25 +693,15 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
             txn.end().unwrap();
             store.writer.end_entry(round + 1, 1);
             if round % 300 == 299 {
-                store
-                    .mvcc_writer
-                    .compact(&mut store.writer, mvcc.revision() - 20)
-                    .unwrap();
+                store.mvcc_writer.compact(&mut store.writer, mvcc.revision() - 20).unwrap();
             }
-            store
-                .mvcc_writer
-                .compact_step(&mut store.writer, 10)
-                .unwrap();
+            store.mvcc_writer.compact_step(&mut store.writer, 10).unwrap();
             if round % 100 == 0 {
                 store.committer.commit().unwrap();
             }
         }
-        while store
-            .mvcc_writer
-            .compact_step(&mut store.writer, 100)
-            .unwrap()
-            != CompactStep::Idle
-        {}
+        while store.mvcc_writer.compact_step(&mut store.writer, 100).unwrap() != CompactStep::Idle {
+        }
         done.store(true, std::sync::atomic::Ordering::Release);
         assert_eq!(watcher.join().unwrap(), mvcc.revision());
     });
@@ -903,10 +744,7 @@ fn a_range_stream_at_the_current_revision_survives_a_compaction_before_its_first
         ..pb::RangeRequest::default()
     };
     let first = |revision| {
-        let view = CompactedOnce {
-            mvcc: &store.mvcc,
-            passed: false.into(),
-        };
+        let view = CompactedOnce { mvcc: &store.mvcc, passed: false.into() };
         RangeCursor::new(request(revision)).next(&view, 1 << 20)
     };
     let chunk = first(0).unwrap().expect("a chunk");

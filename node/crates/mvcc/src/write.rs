@@ -117,9 +117,7 @@ impl WriteTxn<'_> {
     /// Puts a key. The caller has checked that the lease exists, and attaches the key to it.
     pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> Result<Put, Error> {
         self.operations.get_mut().puts += 1;
-        self.mvcc
-            .put_bytes
-            .fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
+        self.mvcc.put_bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
         let revision = self.next_revision();
         let inserted = self.index().put(&key, revision, lease != 0);
         let prior_lease = match inserted.prior {
@@ -141,8 +139,7 @@ impl WriteTxn<'_> {
             record::share(&mut kv, &record);
             encoded = record.clone();
         }
-        self.writer
-            .put(Bucket::Key, &put_key(revision).to_bytes(), record);
+        self.writer.put(Bucket::Key, &put_key(revision).to_bytes(), record);
         self.written += 1;
         self.changes.push(Change {
             kv,
@@ -150,20 +147,12 @@ impl WriteTxn<'_> {
             encoded,
             replaced: inserted.prior.map(|prior| prior.modified),
         });
-        Ok(Put {
-            revision: revision.main,
-            prior_lease,
-        })
+        Ok(Put { revision: revision.main, prior_lease })
     }
 
     /// Deletes the keys of a range (see [`RangeOptions::end`]) and returns them in order.
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> Result<Vec<Deleted>, Error> {
-        let keys = RangeOptions {
-            key,
-            end,
-            keys_only: true,
-            ..RangeOptions::default()
-        };
+        let keys = RangeOptions { key, end, keys_only: true, ..RangeOptions::default() };
         self.operations.get_mut().deletes += 1;
         let found = range_inside(self.state(), self.writer, self.revision(), &keys)?.kvs;
         let mut deleted = Vec::with_capacity(found.len());
@@ -201,12 +190,8 @@ impl WriteTxn<'_> {
     fn tombstone(&mut self, key: &[u8]) -> Option<Prior> {
         let revision = self.next_revision();
         let prior = self.index().tombstone(key, revision)?;
-        let record_key = RecordKey {
-            revision,
-            tombstone: true,
-        };
-        self.writer
-            .put(Bucket::Key, &record_key.to_bytes(), record::tombstone(key));
+        let record_key = RecordKey { revision, tombstone: true };
+        self.writer.put(Bucket::Key, &record_key.to_bytes(), record::tombstone(key));
         self.written += 1;
         Some(prior)
     }
@@ -229,10 +214,8 @@ impl WriteTxn<'_> {
         if self.written == 0 {
             return None;
         }
-        let mut changes = Changes {
-            revision: self.begin + 1,
-            changes: std::mem::take(&mut self.changes),
-        };
+        let mut changes =
+            Changes { revision: self.begin + 1, changes: std::mem::take(&mut self.changes) };
         // A client that reads the new revision and then starts a watch "from now" must not get this
         // revision's events. So new watches wait until all watchers are notified; reads do not.
         let mut hub = self.mvcc.watch_hub().lock();
@@ -259,10 +242,8 @@ impl WriteTxn<'_> {
     }
 
     fn count_range(&self) {
-        self.operations.update(|operations| Operations {
-            ranges: operations.ranges + 1,
-            ..operations
-        });
+        self.operations
+            .update(|operations| Operations { ranges: operations.ranges + 1, ..operations });
     }
 
     fn next_revision(&self) -> Revision {
@@ -292,9 +273,7 @@ impl ReadView for WriteTxn<'_> {
         let Some(located) = self.state().index.get(key, i64::MAX) else {
             return Ok(None);
         };
-        let origin = located
-            .origin
-            .expect("the index has the origin of a key's last revision");
+        let origin = located.origin.expect("the index has the origin of a key's last revision");
         Ok(Some(KeyValue {
             create_revision: origin.created,
             mod_revision: located.modified.main,
@@ -343,11 +322,7 @@ impl Deletions {
 
 fn deletion(key: Bytes, mod_revision: i64, replaced: Revision) -> Change {
     Change {
-        kv: KeyValue {
-            key,
-            mod_revision,
-            ..KeyValue::default()
-        },
+        kv: KeyValue { key, mod_revision, ..KeyValue::default() },
         tombstone: true,
         encoded: Bytes::new(),
         replaced: Some(replaced),

@@ -21,19 +21,11 @@ struct Store {
 }
 
 fn open() -> Store {
-    let options = Options {
-        pending_bytes_max: usize::MAX,
-        ..Options::default()
-    };
+    let options = Options { pending_bytes_max: usize::MAX, ..Options::default() };
     let (backend, mut writer, committer) =
         Backend::open(Arc::new(MemDisk::new()), Path::new("db"), options).unwrap();
     let (mvcc, mvcc_writer, _) = Mvcc::open(backend, &mut writer).unwrap();
-    Store {
-        writer,
-        _committer: committer,
-        mvcc,
-        mvcc_writer,
-    }
+    Store { writer, _committer: committer, mvcc, mvcc_writer }
 }
 
 impl Store {
@@ -62,9 +54,7 @@ impl Store {
     /// Compacts to the current revision and returns the result of each step.
     fn compact(&mut self, keep_going: &mut dyn FnMut() -> bool) -> Vec<CompactWork> {
         let revision = self.mvcc.revision();
-        self.mvcc_writer
-            .compact(&mut self.writer, revision)
-            .unwrap();
+        self.mvcc_writer.compact(&mut self.writer, revision).unwrap();
         while self.mvcc.compaction_hash_step(10_000).unwrap() {}
         let mut steps = Vec::new();
         loop {
@@ -75,10 +65,7 @@ impl Store {
             self.writer.end_local();
             steps.push(work);
             if work.step != CompactStep::More {
-                assert!(
-                    matches!(work.step, CompactStep::Finished { .. }),
-                    "{work:?}"
-                );
+                assert!(matches!(work.step, CompactStep::Finished { .. }), "{work:?}");
                 return steps;
             }
         }
@@ -111,10 +98,7 @@ fn a_step_visits_few_keys_whether_it_removes_none_or_all() {
     let steps = store.compact(&mut || true);
     check(&steps);
     assert_eq!(removed(&steps), 0);
-    assert_eq!(
-        steps.iter().map(|work| work.keys_visited).sum::<usize>(),
-        KEYS
-    );
+    assert_eq!(steps.iter().map(|work| work.keys_visited).sum::<usize>(), KEYS);
     assert!(steps.len() >= KEYS / VISITED_MAX, "{} steps", steps.len());
     // Each key keeps its last record and loses the one before.
     store.put(KEYS, 100);
@@ -153,11 +137,7 @@ fn the_records_of_a_key_with_many_revisions_are_deleted_in_steps() {
     }
     let steps = store.compact(&mut || true);
     assert_eq!(removed(&steps), 19_999);
-    assert!(
-        steps
-            .iter()
-            .all(|work| work.deleted <= COMPACT_STEP_RECORDS)
-    );
+    assert!(steps.iter().all(|work| work.deleted <= COMPACT_STEP_RECORDS));
 }
 
 #[test]

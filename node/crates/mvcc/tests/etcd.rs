@@ -22,21 +22,12 @@ struct Store {
 fn open(file: Option<&[u8]>) -> Store {
     let disk = Arc::new(MemDisk::new());
     if let Some(bytes) = file {
-        disk.open(Path::new("db"), OpenMode::Create)
-            .unwrap()
-            .write_all_at(bytes, 0)
-            .unwrap();
+        disk.open(Path::new("db"), OpenMode::Create).unwrap().write_all_at(bytes, 0).unwrap();
     }
     let (backend, mut writer, committer) =
         Backend::open(disk, Path::new("db"), Options::default()).unwrap();
     let (mvcc, mvcc_writer, restored) = Mvcc::open(backend, &mut writer).unwrap();
-    Store {
-        writer,
-        _committer: committer,
-        mvcc,
-        mvcc_writer,
-        restored,
-    }
+    Store { writer, _committer: committer, mvcc, mvcc_writer, restored }
 }
 
 const PLAIN: &[u8] = include_bytes!("../testdata/plain.db");
@@ -49,10 +40,7 @@ fn expected(file: &str) -> Vec<(i64, u32, i64, i64)> {
     lines
         .filter_map(|line| line.strip_prefix(file)?.strip_prefix(' '))
         .map(|line| {
-            let numbers: Vec<i64> = line
-                .split(' ')
-                .map(|number| number.parse().unwrap())
-                .collect();
+            let numbers: Vec<i64> = line.split(' ').map(|number| number.parse().unwrap()).collect();
             (numbers[0], numbers[1] as u32, numbers[2], numbers[3])
         })
         .collect()
@@ -64,11 +52,7 @@ fn check_hashes(store: &Store, file: &str) {
     for (requested, hash, compact_revision, revision) in expected {
         let (got, current) = store.mvcc.hash_by_revision(requested).unwrap();
         let got = (got.hash, got.compact_revision, got.revision);
-        assert_eq!(
-            got,
-            (hash, compact_revision, revision),
-            "{file} at {requested}"
-        );
+        assert_eq!(got, (hash, compact_revision, revision), "{file} at {requested}");
         assert_eq!(current, store.mvcc.revision());
     }
 }
@@ -85,30 +69,19 @@ fn records(writer: &Writer) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 fn put(store: &mut Store, key: &str, value: &str, lease: i64) {
     let mut txn = store.mvcc_writer.txn(&mut store.writer);
-    txn.put(key.to_owned().into(), value.to_owned().into(), lease)
-        .unwrap();
+    txn.put(key.to_owned().into(), value.to_owned().into(), lease).unwrap();
     txn.end().unwrap();
 }
 
 fn delete(store: &mut Store, key: &str, end: &str) -> usize {
     let mut txn = store.mvcc_writer.txn(&mut store.writer);
-    txn.delete_range(key.as_bytes(), end.as_bytes())
-        .unwrap()
-        .len()
+    txn.delete_range(key.as_bytes(), end.as_bytes()).unwrap().len()
 }
 
 fn compact(store: &mut Store, revision: i64) {
-    store
-        .mvcc_writer
-        .compact(&mut store.writer, revision)
-        .unwrap();
+    store.mvcc_writer.compact(&mut store.writer, revision).unwrap();
     while store.mvcc.compaction_hash_step(3).unwrap() {}
-    while store
-        .mvcc_writer
-        .compact_step(&mut store.writer, 2)
-        .unwrap()
-        == CompactStep::More
-    {}
+    while store.mvcc_writer.compact_step(&mut store.writer, 2).unwrap() == CompactStep::More {}
 }
 
 /// Repeats the history of record.sh; at each recorded point, the records and hashes must be equal.
@@ -141,10 +114,7 @@ fn the_same_history_gives_the_same_records_and_hashes_as_etcd() {
     compact(&mut store, 11);
     put(&mut store, "foo", "new", 0);
     put(&mut store, "foo", "newer", 0);
-    assert_eq!(
-        records(&store.writer),
-        records(&open(Some(COMPACTED)).writer)
-    );
+    assert_eq!(records(&store.writer), records(&open(Some(COMPACTED)).writer));
     check_hashes(&store, "compacted.db");
 
     assert_eq!(delete(&mut store, "\0", "\0"), 5);
@@ -160,32 +130,20 @@ fn the_same_history_gives_the_same_records_and_hashes_as_etcd() {
 #[test]
 fn a_database_of_etcd_opens_with_its_revisions_and_hashes() {
     let plain = open(Some(PLAIN));
-    assert_eq!(
-        (plain.mvcc.revision(), plain.mvcc.compact_revision()),
-        (12, -1)
-    );
+    assert_eq!((plain.mvcc.revision(), plain.mvcc.compact_revision()), (12, -1));
     assert_eq!(plain.restored.leases.len(), 1);
     assert_eq!(plain.restored.leases[0].0, "last");
     check_hashes(&plain, "plain.db");
 
     let compacted = open(Some(COMPACTED));
-    assert_eq!(
-        (compacted.mvcc.revision(), compacted.mvcc.compact_revision()),
-        (14, 11)
-    );
+    assert_eq!((compacted.mvcc.revision(), compacted.mvcc.compact_revision()), (14, 11));
     assert!(!compacted.mvcc.is_compacting());
     for (requested, hash, ..) in expected("compacted.db").into_iter().skip(1) {
-        assert_eq!(
-            compacted.mvcc.hash_by_revision(requested).unwrap().0.hash,
-            hash
-        );
+        assert_eq!(compacted.mvcc.hash_by_revision(requested).unwrap().0.hash, hash);
     }
 
     let emptied = open(Some(EMPTIED));
-    assert_eq!(
-        (emptied.mvcc.revision(), emptied.mvcc.compact_revision()),
-        (15, 14)
-    );
+    assert_eq!((emptied.mvcc.revision(), emptied.mvcc.compact_revision()), (15, 14));
     assert_eq!(emptied.mvcc.keys(), 0);
     check_hashes(&emptied, "restarted");
 }
@@ -195,37 +153,19 @@ fn ranges_at_earlier_revisions_of_a_database_of_etcd_are_readable() {
     let store = open(Some(PLAIN));
     let range = |revision| {
         let all = Bytes::from_static(b"\0");
-        let request = pb::RangeRequest {
-            key: all.clone(),
-            range_end: all,
-            revision,
-            ..Default::default()
-        };
+        let request =
+            pb::RangeRequest { key: all.clone(), range_end: all, revision, ..Default::default() };
         let response = range_request(&*store.mvcc, &request).unwrap();
         assert_eq!(
             (response.header.unwrap().revision, response.count),
             (12, response.kvs.len() as i64)
         );
         let kvs = response.kvs.into_iter();
-        kvs.map(|kv| {
-            (
-                kv.key,
-                kv.value,
-                kv.create_revision,
-                kv.mod_revision,
-                kv.version,
-            )
-        })
-        .collect::<Vec<_>>()
+        kvs.map(|kv| (kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version))
+            .collect::<Vec<_>>()
     };
     let kv = |key: &str, value: &str, create, modified, version| {
-        (
-            Bytes::from(key.to_owned()),
-            Bytes::from(value.to_owned()),
-            create,
-            modified,
-            version,
-        )
+        (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()), create, modified, version)
     };
     assert_eq!(range(3), [kv("foo", "bar2", 2, 3, 2)]);
     assert_eq!(range(4), [kv("a", "1", 4, 4, 1), kv("b", "2", 4, 4, 1)]);

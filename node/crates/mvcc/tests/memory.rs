@@ -32,18 +32,10 @@ struct Store {
 }
 
 fn open(dir: &Path) -> Store {
-    let options = Options {
-        pending_bytes_max: usize::MAX,
-        ..Options::default()
-    };
+    let options = Options { pending_bytes_max: usize::MAX, ..Options::default() };
     let (backend, writer, committer) =
         Backend::open(Arc::new(RealDisk), &dir.join("db"), options).unwrap();
-    Store {
-        backend,
-        writer,
-        committer,
-        mvcc: None,
-    }
+    Store { backend, writer, committer, mvcc: None }
 }
 
 impl Store {

@@ -20,9 +20,7 @@ pub struct RealClock {
 impl RealClock {
     /// Creates a clock whose [`Clock::now`] starts at zero.
     pub fn new() -> RealClock {
-        RealClock {
-            start: Instant::now(),
-        }
+        RealClock { start: Instant::now() }
     }
 }
 
@@ -39,9 +37,7 @@ impl Clock for RealClock {
 
     fn unix(&self) -> Duration {
         // The wall clock is before 1970 on a machine that lost its time; zero is the closest value.
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default()
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 }
 
@@ -55,16 +51,12 @@ pub struct ManualClock {
 impl ManualClock {
     /// Creates a clock at zero whose wall time starts at `unix`.
     pub fn new(unix: Duration) -> ManualClock {
-        ManualClock {
-            now_ns: AtomicU64::new(0),
-            unix_start_ns: unix.as_nanos() as u64,
-        }
+        ManualClock { now_ns: AtomicU64::new(0), unix_start_ns: unix.as_nanos() as u64 }
     }
 
     /// Moves monotonic time and wall time forward.
     pub fn advance(&self, by: Duration) {
-        self.now_ns
-            .fetch_add(by.as_nanos() as u64, Ordering::Relaxed);
+        self.now_ns.fetch_add(by.as_nanos() as u64, Ordering::Relaxed);
     }
 }
 

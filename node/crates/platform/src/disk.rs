@@ -166,22 +166,14 @@ pub struct MapSlice(Slice);
 
 #[derive(Clone)]
 enum Slice {
-    Mapped {
-        region: Arc<MappedRegion>,
-        offset: usize,
-        len: usize,
-    },
+    Mapped { region: Arc<MappedRegion>, offset: usize, len: usize },
     Copied(Bytes),
 }
 
 impl MapSlice {
     /// Creates a slice of a real mapping. The caller has checked that it lies within the mapping.
     pub(crate) fn mapped(region: Arc<MappedRegion>, offset: usize, len: usize) -> MapSlice {
-        MapSlice(Slice::Mapped {
-            region,
-            offset,
-            len,
-        })
+        MapSlice(Slice::Mapped { region, offset, len })
     }
 
     /// Creates a slice that owns its bytes, for disks without real mappings.
@@ -203,11 +195,7 @@ impl Deref for MapSlice {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Slice::Mapped {
-                region,
-                offset,
-                len,
-            } => region.bytes(*offset, *len),
+            Slice::Mapped { region, offset, len } => region.bytes(*offset, *len),
             Slice::Copied(bytes) => bytes,
         }
     }
@@ -233,10 +221,7 @@ pub fn read_all(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<
     if len > bytes_max {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            format!(
-                "{} has {len} bytes, expected at most {bytes_max}",
-                path.display()
-            ),
+            format!("{} has {len} bytes, expected at most {bytes_max}", path.display()),
         ));
     }
     let mut content = vec![0; len as usize];
@@ -253,11 +238,7 @@ pub fn create_durable_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
             break;
         }
         let is_working_directory = parent.as_os_str().is_empty();
-        parents.push(if is_working_directory {
-            Path::new(".")
-        } else {
-            parent
-        });
+        parents.push(if is_working_directory { Path::new(".") } else { parent });
     }
     disk.create_dir_all(path)?;
     for parent in parents {

@@ -101,9 +101,7 @@ impl MemDisk {
 
     /// Returns a copy of this disk as it would be after [`MemDisk::crash`]. This disk is unchanged.
     pub fn crashed(&self, rng: &mut dyn Rng) -> MemDisk {
-        MemDisk {
-            state: Arc::new(Mutex::new(self.state.lock().crashed(rng))),
-        }
+        MemDisk { state: Arc::new(Mutex::new(self.state.lock().crashed(rng))) }
     }
 
     /// Simulates the end of the process without a power failure: no data is lost, open handles
@@ -166,11 +164,7 @@ impl Disk for MemDisk {
             (None, OpenMode::Create | OpenMode::CreateNew) => {
                 state.check_fault(FaultOperation::Name)?;
                 let node = state.add_node(Node::File(FileNode::default()));
-                state.change_names(vec![NameChange {
-                    dir: parent,
-                    name,
-                    node: Some(node),
-                }]);
+                state.change_names(vec![NameChange { dir: parent, name, node: Some(node) }]);
                 node
             }
         };
@@ -179,12 +173,7 @@ impl Disk for MemDisk {
         let generation = state.generation;
         state.file(node)?.handles += 1;
         Ok(Arc::new(MemFile {
-            handle: Arc::new(Handle {
-                disk: self.state.clone(),
-                node,
-                handle,
-                generation,
-            }),
+            handle: Arc::new(Handle { disk: self.state.clone(), node, handle, generation }),
             writable: mode != OpenMode::Read,
         }))
     }
@@ -194,10 +183,7 @@ impl Disk for MemDisk {
         state.check_fault(FaultOperation::Name)?;
         let (from_dir, from_name) = state.parent(from)?;
         let (to_dir, to_name) = state.parent(to)?;
-        let node = *state
-            .dir(from_dir)?
-            .get(&from_name)
-            .ok_or(io::ErrorKind::NotFound)?;
+        let node = *state.dir(from_dir)?.get(&from_name).ok_or(io::ErrorKind::NotFound)?;
         if let Some(&replaced) = state.dir(to_dir)?.get(&to_name) {
             if replaced == node {
                 return Ok(());
@@ -211,16 +197,8 @@ impl Disk for MemDisk {
             }
         }
         state.change_names(vec![
-            NameChange {
-                dir: from_dir,
-                name: from_name,
-                node: None,
-            },
-            NameChange {
-                dir: to_dir,
-                name: to_name,
-                node: Some(node),
-            },
+            NameChange { dir: from_dir, name: from_name, node: None },
+            NameChange { dir: to_dir, name: to_name, node: Some(node) },
         ]);
         Ok(())
     }
@@ -229,16 +207,9 @@ impl Disk for MemDisk {
         let mut state = self.state.lock();
         state.check_fault(FaultOperation::Name)?;
         let (parent, name) = state.parent(path)?;
-        let node = *state
-            .dir(parent)?
-            .get(&name)
-            .ok_or(io::ErrorKind::NotFound)?;
+        let node = *state.dir(parent)?.get(&name).ok_or(io::ErrorKind::NotFound)?;
         state.file(node)?;
-        state.change_names(vec![NameChange {
-            dir: parent,
-            name,
-            node: None,
-        }]);
+        state.change_names(vec![NameChange { dir: parent, name, node: None }]);
         Ok(())
     }
 
@@ -246,18 +217,11 @@ impl Disk for MemDisk {
         let mut state = self.state.lock();
         state.check_fault(FaultOperation::Name)?;
         let (parent, name) = state.parent(path)?;
-        let node = *state
-            .dir(parent)?
-            .get(&name)
-            .ok_or(io::ErrorKind::NotFound)?;
+        let node = *state.dir(parent)?.get(&name).ok_or(io::ErrorKind::NotFound)?;
         if !state.dir(node)?.is_empty() {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        state.change_names(vec![NameChange {
-            dir: parent,
-            name,
-            node: None,
-        }]);
+        state.change_names(vec![NameChange { dir: parent, name, node: None }]);
         Ok(())
     }
 
@@ -265,17 +229,10 @@ impl Disk for MemDisk {
         let mut state = self.state.lock();
         state.check_fault(FaultOperation::Name)?;
         let (parent, name) = state.parent(path)?;
-        let node = *state
-            .dir(parent)?
-            .get(&name)
-            .ok_or(io::ErrorKind::NotFound)?;
+        let node = *state.dir(parent)?.get(&name).ok_or(io::ErrorKind::NotFound)?;
         state.dir(node)?;
         state.remove_below(node);
-        state.change_names(vec![NameChange {
-            dir: parent,
-            name,
-            node: None,
-        }]);
+        state.change_names(vec![NameChange { dir: parent, name, node: None }]);
         Ok(())
     }
 
@@ -291,11 +248,7 @@ impl Disk for MemDisk {
                 None => {
                     state.check_fault(FaultOperation::Name)?;
                     let node = state.add_node(Node::Dir(DirNode::default()));
-                    state.change_names(vec![NameChange {
-                        dir,
-                        name,
-                        node: Some(node),
-                    }]);
+                    state.change_names(vec![NameChange { dir, name, node: Some(node) }]);
                     node
                 }
             };
@@ -447,11 +400,7 @@ impl State {
         };
         for (name, child) in node.live.clone() {
             self.remove_below(child);
-            self.change_names(vec![NameChange {
-                dir,
-                name,
-                node: None,
-            }]);
+            self.change_names(vec![NameChange { dir, name, node: None }]);
         }
     }
 
@@ -534,10 +483,7 @@ impl State {
     }
 
     fn check_fault(&mut self, operation: FaultOperation) -> io::Result<()> {
-        let Some(position) = self
-            .faults
-            .iter()
-            .position(|fault| fault.operation == operation)
+        let Some(position) = self.faults.iter().position(|fault| fault.operation == operation)
         else {
             return Ok(());
         };
@@ -686,11 +632,7 @@ impl Handle {
         let wanted = end.div_ceil(file::CHUNK_BYTES as u64) * file::CHUNK_BYTES as u64;
         let more = wanted.saturating_sub(file.space_bytes);
         let free = capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
-        let granted = if more <= free {
-            more
-        } else {
-            free - free % file::CHUNK_BYTES as u64
-        };
+        let granted = if more <= free { more } else { free - free % file::CHUNK_BYTES as u64 };
         file.space_bytes += granted;
         let fits = end.min(if more <= free { end } else { file.space_bytes });
         state.used_bytes += granted;
@@ -725,11 +667,7 @@ struct MemFile {
 
 impl MemFile {
     fn check_writable(&self) -> io::Result<()> {
-        if self.writable {
-            Ok(())
-        } else {
-            Err(io::ErrorKind::PermissionDenied.into())
-        }
+        if self.writable { Ok(()) } else { Err(io::ErrorKind::PermissionDenied.into()) }
     }
 }
 
@@ -773,11 +711,7 @@ impl DiskFile for MemFile {
             if fits > offset {
                 file.write_at(&buffer[..(fits - offset) as usize], offset);
             }
-            if fits < end {
-                Err(io::Error::from_raw_os_error(libc::ENOSPC))
-            } else {
-                Ok(())
-            }
+            if fits < end { Err(io::Error::from_raw_os_error(libc::ENOSPC)) } else { Ok(()) }
         })
     }
 
@@ -818,10 +752,7 @@ impl DiskFile for MemFile {
 
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>> {
         self.handle.with_file(|_| Ok(()))?;
-        Ok(Arc::new(MemMapping {
-            handle: self.handle.clone(),
-            len,
-        }))
+        Ok(Arc::new(MemMapping { handle: self.handle.clone(), len }))
     }
 }
 
@@ -835,16 +766,11 @@ struct MemMapping {
 
 impl MemMapping {
     fn copy(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        if offset
-            .checked_add(len as u64)
-            .is_none_or(|end| end > self.len)
-        {
+        if offset.checked_add(len as u64).is_none_or(|end| end > self.len) {
             return Err(outside_mapping(offset, len, self.len));
         }
         let mut bytes = vec![0; len];
-        let read = self
-            .handle
-            .with_file(|file| Ok(file.read_at(&mut bytes, offset)))?;
+        let read = self.handle.with_file(|file| Ok(file.read_at(&mut bytes, offset)))?;
         if read < len {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,

@@ -35,28 +35,14 @@ impl MappedRegion {
     /// Maps the first `len` bytes of `file`; the fault handler prints `path`.
     pub(crate) fn new(file: &File, path: &Path, len: u64) -> io::Result<MappedRegion> {
         let len = usize::try_from(len).map_err(|_| {
-            io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("cannot map {len} bytes"),
-            )
+            io::Error::new(io::ErrorKind::InvalidInput, format!("cannot map {len} bytes"))
         })?;
         if len == 0 {
-            return Ok(MappedRegion {
-                base: ptr::null(),
-                len: 0,
-                slot: None,
-            });
+            return Ok(MappedRegion { base: ptr::null(), len: 0, slot: None });
         }
         // SAFETY: the kernel chooses the address of a new mapping, so it overlaps no other memory.
         let base = unsafe {
-            libc::mmap(
-                ptr::null_mut(),
-                len,
-                libc::PROT_READ,
-                libc::MAP_SHARED,
-                file.as_raw_fd(),
-                0,
-            )
+            libc::mmap(ptr::null_mut(), len, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0)
         };
         if base == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
@@ -65,11 +51,7 @@ impl MappedRegion {
         // SAFETY: the range is the new mapping.
         unsafe { libc::madvise(base, len, libc::MADV_RANDOM) };
         let base = base.cast_const().cast::<u8>();
-        Ok(MappedRegion {
-            base,
-            len,
-            slot: register(base as usize, len, path),
-        })
+        Ok(MappedRegion { base, len, slot: register(base as usize, len, path) })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -206,18 +188,13 @@ static REGIONS: [Region; REGIONS_MAX] = [const {
 
 fn register(base: usize, len: usize, path: &Path) -> Option<usize> {
     let slot = REGIONS.iter().position(|region| {
-        region
-            .base
-            .compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed)
-            .is_ok()
+        region.base.compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed).is_ok()
     })?;
     let path: Box<[u8]> = path.as_os_str().as_bytes().into();
     let region = &REGIONS[slot];
     region.len.store(len, Ordering::Relaxed);
     region.path_len.store(path.len(), Ordering::Relaxed);
-    region
-        .path
-        .store(Box::into_raw(path).cast(), Ordering::Relaxed);
+    region.path.store(Box::into_raw(path).cast(), Ordering::Relaxed);
     region.base.store(base, Ordering::Release);
     Some(slot)
 }
@@ -248,11 +225,7 @@ pub fn install_fault_handler() -> io::Result<()> {
         libc::sigemptyset(&mut action.sa_mask);
         libc::sigaction(libc::SIGBUS, &action, ptr::null_mut())
     };
-    if result == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 extern "C" fn fault_handler(
@@ -387,9 +360,6 @@ pub(crate) fn random_bytes(buffer: &mut [u8]) {
             return;
         }
         let error = io::Error::last_os_error();
-        assert!(
-            n >= 0 || error.kind() == io::ErrorKind::Interrupted,
-            "getrandom failed: {error}"
-        );
+        assert!(n >= 0 || error.kind() == io::ErrorKind::Interrupted, "getrandom failed: {error}");
     }
 }

@@ -32,15 +32,8 @@ mod tests {
     fn the_soft_limit_becomes_the_hard_limit() {
         let limit = raise_open_files().expect("the limit can be read");
         let limits = std::fs::read_to_string("/proc/self/limits").expect("the limits of a process");
-        let line = limits
-            .lines()
-            .find(|line| line.starts_with("Max open files"));
-        let both: Vec<&str> = line
-            .expect("a limit")
-            .split_whitespace()
-            .skip(3)
-            .take(2)
-            .collect();
+        let line = limits.lines().find(|line| line.starts_with("Max open files"));
+        let both: Vec<&str> = line.expect("a limit").split_whitespace().skip(3).take(2).collect();
         let limit = limit.to_string();
         assert_eq!(both, [&limit, &limit]);
     }

@@ -57,10 +57,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(DIRECTORY_MODE)
-            .create(path)
+        fs::DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -130,11 +127,7 @@ impl DiskFile for RealFile {
             // As in etcd: if the file system cannot reserve space, only extend the file.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let end = offset + len;
-                if self.len()? < end {
-                    self.file.set_len(end)
-                } else {
-                    Ok(())
-                }
+                if self.len()? < end { self.file.set_len(end) } else { Ok(()) }
             }
             result => result,
         }
@@ -221,8 +214,7 @@ impl Mapping for RealMapping {
     }
 
     fn read_ahead(&self, offset: u64, len: usize) {
-        self.region
-            .read_ahead(offset..offset.saturating_add(len as u64));
+        self.region.read_ahead(offset..offset.saturating_add(len as u64));
     }
 
     fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {

@@ -78,10 +78,7 @@ pub struct RealRng {
 impl RealRng {
     /// Creates a generator with an empty buffer.
     pub fn new() -> RealRng {
-        RealRng {
-            buffer: [0; REAL_RNG_BUFFER_BYTES],
-            used: REAL_RNG_BUFFER_BYTES,
-        }
+        RealRng { buffer: [0; REAL_RNG_BUFFER_BYTES], used: REAL_RNG_BUFFER_BYTES }
     }
 }
 
@@ -127,10 +124,7 @@ mod tests {
         for _ in 0..7000 {
             seen[rng.below(7) as usize] += 1;
         }
-        assert!(
-            seen.iter().all(|&n| (800..1200).contains(&n)),
-            "uneven: {seen:?}"
-        );
+        assert!(seen.iter().all(|&n| (800..1200).contains(&n)), "uneven: {seen:?}");
         assert_eq!(rng.below(1), 0);
         assert_eq!(rng.below(0), 0);
     }

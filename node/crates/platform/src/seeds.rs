@@ -14,15 +14,8 @@ use std::ops::Range;
 ///
 /// If one of the variables is set, but is not a number.
 pub fn seeds(default: Range<u64>) -> Seeds {
-    let rest = select(
-        default,
-        number("QUORATE_SEED_FIRST"),
-        number("QUORATE_SEEDS"),
-    );
-    Seeds {
-        rest,
-        current: None,
-    }
+    let rest = select(default, number("QUORATE_SEED_FIRST"), number("QUORATE_SEEDS"));
+    Seeds { rest, current: None }
 }
 
 /// Iterator returned by [`seeds`].

@@ -11,17 +11,11 @@ fn files_are_private_and_locks_are_exclusive() {
     let dir = tempfile::tempdir().unwrap();
     let sub = dir.path().join("member/wal");
     RealDisk.create_dir_all(&sub).unwrap();
-    assert_eq!(
-        std::fs::metadata(&sub).unwrap().permissions().mode() & 0o777,
-        0o700
-    );
+    assert_eq!(std::fs::metadata(&sub).unwrap().permissions().mode() & 0o777, 0o700);
     let path = sub.join("a");
     assert!(RealDisk.open(&path, OpenMode::ReadWrite).is_err());
     let first = RealDisk.open(&path, OpenMode::CreateNew).unwrap();
-    assert_eq!(
-        std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-        0o600
-    );
+    assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(RealDisk.open(&path, OpenMode::CreateNew).is_err());
     let second = RealDisk.open(&path, OpenMode::Create).unwrap();
     assert!(first.try_lock_exclusive().unwrap());
@@ -34,9 +28,7 @@ fn files_are_private_and_locks_are_exclusive() {
 #[test]
 fn allocate_extends_with_zeros_and_a_mapping_sees_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let file = RealDisk
-        .open(&dir.path().join("a"), OpenMode::Create)
-        .unwrap();
+    let file = RealDisk.open(&dir.path().join("a"), OpenMode::Create).unwrap();
     file.allocate(0, 10_000).unwrap();
     assert_eq!(file.len().unwrap(), 10_000);
     let map = file.map(1 << 20).unwrap();
@@ -68,22 +60,13 @@ fn fault_child() {
 fn a_fault_in_a_mapping_prints_file_and_offset() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
-    RealDisk
-        .open(&path, OpenMode::Create)
-        .unwrap()
-        .allocate(0, 64 * 1024)
-        .unwrap();
+    RealDisk.open(&path, OpenMode::Create).unwrap().allocate(0, 64 * 1024).unwrap();
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "fault_child", "--nocapture"])
         .env("PLATFORM_FAULT_FILE", &path)
         .output()
         .unwrap();
-    assert_eq!(
-        output.status.signal(),
-        Some(7),
-        "SIGBUS: {:?}",
-        output.status
-    );
+    assert_eq!(output.status.signal(), Some(7), "SIGBUS: {:?}", output.status);
     let stderr = String::from_utf8_lossy(&output.stderr);
     let expected = format!("file {}, offset 40000\n", path.display());
     assert!(stderr.contains(&expected), "{stderr:?} lacks {expected:?}");

@@ -100,9 +100,7 @@ pub fn target(view: &View, step: Step) -> Result<(), Refusal> {
 }
 
 fn started(view: &View, without: Option<MemberId>) -> usize {
-    view.voters()
-        .filter(|voter| Some(voter.id) != without && voter.started)
-        .count()
+    view.voters().filter(|voter| Some(voter.id) != without && voter.started).count()
 }
 
 fn connected(view: &View) -> usize {
@@ -131,14 +129,7 @@ fn ready(view: &View, learner: MemberId) -> Result<(), Refusal> {
     let (Some(learner), Some(leader)) = (matched(learner), view.leader.and_then(matched)) else {
         return Ok(());
     };
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "etcd divides the same floating-point numbers"
-    )]
+    #[expect(clippy::cast_precision_loss, reason = "etcd divides the same floating-point numbers")]
     let part = learner as f64 / leader as f64;
-    if part < LEARNER_READY {
-        Err(Refusal::LearnerNotReady)
-    } else {
-        Ok(())
-    }
+    if part < LEARNER_READY { Err(Refusal::LearnerNotReady) } else { Ok(()) }
 }

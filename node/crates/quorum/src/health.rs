@@ -148,26 +148,14 @@ mod tests {
     fn a_leader_requires_a_connection_and_a_recent_message() {
         let cases = [
             (ms(5001), ms(1000), Health::Healthy),
-            (
-                None,
-                ms(0),
-                Health::Unhealthy(UnhealthyReason::NotConnected),
-            ),
-            (
-                ms(5000),
-                ms(0),
-                Health::Unhealthy(UnhealthyReason::ConnectedFor(HEALTH_INTERVAL)),
-            ),
+            (None, ms(0), Health::Unhealthy(UnhealthyReason::NotConnected)),
+            (ms(5000), ms(0), Health::Unhealthy(UnhealthyReason::ConnectedFor(HEALTH_INTERVAL))),
             (
                 ms(9000),
                 ms(1001),
                 Health::Unhealthy(UnhealthyReason::NoMessageFor(Duration::from_millis(1001))),
             ),
-            (
-                ms(9000),
-                None,
-                Health::Unhealthy(UnhealthyReason::NoMessageInTerm),
-            ),
+            (ms(9000), None, Health::Unhealthy(UnhealthyReason::NoMessageInTerm)),
         ];
         for (connected, last_message, health) in cases {
             assert_eq!(
@@ -182,32 +170,19 @@ mod tests {
         let health = |connected| Health::seen_by_leader(Role::Learner, connected, ms(0), ELECTION);
         assert_eq!(health(ms(2001)), Health::Healthy);
         let early = Duration::from_millis(2000);
-        assert_eq!(
-            health(ms(2000)),
-            Health::Unhealthy(UnhealthyReason::ConnectedFor(early))
-        );
-        assert_eq!(
-            health(None),
-            Health::Unhealthy(UnhealthyReason::NotConnected)
-        );
+        assert_eq!(health(ms(2000)), Health::Unhealthy(UnhealthyReason::ConnectedFor(early)));
+        assert_eq!(health(None), Health::Unhealthy(UnhealthyReason::NotConnected));
     }
 
     #[test]
     fn a_follower_requires_a_connection_and_an_answered_probe() {
         let cases = [
             (ms(5001), true, Health::Healthy),
-            (
-                ms(5001),
-                false,
-                Health::Unhealthy(UnhealthyReason::ProbeUnanswered),
-            ),
+            (ms(5001), false, Health::Unhealthy(UnhealthyReason::ProbeUnanswered)),
             (None, true, Health::Unhealthy(UnhealthyReason::NotConnected)),
         ];
         for (connected, answered, health) in cases {
-            assert_eq!(
-                Health::seen_by_follower(Role::Voter, connected, answered),
-                health
-            );
+            assert_eq!(Health::seen_by_follower(Role::Voter, connected, answered), health);
         }
     }
 }

@@ -118,9 +118,7 @@ impl View {
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.members
-            .iter()
-            .filter(|member| member.role == Role::Voter)
+        self.members.iter().filter(|member| member.role == Role::Voter)
     }
 }
 
@@ -168,10 +166,6 @@ impl Policy {
     /// Returns the operator's policy. It refuses every step with a warning, except for a restart
     /// whose outage the user has accepted.
     pub fn operator(accept_outage: bool) -> Policy {
-        Policy {
-            rule: Rule::Strict,
-            refuse_warnings: true,
-            accept_outage,
-        }
+        Policy { rule: Rule::Strict, refuse_warnings: true, accept_outage }
     }
 }

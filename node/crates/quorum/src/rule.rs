@@ -11,11 +11,7 @@ pub fn need(voters: usize) -> usize {
 
 /// Returns the healthy voters whose crash would leave fewer healthy voters than needed.
 pub(crate) fn fatal(voters: usize, healthy: &[MemberId]) -> Vec<MemberId> {
-    if healthy.len() <= need(voters) {
-        healthy.to_vec()
-    } else {
-        Vec::new()
-    }
+    if healthy.len() <= need(voters) { healthy.to_vec() } else { Vec::new() }
 }
 
 /// Checks a step.
@@ -144,17 +140,9 @@ fn allows_interruption(
         return Err(Reason::ChangeUnapplied);
     }
     if verdict.before.voters <= 2 {
-        return if policy.accept_outage {
-            Ok(Some(Warning::Outage))
-        } else {
-            Err(Reason::Outage)
-        };
+        return if policy.accept_outage { Ok(Some(Warning::Outage)) } else { Err(Reason::Outage) };
     }
-    if verdict.before.fatal().contains(&id) {
-        Err(Reason::StopIsFatal(id))
-    } else {
-        Ok(None)
-    }
+    if verdict.before.fatal().contains(&id) { Err(Reason::StopIsFatal(id)) } else { Ok(None) }
 }
 
 fn can_lead(view: &View, id: MemberId) -> Result<Option<Warning>, Reason> {
@@ -166,11 +154,7 @@ fn can_lead(view: &View, id: MemberId) -> Result<Option<Warning>, Reason> {
     }
     match target.matched {
         Some(matched) if matched >= view.committed => Ok(None),
-        matched => Err(Reason::TransfereeBehind {
-            id,
-            matched,
-            committed: view.committed,
-        }),
+        matched => Err(Reason::TransfereeBehind { id, matched, committed: view.committed }),
     }
 }
 
@@ -227,9 +211,7 @@ fn better_order(view: &View, step: Step) -> Option<Advice> {
         Step::Remove(id) | Step::Restart(id) | Step::UpdateUrls(id) => id,
         _ => return None,
     };
-    let others = view
-        .voters()
-        .any(|voter| voter.id != target && voter.is_healthy_voter());
+    let others = view.voters().any(|voter| voter.id != target && voter.is_healthy_voter());
     (view.leader == Some(target) && others).then_some(Advice::MoveLeaderFirst)
 }
 

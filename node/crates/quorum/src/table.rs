@@ -38,18 +38,10 @@ fn member(id: MemberId, role: Role, state: State) -> Member {
 /// Returns a view of voters a, b, c, … and an optional learner 10. Voter a is the leader and the
 /// observer.
 fn view(voters: &[State], learner: Option<State>) -> View {
-    let mut members: Vec<_> = (A.0..)
-        .zip(voters)
-        .map(|(id, state)| member(MemberId(id), Role::Voter, *state))
-        .collect();
+    let mut members: Vec<_> =
+        (A.0..).zip(voters).map(|(id, state)| member(MemberId(id), Role::Voter, *state)).collect();
     members.extend(learner.map(|state| member(L, Role::Learner, state)));
-    View {
-        observer: Some(A),
-        leader: Some(A),
-        members,
-        committed: 100,
-        unapplied_change: false,
-    }
+    View { observer: Some(A), leader: Some(A), members, committed: 100, unapplied_change: false }
 }
 
 fn check(voters: &[State], learner: Option<State>, step: Step) -> Verdict {
@@ -77,24 +69,15 @@ fn three_healthy() {
     assert_eq!(added.newly_fatal(), [id(0xa), id(0xb), id(0xc)]);
     assert_eq!(added.advice, Some(Advice::AddLearnerFirst));
 
-    assert_eq!(
-        check(&THREE, None, Step::Remove(id(0xb))).answer,
-        Answer::Allow
-    );
-    assert_eq!(
-        check(&THREE, Some(Up), Step::Promote(L)).answer,
-        Answer::Allow
-    );
+    assert_eq!(check(&THREE, None, Step::Remove(id(0xb))).answer, Answer::Allow);
+    assert_eq!(check(&THREE, Some(Up), Step::Promote(L)).answer, Answer::Allow);
     assert_eq!(check(&THREE, None, Step::AddLearner).answer, Answer::Allow);
 }
 
 #[test]
 fn three_with_one_dead() {
     let promoted = check(&THREE_ONE_DEAD, Some(Up), Step::Promote(L));
-    assert_eq!(
-        promoted.answer,
-        Answer::Refuse(Reason::CrashesBecomeFatal(vec![L]))
-    );
+    assert_eq!(promoted.answer, Answer::Refuse(Reason::CrashesBecomeFatal(vec![L])));
     assert_eq!(promoted.before.fatal(), [id(0xa), id(0xb)]);
     assert_eq!(promoted.after.fatal(), [id(0xa), id(0xb), L]);
     assert_eq!(promoted.advice, Some(Advice::RestoreFirst(vec![id(0xc)])));
@@ -104,10 +87,7 @@ fn three_with_one_dead() {
 
     for step in [Step::AddLearner, Step::AddVoter] {
         let added = check(&THREE_ONE_DEAD, None, step);
-        assert_eq!(
-            added.answer,
-            Answer::Refuse(Reason::Etcd(Refusal::Unhealthy))
-        );
+        assert_eq!(added.answer, Answer::Refuse(Reason::Etcd(Refusal::Unhealthy)));
         assert_eq!(added.advice, Some(Advice::RestoreFirst(vec![id(0xc)])));
     }
 }
@@ -126,19 +106,12 @@ fn five_with_one_dead() {
 
     let promoted = check(&FIVE_ONE_DEAD, Some(Up), Step::Promote(L));
     assert_eq!(promoted.answer, Answer::Allow);
-    let numbers = (
-        promoted.after.voters,
-        promoted.after.healthy.len(),
-        promoted.after.need(),
-    );
+    let numbers = (promoted.after.voters, promoted.after.healthy.len(), promoted.after.need());
     assert_eq!(numbers, (6, 5, 4));
 
     let removed = check(&FIVE_ONE_DEAD, None, Step::Remove(id(0xe)));
     assert_eq!(removed.answer, Answer::Allow);
-    assert_eq!(
-        check(&FIVE_ONE_DEAD, None, Step::AddLearner).answer,
-        Answer::Allow
-    );
+    assert_eq!(check(&FIVE_ONE_DEAD, None, Step::AddLearner).answer, Answer::Allow);
 }
 
 #[test]
@@ -156,27 +129,18 @@ fn five_with_two_dead_may_remove_only_the_dead() {
 
 #[test]
 fn one_and_two() {
-    assert_eq!(
-        check(&[Up, Up], None, Step::Remove(id(0xb))).answer,
-        Answer::Allow
-    );
+    assert_eq!(check(&[Up, Up], None, Step::Remove(id(0xb))).answer, Answer::Allow);
     let added = check(&[Up], None, Step::AddVoter);
     assert_eq!(added.answer, Answer::Warn(Warning::StopsUntilStarted));
     assert_eq!(added.advice, Some(Advice::AddLearnerFirst));
     let last = check(&[Up], None, Step::Remove(A));
-    assert_eq!(
-        last.answer,
-        Answer::Refuse(Reason::Etcd(Refusal::NotEnoughStarted))
-    );
+    assert_eq!(last.answer, Answer::Refuse(Reason::Etcd(Refusal::NotEnoughStarted)));
 }
 
 #[test]
 fn a_started_member_is_not_removed_while_the_others_have_never_started() {
     let removed = check(&[Up, Unstarted], None, Step::Remove(A));
-    assert_eq!(
-        removed.answer,
-        Answer::Refuse(Reason::Etcd(Refusal::NotEnoughStarted))
-    );
+    assert_eq!(removed.answer, Answer::Refuse(Reason::Etcd(Refusal::NotEnoughStarted)));
     assert_eq!(removed.advice, Some(Advice::StartFirst(vec![id(0xb)])));
 }
 
@@ -184,17 +148,10 @@ fn a_started_member_is_not_removed_while_the_others_have_never_started() {
 fn the_operator_does_not_add_a_voter_that_needs_a_warning() {
     for voters in [&THREE[..], &[Up]] {
         let added = check_step(&view(voters, None), Step::AddVoter, Policy::operator(false));
-        assert!(
-            matches!(added.answer, Answer::Refuse(Reason::Warned(_))),
-            "{added}"
-        );
+        assert!(matches!(added.answer, Answer::Refuse(Reason::Warned(_))), "{added}");
         assert_eq!(added.advice, Some(Advice::AddLearnerFirst));
     }
-    let learner = check_step(
-        &view(&THREE, None),
-        Step::AddLearner,
-        Policy::operator(false),
-    );
+    let learner = check_step(&view(&THREE, None), Step::AddLearner, Policy::operator(false));
     assert!(learner.allowed());
 }
 
@@ -207,30 +164,15 @@ fn restarts_and_new_urls_are_refused_if_a_crash_would_be_fatal() {
         assert_eq!(answer(&THREE, step, false), Answer::Allow);
         let refused = Answer::Refuse(Reason::StopIsFatal(id(0xb)));
         assert_eq!(answer(&THREE_ONE_DEAD, step, true), refused);
-        assert_eq!(
-            answer(&[Up, Up], step, false),
-            Answer::Refuse(Reason::Outage)
-        );
+        assert_eq!(answer(&[Up, Up], step, false), Answer::Refuse(Reason::Outage));
         assert_eq!(answer(&[Up, Up], step, true), Answer::Warn(Warning::Outage));
     }
     // A dead member may be restarted at any time, also without a quorum.
-    assert_eq!(
-        answer(&THREE_ONE_DEAD, Step::Restart(id(0xc)), false),
-        Answer::Allow
-    );
-    assert_eq!(
-        answer(&[Up, Dead, Dead], Step::Restart(id(0xc)), false),
-        Answer::Allow
-    );
-    assert_eq!(
-        answer(&THREE_ONE_DEAD, Step::UpdateUrls(id(0xc)), false),
-        Answer::Allow
-    );
+    assert_eq!(answer(&THREE_ONE_DEAD, Step::Restart(id(0xc)), false), Answer::Allow);
+    assert_eq!(answer(&[Up, Dead, Dead], Step::Restart(id(0xc)), false), Answer::Allow);
+    assert_eq!(answer(&THREE_ONE_DEAD, Step::UpdateUrls(id(0xc)), false), Answer::Allow);
     let refused = Answer::Refuse(Reason::QuorumLost);
-    assert_eq!(
-        answer(&[Up, Dead, Dead], Step::UpdateUrls(id(0xc)), false),
-        refused
-    );
+    assert_eq!(answer(&[Up, Dead, Dead], Step::UpdateUrls(id(0xc)), false), refused);
 }
 
 #[test]
@@ -254,11 +196,7 @@ fn a_new_leader_must_be_healthy_and_have_the_log() {
         assert_eq!(check(&three, target).answer, Answer::Refuse(refused));
     }
     three.committed = 101;
-    let behind = Reason::TransfereeBehind {
-        id: id(0xb),
-        matched: Some(100),
-        committed: 101,
-    };
+    let behind = Reason::TransfereeBehind { id: id(0xb), matched: Some(100), committed: 101 };
     assert_eq!(check(&three, id(0xb)).answer, Answer::Refuse(behind));
 }
 
@@ -295,17 +233,10 @@ fn all_changes_are_refused_while_a_change_is_unapplied() {
         Step::Restart(id(0xc)),
     ];
     for rule in [Rule::Off, Rule::Etcd, Rule::Strict] {
-        let policy = Policy {
-            rule,
-            ..Policy::default()
-        };
+        let policy = Policy { rule, ..Policy::default() };
         for step in &steps[..5] {
             let verdict = check_step(&busy, *step, policy);
-            assert_eq!(
-                verdict.answer,
-                Answer::Refuse(Reason::ChangeUnapplied),
-                "{verdict}"
-            );
+            assert_eq!(verdict.answer, Answer::Refuse(Reason::ChangeUnapplied), "{verdict}");
             assert_eq!(verdict.advice, Some(Advice::Wait));
         }
     }
@@ -316,10 +247,7 @@ fn all_changes_are_refused_while_a_change_is_unapplied() {
 fn the_rule_can_be_reduced_or_disabled() {
     let dead = view(&FIVE_ONE_DEAD, Some(Dead));
     let allowed = |rule, step| {
-        let policy = Policy {
-            rule,
-            ..Policy::default()
-        };
+        let policy = Policy { rule, ..Policy::default() };
         check_step(&dead, step, policy).allowed()
     };
     for step in [Step::Promote(L), Step::AddVoter, Step::Remove(id(0xb))] {
@@ -327,10 +255,7 @@ fn the_rule_can_be_reduced_or_disabled() {
         assert!(allowed(Rule::Etcd, step));
     }
     let three = view(&[Up, Dead, Dead], None);
-    let policy = |rule| Policy {
-        rule,
-        ..Policy::default()
-    };
+    let policy = |rule| Policy { rule, ..Policy::default() };
     assert!(!check_step(&three, Step::AddVoter, policy(Rule::Etcd)).allowed());
     assert!(check_step(&three, Step::AddVoter, policy(Rule::Off)).allowed());
 }

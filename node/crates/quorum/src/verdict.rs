@@ -202,21 +202,15 @@ impl Display for Reason {
         match self {
             Reason::Etcd(refusal) => write!(f, "{refusal}"),
             Reason::QuorumLost => f.write_str("the healthy voters would not be a quorum"),
-            Reason::CrashesBecomeFatal(ids) => write!(
-                f,
-                "with an unhealthy voter, a crash of {} would lose the quorum",
-                List(ids)
-            ),
+            Reason::CrashesBecomeFatal(ids) => {
+                write!(f, "with an unhealthy voter, a crash of {} would lose the quorum", List(ids))
+            }
             Reason::LearnerUnhealthy(id, reason) => write!(f, "learner {id} {reason}"),
             Reason::ChangeUnapplied => f.write_str("another membership change is not applied yet"),
             Reason::StopIsFatal(id) => write!(f, "without {id} there is no quorum"),
             Reason::Outage => f.write_str("the cluster would stop until it is back"),
             Reason::TransfereeUnhealthy(id, reason) => write!(f, "member {id} {reason}"),
-            Reason::TransfereeBehind {
-                id,
-                matched,
-                committed,
-            } => {
+            Reason::TransfereeBehind { id, matched, committed } => {
                 write!(f, "member {id} has ")?;
                 match matched {
                     Some(matched) => write!(f, "the log up to {matched}")?,

@@ -69,9 +69,7 @@ impl State {
     /// Returns one member of each group of equal ones.
     fn distinct(&self) -> impl Iterator<Item = (usize, Node)> {
         let differs = |at: &usize| *at == 0 || self.nodes[at - 1] != self.nodes[*at];
-        (0..self.nodes.len())
-            .filter(differs)
-            .map(|at| (at, self.nodes[at]))
+        (0..self.nodes.len()).filter(differs).map(|at| (at, self.nodes[at]))
     }
 
     /// Returns what the leader sees.
@@ -129,11 +127,7 @@ impl State {
             };
             steps.push((Step::Remove(id), removal, at));
             if node.role == Role::Learner && may_grow {
-                let kind = if healthy {
-                    Kind::PromoteHealthy
-                } else {
-                    Kind::PromoteUnhealthy
-                };
+                let kind = if healthy { Kind::PromoteHealthy } else { Kind::PromoteUnhealthy };
                 steps.push((Step::Promote(id), kind, at));
             }
         }
@@ -142,10 +136,7 @@ impl State {
 
     /// Appends the change to the log. A new member may start or never start.
     fn append(&self, step: Step, at: usize) -> Vec<State> {
-        let add = |role, condition| State {
-            adds: Some((role, condition)),
-            ..self.clone()
-        };
+        let add = |role, condition| State { adds: Some((role, condition)), ..self.clone() };
         match step {
             Step::AddVoter => [Unstarted, Stillborn].map(|c| add(Role::Voter, c)).into(),
             Step::AddLearner => [Unstarted, Stillborn].map(|c| add(Role::Learner, c)).into(),
@@ -167,13 +158,7 @@ impl State {
             }
         }
         if let Some((role, condition)) = next.adds.take() {
-            next.nodes.push(Node {
-                role,
-                condition,
-                leads: false,
-                changes: false,
-                removes: false,
-            });
+            next.nodes.push(Node { role, condition, leads: false, changes: false, removes: false });
         }
         next.sorted()
     }
@@ -298,18 +283,11 @@ impl Search {
 
     /// Small enough to run in several tests.
     fn small() -> Search {
-        Search {
-            voters_max: 3,
-            faults_max: 1,
-            ..Search::strict()
-        }
+        Search { voters_max: 3, faults_max: 1, ..Search::strict() }
     }
 
     fn rule(self, rule: Rule) -> Search {
-        let policy = Policy {
-            rule,
-            ..self.policy
-        };
+        let policy = Policy { rule, ..self.policy };
         Search { policy, ..self }
     }
 
@@ -404,10 +382,7 @@ impl Found {
     }
 
     fn first(&self, broken: &[(usize, Kind)]) -> String {
-        broken
-            .first()
-            .map(|(at, kind)| self.trace(*at, *kind))
-            .unwrap_or_default()
+        broken.first().map(|(at, kind)| self.trace(*at, *kind)).unwrap_or_default()
     }
 }
 
@@ -416,18 +391,11 @@ fn the_rule_keeps_p1_p2_and_p4() {
     let search = Search::strict();
     let found = search.run();
     println!("{} states", found.states.len());
-    assert!(
-        found.states.len() > 10_000,
-        "the search must reach many states"
-    );
+    assert!(found.states.len() > 10_000, "the search must reach many states");
     assert_eq!(found.first(&found.p1), "", "P1");
     let p2: Vec<_> = found.p2.iter().map(|(kind, at)| (*at, *kind)).collect();
     assert_eq!(found.first(&p2), "", "P2");
-    assert_eq!(
-        found.first(&found.p2_in_truth),
-        "",
-        "P2 for the actual state"
-    );
+    assert_eq!(found.first(&found.p2_in_truth), "", "P2 for the actual state");
     assert_eq!(found.first(&found.p4), "", "P4");
     // Every kind of step is allowed in some state, except for promoting an unhealthy learner.
     assert_eq!(found.allowed.len(), 6);
@@ -460,10 +428,7 @@ fn breaks_p3(search: &Search, found: &Found) -> Option<String> {
     let mut ids = HashMap::new();
     let mut states = Vec::new();
     for state in &found.states {
-        let without_faults = State {
-            faults: 0,
-            ..state.clone()
-        };
+        let without_faults = State { faults: 0, ..state.clone() };
         if !ids.contains_key(&without_faults) {
             ids.insert(without_faults.clone(), states.len());
             states.push(without_faults);
@@ -475,9 +440,7 @@ fn breaks_p3(search: &Search, found: &Found) -> Option<String> {
         let steps = search.allowed(state).into_iter();
         let steps = steps.flat_map(|(step, _, target)| state.append(step, target));
         for next in happens.chain(steps) {
-            let to = *ids
-                .get(&next)
-                .unwrap_or_else(|| panic!("{next} was not reached"));
+            let to = *ids.get(&next).unwrap_or_else(|| panic!("{next} was not reached"));
             backward[to].push(from);
         }
     }
@@ -509,10 +472,7 @@ fn breaks_p3(search: &Search, found: &Found) -> Option<String> {
 #[test]
 fn p1_and_p2_fail_without_the_rule() {
     // Five voters are needed for one unnoticed crash, one unhealthy voter, and a quorum.
-    let search = Search {
-        faults_max: 1,
-        ..Search::strict()
-    };
+    let search = Search { faults_max: 1, ..Search::strict() };
     let off = search.rule(Rule::Off).run();
     assert!(!off.p1.is_empty());
     assert!(!off.p2_in_truth.is_empty());
@@ -523,10 +483,7 @@ fn p1_and_p2_fail_without_the_rule() {
 
 #[test]
 fn p3_fails_if_all_steps_are_refused_while_a_voter_is_unhealthy() {
-    let search = Search {
-        refuses_while_unhealthy: true,
-        ..Search::small()
-    };
+    let search = Search { refuses_while_unhealthy: true, ..Search::small() };
     let stuck = breaks_p3(&search, &search.run());
     let stuck = stuck.expect("a member that never starts can never be removed");
     assert!(stuck.contains(letter(Stillborn)), "{stuck}");
@@ -535,10 +492,7 @@ fn p3_fails_if_all_steps_are_refused_while_a_voter_is_unhealthy() {
 
 #[test]
 fn p4_fails_if_the_leader_ignores_unapplied_changes() {
-    let search = Search {
-        ignores_unapplied: true,
-        ..Search::small()
-    };
+    let search = Search { ignores_unapplied: true, ..Search::small() };
     assert!(!search.run().p4.is_empty());
 }
 
@@ -552,18 +506,10 @@ fn etcds_rule_breaks_p2_in_four_ways() {
         write!(traces, "\n{}\n", found.trace(*at, *kind)).unwrap();
     }
     let kinds: Vec<_> = found.p2_with_dead.keys().copied().collect();
-    let four = [
-        Kind::AddVoter,
-        Kind::PromoteHealthy,
-        Kind::PromoteUnhealthy,
-        Kind::RemoveHealthy,
-    ];
+    let four = [Kind::AddVoter, Kind::PromoteHealthy, Kind::PromoteUnhealthy, Kind::RemoveHealthy];
     assert!(kinds == four, "{traces}");
     let recorded = include_str!("../testdata/etcd_breaks_p2.txt");
-    assert_eq!(
-        traces, recorded,
-        "expected testdata/etcd_breaks_p2.txt to contain:\n{traces}"
-    );
+    assert_eq!(traces, recorded, "expected testdata/etcd_breaks_p2.txt to contain:\n{traces}");
 }
 
 const HEADER: &str = "\
@@ -601,10 +547,7 @@ fn the_rule_is_as_strict_as_etcds_and_keeps_p2_in_all_small_states() {
                 let view = state.view();
                 for (step, kind, _) in state.steps(8) {
                     let allows = |rule| {
-                        let policy = Policy {
-                            rule,
-                            ..Policy::default()
-                        };
+                        let policy = Policy { rule, ..Policy::default() };
                         check_step(&view, step, policy).allowed()
                     };
                     let (etcd, strict) = (allows(Rule::Etcd), allows(Rule::Strict));

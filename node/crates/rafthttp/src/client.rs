@@ -89,13 +89,7 @@ impl Client {
 
     /// For POSTs of single messages.
     pub(crate) fn for_pipeline(timeouts: &Timeouts, tls: &Connector) -> Client {
-        Client::new(
-            timeouts,
-            tls,
-            timeouts.write,
-            timeouts.reuse(),
-            Some(timeouts.post),
-        )
+        Client::new(timeouts, tls, timeouts.write, timeouts.reuse(), Some(timeouts.post))
     }
 
     /// For databases. Their timeouts are longer, since the receiver may wait for its disk.
@@ -140,10 +134,7 @@ impl Client {
                 });
             }
             Ok(Err(error)) => {
-                return Err(Error::Unreachable {
-                    url: url.with(path),
-                    reason: error.to_string(),
-                });
+                return Err(Error::Unreachable { url: url.with(path), reason: error.to_string() });
             }
             Ok(Ok(socket)) => socket,
         };
@@ -151,9 +142,7 @@ impl Client {
         let stream = match &self.workers {
             None => DeadlineStream::new(socket, self.inner.write),
             Some(workers) => {
-                let socket = socket
-                    .into_fd()
-                    .and_then(|fd| workers::Socket::new(fd, workers));
+                let socket = socket.into_fd().and_then(|fd| workers::Socket::new(fd, workers));
                 let socket = socket.map_err(|error| Error::Unreachable {
                     url: url.with(path),
                     reason: error.to_string(),
@@ -182,10 +171,8 @@ impl Client {
         head_within: Duration,
     ) -> Result<(Response<()>, StreamBody), Error> {
         let path = request.uri().path().to_owned();
-        let broken = |error: &hyper::Error| Error::Broken {
-            url: url.with(&path),
-            reason: chain(error),
-        };
+        let broken =
+            |error: &hyper::Error| Error::Broken { url: url.with(&path), reason: chain(error) };
         let io = self.connect(url, &path).await?;
         let (mut sender, connection) = http1::handshake(io).await.map_err(|e| broken(&e))?;
         let mut connection = Box::pin(connection);
@@ -200,18 +187,12 @@ impl Client {
             });
             tokio::time::timeout(head_within, head)
                 .await
-                .map_err(|_| Error::Timeout {
-                    url: url.with(&path),
-                    waited: head_within,
-                })?
+                .map_err(|_| Error::Timeout { url: url.with(&path), waited: head_within })?
                 .map_err(|e| broken(&e))?
         };
         let (head, body) = answer.into_parts();
-        let stream = StreamBody {
-            connection: (!ended).then_some(connection),
-            body,
-            _sender: sender,
-        };
+        let stream =
+            StreamBody { connection: (!ended).then_some(connection), body, _sender: sender };
         Ok((Response::from_parts(head, ()), stream))
     }
 
@@ -231,10 +212,7 @@ impl Client {
         sender
             .send_request(request)
             .await
-            .map_err(|error| Error::Broken {
-                url: url.with(&path),
-                reason: chain(&error),
-            })
+            .map_err(|error| Error::Broken { url: url.with(&path), reason: chain(&error) })
     }
 
     /// Opens a connection for one request, so that the caller can measure the round trip without
@@ -250,10 +228,9 @@ impl Client {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let io = self.connect(url, path).await?;
-        let (sender, connection) = http1::handshake(io).await.map_err(|error| Error::Broken {
-            url: url.with(path),
-            reason: chain(&error),
-        })?;
+        let (sender, connection) = http1::handshake(io)
+            .await
+            .map_err(|error| Error::Broken { url: url.with(path), reason: chain(&error) })?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(error = %chain(&error), "a connection to a peer ended");
@@ -272,18 +249,14 @@ impl Client {
         answer_bytes_max: usize,
     ) -> Result<Whole, Error> {
         let path = request.uri().path().to_owned();
-        let broken = |error: &hyper::Error| Error::Broken {
-            url: url.with(&path),
-            reason: chain(error),
-        };
+        let broken =
+            |error: &hyper::Error| Error::Broken { url: url.with(&path), reason: chain(error) };
         let mut request = request;
         if let Some(mut sender) = self.take_idle(url) {
             let copy = (resend == Resend::Always).then(|| request.clone());
             match sender.try_send_request(request).await {
                 Ok(answer) => {
-                    return self
-                        .finish(url, &path, sender, answer, answer_bytes_max)
-                        .await;
+                    return self.finish(url, &path, sender, answer, answer_bytes_max).await;
                 }
                 Err(mut failed) => {
                     let Some(again) = failed.take_message().or(copy) else {
@@ -303,8 +276,7 @@ impl Client {
             .try_send_request(request)
             .await
             .map_err(|failed: TrySendError<_>| broken(failed.error()))?;
-        self.finish(url, &path, sender, answer, answer_bytes_max)
-            .await
+        self.finish(url, &path, sender, answer, answer_bytes_max).await
     }
 
     /// Reads a response and keeps its connection.
@@ -319,11 +291,7 @@ impl Client {
         let (head, body) = answer.into_parts();
         let body = read_whole(body, answer_bytes_max, url, path).await?;
         self.keep(url, sender).await;
-        Ok(Whole {
-            status: head.status,
-            headers: head.headers,
-            body,
-        })
+        Ok(Whole { status: head.status, headers: head.headers, body })
     }
 
     fn take_idle(&self, url: &PeerUrl) -> Option<SendRequest<Full<Bytes>>> {
@@ -349,10 +317,7 @@ impl Client {
         });
         let waiting = idle.entry(url.clone()).or_default();
         if waiting.len() < IDLE_PER_PEER_MAX {
-            waiting.push(Idle {
-                sender,
-                since: Instant::now(),
-            });
+            waiting.push(Idle { sender, since: Instant::now() });
         }
     }
 
@@ -378,16 +343,11 @@ pub(crate) async fn read_whole(
 ) -> Result<Bytes, Error> {
     let mut whole = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Error::Broken {
-            url: url.with(path),
-            reason: chain(&error),
-        })?;
+        let frame =
+            frame.map_err(|error| Error::Broken { url: url.with(path), reason: chain(&error) })?;
         if let Ok(data) = frame.into_data() {
             if whole.len() + data.len() > bytes_max {
-                return Err(Error::TooLarge {
-                    url: url.with(path),
-                    limit: bytes_max,
-                });
+                return Err(Error::TooLarge { url: url.with(path), limit: bytes_max });
             }
             whole.extend_from_slice(&data);
         }

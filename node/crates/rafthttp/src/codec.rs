@@ -32,11 +32,7 @@ const ENTRIES_RESERVED_MAX: usize = 1024;
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
     #[error("{what} of {size} bytes is larger than the limit of {limit} bytes")]
-    TooLarge {
-        what: &'static str,
-        size: u64,
-        limit: usize,
-    },
+    TooLarge { what: &'static str, size: u64, limit: usize },
     #[error("message with {entries} entries, expected at most {ENTRIES_MAX}")]
     TooManyEntries { entries: u64 },
     #[error("unknown type {0} in a msgapp v2 stream, expected 0, 1 or 2")]
@@ -79,10 +75,7 @@ impl StreamKind {
 
 /// The message that keeps a connection alive. Raft's messages always have `from` and `to`.
 pub(crate) fn link_heartbeat() -> Message {
-    Message {
-        msg_type: MessageType::MsgHeartbeat as i32,
-        ..Message::default()
-    }
+    Message { msg_type: MessageType::MsgHeartbeat as i32, ..Message::default() }
 }
 
 /// Whether this is [`link_heartbeat`].
@@ -153,10 +146,7 @@ pub(crate) fn put_sized(message: &impl prost::Message, out: &mut BytesMut) {
 }
 
 fn last_index(message: &Message) -> u64 {
-    message
-        .entries
-        .last()
-        .map_or(message.index, |entry| entry.index)
+    message.entries.last().map_or(message.index, |entry| entry.index)
 }
 
 /// Decodes the messages of one connection. Add bytes with [`Decoder::push`], then call
@@ -215,11 +205,7 @@ impl Decoder {
                 building_bytes: 0,
             })),
         };
-        Decoder {
-            buffer: ReadBuffer::default(),
-            limit,
-            framing,
-        }
+        Decoder { buffer: ReadBuffer::default(), limit, framing }
     }
 
     /// Adds received bytes.
@@ -311,10 +297,7 @@ impl MsgAppState {
                     let total =
                         size.saturating_add((self.building_bytes + ENTRY_OVERHEAD_BYTES) as u64);
                     self.building_bytes = within("append", total, limit)?;
-                    self.step = Step::Entry {
-                        left,
-                        size: size as usize,
-                    };
+                    self.step = Step::Entry { left, size: size as usize };
                 }
                 Step::Entry { left, size } => {
                     let Some(bytes) = buffer.take(size) else {
@@ -326,10 +309,7 @@ impl MsgAppState {
                     })?;
                     let expected = self.index.wrapping_add(1);
                     if entry.index != expected {
-                        return Err(Error::Misplaced {
-                            found: entry.index,
-                            expected,
-                        });
+                        return Err(Error::Misplaced { found: entry.index, expected });
                     }
                     self.index = expected;
                     self.building.entries.push(entry);
@@ -367,11 +347,7 @@ impl MsgAppState {
 
 impl Step {
     fn after_entry(left: u64) -> Step {
-        if left == 0 {
-            Step::Commit
-        } else {
-            Step::EntrySize { left }
-        }
+        if left == 0 { Step::Commit } else { Step::EntrySize { left } }
     }
 }
 

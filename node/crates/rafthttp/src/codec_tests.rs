@@ -9,12 +9,7 @@ const LOCAL: MemberId = MemberId(0xb);
 const REMOTE: MemberId = MemberId(0xa);
 
 fn entry(term: u64, index: u64, data: &[u8]) -> Entry {
-    Entry {
-        entry_type: 0,
-        term,
-        index,
-        data: Bytes::copy_from_slice(data),
-    }
+    Entry { entry_type: 0, term, index, data: Bytes::copy_from_slice(data) }
 }
 
 fn append(term: u64, log_term: u64, index: u64, entries: Vec<Entry>, commit: u64) -> Message {
@@ -55,13 +50,8 @@ fn decode_all(decoder: &mut Decoder, bytes: &[u8], piece: usize) -> Result<Vec<M
 #[test]
 fn message_frames_byte_for_byte() {
     let mut encoder = Encoder::new(StreamKind::Message);
-    let vote = Message {
-        msg_type: Type::MsgVote as i32,
-        to: 2,
-        from: 1,
-        term: 3,
-        ..Message::default()
-    };
+    let vote =
+        Message { msg_type: Type::MsgVote as i32, to: 2, from: 1, term: 3, ..Message::default() };
     let expected = [0, 0, 0, 0, 0, 0, 0, 8, 8, 5, 16, 2, 24, 1, 32, 3];
     assert_eq!(encode(&mut encoder, &vote), expected);
     let heartbeat = [0, 0, 0, 0, 0, 0, 0, 2, 8, 8];
@@ -109,20 +99,12 @@ fn msgapp_frames_byte_for_byte() {
 fn the_short_form_continues_the_previous_message() {
     let mut encoder = Encoder::new(StreamKind::MsgApp);
     let messages = [
-        append(
-            7,
-            6,
-            100,
-            vec![entry(7, 101, b"a"), entry(7, 102, b"b")],
-            90,
-        ),
+        append(7, 6, 100, vec![entry(7, 101, b"a"), entry(7, 102, b"b")], 90),
         append(7, 7, 102, vec![entry(7, 103, b"c")], 101),
         append(7, 7, 103, vec![], 103),
     ];
-    let bytes: Vec<u8> = messages
-        .iter()
-        .flat_map(|message| encode(&mut encoder, message))
-        .collect();
+    let bytes: Vec<u8> =
+        messages.iter().flat_map(|message| encode(&mut encoder, message)).collect();
     for piece in [1, 2, 9, 1000] {
         let got = decode_all(&mut decoder(StreamKind::MsgApp), &bytes, piece).unwrap();
         assert_eq!(got, messages);
@@ -138,10 +120,7 @@ fn each_connection_starts_with_a_new_state() {
     let short = encode(&mut encoder, &append(1, 1, 5, vec![entry(1, 6, b"y")], 5));
     assert_eq!(short[0], 1);
     let refused = decode_all(&mut decoder(StreamKind::MsgApp), &short, 1000);
-    let misplaced = Error::Misplaced {
-        found: 6,
-        expected: 1,
-    };
+    let misplaced = Error::Misplaced { found: 6, expected: 1 };
     assert_eq!(refused, Err(misplaced));
 }
 
@@ -151,17 +130,11 @@ fn limits_apply_before_memory_is_allocated() {
     let over = (LIMIT as u64 + 1).to_be_bytes();
     for size in [huge, over] {
         let mut stream = decoder(StreamKind::Message);
-        assert!(matches!(
-            decode_all(&mut stream, &size, 8),
-            Err(Error::TooLarge { .. })
-        ));
+        assert!(matches!(decode_all(&mut stream, &size, 8), Err(Error::TooLarge { .. })));
         for form in [1, 2] {
             let bytes = [&[form][..], &size].concat();
             let refused = decode_all(&mut decoder(StreamKind::MsgApp), &bytes, 9);
-            assert!(
-                matches!(refused, Err(Error::TooLarge { .. })),
-                "form {form}"
-            );
+            assert!(matches!(refused, Err(Error::TooLarge { .. })), "form {form}");
         }
         let bytes = [&[1][..], &2_u64.to_be_bytes(), &size].concat();
         let refused = decode_all(&mut decoder(StreamKind::MsgApp), &bytes, 9);
@@ -174,20 +147,11 @@ fn limits_apply_before_memory_is_allocated() {
     bytes.extend(8_u64.to_be_bytes());
     for index in 1..=8 {
         let mut out = BytesMut::new();
-        put_sized(
-            &Entry {
-                index,
-                ..body.clone()
-            },
-            &mut out,
-        );
+        put_sized(&Entry { index, ..body.clone() }, &mut out);
         bytes.extend_from_slice(&out);
     }
     let refused = decode_all(&mut decoder(StreamKind::MsgApp), &bytes, 4096);
-    assert!(
-        matches!(refused, Err(Error::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert!(matches!(refused, Err(Error::TooLarge { .. })), "{refused:?}");
 }
 
 #[test]
@@ -247,10 +211,8 @@ fn random_streams_are_decoded_from_pieces_of_any_size() {
         let messages = random_appends(&mut random);
         for kind in [StreamKind::MsgApp, StreamKind::Message] {
             let mut encoder = Encoder::new(kind);
-            let bytes: Vec<u8> = messages
-                .iter()
-                .flat_map(|message| encode(&mut encoder, message))
-                .collect();
+            let bytes: Vec<u8> =
+                messages.iter().flat_map(|message| encode(&mut encoder, message)).collect();
             let piece = 1 + random.below(400) as usize;
             let got = decode_all(&mut decoder(kind), &bytes, piece).unwrap();
             assert_eq!(got, messages, "seed {seed}, pieces of {piece}");
@@ -301,19 +263,10 @@ const B: MemberId = MemberId(0x0294_3212_f5e2_cf73);
 fn recorded(kind: StreamKind, from: MemberId, to: MemberId, bytes: &[u8]) -> Vec<Message> {
     let mut decoder = Decoder::new(kind, to, from, LIMIT);
     let messages = decode_all(&mut decoder, bytes, 1000).unwrap();
-    assert!(
-        decoder.take_rest().is_empty(),
-        "the recording ends with a frame"
-    );
+    assert!(decoder.take_rest().is_empty(), "the recording ends with a frame");
     let mut encoder = Encoder::new(kind);
-    let ours: Vec<u8> = messages
-        .iter()
-        .flat_map(|message| encode(&mut encoder, message))
-        .collect();
-    assert!(
-        ours == bytes,
-        "{kind:?} of {from}: the encoded bytes differ"
-    );
+    let ours: Vec<u8> = messages.iter().flat_map(|message| encode(&mut encoder, message)).collect();
+    assert!(ours == bytes, "{kind:?} of {from}: the encoded bytes differ");
     let between = |message: &&Message| message.from == from.0 && message.to == to.0;
     messages.iter().filter(between).cloned().collect()
 }
@@ -338,10 +291,8 @@ fn appends_of_etcd_are_encoded_with_the_same_bytes() {
     let places: Vec<(u64, u64)> = log.iter().map(|entry| (entry.term, entry.index)).collect();
     let expected = (3..=15).map(|index| (2, index)).chain([(3, 16), (3, 17)]);
     assert_eq!(places, expected.collect::<Vec<_>>());
-    let holds = |part: &[u8]| {
-        log.iter()
-            .any(|entry| entry.data.windows(part.len()).any(|w| w == part))
-    };
+    let holds =
+        |part: &[u8]| log.iter().any(|entry| entry.data.windows(part.len()).any(|w| w == part));
     assert!(holds(b"value number 8") && holds(&[b'x'; 3000]));
 }
 

@@ -37,12 +37,7 @@ pub(crate) struct DeadlineStream {
 
 impl DeadlineStream {
     pub(crate) fn new(socket: impl Socket + 'static, write_timeout: Duration) -> DeadlineStream {
-        DeadlineStream {
-            socket: Box::new(socket),
-            write_timeout,
-            timer: None,
-            waiting: false,
-        }
+        DeadlineStream { socket: Box::new(socket), write_timeout, timer: None, waiting: false }
     }
 
     fn watch<T>(
@@ -55,9 +50,7 @@ impl DeadlineStream {
             return written;
         }
         let deadline = Instant::now() + self.write_timeout;
-        let timer = self
-            .timer
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
         if !self.waiting {
             self.waiting = true;
             timer.as_mut().reset(deadline);

@@ -36,9 +36,8 @@ fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let Some(first) = addresses.first().map(SocketAddr::is_ipv6) else {
         return addresses;
     };
-    let (preferred, other): (Vec<SocketAddr>, Vec<SocketAddr>) = addresses
-        .into_iter()
-        .partition(|address| address.is_ipv6() == first);
+    let (preferred, other): (Vec<SocketAddr>, Vec<SocketAddr>) =
+        addresses.into_iter().partition(|address| address.is_ipv6() == first);
     let (mut preferred, mut other) = (preferred.into_iter(), other.into_iter());
     let mut ordered = Vec::new();
     loop {
@@ -103,9 +102,7 @@ mod tests {
     async fn an_address_that_does_not_answer_does_not_use_up_the_dial_timeout() {
         // The accept queue has room for one connection; the kernel drops further ones.
         let socket = TcpSocket::new_v4().expect("a socket");
-        socket
-            .bind("127.0.0.1:0".parse().expect("an address"))
-            .expect("a free port");
+        socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
         let silent = socket.listen(0).expect("a listener");
         let silent = silent.local_addr().expect("its address");
         let _queued = TcpStream::connect(silent).await.expect("the only one");
@@ -129,9 +126,7 @@ mod tests {
         drop(closed);
         let reachable = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
         let address = reachable.local_addr().expect("its address");
-        connect_first(vec![closed_address, address], None)
-            .await
-            .expect("a connection");
+        connect_first(vec![closed_address, address], None).await.expect("a connection");
         let refused = connect_first(vec![closed_address, closed_address], None).await;
         let error = refused.expect_err("both addresses refuse");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);

@@ -86,10 +86,9 @@ impl DuplicateMembers {
     /// Records that a process dials a stream as this member.
     pub(crate) fn on_dial(&self, member: MemberId, process: Process, now: Instant) -> Found {
         let mut members = self.members.lock();
-        let processes = members.entry(member).or_insert_with(|| Processes {
-            older: process.clone(),
-            ..Processes::default()
-        });
+        let processes = members
+            .entry(member)
+            .or_insert_with(|| Processes { older: process.clone(), ..Processes::default() });
         if processes.rejected.contains(&process.number) {
             return Found::Rejected;
         }
@@ -101,10 +100,7 @@ impl DuplicateMembers {
                         && !processes.checked.is_some_and(was_checked) =>
                 {
                     processes.checked = Some(now);
-                    Found::Suspicious(Both {
-                        older: process,
-                        newer: newer.clone(),
-                    })
+                    Found::Suspicious(Both { older: process, newer: newer.clone() })
                 }
                 _ => Found::Single,
             };
@@ -186,10 +182,7 @@ mod tests {
     const MEMBER: MemberId = MemberId(7);
 
     fn process(number: u64) -> Process {
-        Process {
-            number,
-            urls: format!("http://{number}"),
-        }
+        Process { number, urls: format!("http://{number}") }
     }
 
     fn suspicious(older: u64, newer: u64) -> Found {
@@ -209,15 +202,7 @@ mod tests {
     #[test]
     fn a_restarted_member_is_not_suspicious() {
         // A start, a restart, a late request of the first process, and another restart.
-        let dials = [
-            (1, 0),
-            (1, 0),
-            (2, 900),
-            (1, 1310),
-            (2, 1400),
-            (3, 2000),
-            (2, 2020),
-        ];
+        let dials = [(1, 0), (1, 0), (2, 900), (1, 1310), (2, 1400), (3, 2000), (2, 2020)];
         for one in found(&dials) {
             assert_eq!(one, Found::Single);
         }
@@ -226,26 +211,10 @@ mod tests {
     #[test]
     fn two_processes_that_both_dial_are_checked_once_per_second() {
         use Found::Single;
-        let dials = [
-            (1, 0),
-            (2, 900),
-            (1, 1000),
-            (2, 1100),
-            (1, 1400),
-            (1, 1500),
-            (1, 2399),
-            (1, 2400),
-        ];
-        let expected = [
-            Single,
-            Single,
-            Single,
-            Single,
-            suspicious(1, 2),
-            Single,
-            Single,
-            suspicious(1, 2),
-        ];
+        let dials =
+            [(1, 0), (2, 900), (1, 1000), (2, 1100), (1, 1400), (1, 1500), (1, 2399), (1, 2400)];
+        let expected =
+            [Single, Single, Single, Single, suspicious(1, 2), Single, Single, suspicious(1, 2)];
         assert_eq!(found(&dials), expected);
     }
 

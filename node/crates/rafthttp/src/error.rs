@@ -47,21 +47,13 @@ pub enum Error {
         "{url} responded with status {status} ({body:?}), but without the ID of this cluster; \
          expected a member there: check the peer URL, and any proxy in front of it"
     )]
-    Foreign {
-        url: String,
-        status: u16,
-        body: String,
-    },
+    Foreign { url: String, status: u16, body: String },
     /// The peer's cluster ID differs from this member's.
     #[error(
         "{url} belongs to another cluster ({theirs}, expected {ours}); check the peer URLs \
          and --initial-cluster-token of both"
     )]
-    ClusterIdMismatch {
-        url: String,
-        theirs: String,
-        ours: String,
-    },
+    ClusterIdMismatch { url: String, theirs: String, ours: String },
     #[error(
         "{url} is not compatible with version {ours} of this member; upgrade the older of the two"
     )]
@@ -87,10 +79,7 @@ pub enum Error {
     Source { url: String, reason: String },
     /// The peer's stream violates the framing.
     #[error("stream from {url}: {error}")]
-    Codec {
-        url: String,
-        error: crate::codec::Error,
-    },
+    Codec { url: String, error: crate::codec::Error },
 }
 
 fn millis(time: Duration) -> String {

@@ -9,22 +9,10 @@ use crate::codec::{Decoder, Encoder, StreamKind};
 const LIMIT: usize = 1 << 20;
 
 const STREAMS: [(StreamKind, &[u8]); 4] = [
-    (
-        StreamKind::Message,
-        include_bytes!("../testdata/etcd-3.7.3-message-a.bin"),
-    ),
-    (
-        StreamKind::Message,
-        include_bytes!("../testdata/etcd-3.7.3-message-b.bin"),
-    ),
-    (
-        StreamKind::MsgApp,
-        include_bytes!("../testdata/etcd-3.7.3-msgapp-a.bin"),
-    ),
-    (
-        StreamKind::MsgApp,
-        include_bytes!("../testdata/etcd-3.7.3-msgapp-b.bin"),
-    ),
+    (StreamKind::Message, include_bytes!("../testdata/etcd-3.7.3-message-a.bin")),
+    (StreamKind::Message, include_bytes!("../testdata/etcd-3.7.3-message-b.bin")),
+    (StreamKind::MsgApp, include_bytes!("../testdata/etcd-3.7.3-msgapp-a.bin")),
+    (StreamKind::MsgApp, include_bytes!("../testdata/etcd-3.7.3-msgapp-b.bin")),
 ];
 
 #[test]
@@ -40,10 +28,7 @@ fn a_changed_stream_gives_the_same_messages_in_pieces_of_any_size() {
         for message in &messages {
             encoder.encode(message, &mut encoded);
         }
-        assert_eq!(
-            decode(StreamKind::Message, &encoded, usize::MAX).0,
-            messages
-        );
+        assert_eq!(decode(StreamKind::Message, &encoded, usize::MAX).0, messages);
         is_valid
     });
 }

@@ -57,9 +57,7 @@ impl MemberApi {
             }
             Ok(id) => {
                 let token = request.headers().get(names::AUTHORIZATION);
-                let token = token
-                    .and_then(|token| token.to_str().ok())
-                    .map(str::to_owned);
+                let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
                 match self.api.promote(MemberId(id), token).await {
                     Ok(members) => members_json(members),
                     Err(refusal) => refused(&refusal),
@@ -185,13 +183,8 @@ impl MemberApi {
     }
 
     async fn read_request(&self, request: Request<Incoming>) -> Result<Bytes, Refused> {
-        let read = read_body(
-            request.into_body(),
-            REQUEST_BYTES_MAX,
-            self.read_timeout,
-            |_| true,
-        )
-        .await;
+        let read =
+            read_body(request.into_body(), REQUEST_BYTES_MAX, self.read_timeout, |_| true).await;
         read.map_err(|unread| match unread {
             Unread::TooLarge => refuse(StatusCode::PAYLOAD_TOO_LARGE, "request body too large"),
             Unread::Refused | Unread::Broken(_) => {

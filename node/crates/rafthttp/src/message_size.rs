@@ -46,11 +46,7 @@ pub(crate) fn decoded_bytes(message: &[u8]) -> Result<usize, Error> {
     if entries > ENTRIES_MAX {
         return Err(Error::TooManyEntries { entries });
     }
-    within(
-        "the metadata of a snapshot",
-        metadata as u64,
-        METADATA_BYTES_MAX,
-    )?;
+    within("the metadata of a snapshot", metadata as u64, METADATA_BYTES_MAX)?;
     Ok(message.len() + entries as usize * ENTRY_BYTES)
 }
 
@@ -73,9 +69,8 @@ fn fields(
             continue;
         }
         let length = decode_varint(&mut message).map_err(unreadable)?;
-        let value = usize::try_from(length)
-            .ok()
-            .and_then(|length| message.split_at_checked(length));
+        let value =
+            usize::try_from(length).ok().and_then(|length| message.split_at_checked(length));
         let Some((value, rest)) = value else {
             return Err(Error::Unreadable {
                 what: "message",
@@ -92,10 +87,7 @@ fn fields(
 }
 
 fn unreadable(error: prost::DecodeError) -> Error {
-    Error::Unreadable {
-        what: "message",
-        reason: error.to_string(),
-    }
+    Error::Unreadable { what: "message", reason: error.to_string() }
 }
 
 #[cfg(test)]
@@ -108,18 +100,12 @@ mod tests {
     fn a_message_of_empty_entries_is_rejected_before_it_is_decoded() {
         let empty_entry = [0x3a, 0];
         let many = Bytes::from(empty_entry.repeat(100_000));
-        assert_eq!(
-            read_message(many.clone(), 100 << 20).unwrap().entries.len(),
-            100_000
-        );
+        assert_eq!(read_message(many.clone(), 100 << 20).unwrap().entries.len(), 100_000);
         let rejected = read_message(many, 1 << 20).unwrap_err();
         assert!(matches!(rejected, Error::TooLarge { .. }), "{rejected}");
         let more = Bytes::from(empty_entry.repeat(ENTRIES_MAX as usize + 1));
         let rejected = read_message(more, usize::MAX).unwrap_err();
-        assert!(
-            matches!(rejected, Error::TooManyEntries { .. }),
-            "{rejected}"
-        );
+        assert!(matches!(rejected, Error::TooManyEntries { .. }), "{rejected}");
     }
 
     #[test]

@@ -52,12 +52,8 @@ pub(crate) enum Route {
 impl Peer {
     pub(crate) fn new(shared: &Shared, id: MemberId, urls: Vec<PeerUrl>, remote: bool) -> Peer {
         let limits = &shared.config.limits;
-        let stream_writer = || {
-            StreamWriter::new(
-                limits.stream_queue_messages_max,
-                limits.stream_queue_bytes_max,
-            )
-        };
+        let stream_writer =
+            || StreamWriter::new(limits.stream_queue_messages_max, limits.stream_queue_bytes_max);
         Peer {
             id,
             local_id: shared.config.member_id,

@@ -68,18 +68,13 @@ impl PeerClient {
 
     /// Returns the same client with another timeout for each request.
     pub fn within(&self, within: Duration) -> PeerClient {
-        PeerClient {
-            within,
-            ..self.clone()
-        }
+        PeerClient { within, ..self.clone() }
     }
 
     /// `GET /version` of a member, at the first of its URLs that answers. Returns the error of the
     /// last one.
     pub async fn version(&self, urls: &[String]) -> Result<Versions, Error> {
-        let mut last = Error::NoUrl {
-            what: "the version request",
-        };
+        let mut last = Error::NoUrl { what: "the version request" };
         for url in urls {
             match self.get(url, "/version").await {
                 Ok((_, answer)) => match read_json(url, "/version", &answer.body) {
@@ -96,12 +91,10 @@ impl PeerClient {
     pub async fn members(&self, url: &str) -> Result<(Bytes, ClusterId), Error> {
         let (requested_url, answer) = self.get(url, "/members").await?;
         let theirs = text_header(&answer, header::CLUSTER_ID);
-        let id = theirs
-            .and_then(ClusterId::from_hex)
-            .ok_or_else(|| Error::Unreadable {
-                url: requested_url,
-                reason: format!("its X-Etcd-Cluster-ID is {theirs:?}, expected a hexadecimal ID"),
-            })?;
+        let id = theirs.and_then(ClusterId::from_hex).ok_or_else(|| Error::Unreadable {
+            url: requested_url,
+            reason: format!("its X-Etcd-Cluster-ID is {theirs:?}, expected a hexadecimal ID"),
+        })?;
         Ok((answer.body, id))
     }
 
@@ -130,10 +123,8 @@ impl PeerClient {
             (header::SERVER_VERSION, config.server_version),
             (header::MIN_CLUSTER_VERSION, config.min_cluster_version),
         ];
-        let ids = [
-            (header::SERVER_FROM, id.to_string()),
-            (header::CLUSTER_ID, cluster.to_string()),
-        ];
+        let ids =
+            [(header::SERVER_FROM, id.to_string()), (header::CLUSTER_ID, cluster.to_string())];
         let versions = versions.map(|(name, version)| (name, version.to_string()));
         let process = process.map(|process| (header::PROCESS, format!("{process:x}")));
         for (name, value) in ids.into_iter().chain(versions).chain(process) {
@@ -152,10 +143,8 @@ impl PeerClient {
         let (requested_url, answer) = self.get(url, probe::PATH).await?;
         let now = Timestamp::now();
         let rtt = began.elapsed();
-        let theirs = probe::time_in(&answer.body).map_err(|reason| Error::Unreadable {
-            url: requested_url,
-            reason,
-        })?;
+        let theirs = probe::time_in(&answer.body)
+            .map_err(|reason| Error::Unreadable { url: requested_url, reason })?;
         Ok(probe::drift_ms(theirs, now, rtt))
     }
 
@@ -212,9 +201,7 @@ impl PeerClient {
     /// disks. [`Error::Status`]: 404 from etcd.
     pub async fn test_disks(&self, urls: &[String]) -> Result<Vec<String>, Error> {
         const PATH: &str = "/quorate/disks";
-        let mut last = Error::NoUrl {
-            what: "the test of the disks",
-        };
+        let mut last = Error::NoUrl { what: "the test of the disks" };
         for url in urls {
             let peer = PeerUrl::parse(url)?;
             let request = request(&peer, Method::POST, PATH, Bytes::new())?;
@@ -265,9 +252,7 @@ impl PeerClient {
     /// `GET /downgrade/enabled` of a member, at the first of its URLs that answers.
     pub async fn downgrade_enabled(&self, urls: &[String]) -> Result<bool, Error> {
         const PATH: &str = "/downgrade/enabled";
-        let mut last = Error::NoUrl {
-            what: "the downgrade request",
-        };
+        let mut last = Error::NoUrl { what: "the downgrade request" };
         for url in urls {
             match self.get(url, PATH).await {
                 Ok((requested_url, answer)) => match &answer.body[..] {
@@ -292,19 +277,15 @@ impl PeerClient {
     /// yet.
     pub async fn lease_renew(&self, url: &str, lease: i64) -> Result<i64, Error> {
         const PATH: &str = "/leases";
-        let (requested_url, body) = self
-            .post_lease(url, PATH, leases::renew_request(lease))
-            .await?;
+        let (requested_url, body) =
+            self.post_lease(url, PATH, leases::renew_request(lease)).await?;
         match leases::read_renew_answer(body) {
             Ok((id, ttl)) if id == lease => Ok(ttl),
             Ok((id, _)) => Err(Error::Unreadable {
                 url: requested_url,
                 reason: format!("it has lease {id:x}, expected {lease:x}"),
             }),
-            Err(error) => Err(Error::Unreadable {
-                url: requested_url,
-                reason: error.to_string(),
-            }),
+            Err(error) => Err(Error::Unreadable { url: requested_url, reason: error.to_string() }),
         }
     }
 
@@ -319,16 +300,12 @@ impl PeerClient {
         const PATH: &str = "/leases/internal";
         let body = leases::time_to_live_request(lease, keys);
         let (requested_url, body) = self.post_lease(url, PATH, body).await?;
-        let unreadable = |reason: String| Error::Unreadable {
-            url: requested_url,
-            reason,
-        };
+        let unreadable = |reason: String| Error::Unreadable { url: requested_url, reason };
         match leases::read_time_to_live_answer(body) {
             Ok(Some(answer)) if answer.id == lease => Ok(answer),
-            Ok(Some(answer)) => Err(unreadable(format!(
-                "it has lease {:x}, expected {lease:x}",
-                answer.id
-            ))),
+            Ok(Some(answer)) => {
+                Err(unreadable(format!("it has lease {:x}, expected {lease:x}", answer.id)))
+            }
             Ok(None) => Err(unreadable("it is empty".to_owned())),
             Err(error) => Err(unreadable(error.to_string())),
         }
@@ -372,11 +349,7 @@ impl PeerClient {
             let (head, body) = answer.into_parts();
             let limit = self.answer_bytes_max;
             let body = crate::client::read_whole(body, limit, peer, path).await?;
-            Ok(Whole {
-                status: head.status,
-                headers: head.headers,
-                body,
-            })
+            Ok(Whole { status: head.status, headers: head.headers, body })
         };
         Box::pin(self.in_time(peer, path, requested_url)).await
     }
@@ -389,8 +362,7 @@ impl PeerClient {
         request: Request<Full<Bytes>>,
     ) -> Result<Whole, Error> {
         let requested_url =
-            self.client
-                .exchange(peer, request, Resend::Always, self.answer_bytes_max);
+            self.client.exchange(peer, request, Resend::Always, self.answer_bytes_max);
         Box::pin(self.in_time(peer, path, requested_url)).await
     }
 
@@ -403,10 +375,7 @@ impl PeerClient {
     ) -> Result<T, Error> {
         tokio::time::timeout(self.within, requested_url)
             .await
-            .map_err(|_| Error::Timeout {
-                url: peer.with(path),
-                waited: self.within,
-            })?
+            .map_err(|_| Error::Timeout { url: peer.with(path), waited: self.within })?
     }
 }
 
@@ -434,10 +403,7 @@ fn request(
     path: &str,
     body: Bytes,
 ) -> Result<Request<Full<Bytes>>, Error> {
-    let bad = || Error::BadUrl {
-        url: peer.with(path),
-        reason: "it cannot be put into a request",
-    };
+    let bad = || Error::BadUrl { url: peer.with(path), reason: "it cannot be put into a request" };
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
     *request.uri_mut() = path.parse::<Uri>().map_err(|_| bad())?;

@@ -66,16 +66,8 @@ pub(crate) fn refusal(
             Error::Duplicate { url, reason: text }
         }
         StatusCode::NOT_FOUND if is_member => Error::Unknown { url },
-        _ if is_member => Error::Status {
-            url,
-            status: status.as_u16(),
-            body: text,
-        },
-        _ => Error::Foreign {
-            url,
-            status: status.as_u16(),
-            body: text,
-        },
+        _ if is_member => Error::Status { url, status: status.as_u16(), body: text },
+        _ => Error::Foreign { url, status: status.as_u16(), body: text },
     }
 }
 
@@ -117,15 +109,9 @@ mod tests {
         assert!(of_member(204, "").is_ok());
         for (status, text) in [
             (410, "removed member\n"),
-            (
-                403,
-                r#"{"message":"cannot process message from removed member"}"#,
-            ),
+            (403, r#"{"message":"cannot process message from removed member"}"#),
         ] {
-            assert!(matches!(
-                of_member(status, text),
-                Err(Error::Removed { .. })
-            ));
+            assert!(matches!(of_member(status, text), Err(Error::Removed { .. })));
         }
         let duplicate = of_member(409, OLDER_PROCESS);
         assert!(matches!(duplicate, Err(Error::Duplicate { .. })));

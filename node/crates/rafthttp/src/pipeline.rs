@@ -42,12 +42,7 @@ struct State {
 
 impl Pipeline {
     pub(crate) fn new(messages_max: usize, bytes_max: usize, workers_max: usize) -> Pipeline {
-        Pipeline {
-            messages_max,
-            bytes_max,
-            workers_max,
-            state: Mutex::new(State::default()),
-        }
+        Pipeline { messages_max, bytes_max, workers_max, state: Mutex::new(State::default()) }
     }
 
     /// `false`: the queue is full, and the message was dropped.
@@ -66,10 +61,7 @@ impl Pipeline {
     /// Returns how many workers to start for the queue, and counts them as started.
     fn claim_workers(&self) -> usize {
         let mut state = self.state.lock();
-        let more = state
-            .queue
-            .len()
-            .min(self.workers_max - state.workers.min(self.workers_max));
+        let more = state.queue.len().min(self.workers_max - state.workers.min(self.workers_max));
         state.workers += more;
         more
     }
@@ -124,32 +116,15 @@ async fn work(shared: Arc<Shared>, peer: Arc<Peer>) {
 }
 
 async fn post(shared: &Shared, url: &PeerUrl, body: Bytes) -> Result<(), Error> {
-    let request = post_request(
-        shared,
-        url,
-        "/raft",
-        "application/protobuf",
-        Full::new(body),
-    );
+    let request = post_request(shared, url, "/raft", "application/protobuf", Full::new(body));
     // The message may be a follower's proposal, which must not arrive twice. Raft itself resends
     // the messages that may.
-    let exchange = shared
-        .pipeline_client
-        .exchange(url, request, Resend::Unsent, ANSWER_BYTES_MAX);
+    let exchange = shared.pipeline_client.exchange(url, request, Resend::Unsent, ANSWER_BYTES_MAX);
     let within = shared.config.timeouts.post;
     let answer = tokio::time::timeout(within, exchange)
         .await
-        .map_err(|_| Error::Timeout {
-            url: url.with("/raft"),
-            waited: within,
-        })??;
-    check_post(
-        &shared.config,
-        url.with("/raft"),
-        answer.status,
-        &answer.headers,
-        &answer.body,
-    )
+        .map_err(|_| Error::Timeout { url: url.with("/raft"), waited: within })??;
+    check_post(&shared.config, url.with("/raft"), answer.status, &answer.headers, &answer.body)
 }
 
 /// A POST with etcd's headers, for messages and snapshots.
@@ -165,9 +140,6 @@ pub(crate) fn post_request<B>(
     *request.uri_mut() = http::Uri::from_static(path);
     let headers = request.headers_mut();
     shared.identify(headers, url);
-    headers.insert(
-        http::header::CONTENT_TYPE,
-        http::HeaderValue::from_static(content_type),
-    );
+    headers.insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static(content_type));
     request
 }

@@ -95,12 +95,7 @@ async fn probe(shared: &Shared, peer: &Peer) -> Result<(Duration, i64), Error> {
     let within = shared.config.timeouts.read;
     tokio::time::timeout(within, send_probe(shared, &url))
         .await
-        .unwrap_or_else(|_| {
-            Err(Error::Timeout {
-                url: url.with(PATH),
-                waited: within,
-            })
-        })
+        .unwrap_or_else(|_| Err(Error::Timeout { url: url.with(PATH), waited: within }))
 }
 
 /// Records the result of a probe; returns the reason for a warning, if there is one.
@@ -140,18 +135,12 @@ async fn send_probe(shared: &Shared, url: &PeerUrl) -> Result<(Duration, i64), E
     let answer = sender
         .send_request(request)
         .await
-        .map_err(|error| Error::Broken {
-            url: url.with(PATH),
-            reason: chain(&error),
-        })?;
+        .map_err(|error| Error::Broken { url: url.with(PATH), reason: chain(&error) })?;
     let now = Timestamp::now();
     let rtt = started.elapsed();
     let status = answer.status().as_u16();
     let body = read_whole(answer.into_body(), ANSWER_BYTES_MAX, url, PATH).await?;
-    let unreadable = |reason: String| Error::Unreadable {
-        url: url.with(PATH),
-        reason,
-    };
+    let unreadable = |reason: String| Error::Unreadable { url: url.with(PATH), reason };
     if status != 200 {
         return Err(Error::Status {
             url: url.with(PATH),
@@ -199,11 +188,9 @@ mod tests {
     fn times_are_read_as_go_writes_them() {
         let time_in = |now: &str| time_in(format!("{{\"OK\":true,\"Now\":\"{now}\"}}").as_bytes());
         let at = Timestamp::from_second(1_709_210_096).expect("a valid time");
-        for text in [
-            "2024-02-29T12:34:56Z",
-            "2024-02-29T12:34:56.000000000Z",
-            "2024-02-29T14:34:56+02:00",
-        ] {
+        for text in
+            ["2024-02-29T12:34:56Z", "2024-02-29T12:34:56.000000000Z", "2024-02-29T14:34:56+02:00"]
+        {
             assert_eq!(time_in(text), Ok(at));
         }
         for bad in ["", "now", "2024-02-29", "2024-13-01T00:00:00Z"] {

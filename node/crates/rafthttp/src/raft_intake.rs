@@ -96,11 +96,7 @@ async fn receive_message(
         }
         peer.dial_now();
     }
-    if shared.raft.process_posted(message) {
-        Ok(())
-    } else {
-        Err(not_processed().into())
-    }
+    if shared.raft.process_posted(message) { Ok(()) } else { Err(not_processed().into()) }
 }
 
 /// etcd's response to a message from a removed member or for another member. According to its
@@ -109,10 +105,7 @@ async fn receive_message(
 /// 403, and must not stop because it dialled a wrong URL. A removed member is informed by a 410 on
 /// its streams.
 fn not_processed() -> Answer {
-    text(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        "error processing raft message",
-    )
+    text(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
 }
 
 /// The body of a POST, counted against [`crate::Limits::posts_bytes_max`].
@@ -137,9 +130,7 @@ impl Held<'_> {
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        self.shared
-            .post_bytes
-            .fetch_sub(self.bytes, Ordering::Relaxed);
+        self.shared.post_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -167,26 +158,19 @@ impl<'a> Posted<'a> {
         match bytes {
             Ok(bytes) => Ok(Posted { bytes, held }),
             Err(Unread::Refused) => Err(too_many_posts()),
-            Err(Unread::TooLarge) => Err(refuse(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "request body too large",
-            )),
+            Err(Unread::TooLarge) => {
+                Err(refuse(StatusCode::PAYLOAD_TOO_LARGE, "request body too large"))
+            }
             Err(Unread::Broken(reason)) => {
                 tracing::warn!(reason, "failed to read a posted raft message");
-                Err(refuse(
-                    StatusCode::BAD_REQUEST,
-                    "error reading raft message",
-                ))
+                Err(refuse(StatusCode::BAD_REQUEST, "error reading raft message"))
             }
         }
     }
 }
 
 fn too_many_posts() -> Refused {
-    refuse(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "too many raft messages are being received",
-    )
+    refuse(StatusCode::SERVICE_UNAVAILABLE, "too many raft messages are being received")
 }
 
 /// `POST /raft/snapshot`
@@ -203,10 +187,7 @@ pub(crate) async fn post_snapshot(
     }
     note_unknown_member(shared, request.headers());
     let answer = match shared.snapshot_permits.clone().try_acquire_owned() {
-        Err(_) => text(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too many snapshots are being received",
-        ),
+        Err(_) => text(StatusCode::SERVICE_UNAVAILABLE, "too many snapshots are being received"),
         Ok(permit) => match receive_snapshot(shared, sender, permit, request.into_body()).await {
             Ok(()) => empty(StatusCode::NO_CONTENT),
             Err(reason) => not_received(reason),
@@ -260,11 +241,7 @@ pub(crate) fn stream(shared: &Arc<Shared>, request: &Request<Incoming>, rest: &s
         Ok(body) => Response::new(PeerBody::Stream(Box::new(body))),
         Err(refused) => *refused,
     };
-    put(
-        answer.headers_mut(),
-        header::SERVER_VERSION,
-        &shared.config.server_version.to_string(),
-    );
+    put(answer.headers_mut(), header::SERVER_VERSION, &shared.config.server_version.to_string());
     with_cluster_id(shared.config.cluster_id, answer)
 }
 
@@ -288,9 +265,8 @@ fn open_stream(
         let when = shared.raft.removal(from);
         tracing::warn!(%from, when, "rejected a stream to a member that was removed");
         // etcd's text, with the time of the removal for the log of the removed member.
-        let text = when.map_or(REMOVED_MEMBER.to_owned(), |when| {
-            format!("{REMOVED_MEMBER}: {when}")
-        });
+        let text =
+            when.map_or(REMOVED_MEMBER.to_owned(), |when| format!("{REMOVED_MEMBER}: {when}"));
         return Err(refuse(StatusCode::GONE, &text));
     }
     let Some(peer) = shared.find(from).filter(|peer| !peer.remote) else {
@@ -321,14 +297,8 @@ fn refuse_duplicate(
     };
     let urls = headers.get(header::PEER_URLS);
     let urls = urls.and_then(|urls| urls.to_str().ok()).unwrap_or_default();
-    let process = Process {
-        number,
-        urls: urls.to_owned(),
-    };
-    match shared
-        .duplicates
-        .on_dial(from, process, std::time::Instant::now())
-    {
+    let process = Process { number, urls: urls.to_owned() };
+    match shared.duplicates.on_dial(from, process, std::time::Instant::now()) {
         Found::Single => Ok(()),
         Found::Suspicious(both) => {
             shared.spawn(duplicate_member::check(shared.clone(), from, both));
@@ -351,11 +321,7 @@ pub(crate) fn probing() -> Answer {
     // Go's JSON format of a time.
     let body = format!("{{\"OK\":true,\"Now\":\"{:.9}\"}}\n", Timestamp::now());
     let mut answer = whole(StatusCode::OK, body);
-    put(
-        answer.headers_mut(),
-        "content-type",
-        "text/plain; charset=utf-8",
-    );
+    put(answer.headers_mut(), "content-type", "text/plain; charset=utf-8");
     answer
 }
 
@@ -369,10 +335,7 @@ fn check_requester(shared: &Shared, headers: &HeaderMap) -> Result<(), Refused> 
             min_cluster_version = ?headers.get(header::MIN_CLUSTER_VERSION),
             "rejected a peer of an incompatible version"
         );
-        return Err(refuse(
-            StatusCode::PRECONDITION_FAILED,
-            INCOMPATIBLE_VERSION,
-        ));
+        return Err(refuse(StatusCode::PRECONDITION_FAILED, INCOMPATIBLE_VERSION));
     }
     let theirs = headers.get(header::CLUSTER_ID).map(HeaderValue::as_bytes);
     if theirs.unwrap_or_default() != config.cluster_id.to_string().as_bytes() {

@@ -80,9 +80,8 @@ mod tests {
         let hanging = move || response.recv().map_err(io::Error::other);
         drop(join_or_start("hangs.test", 1, hanging).unwrap());
         let second = || Err(io::Error::other("a second lookup"));
-        let mut dials: Vec<_> = (0..1000)
-            .map(|_| join_or_start("hangs.test", 1, second).unwrap())
-            .collect();
+        let mut dials: Vec<_> =
+            (0..1000).map(|_| join_or_start("hangs.test", 1, second).unwrap()).collect();
 
         let other = join_or_start("other.test", 1, move || Ok(vec![address])).unwrap();
         assert_eq!(result_of(other).await.unwrap(), [address]);

@@ -37,18 +37,12 @@ async fn dispatch(shared: &Arc<Shared>, sender: Sender, request: Request<Incomin
         Found::Path(path) => path,
         Found::Moved(redirect) => return redirect.map(|body| PeerBody::Whole(Some(body))),
     };
-    let stream_of = path
-        .strip_prefix("/raft/stream/")
-        .and_then(|rest| rest.split_once('/'));
+    let stream_of = path.strip_prefix("/raft/stream/").and_then(|rest| rest.split_once('/'));
     let claims = [
         number_in(request.headers(), header::SERVER_FROM).map(MemberId),
         stream_of.and_then(|(_, id)| MemberId::from_hex(id)),
     ];
-    if !claims
-        .into_iter()
-        .flatten()
-        .all(|id| sender.may_be(shared, id))
-    {
+    if !claims.into_iter().flatten().all(|id| sender.may_be(shared, id)) {
         // Not 403, at which an etcd member stops.
         return text(StatusCode::UNAUTHORIZED, OTHER_MEMBER);
     }

@@ -57,11 +57,7 @@ pub(crate) async fn send(
         "sending database snapshot"
     );
     peer.stats.snapshot_sent.begin();
-    let in_flight = InFlight {
-        peer: peer.clone(),
-        started,
-        ended: false,
-    };
+    let in_flight = InFlight { peer: peer.clone(), started, ended: false };
     let posted = logging_slow_transfer(total_bytes, post(&shared, &url, &message, source)).await;
     in_flight.end(posted.is_ok());
     match posted {
@@ -159,11 +155,7 @@ async fn post(
     message: &Message,
     source: Box<dyn SnapshotSource>,
 ) -> Result<(), Error> {
-    let progress = Arc::new(Mutex::new(Progress {
-        at: Instant::now(),
-        sent: false,
-        failed: None,
-    }));
+    let progress = Arc::new(Mutex::new(Progress { at: Instant::now(), sent: false, failed: None }));
     let mut head = BytesMut::new();
     put_sized(message, &mut head);
     let body = SnapshotBody {
@@ -176,13 +168,7 @@ async fn post(
         let answer = shared.snapshot_client.send_once(url, request).await?;
         let (head, body) = answer.into_parts();
         let text = read_whole(body, ANSWER_BYTES_MAX, url, PATH).await?;
-        check_post(
-            &shared.config,
-            url.with(PATH),
-            head.status,
-            &head.headers,
-            &text,
-        )
+        check_post(&shared.config, url.with(PATH), head.status, &head.headers, &text)
     };
     let outcome = tokio::select! {
         outcome = exchange => outcome,
@@ -190,10 +176,7 @@ async fn post(
     };
     // An error of the reader is the cause of the broken connection.
     match (outcome, progress.lock().failed.take()) {
-        (Err(_), Some(reason)) => Err(Error::Source {
-            url: url.with(PATH),
-            reason,
-        }),
+        (Err(_), Some(reason)) => Err(Error::Source { url: url.with(PATH), reason }),
         (outcome, _) => outcome,
     }
 }
@@ -347,15 +330,9 @@ async fn receive_from(
     };
     let from = MemberId(message.from);
     if message.msg_type != MessageType::MsgSnap as i32 {
-        return Err(NotReceived::BadMessage(
-            "wrong raft message type".to_owned(),
-        ));
+        return Err(NotReceived::BadMessage("wrong raft message type".to_owned()));
     }
-    if message
-        .snapshot
-        .as_ref()
-        .is_none_or(|snapshot| snapshot.metadata.is_none())
-    {
+    if message.snapshot.as_ref().is_none_or(|snapshot| snapshot.metadata.is_none()) {
         let text = "snapshot message without metadata";
         return Err(NotReceived::BadMessage(text.to_owned()));
     }
@@ -363,14 +340,10 @@ async fn receive_from(
         return Err(NotReceived::NotStepped(OTHER_MEMBER));
     }
     if shared.raft.is_removed(from) {
-        return Err(NotReceived::NotStepped(
-            "cannot process message from removed member",
-        ));
+        return Err(NotReceived::NotStepped("cannot process message from removed member"));
     }
     if message.to != config.member_id.0 {
-        return Err(NotReceived::NotStepped(
-            "cannot process message to mismatch member",
-        ));
+        return Err(NotReceived::NotStepped("cannot process message to mismatch member"));
     }
     let index = snapshot_index(&message);
     let local = shared.config.member_id;
@@ -406,9 +379,7 @@ async fn receive_from(
         "received and saved database snapshot"
     );
     if !shared.raft.process(vec![message]) {
-        return Err(NotReceived::NotStepped(
-            "its queue is full or it is stopping",
-        ));
+        return Err(NotReceived::NotStepped("its queue is full or it is stopping"));
     }
     Ok(())
 }
@@ -419,20 +390,13 @@ async fn save(
     message: &Message,
     first: Bytes,
 ) -> Result<u64, String> {
-    let mut writer = shared
-        .snapshots
-        .receive(message)
-        .await
-        .map_err(|error| error.to_string())?;
+    let mut writer = shared.snapshots.receive(message).await.map_err(|error| error.to_string())?;
     let mut bytes = 0;
     let mut piece = (!first.is_empty()).then_some(first);
     loop {
         if let Some(piece) = piece.take() {
             bytes += piece.len() as u64;
-            writer
-                .write(piece)
-                .await
-                .map_err(|error| error.to_string())?;
+            writer.write(piece).await.map_err(|error| error.to_string())?;
         }
         piece = next_piece(shared, body).await?;
         if piece.is_none() {

@@ -112,31 +112,21 @@ async fn dial(
     let config = &shared.config;
     let path = format!("{}/{}", kind.path(), config.member_id);
     let mut request = Request::new(Empty::<Bytes>::new());
-    *request.uri_mut() = path
-        .parse()
-        .expect("a fixed path and hexadecimal digits are a valid URI");
+    *request.uri_mut() = path.parse().expect("a fixed path and hexadecimal digits are a valid URI");
     let headers = request.headers_mut();
     shared.identify(headers, url);
     headers.insert(
         header::RAFT_TO,
         HeaderValue::try_from(peer.id.to_string()).expect("hexadecimal digits are a valid header"),
     );
-    let (head, mut body) = shared
-        .stream_client
-        .open_stream(url, request, config.timeouts.read)
-        .await?;
+    let (head, mut body) =
+        shared.stream_client.open_stream(url, request, config.timeouts.read).await?;
     let status = head.status();
     if status == StatusCode::OK && is_from_cluster(head.headers(), config.cluster_id) {
         return Ok(body);
     }
     let text = body.text(REFUSAL_BYTES_MAX, config.timeouts.read).await;
-    Err(refusal(
-        config,
-        url.with(&path),
-        status,
-        head.headers(),
-        text,
-    ))
+    Err(refusal(config, url.with(&path), status, head.headers(), text))
 }
 
 /// Returns the result of [`read`], and the time of the last messages.
@@ -191,10 +181,7 @@ async fn read(
                         peer.stats.add_received(data.len());
                         decoder.push(own_if_small(data));
                         if let Err(error) = drain(&mut decoder, &mut batch, &mut batch_bytes) {
-                            end = Some(Err(Error::Codec {
-                                url: url.with(kind.path()),
-                                error,
-                            }));
+                            end = Some(Err(Error::Codec { url: url.with(kind.path()), error }));
                             return Poll::Ready(());
                         }
                         if batch_bytes >= BATCH_BYTES_MAX {
@@ -328,11 +315,7 @@ const CHECKS: u32 = 4;
 
 impl Silence {
     fn new(limit: Duration) -> Silence {
-        Silence {
-            limit,
-            broken: true,
-            quiet: 0,
-        }
+        Silence { limit, broken: true, quiet: 0 }
     }
 
     /// The time of the next check, or `None` if nothing has arrived for too long.

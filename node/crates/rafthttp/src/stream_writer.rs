@@ -201,15 +201,8 @@ enum Refill {
 pub(crate) fn weight(message: &Message) -> usize {
     const MESSAGE: usize = 64;
     const ENTRY: usize = 32;
-    let entries: usize = message
-        .entries
-        .iter()
-        .map(|entry| ENTRY + entry.data.len())
-        .sum();
-    let snapshot = message
-        .snapshot
-        .as_ref()
-        .map_or(0, |snapshot| snapshot.data.len());
+    let entries: usize = message.entries.iter().map(|entry| ENTRY + entry.data.len()).sum();
+    let snapshot = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len());
     MESSAGE + entries + snapshot + message.context.len()
 }
 
@@ -331,10 +324,7 @@ mod tests {
 
     fn append(bytes: usize) -> Message {
         Message {
-            entries: vec![Entry {
-                data: vec![0; bytes].into(),
-                ..Entry::default()
-            }],
+            entries: vec![Entry { data: vec![0; bytes].into(), ..Entry::default() }],
             ..Message::default()
         }
     }
@@ -354,11 +344,7 @@ mod tests {
 
         let stream_writer = StreamWriter::new(100, 1000);
         stream_writer.attach();
-        assert_eq!(
-            stream_writer.push(append(5000)),
-            Pushed::Queued,
-            "one message always fits"
-        );
+        assert_eq!(stream_writer.push(append(5000)), Pushed::Queued, "one message always fits");
         assert_eq!(stream_writer.push(append(1)), Pushed::Full);
     }
 
@@ -373,19 +359,9 @@ mod tests {
         assert!(lost, "two messages waited for the first connection");
         let mut batch = VecDeque::new();
         let waker = Waker::noop();
-        assert!(matches!(
-            stream_writer.refill(first, &mut batch, waker),
-            Refill::Ended
-        ));
-        assert!(matches!(
-            stream_writer.refill(second, &mut batch, waker),
-            Refill::Empty
-        ));
-        assert_eq!(
-            stream_writer.push(append(1)),
-            Pushed::Queued,
-            "the counters start at zero"
-        );
+        assert!(matches!(stream_writer.refill(first, &mut batch, waker), Refill::Ended));
+        assert!(matches!(stream_writer.refill(second, &mut batch, waker), Refill::Empty));
+        assert_eq!(stream_writer.push(append(1)), Pushed::Queued, "the counters start at zero");
         assert!(!stream_writer.detach(first), "the first has ended already");
         assert!(stream_writer.is_attached());
         assert!(stream_writer.detach(second), "a message waited for it");
@@ -401,15 +377,9 @@ mod tests {
         assert_eq!(stream_writer.push(append(2)), Pushed::Detached(append(2)));
         let mut batch = VecDeque::new();
         let waker = Waker::noop();
-        assert!(matches!(
-            stream_writer.refill(generation, &mut batch, waker),
-            Refill::Filled
-        ));
+        assert!(matches!(stream_writer.refill(generation, &mut batch, waker), Refill::Filled));
         assert_eq!(batch.pop_front().expect("the first").message, append(1));
-        assert!(matches!(
-            stream_writer.refill(generation, &mut batch, waker),
-            Refill::Ended
-        ));
+        assert!(matches!(stream_writer.refill(generation, &mut batch, waker), Refill::Ended));
         assert!(!stream_writer.detach(generation));
     }
 }

@@ -112,20 +112,12 @@ pub struct Refusal {
 impl Refusal {
     /// A line of plain text, as Go's `http.Error` sends it.
     pub fn text(status: StatusCode, text: impl Into<String>) -> Refusal {
-        Refusal {
-            status,
-            text: text.into(),
-            json: false,
-        }
+        Refusal { status, text: text.into(), json: false }
     }
 
     /// `{"message": text}`, as etcd's `HTTPError` sends it.
     pub fn json(status: StatusCode, text: impl Into<String>) -> Refusal {
-        Refusal {
-            status,
-            text: text.into(),
-            json: true,
-        }
+        Refusal { status, text: text.into(), json: true }
     }
 }
 

@@ -286,10 +286,7 @@ impl Handle {
     /// The number of requests on the peer port that this member has rejected, by HTTP status.
     pub fn rejected_requests(&self) -> Vec<(u16, u64)> {
         let rejected = self.shared.rejected.lock();
-        rejected
-            .iter()
-            .map(|(status, count)| (*status, *count))
-            .collect()
+        rejected.iter().map(|(status, count)| (*status, *count)).collect()
     }
 
     /// Drops all messages to and from this member until [`Handle::resume`], like a network that loses
@@ -351,9 +348,7 @@ impl Shared {
     /// The other members that have such a peer URL.
     pub(crate) fn members_with_url(&self, matches: impl Fn(&PeerUrl) -> bool) -> Vec<MemberId> {
         let peers = self.peers.read();
-        let found = peers
-            .iter()
-            .filter(|peer| !peer.remote && peer.has_url(&matches));
+        let found = peers.iter().filter(|peer| !peer.remote && peer.has_url(&matches));
         found.map(|peer| peer.id).collect()
     }
 
@@ -418,10 +413,7 @@ fn identity(config: &Config) -> Result<HeaderMap, Error> {
     let values = [
         (header::SERVER_FROM, config.member_id.to_string()),
         (header::SERVER_VERSION, config.server_version.to_string()),
-        (
-            header::MIN_CLUSTER_VERSION,
-            config.min_cluster_version.to_string(),
-        ),
+        (header::MIN_CLUSTER_VERSION, config.min_cluster_version.to_string()),
         (header::CLUSTER_ID, config.cluster_id.to_string()),
         (header::PEER_URLS, urls.clone()),
     ];

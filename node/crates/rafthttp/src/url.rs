@@ -27,10 +27,7 @@ pub(crate) enum Destination {
 
 impl PeerUrl {
     pub(crate) fn parse(text: &str) -> Result<PeerUrl, Error> {
-        let bad = |reason| Error::BadUrl {
-            url: text.to_owned(),
-            reason,
-        };
+        let bad = |reason| Error::BadUrl { url: text.to_owned(), reason };
         if let Some((scheme @ ("unix" | "unixs"), rest)) = text.trim().split_once(':') {
             return match rest.strip_prefix("//").unwrap_or(rest) {
                 "" => Err(bad("the path of the socket is missing")),
@@ -48,9 +45,7 @@ impl PeerUrl {
             return Err(bad("it has a path"));
         }
         let authority = uri.authority().ok_or_else(|| bad("the host is missing"))?;
-        let port = authority
-            .port_u16()
-            .ok_or_else(|| bad("the port is missing"))?;
+        let port = authority.port_u16().ok_or_else(|| bad("the port is missing"))?;
         let host = authority.host().trim_matches(['[', ']']).to_owned();
         if host.is_empty() {
             return Err(bad("the host is missing"));
@@ -212,11 +207,7 @@ mod tests {
         let second = picker.pick();
         assert_ne!(first, second);
         picker.failed(&first);
-        assert_eq!(
-            picker.pick(),
-            second,
-            "a late failure of the first does not skip the second"
-        );
+        assert_eq!(picker.pick(), second, "a late failure of the first does not skip the second");
         picker.failed(&second);
         assert_eq!(picker.pick(), first);
     }

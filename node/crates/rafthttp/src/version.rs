@@ -15,11 +15,7 @@ pub struct Version {
 impl Version {
     /// `major.minor.patch`
     pub const fn new(major: u32, minor: u32, patch: u32) -> Version {
-        Version {
-            major,
-            minor,
-            patch,
-        }
+        Version { major, minor, patch }
     }
 
     /// Parses three numbers separated by dots; a pre-release or build tag may follow.
@@ -108,16 +104,7 @@ mod tests {
     fn versions_are_read_strictly() {
         assert_eq!(Version::parse("3.7.3"), Some(Version::new(3, 7, 3)));
         assert_eq!(Version::parse("3.8.0-alpha.0"), Some(Version::new(3, 8, 0)));
-        for bad in [
-            "",
-            "3",
-            "3.7",
-            "3.7.x",
-            "3.7.3.4",
-            "+3.7.3",
-            "3..3",
-            "99999999999.0.0",
-        ] {
+        for bad in ["", "3", "3.7", "3.7.x", "3.7.3.4", "+3.7.3", "3..3", "99999999999.0.0"] {
             assert_eq!(Version::parse(bad), None, "{bad:?}");
         }
     }
@@ -138,11 +125,7 @@ mod tests {
         ];
         for (server, remote_min, expected) in cases {
             let map = headers(server, remote_min);
-            assert_eq!(
-                compatible(&map, ours, min),
-                expected,
-                "{server:?} {remote_min:?}"
-            );
+            assert_eq!(compatible(&map, ours, min), expected, "{server:?} {remote_min:?}");
         }
     }
 }

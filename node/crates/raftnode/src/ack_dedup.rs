@@ -61,13 +61,7 @@ mod tests {
     use super::*;
 
     fn ack(to: u64, term: u64, index: u64) -> Message {
-        Message {
-            msg_type: MessageType::MsgAppResp.into(),
-            to,
-            term,
-            index,
-            ..Message::default()
-        }
+        Message { msg_type: MessageType::MsgAppResp.into(), to, term, index, ..Message::default() }
     }
 
     fn pass(
@@ -115,10 +109,7 @@ mod tests {
         let mut dedup = AckDedup::default();
         pass(&mut dedup, &[ack(1, 2, 7)], 7, false);
         assert_eq!(pass(&mut dedup, &[ack(1, 2, 7)], 7, false), [ack(1, 2, 7)]);
-        let reject = Message {
-            reject: true,
-            ..ack(1, 2, 7)
-        };
+        let reject = Message { reject: true, ..ack(1, 2, 7) };
         let rejects = [reject];
         assert_eq!(pass(&mut dedup, &rejects, 8, false), rejects);
     }

@@ -73,11 +73,7 @@ pub enum Refusal {
     EntryCount { msg_type: i32, entries: usize },
     /// The entries are too large for the type.
     #[error("message of type {msg_type} has {bytes} bytes of entries, expected at most {max}")]
-    EntryBytes {
-        msg_type: i32,
-        bytes: usize,
-        max: usize,
-    },
+    EntryBytes { msg_type: i32, bytes: usize, max: usize },
     /// The indexes of the entries are not consecutive.
     #[error("entry {found}, expected {expected}")]
     EntryIndex { found: u64, expected: u64 },
@@ -96,12 +92,7 @@ pub enum Refusal {
     #[error(
         "entry {index} of {from} has term {theirs}, but it is committed with term {ours} on this member: one of the two logs is damaged"
     )]
-    Conflict {
-        from: MemberId,
-        index: u64,
-        theirs: u64,
-        ours: u64,
-    },
+    Conflict { from: MemberId, index: u64, theirs: u64, ours: u64 },
     /// A heartbeat with a commit index after the end of the log, from a member that is not the
     /// known leader.
     #[error("heartbeat with commit index {commit}, but the log ends at {last_index}")]
@@ -119,11 +110,7 @@ pub enum Refusal {
     Hint { index: u64, hint: u64 },
     /// A snapshot that etcd could not have created.
     #[error("invalid snapshot at index {index}, term {term}: {reason}")]
-    Snapshot {
-        index: u64,
-        term: u64,
-        reason: &'static str,
-    },
+    Snapshot { index: u64, term: u64, reason: &'static str },
     /// A valid message that cannot be processed in the current state; raft sends it again.
     #[error("cannot process the message now: {0}")]
     NotNow(&'static str),
@@ -145,10 +132,7 @@ pub(crate) fn admit(message: &Message, raft: &Raft<Log>, view: View) -> Result<(
         return Err(Refusal::Removed);
     }
     if message.to != raft.id {
-        return Err(Refusal::NotForUs {
-            to: MemberId(message.to),
-            id: MemberId(raft.id),
-        });
+        return Err(Refusal::NotForUs { to: MemberId(message.to), id: MemberId(raft.id) });
     }
     if message.from == 0 || message.from == raft.id {
         return Err(Refusal::From(MemberId(message.from)));
@@ -239,10 +223,7 @@ fn is_for_a_removed_member(message: &Message) -> bool {
 fn bounds(message: &Message, msg_type: MessageType) -> Result<(), Refusal> {
     let has_no_term = matches!(msg_type, MessageType::MsgProp | MessageType::MsgReadIndex);
     if has_no_term != (message.term == 0) || message.term > TERM_MAX {
-        return Err(Refusal::Term {
-            msg_type: message.msg_type,
-            term: message.term,
-        });
+        return Err(Refusal::Term { msg_type: message.msg_type, term: message.term });
     }
     for index in [message.index, message.commit, message.reject_hint] {
         if index > INDEX_MAX {
@@ -281,16 +262,9 @@ fn check_sender(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
 /// raft-rs panics if MsgProp or MsgReadIndex has no entry.
 fn proposal(message: &Message) -> Result<(), Refusal> {
     if message.entries.is_empty() {
-        return Err(Refusal::EntryCount {
-            msg_type: message.msg_type,
-            entries: 0,
-        });
+        return Err(Refusal::EntryCount { msg_type: message.msg_type, entries: 0 });
     }
-    let bytes = message
-        .entries
-        .iter()
-        .map(|entry| entry.data.len() + ENTRY_OVERHEAD_BYTES)
-        .sum();
+    let bytes = message.entries.iter().map(|entry| entry.data.len() + ENTRY_OVERHEAD_BYTES).sum();
     if bytes > PROPOSAL_BYTES_MAX {
         return Err(Refusal::EntryBytes {
             msg_type: message.msg_type,
@@ -336,10 +310,7 @@ fn append(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
     let mut low = message.log_term.max(1);
     for entry in &message.entries {
         if entry.index != before + 1 {
-            return Err(Refusal::EntryIndex {
-                found: entry.index,
-                expected: before + 1,
-            });
+            return Err(Refusal::EntryIndex { found: entry.index, expected: before + 1 });
         }
         if entry.term < low || entry.term > message.term {
             return Err(Refusal::EntryTerm {
@@ -359,10 +330,7 @@ fn append(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
         return Ok(()); // raft only responds with the current term
     }
     let previous = std::iter::once((message.index, message.log_term));
-    let entries = message
-        .entries
-        .iter()
-        .map(|entry| (entry.index, entry.term));
+    let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
     for (index, theirs) in previous.chain(entries) {
         if index > raft.raft_log.committed {
             break;
@@ -373,12 +341,7 @@ fn append(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
         if let Ok(ours) = raft.raft_log.term(index)
             && ours != theirs
         {
-            return Err(Refusal::Conflict {
-                from: MemberId(message.from),
-                index,
-                theirs,
-                ours,
-            });
+            return Err(Refusal::Conflict { from: MemberId(message.from), index, theirs, ours });
         }
     }
     Ok(())
@@ -396,10 +359,7 @@ fn append_response(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
     check_sender(message, raft)?;
     if message.reject {
         if message.reject_hint > message.index {
-            return Err(Refusal::Hint {
-                index: message.index,
-                hint: message.reject_hint,
-            });
+            return Err(Refusal::Hint { index: message.index, hint: message.reject_hint });
         }
         return Ok(());
     }
@@ -407,10 +367,7 @@ fn append_response(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
     // with log term 0. With a higher term, the message only makes this member a follower.
     let last_index = raft.raft_log.last_index();
     if message.term <= raft.term && message.index > last_index {
-        return Err(Refusal::AckBeyondLog {
-            index: message.index,
-            last_index,
-        });
+        return Err(Refusal::AckBeyondLog { index: message.index, last_index });
     }
     Ok(())
 }
@@ -436,18 +393,9 @@ fn heartbeat(message: &Message, raft: &Raft<Log>) -> Result<(), Refusal> {
 ///
 /// [`Refusal::Snapshot`]
 pub fn check_snapshot(message: &Message) -> Result<&SnapshotMetadata, Refusal> {
-    let metadata = message
-        .snapshot
-        .as_ref()
-        .and_then(|snapshot| snapshot.metadata.as_ref());
+    let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
     let (index, term) = metadata.map_or((0, 0), |metadata| (metadata.index, metadata.term));
-    let wrong = |reason| {
-        Err(Refusal::Snapshot {
-            index,
-            term,
-            reason,
-        })
-    };
+    let wrong = |reason| Err(Refusal::Snapshot { index, term, reason });
     let Some((metadata, conf_state)) =
         metadata.and_then(|metadata| Some((metadata, metadata.conf_state.as_ref()?)))
     else {
@@ -468,12 +416,7 @@ pub fn check_snapshot(message: &Message) -> Result<&SnapshotMetadata, Refusal> {
     {
         return wrong("joint conf state, which etcd does not use");
     }
-    let mut ids: Vec<u64> = conf_state
-        .voters
-        .iter()
-        .chain(&conf_state.learners)
-        .copied()
-        .collect();
+    let mut ids: Vec<u64> = conf_state.voters.iter().chain(&conf_state.learners).copied().collect();
     ids.sort_unstable();
     if ids[0] == 0 || ids.windows(2).any(|pair| pair[0] == pair[1]) {
         return wrong("ID 0 or a duplicate ID");

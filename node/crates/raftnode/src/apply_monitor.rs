@@ -167,9 +167,7 @@ impl ApplyMonitor {
             return Decision::Stay;
         }
         let is_connected = |voter: &&Voter| {
-            voter
-                .last_contact_ticks
-                .is_some_and(|ticks| ticks <= self.election_ticks)
+            voter.last_contact_ticks.is_some_and(|ticks| ticks <= self.election_ticks)
         };
         let next = voters
             .iter()
@@ -210,11 +208,7 @@ mod tests {
     }
 
     fn voter(id: u64, matched: u64, last_contact_ticks: Option<u64>) -> Voter {
-        Voter {
-            id,
-            matched,
-            last_contact_ticks,
-        }
+        Voter { id, matched, last_contact_ticks }
     }
 
     fn two() -> [Voter; 2] {
@@ -227,12 +221,7 @@ mod tests {
         ticks(&mut monitor, 100 * TIMEOUT, 5, 5);
         assert_eq!(monitor.decide(&two()), Decision::Stay);
         for applied in 6..500 {
-            ticks(
-                &mut monitor,
-                LEADER_STALLED_TIMEOUTS * TIMEOUT - 1,
-                1000,
-                applied,
-            );
+            ticks(&mut monitor, LEADER_STALLED_TIMEOUTS * TIMEOUT - 1, 1000, applied);
             assert_eq!(monitor.decide(&two()), Decision::Stay, "slow, not stopped");
         }
     }
@@ -298,10 +287,7 @@ mod tests {
         assert!(monitor.can_lead());
         monitor.set_writable(false);
         monitor.set_writable(true);
-        assert!(
-            !monitor.can_lead(),
-            "the disk has space only since this tick"
-        );
+        assert!(!monitor.can_lead(), "the disk has space only since this tick");
         ticks(&mut monitor, RECOVERY_TIMEOUTS * TIMEOUT, 6, 6);
         assert!(monitor.can_lead());
     }

@@ -59,10 +59,8 @@ pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error>
 /// applies only committed changes before it campaigns, and a majority of voters that are two changes
 /// old need not share a member with a majority of the current ones.
 fn implied_commit(entries: &[Entry]) -> u64 {
-    let mut changes = entries
-        .iter()
-        .rev()
-        .filter(|entry| entry.entry_type != i32::from(EntryType::EntryNormal));
+    let mut changes =
+        entries.iter().rev().filter(|entry| entry.entry_type != i32::from(EntryType::EntryNormal));
     match (changes.next(), changes.next()) {
         // No leader has appended the entries of a bootstrap, and a part of them is no configuration.
         (Some(last), Some(previous)) if last.term > BOOTSTRAP_TERM => previous.index,
@@ -86,8 +84,5 @@ pub(crate) fn first_conf_state(entries: &[Entry], commit: u64) -> ConfState {
             _ => None,
         })
         .collect();
-    ConfState {
-        voters,
-        ..ConfState::default()
-    }
+    ConfState { voters, ..ConfState::default() }
 }

@@ -83,23 +83,15 @@ impl Delivery {
     /// execute the change, because a snapshot that was received since then includes it.
     pub(crate) fn on_conf_result(&mut self, index: u64) -> bool {
         let expected = self.conf_results_pending.pop_front();
-        assert!(
-            expected == Some(index),
-            "conf result for index {index}, expected {expected:?}"
-        );
+        assert!(expected == Some(index), "conf result for index {index}, expected {expected:?}");
         index > self.conf_base
     }
 
     pub(crate) fn on_applied(&mut self, raw: &mut RawNode<Log>, applied: u64) {
         let end = self.installing.map_or(self.delivered, |index| index - 1);
+        assert!(applied <= end, "applied index {applied} reported, but only {end} was delivered");
         assert!(
-            applied <= end,
-            "applied index {applied} reported, but only {end} was delivered"
-        );
-        assert!(
-            self.conf_results_pending
-                .front()
-                .is_none_or(|&index| index > applied),
+            self.conf_results_pending.front().is_none_or(|&index| index > applied),
             "applied index {applied} reported before the result of the conf change at {:?}",
             self.conf_results_pending.front()
         );

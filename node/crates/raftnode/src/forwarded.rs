@@ -46,11 +46,7 @@ pub(crate) struct Forwarded {
 
 impl Forwarded {
     pub(crate) fn new(ticks_max: u64) -> Forwarded {
-        Forwarded {
-            messages: VecDeque::new(),
-            bytes: 0,
-            ticks_max,
-        }
+        Forwarded { messages: VecDeque::new(), bytes: 0, ticks_max }
     }
 
     /// Returns the proposal if this member is the leader and must append it. Otherwise sends it to
@@ -100,9 +96,7 @@ impl Forwarded {
     fn hold(&mut self, message: Message, now: u64) -> Result<(), Refusal> {
         let bytes = bytes(&message);
         if !self.messages.is_empty() && self.bytes + bytes > QUEUE_BYTES_MAX {
-            return Err(Refusal::NotNow(
-                "there is no leader, and too many proposals wait for one",
-            ));
+            return Err(Refusal::NotNow("there is no leader, and too many proposals wait for one"));
         }
         self.bytes += bytes;
         self.messages.push_back((now, message));

@@ -180,10 +180,7 @@ impl Log {
         for entry in entries {
             debug_assert_eq!(entry.index, self.last() + 1);
             if self.runs.back().is_none_or(|run| run.term != entry.term) {
-                self.runs.push_back(TermRun {
-                    first: entry.index,
-                    term: entry.term,
-                });
+                self.runs.push_back(TermRun { first: entry.index, term: entry.term });
             }
             self.bytes += cost(&entry);
             self.unapplied_bytes += cost(&entry);
@@ -210,20 +207,17 @@ impl Log {
         if self.last() == index {
             self.runs.clear();
         }
-        self.pending
-            .get_mut()
-            .snapshots_ready
-            .retain(|peer, snapshot| {
-                let usable = snapshot.get_metadata().index >= index;
-                if !usable {
-                    tracing::info!(
-                        peer,
-                        index,
-                        "dropped the snapshot for a peer, because it is older than the log"
-                    );
-                }
-                usable
-            });
+        self.pending.get_mut().snapshots_ready.retain(|peer, snapshot| {
+            let usable = snapshot.get_metadata().index >= index;
+            if !usable {
+                tracing::info!(
+                    peer,
+                    index,
+                    "dropped the snapshot for a peer, because it is older than the log"
+                );
+            }
+            usable
+        });
     }
 
     /// Replaces the log by a snapshot.
@@ -356,11 +350,7 @@ impl Pending {
             fetching.waiting.push(context);
         }
         if is_new {
-            self.fetches.push(Fetch {
-                from,
-                to,
-                max_bytes: FETCH_BYTES_MAX,
-            });
+            self.fetches.push(Fetch { from, to, max_bytes: FETCH_BYTES_MAX });
         }
     }
 }

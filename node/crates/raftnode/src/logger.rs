@@ -40,22 +40,12 @@ struct Text {
 
 impl Text {
     fn new(message: String) -> Text {
-        Text {
-            message,
-            values: String::new(),
-            id: 0,
-            term: 0,
-        }
+        Text { message, values: String::new(), id: 0, term: 0 }
     }
 
     /// The messages of an election get etcd's words, which analysers of logs count.
     fn finish(self) -> String {
-        let Text {
-            message,
-            values,
-            id,
-            term,
-        } = self;
+        let Text { message, values, id, term } = self;
         if message == "starting a new election" {
             format!("{id:x} is starting a new election at term {term}")
         } else if message.starts_with("became ") || message.starts_with("stepped down ") {
@@ -67,15 +57,7 @@ impl Text {
 }
 
 /// Keys whose values are member IDs, which users know in hexadecimal.
-const MEMBERS: &[&str] = &[
-    "from",
-    "id",
-    "leader id",
-    "leader_id",
-    "raft_id",
-    "to",
-    "vote",
-];
+const MEMBERS: &[&str] = &["from", "id", "leader id", "leader_id", "raft_id", "to", "vote"];
 
 impl Serializer for Text {
     fn emit_arguments(&mut self, key: Key, value: &Arguments<'_>) -> slog::Result {
@@ -113,10 +95,7 @@ mod tests {
             text.finish()
         };
         assert_eq!(text("newRaft"), "newRaft, term: 12, raft_id: 8211f1d0");
-        assert_eq!(
-            text("became leader at term 12"),
-            "8211f1d0 became leader at term 12"
-        );
+        assert_eq!(text("became leader at term 12"), "8211f1d0 became leader at term 12");
         assert_eq!(
             text("starting a new election"),
             "8211f1d0 is starting a new election at term 12"

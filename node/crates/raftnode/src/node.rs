@@ -132,11 +132,7 @@ impl RaftNode {
             apply_monitor: ApplyMonitor::new(election_ticks, applied),
             now: 0,
             last_state: (0, StateRole::Leader, 0),
-            reported: SoftState {
-                leader: None,
-                role: Role::Follower,
-                term: hard_state.term,
-            },
+            reported: SoftState { leader: None, role: Role::Follower, term: hard_state.term },
             writes: Writes::new(hard_state, recovered.hard_state),
             delivery: Delivery::new(applied),
             ack_dedup: AckDedup::default(),
@@ -196,11 +192,7 @@ impl RaftNode {
             if progress.is_none_or(|progress| progress.pending_snapshot != sent.index) {
                 continue; // a transfer of an earlier term
             }
-            let status = if sent.ok {
-                SnapshotStatus::Finish
-            } else {
-                SnapshotStatus::Failure
-            };
+            let status = if sent.ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
             self.raw.report_snapshot(sent.peer.0, status);
         }
         for peer in &inputs.unreachable {
@@ -220,8 +212,7 @@ impl RaftNode {
         self.release_forwarded(effects);
         self.propose(&mut inputs.proposals, effects);
         for tag in inputs.reads.drain(..) {
-            self.reads
-                .add_own(tag, self.removed.is_some(), self.now, effects);
+            self.reads.add_own(tag, self.removed.is_some(), self.now, effects);
         }
         self.now += u64::from(inputs.missed_ticks);
         for _ in 0..inputs.ticks {
@@ -237,8 +228,7 @@ impl RaftNode {
             self.writes.write_commit(&self.raw.raft, effects);
         }
         let committed = self.raw.raft.raft_log.committed;
-        self.ack_dedup
-            .pass(&mut effects.messages, committed, inputs.ticks > 0);
+        self.ack_dedup.pass(&mut effects.messages, committed, inputs.ticks > 0);
         if let Some(index) = inputs.compact_to {
             self.compact(index);
         }
@@ -337,8 +327,7 @@ impl RaftNode {
             self.raw.on_persist_ready(number);
             self.on_raft_change();
         }
-        self.delivery
-            .deliver(Vec::new(), self.writes.durable_commit(), effects);
+        self.delivery.deliver(Vec::new(), self.writes.durable_commit(), effects);
     }
 
     /// Processes the conf results in log order, with the installed snapshot at its position among
@@ -371,13 +360,9 @@ impl RaftNode {
         };
         // Every committed change must be passed to raft-rs, or it accepts no further one. A change
         // that it cannot execute (the removal of the last voter) has no effect on any member.
-        let applied = change
-            .map_err(|error| error.to_string())
-            .and_then(|change| {
-                self.raw
-                    .apply_conf_change(&change)
-                    .map_err(|error| error.to_string())
-            });
+        let applied = change.map_err(|error| error.to_string()).and_then(|change| {
+            self.raw.apply_conf_change(&change).map_err(|error| error.to_string())
+        });
         if let Err(error) = applied {
             tracing::error!(index = result.index, error, "conf change without effect");
             return;
@@ -404,14 +389,11 @@ impl RaftNode {
         self.removed = Some((index, RemovedLeader::new(&self.raw.raft)));
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
-        self.reads
-            .fail_all(ReadFailure::Removed, &mut effects.reads);
+        self.reads.fail_all(ReadFailure::Removed, &mut effects.reads);
     }
 
     fn on_fetched(&mut self, fetched: Fetched) {
-        let entries = fetched
-            .entries
-            .and_then(|entries| self.checked_fetch(fetched.from, entries));
+        let entries = fetched.entries.and_then(|entries| self.checked_fetch(fetched.from, entries));
         let log = self.raw.mut_store();
         let contexts = match entries {
             Some(entries) => log.fetched(fetched.from, entries),
@@ -471,11 +453,7 @@ impl RaftNode {
                     last_index,
                 });
             }
-            effects.refused.push(Refused {
-                from: MemberId(from),
-                msg_type,
-                reason,
-            });
+            effects.refused.push(Refused { from: MemberId(from), msg_type, reason });
         }
     }
 
@@ -495,9 +473,7 @@ impl RaftNode {
             self.contacts.insert(message.from, self.now);
         }
         if message.msg_type == i32::from(MessageType::MsgReadIndex) {
-            return self
-                .reads
-                .on_request(&self.raw.raft, message, self.now, effects);
+            return self.reads.on_request(&self.raw.raft, message, self.now, effects);
         }
         if message.msg_type == i32::from(MessageType::MsgReadIndexResp) {
             self.reads.on_response(&self.raw.raft, &message, effects);
@@ -541,9 +517,7 @@ impl RaftNode {
     // ---- proposals of peers ----
 
     fn on_forwarded(&mut self, message: Message, effects: &mut Effects) -> Result<(), Refusal> {
-        let routed = self
-            .forwarded
-            .route(&self.raw.raft, message, self.now, effects)?;
+        let routed = self.forwarded.route(&self.raw.raft, message, self.now, effects)?;
         let Some(mut message) = routed else {
             return Ok(());
         };
@@ -559,11 +533,7 @@ impl RaftNode {
         for message in self.forwarded.release(&self.raw.raft) {
             let (from, msg_type) = (MemberId(message.from), message.msg_type);
             if let Err(reason) = self.on_forwarded(message, effects) {
-                effects.refused.push(Refused {
-                    from,
-                    msg_type,
-                    reason,
-                });
+                effects.refused.push(Refused { from, msg_type, reason });
             }
         }
     }
@@ -586,11 +556,7 @@ impl RaftNode {
             }
             message.entries.push(entry);
         }
-        if message.entries.is_empty() {
-            verdict
-        } else {
-            Ok(())
-        }
+        if message.entries.is_empty() { verdict } else { Ok(()) }
     }
 
     /// Whether it is unknown from which configuration a conf change would start: the log may have
@@ -638,10 +604,8 @@ impl RaftNode {
                 }
             };
             // A conf change is proposed separately, so that it can be dropped separately.
-            let is_conf_change = matches!(
-                proposal.payload,
-                Payload::ConfChange(_) | Payload::ConfChangeHere { .. }
-            );
+            let is_conf_change =
+                matches!(proposal.payload, Payload::ConfChange(_) | Payload::ConfChangeHere { .. });
             if is_conf_change || batch.bytes + entry.data.len() > MESSAGE_BYTES_MAX as usize {
                 self.append(std::mem::take(&mut batch), effects);
             }
@@ -737,9 +701,7 @@ impl RaftNode {
         // cannot apply entries lets the others campaign first. Its election timer still runs,
         // because raft grants no vote within an election timeout of the last message from a leader.
         let delays_campaign = would_campaign && !self.all_durable()
-            || self
-                .apply_monitor
-                .delays_campaign(would_campaign && !is_alone);
+            || self.apply_monitor.delays_campaign(would_campaign && !is_alone);
         if delays_campaign {
             self.raw.raft.election_elapsed = next;
             return;
@@ -835,10 +797,8 @@ impl RaftNode {
             let snapshot = self.delivery.take_snapshot(&mut self.raw, &ready);
             let is_removed = self.removed.is_some();
             let committed =
-                self.writes
-                    .on_ready(&mut self.raw, ready, snapshot, is_removed, effects);
-            self.delivery
-                .deliver(committed, self.writes.durable_commit(), effects);
+                self.writes.on_ready(&mut self.raw, ready, snapshot, is_removed, effects);
+            self.delivery.deliver(committed, self.writes.durable_commit(), effects);
         }
         coalesce(&mut effects.messages, first_new, MESSAGE_BYTES_MAX);
     }
@@ -861,9 +821,7 @@ impl RaftNode {
         let mut needed_from = applied + 1;
         if raft.state == StateRole::Leader {
             let is_connected = |id: &u64| {
-                self.contacts
-                    .get(id)
-                    .is_some_and(|tick| self.now - tick <= self.election_ticks)
+                self.contacts.get(id).is_some_and(|tick| self.now - tick <= self.election_ticks)
             };
             for (id, progress) in raft.prs().iter() {
                 if *id != raft.id && is_connected(id) && progress.state != ProgressState::Snapshot {
@@ -878,9 +836,7 @@ impl RaftNode {
         let log = self.raw.mut_store();
         log.take_fetches(&mut effects.fetches);
         let wanted = log.take_snapshots_wanted();
-        effects
-            .snapshots_wanted
-            .extend(wanted.into_iter().map(MemberId));
+        effects.snapshots_wanted.extend(wanted.into_iter().map(MemberId));
         let raft = &self.raw.raft;
         let soft_state = SoftState {
             leader: member_id(raft.leader_id),
@@ -906,9 +862,7 @@ impl RaftNode {
 
 impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftNode")
-            .field("status", &self.status())
-            .finish_non_exhaustive()
+        f.debug_struct("RaftNode").field("status", &self.status()).finish_non_exhaustive()
     }
 }
 

@@ -41,18 +41,13 @@ pub(crate) fn coalesce(messages: &mut Vec<Message>, first: usize, max_bytes: u64
 }
 
 fn bytes_of(message: &Message) -> u64 {
-    message
-        .entries
-        .iter()
-        .map(|entry| entry.data.len() as u64)
-        .sum()
+    message.entries.iter().map(|entry| entry.data.len() as u64).sum()
 }
 
 fn follows(before: &Message, now: &Message) -> bool {
     let last = before.entries.last();
-    let (index, term) = last.map_or((before.index, before.log_term), |entry| {
-        (entry.index, entry.term)
-    });
+    let (index, term) =
+        last.map_or((before.index, before.log_term), |entry| (entry.index, entry.term));
     now.term == before.term && now.index == index && now.log_term == term
 }
 
@@ -95,21 +90,13 @@ mod tests {
         coalesce(&mut messages, 0, 100);
         assert_eq!(
             messages,
-            [
-                append(2, 4, &[5, 6, 7], 6),
-                append(3, 4, &[5, 6], 3),
-                append(3, 5, &[], 5)
-            ]
+            [append(2, 4, &[5, 6, 7], 6), append(3, 4, &[5, 6], 3), append(3, 5, &[], 5)]
         );
     }
 
     #[test]
     fn the_limit_in_bytes_and_older_messages_are_respected() {
-        let before = vec![
-            append(2, 4, &[5], 3),
-            append(2, 5, &[6], 3),
-            append(2, 6, &[7], 3),
-        ];
+        let before = vec![append(2, 4, &[5], 3), append(2, 5, &[6], 3), append(2, 6, &[7], 3)];
         let mut messages = before.clone();
         coalesce(&mut messages, 0, 20);
         assert_eq!(messages, [append(2, 4, &[5, 6], 3), append(2, 6, &[7], 3)]);

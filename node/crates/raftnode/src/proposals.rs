@@ -70,10 +70,9 @@ pub(crate) fn entry_of(
         }
     }
     let entry = match &proposal.payload {
-        Payload::Data(data) | Payload::DataHere { data, .. } => Entry {
-            data: data.clone(),
-            ..Entry::default()
-        },
+        Payload::Data(data) | Payload::DataHere { data, .. } => {
+            Entry { data: data.clone(), ..Entry::default() }
+        }
         Payload::ConfChange(change) | Payload::ConfChangeHere { change, .. } => {
             Change::from_conf_change(change).map_err(DropReason::Invalid)?;
             Entry {
@@ -84,10 +83,7 @@ pub(crate) fn entry_of(
         }
     };
     if entry.data.len() > PROPOSAL_BYTES_MAX {
-        return Err(DropReason::TooLarge {
-            bytes: entry.data.len(),
-            max: PROPOSAL_BYTES_MAX,
-        });
+        return Err(DropReason::TooLarge { bytes: entry.data.len(), max: PROPOSAL_BYTES_MAX });
     }
     Ok(entry)
 }

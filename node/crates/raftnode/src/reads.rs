@@ -105,10 +105,7 @@ impl Reads {
         } else {
             ReadFailure::TooMany
         };
-        effects.reads.push(ReadResult {
-            tag,
-            result: Err(failure),
-        });
+        effects.reads.push(ReadResult { tag, result: Err(failure) });
     }
 
     /// Processes a peer's MsgReadIndex: the leader adds the read, a follower forwards it.
@@ -187,11 +184,7 @@ impl Reads {
                             msg_type: MessageType::MsgReadIndex.into(),
                             from: id,
                             to: leader,
-                            entries: vec![Entry {
-                                term: raft.term,
-                                data,
-                                ..Entry::default()
-                            }],
+                            entries: vec![Entry { term: raft.term, data, ..Entry::default() }],
                             ..Message::default()
                         });
                     }
@@ -249,11 +242,7 @@ impl Reads {
             return Vec::new();
         }
         let round = self.round.take().expect("checked above");
-        round
-            .readers
-            .into_iter()
-            .map(|waiting| waiting.reader)
-            .collect()
+        round.readers.into_iter().map(|waiting| waiting.reader).collect()
     }
 
     /// Drops the reads of peers when this member is not the leader: they send them to the new
@@ -271,12 +260,10 @@ impl Reads {
     /// before [`Reads::expire`].
     pub(crate) fn log_slow(&mut self, now: u64, tick: Duration) {
         let open = self.round.iter().flat_map(|round| &round.readers);
-        let oldest = open
-            .chain(&self.waiting)
-            .find_map(|waiting| match waiting.reader {
-                Reader::Own(tag) => Some((tag, waiting.since)),
-                Reader::Peer(..) => None,
-            });
+        let oldest = open.chain(&self.waiting).find_map(|waiting| match waiting.reader {
+            Reader::Own(tag) => Some((tag, waiting.since)),
+            Reader::Peer(..) => None,
+        });
         let Some((tag, since)) = oldest else {
             return;
         };
@@ -303,18 +290,12 @@ impl Reads {
         let mut keep = |waiting: &Waiting| {
             let lives = now < waiting.since + timeout;
             if !lives && let Reader::Own(tag) = waiting.reader {
-                results.push(ReadResult {
-                    tag,
-                    result: Err(ReadFailure::TimedOut),
-                });
+                results.push(ReadResult { tag, result: Err(ReadFailure::TimedOut) });
             }
             lives
         };
         if let Some(round) = &mut self.round
-            && round
-                .readers
-                .first()
-                .is_some_and(|first| now >= first.since + timeout)
+            && round.readers.first().is_some_and(|first| now >= first.since + timeout)
         {
             round.readers.retain(&mut keep);
         }
@@ -332,10 +313,7 @@ impl Reads {
         let open = self.round.take().map_or(Vec::new(), |round| round.readers);
         for waiting in open.into_iter().chain(self.waiting.drain(..)) {
             if let Reader::Own(tag) = waiting.reader {
-                results.push(ReadResult {
-                    tag,
-                    result: Err(failure),
-                });
+                results.push(ReadResult { tag, result: Err(failure) });
             }
         }
     }
@@ -345,11 +323,7 @@ impl Reads {
     }
 
     fn close_if_empty(&mut self) {
-        if self
-            .round
-            .as_ref()
-            .is_some_and(|round| round.readers.is_empty())
-        {
+        if self.round.as_ref().is_some_and(|round| round.readers.is_empty()) {
             self.round = None;
         }
     }
@@ -359,10 +333,7 @@ impl Reads {
 fn respond(raft: &Raft<Log>, readers: Vec<Reader>, index: u64, effects: &mut Effects) {
     for reader in readers {
         match reader {
-            Reader::Own(tag) => effects.reads.push(ReadResult {
-                tag,
-                result: Ok(index),
-            }),
+            Reader::Own(tag) => effects.reads.push(ReadResult { tag, result: Ok(index) }),
             Reader::Peer(peer, entry) => effects.messages.push(Message {
                 msg_type: MessageType::MsgReadIndexResp.into(),
                 to: peer.0,
@@ -430,13 +401,7 @@ mod tests {
         reads.expire(19, &mut results);
         assert_eq!(results, []);
         reads.expire(20, &mut results);
-        assert_eq!(
-            results,
-            [ReadResult {
-                tag: 1,
-                result: Err(ReadFailure::TimedOut)
-            }]
-        );
+        assert_eq!(results, [ReadResult { tag: 1, result: Err(ReadFailure::TimedOut) }]);
         assert!(!reads.is_empty());
         reads.expire(27, &mut results);
         assert_eq!(results.len(), 2);

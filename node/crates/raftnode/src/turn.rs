@@ -73,10 +73,7 @@ impl std::fmt::Debug for Config {
             .field("pre_vote", &self.pre_vote)
             .field("log_bytes_max", &self.log_bytes_max)
             .field("unapplied_bytes_max", &self.unapplied_bytes_max)
-            .field(
-                "follower_unapplied_bytes_max",
-                &self.follower_unapplied_bytes_max,
-            )
+            .field("follower_unapplied_bytes_max", &self.follower_unapplied_bytes_max)
             .finish_non_exhaustive()
     }
 }

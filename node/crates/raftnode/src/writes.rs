@@ -216,9 +216,8 @@ impl Writes {
         effects: &mut Effects,
     ) {
         if !write.writes && self.pending.is_empty() {
-            let messages = messages
-                .into_iter()
-                .map(|message| outgoing(&raw.raft, is_removed, message));
+            let messages =
+                messages.into_iter().map(|message| outgoing(&raw.raft, is_removed, message));
             effects.messages.extend(messages);
             raw.on_persist_ready(self.number);
             return;

@@ -128,28 +128,18 @@ impl Change {
         let (change_type, context) = match self {
             Change::Add(member) => (ConfChangeType::ConfChangeAddNode, member.to_json()),
             Change::AddLearner(member) => {
-                let member = Member {
-                    is_learner: true,
-                    ..member.clone()
-                };
+                let member = Member { is_learner: true, ..member.clone() };
                 (ConfChangeType::ConfChangeAddLearnerNode, member.to_json())
             }
             Change::Promote(id) => {
                 let context = ConfContext {
-                    member: Member {
-                        id: *id,
-                        ..Member::default()
-                    },
+                    member: Member { id: *id, ..Member::default() },
                     is_promote: true,
                 };
                 (ConfChangeType::ConfChangeAddNode, context.to_json())
             }
             Change::Update { id, peer_urls } => {
-                let member = Member {
-                    id: *id,
-                    peer_urls: peer_urls.clone(),
-                    ..Member::default()
-                };
+                let member = Member { id: *id, peer_urls: peer_urls.clone(), ..Member::default() };
                 (ConfChangeType::ConfChangeUpdateNode, member.to_json())
             }
             Change::Remove(_) => (ConfChangeType::ConfChangeRemoveNode, String::new()),
@@ -167,10 +157,7 @@ impl Change {
         let mut change = self.to_conf_change(request_id);
         if let Change::AddLearner(member) = self {
             let context = LearnerContext {
-                member: Member {
-                    is_learner: true,
-                    ..member.clone()
-                },
+                member: Member { is_learner: true, ..member.clone() },
                 learners_max,
             };
             change.context = Bytes::from(go_json(&context));
@@ -214,18 +201,13 @@ impl Change {
         let ConfContext { member, is_promote } =
             ConfContext::from_json(&change.context).map_err(wrong)?;
         if member.id.0 != change.node_id {
-            return Err(Error::IdsDiffer {
-                node_id: change.node_id,
-                context_id: member.id.0,
-            });
+            return Err(Error::IdsDiffer { node_id: change.node_id, context_id: member.id.0 });
         }
         if is_promote && change_type == ConfChangeType::ConfChangeAddNode {
             return Ok(Change::Promote(member.id));
         }
         if is_promote {
-            return Err(wrong(
-                "isPromote is true, but the change is not a promotion".to_owned(),
-            ));
+            return Err(wrong("isPromote is true, but the change is not a promotion".to_owned()));
         }
         if member.peer_urls.is_empty() {
             return Err(wrong("peerURLs is empty".to_owned()));
@@ -242,10 +224,9 @@ impl Change {
         Ok(match change_type {
             ConfChangeType::ConfChangeAddNode => Change::Add(member),
             ConfChangeType::ConfChangeAddLearnerNode => Change::AddLearner(member),
-            ConfChangeType::ConfChangeUpdateNode => Change::Update {
-                id: member.id,
-                peer_urls: member.peer_urls,
-            },
+            ConfChangeType::ConfChangeUpdateNode => {
+                Change::Update { id: member.id, peer_urls: member.peer_urls }
+            }
             ConfChangeType::ConfChangeRemoveNode => Change::Remove(member.id),
         })
     }
@@ -263,10 +244,7 @@ pub fn decode_conf_change(entry: &Entry) -> Result<ConfChange, Error> {
             return Err(Error::ConfChangeV2 { index: entry.index });
         }
         _ => {
-            return Err(Error::EntryType {
-                index: entry.index,
-                entry_type: entry.entry_type,
-            });
+            return Err(Error::EntryType { index: entry.index, entry_type: entry.entry_type });
         }
     }
     let change =
@@ -298,14 +276,7 @@ pub fn check_conf_change(entry: &Entry) -> Result<Option<(ConfChange, Change)>, 
 }
 
 /// The keys of the context; Go ignores their case.
-const KEYS: [&str; 6] = [
-    "id",
-    "peerURLs",
-    "isLearner",
-    "name",
-    "clientURLs",
-    "isPromote",
-];
+const KEYS: [&str; 6] = ["id", "peerURLs", "isLearner", "name", "clientURLs", "isPromote"];
 
 /// Key in the context of a new learner: the limit of learners that the leader applied.
 pub const LEARNERS_MAX_KEY: &str = "quorateMaxLearners";
@@ -358,10 +329,7 @@ pub fn go_json<T: Serialize>(value: &T) -> String {
         .replace('\u{2029}', "\\u2029")
 }
 
-#[expect(
-    clippy::trivially_copy_pass_by_ref,
-    reason = "serde passes a reference"
-)]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn is_false(value: &bool) -> bool {
     !value
 }
@@ -370,9 +338,5 @@ fn null_if_empty<S: serde::Serializer>(
     list: &Vec<String>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    if list.is_empty() {
-        serializer.serialize_none()
-    } else {
-        list.serialize(serializer)
-    }
+    if list.is_empty() { serializer.serialize_none() } else { list.serialize(serializer) }
 }

@@ -31,17 +31,8 @@ use crate::{
 /// context of a conf change is not checked, since an entry in the log must mean the same on all
 /// members. A proposal must pass [`crate::conf::check_conf_change`] first.
 pub fn entry_to_raft(entry: Entry) -> Result<eraftpb::Entry, Error> {
-    let Entry {
-        entry_type,
-        term,
-        index,
-        data,
-    } = entry;
-    let mut raft_entry = eraftpb::Entry {
-        term,
-        index,
-        ..Default::default()
-    };
+    let Entry { entry_type, term, index, data } = entry;
+    let mut raft_entry = eraftpb::Entry { term, index, ..Default::default() };
     match EntryType::try_from(entry_type) {
         Ok(EntryType::EntryNormal) => raft_entry.data = data,
         Ok(EntryType::EntryConfChange) => {
@@ -73,18 +64,10 @@ pub fn entry_from_raft(entry: eraftpb::Entry) -> Entry {
             (EntryType::EntryConfChange, entry.context)
         }
         eraftpb::EntryType::EntryConfChangeV2 => {
-            panic!(
-                "raft-rs created a joint conf change at index {}",
-                entry.index
-            )
+            panic!("raft-rs created a joint conf change at index {}", entry.index)
         }
     };
-    Entry {
-        entry_type: entry_type.into(),
-        term: entry.term,
-        index: entry.index,
-        data,
-    }
+    Entry { entry_type: entry_type.into(), term: entry.term, index: entry.index, data }
 }
 
 /// Converts a message from the network for raft-rs.
@@ -94,17 +77,10 @@ pub fn entry_from_raft(entry: eraftpb::Entry) -> Entry {
 /// If raft-rs does not have the type (etcd's storage messages 19 to 22 and ForgetLeader 23 are
 /// local to a member), or if [`entry_to_raft`] rejects an entry.
 pub fn message_to_raft(message: Message) -> Result<eraftpb::Message, Error> {
-    let unknown = || Error::MessageType {
-        msg_type: message.msg_type,
-        from: message.from,
-    };
+    let unknown = || Error::MessageType { msg_type: message.msg_type, from: message.from };
     let msg_type = MessageType::try_from(message.msg_type).map_err(|_| unknown())?;
     let raft_type = message_type_to_raft(msg_type).ok_or_else(unknown)?;
-    let entries = message
-        .entries
-        .into_iter()
-        .map(entry_to_raft)
-        .collect::<Result<Vec<_>, _>>()?;
+    let entries = message.entries.into_iter().map(entry_to_raft).collect::<Result<Vec<_>, _>>()?;
     let mut raft_message = eraftpb::Message {
         msg_type: raft_type,
         to: message.to,
@@ -133,10 +109,7 @@ pub fn message_to_raft(message: Message) -> Result<eraftpb::Message, Error> {
 pub fn message_from_raft(message: eraftpb::Message) -> Message {
     let msg_type = message_type_from_raft(message.msg_type);
     let has_commit = !is_vote(msg_type)
-        && !matches!(
-            msg_type,
-            MessageType::MsgAppResp | MessageType::MsgHeartbeatResp
-        );
+        && !matches!(msg_type, MessageType::MsgAppResp | MessageType::MsgHeartbeatResp);
     let snapshot = (msg_type == MessageType::MsgSnap)
         .then(|| snapshot_from_raft(message.snapshot.into_option().unwrap_or_default()));
     Message {
@@ -146,12 +119,7 @@ pub fn message_from_raft(message: eraftpb::Message) -> Message {
         term: message.term,
         log_term: message.log_term,
         index: message.index,
-        entries: message
-            .entries
-            .into_vec()
-            .into_iter()
-            .map(entry_from_raft)
-            .collect(),
+        entries: message.entries.into_vec().into_iter().map(entry_from_raft).collect(),
         commit: if has_commit { message.commit } else { 0 },
         snapshot,
         reject: message.reject,
@@ -172,11 +140,7 @@ pub fn hard_state_to_raft(hard_state: &HardState) -> eraftpb::HardState {
 
 /// Converts a hard state from raft-rs.
 pub fn hard_state_from_raft(hard_state: &eraftpb::HardState) -> HardState {
-    HardState {
-        term: hard_state.term,
-        vote: hard_state.vote,
-        commit: hard_state.commit,
-    }
+    HardState { term: hard_state.term, vote: hard_state.vote, commit: hard_state.commit }
 }
 
 /// Converts a conf state for raft-rs.
@@ -211,10 +175,7 @@ pub fn snapshot_to_raft(snapshot: Snapshot) -> eraftpb::Snapshot {
         ..Default::default()
     };
     raft_metadata.set_conf_state(conf_state_to_raft(metadata.conf_state.unwrap_or_default()));
-    let mut raft_snapshot = eraftpb::Snapshot {
-        data: snapshot.data,
-        ..Default::default()
-    };
+    let mut raft_snapshot = eraftpb::Snapshot { data: snapshot.data, ..Default::default() };
     raft_snapshot.set_metadata(raft_metadata);
     raft_snapshot
 }
@@ -255,12 +216,7 @@ pub fn conf_change_to_raft(change: &ConfChange) -> Result<eraftpb::ConfChange, E
             (eraftpb::ConfChangeType::AddLearnerNode, change.node_id)
         }
     };
-    Ok(eraftpb::ConfChange {
-        change_type: raft_type,
-        node_id,
-        id: change.id,
-        ..Default::default()
-    })
+    Ok(eraftpb::ConfChange { change_type: raft_type, node_id, id: change.id, ..Default::default() })
 }
 
 /// Returns the conf change that raft-rs must apply in place of one that failed validation when it
@@ -272,11 +228,7 @@ pub fn empty_conf_change_to_raft() -> eraftpb::ConfChange {
 
 /// Encodes the conf change that raft-rs decodes instead of etcd's bytes.
 fn conf_change_stub(index: u64, data: &Bytes) -> Result<Bytes, Error> {
-    let undecodable = |reason: String| Error::ConfChangeBytes {
-        index,
-        length: data.len(),
-        reason,
-    };
+    let undecodable = |reason: String| Error::ConfChangeBytes { index, length: data.len(), reason };
     if data.is_empty() {
         // With empty bytes in `context`, `entry_from_raft` could not restore the entry.
         return Err(undecodable("no bytes".to_owned()));

@@ -125,11 +125,7 @@ pub enum Error {
     #[error(
         "conf change of node {node_id:x} has a context of {length} bytes that etcd cannot apply: {reason}"
     )]
-    Context {
-        node_id: u64,
-        length: usize,
-        reason: String,
-    },
+    Context { node_id: u64, length: usize, reason: String },
     /// The context is that of another member. etcd panics when it applies such a change.
     #[error("conf change of node {node_id:x} has a context for member {context_id:x}")]
     IdsDiffer { node_id: u64, context_id: u64 },

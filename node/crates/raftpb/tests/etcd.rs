@@ -26,11 +26,7 @@ fn generated_code_matches_the_proto_file() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     let descriptors = protox::compile(["raftpb.proto"], [package.join("proto")]).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    prost_build::Config::new()
-        .bytes(["."])
-        .out_dir(dir.path())
-        .compile_fds(descriptors)
-        .unwrap();
+    prost_build::Config::new().bytes(["."]).out_dir(dir.path()).compile_fds(descriptors).unwrap();
     let generated = fs::read(dir.path().join("raftpb.rs")).unwrap();
     let committed = package.join("src/generated.rs");
     if std::env::var("QUORATE_BLESS").is_ok_and(|value| value == "1") {
@@ -53,10 +49,7 @@ fn go(name: &str) -> &'static str {
 
 fn go_bytes(name: &str) -> Bytes {
     let hex = go(name);
-    (0..hex.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-        .collect()
+    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
 /// Asserts that Go's bytes decode to `value`.
@@ -80,20 +73,11 @@ fn assert_same_bytes<M: prost::Message + Default + PartialEq + std::fmt::Debug>(
 const LEARNER: u64 = 10_276_657_743_932_975_437;
 
 fn normal_entry() -> Entry {
-    Entry {
-        term: 2,
-        index: 7,
-        data: Bytes::from_static(b"put"),
-        ..Entry::default()
-    }
+    Entry { term: 2, index: 7, data: Bytes::from_static(b"put"), ..Entry::default() }
 }
 
 fn empty_entry() -> Entry {
-    Entry {
-        term: 2,
-        index: 8,
-        ..Entry::default()
-    }
+    Entry { term: 2, index: 8, ..Entry::default() }
 }
 
 fn learner_change() -> ConfChange {
@@ -115,32 +99,18 @@ fn conf_entry() -> Entry {
 }
 
 fn conf_state() -> ConfState {
-    ConfState {
-        voters: vec![1, 300, 1 << 63],
-        learners: vec![4],
-        ..ConfState::default()
-    }
+    ConfState { voters: vec![1, 300, 1 << 63], learners: vec![4], ..ConfState::default() }
 }
 
 fn snapshot() -> Snapshot {
     Snapshot {
         data: Bytes::from_static(b"{}"),
-        metadata: Some(SnapshotMetadata {
-            conf_state: Some(conf_state()),
-            index: 100,
-            term: 3,
-        }),
+        metadata: Some(SnapshotMetadata { conf_state: Some(conf_state()), index: 100, term: 3 }),
     }
 }
 
 fn message(msg_type: MessageType) -> Message {
-    Message {
-        msg_type: msg_type.into(),
-        to: 2,
-        from: 1,
-        term: 2,
-        ..Message::default()
-    }
+    Message { msg_type: msg_type.into(), to: 2, from: 1, term: 2, ..Message::default() }
 }
 
 #[test]
@@ -149,17 +119,10 @@ fn encoding_matches_go() {
     assert_same_bytes("entry_lean", &empty_entry());
     assert_same_bytes("entry_conf", &conf_entry());
     assert_same_bytes("conf_change_learner", &learner_change());
-    assert_same_bytes(
-        "conf_change_remove",
-        &Change::Remove(MemberId(2)).to_conf_change(5),
-    );
+    assert_same_bytes("conf_change_remove", &Change::Remove(MemberId(2)).to_conf_change(5));
     assert_decodes("conf_state", &conf_state());
     assert_same_bytes("conf_state_lean", &conf_state());
-    let hard_state = HardState {
-        term: 3,
-        vote: 0,
-        commit: 9,
-    };
+    let hard_state = HardState { term: 3, vote: 0, commit: 9 };
     assert_decodes("hard_state", &hard_state);
     assert_same_bytes("hard_state_lean", &hard_state);
     assert_decodes("snapshot", &snapshot());
@@ -205,18 +168,11 @@ fn encoding_matches_go() {
     );
     assert_decodes(
         "msg_snap",
-        &Message {
-            term: 3,
-            snapshot: Some(snapshot()),
-            ..message(MessageType::MsgSnap)
-        },
+        &Message { term: 3, snapshot: Some(snapshot()), ..message(MessageType::MsgSnap) },
     );
     assert_same_bytes(
         "msg_link_heartbeat",
-        &Message {
-            msg_type: MessageType::MsgHeartbeat.into(),
-            ..Message::default()
-        },
+        &Message { msg_type: MessageType::MsgHeartbeat.into(), ..Message::default() },
     );
 }
 
@@ -230,10 +186,7 @@ fn packed_repeated_numbers_are_decoded() {
 #[test]
 fn ids_are_printed_in_hex_without_padding() {
     assert_eq!(MemberId(0xab).to_string(), "ab");
-    assert_eq!(
-        MemberId::from_hex("8e9e05c52164694d"),
-        Some(MemberId(LEARNER))
-    );
+    assert_eq!(MemberId::from_hex("8e9e05c52164694d"), Some(MemberId(LEARNER)));
     for wrong in ["", "+1", "0x1", "1ffffffffffffffff", "g"] {
         assert_eq!(MemberId::from_hex(wrong), None, "{wrong:?}");
     }
@@ -256,10 +209,7 @@ fn fields_of_raft_rs_are_not_sent() {
         ..Default::default()
     };
     let sent = message_from_raft(raft_message);
-    let expected = Message {
-        commit: 6,
-        ..message(MessageType::MsgApp)
-    };
+    let expected = Message { commit: 6, ..message(MessageType::MsgApp) };
     assert_eq!(sent.encode_to_vec(), expected.encode_to_vec());
 }
 
@@ -283,10 +233,7 @@ fn vote_messages_have_no_commit() {
         MessageType::MsgPreVote,
         MessageType::MsgPreVoteResp,
     ] {
-        let with_commit = Message {
-            commit: 5,
-            ..message(msg_type)
-        };
+        let with_commit = Message { commit: 5, ..message(msg_type) };
         let mut converted = message_to_raft(with_commit).unwrap();
         assert_eq!((converted.commit, converted.commit_term), (0, 0));
         converted.commit = 5;
@@ -316,20 +263,13 @@ fn the_empty_snapshot_of_older_releases_is_dropped() {
 #[test]
 fn local_and_unknown_message_types_are_rejected() {
     for msg_type in [19, 20, 21, 22, 23, 24, -1] {
-        let rejected = message_to_raft(Message {
-            msg_type,
-            from: 7,
-            ..Message::default()
-        });
+        let rejected = message_to_raft(Message { msg_type, from: 7, ..Message::default() });
         assert_eq!(rejected, Err(Error::MessageType { msg_type, from: 7 }));
     }
     let storage = Message::decode(go_bytes("msg_storage_append")).unwrap();
     assert!(message_to_raft(storage).is_err());
     for msg_type in 0..=18 {
-        let converted = message_to_raft(Message {
-            msg_type,
-            ..Message::default()
-        });
+        let converted = message_to_raft(Message { msg_type, ..Message::default() });
         assert_eq!(message_from_raft(converted.unwrap()).msg_type, msg_type);
     }
 }
@@ -338,14 +278,8 @@ fn local_and_unknown_message_types_are_rejected() {
 fn conversion_does_not_copy_bytes() {
     let data = Bytes::from(vec![7; 100]);
     let sent = Message {
-        entries: vec![Entry {
-            data: data.clone(),
-            ..Entry::default()
-        }],
-        snapshot: Some(Snapshot {
-            data: data.clone(),
-            metadata: None,
-        }),
+        entries: vec![Entry { data: data.clone(), ..Entry::default() }],
+        snapshot: Some(Snapshot { data: data.clone(), metadata: None }),
         context: data.clone(),
         ..message(MessageType::MsgSnap)
     };
@@ -368,24 +302,14 @@ fn member(id: u64) -> Member {
 #[test]
 fn json_matches_go() {
     let urls = ["http://127.0.0.1:2380", "http://[::1]:2380"].map(str::to_owned);
-    let added = Member {
-        id: MemberId(LEARNER),
-        peer_urls: urls.into(),
-        ..Member::default()
-    };
-    let learner = Member {
-        is_learner: true,
-        ..added.clone()
-    };
+    let added = Member { id: MemberId(LEARNER), peer_urls: urls.into(), ..Member::default() };
+    let learner = Member { is_learner: true, ..added.clone() };
     let full = Member {
         name: "é<a>&\"b\\\u{2028}\u{7f}\t\u{1}\u{8}\u{c}/".to_owned(),
         client_urls: vec!["http://127.0.0.1:2379".to_owned()],
         ..added.clone()
     };
-    let context = ConfContext {
-        member: full.clone(),
-        is_promote: false,
-    };
+    let context = ConfContext { member: full.clone(), is_promote: false };
     assert_eq!(added.to_json(), go("json_add"));
     assert_eq!(learner.to_json(), go("json_learner"));
     assert_eq!(full.to_json(), go("json_full"));
@@ -397,15 +321,8 @@ fn json_matches_go() {
         let read = ConfContext::from_json(go(json).as_bytes()).unwrap();
         assert_eq!((&read.member, read.is_promote), (member, false));
     }
-    assert_eq!(
-        ConfContext::from_json(go("json_context_full").as_bytes()).unwrap(),
-        context
-    );
-    assert!(
-        ConfContext::from_json(go("json_promote").as_bytes())
-            .unwrap()
-            .is_promote
-    );
+    assert_eq!(ConfContext::from_json(go("json_context_full").as_bytes()).unwrap(), context);
+    assert!(ConfContext::from_json(go("json_promote").as_bytes()).unwrap().is_promote);
 }
 
 #[test]
@@ -416,10 +333,7 @@ fn a_conf_change_is_converted_to_a_stub_and_keeps_its_bytes() {
     let stub: eraftpb::ConfChange = protobuf::Message::parse_from_bytes(&converted.data).unwrap();
     assert_eq!(stub.change_type, eraftpb::ConfChangeType::AddLearnerNode);
     assert_eq!((stub.node_id, stub.id), (LEARNER, 0x1234_5678_90ab_cdef));
-    assert!(
-        stub.context.is_empty(),
-        "etcd's bytes must not be in the stub, too"
-    );
+    assert!(stub.context.is_empty(), "etcd's bytes must not be in the stub, too");
     assert_eq!(entry_from_raft(converted), entry);
 }
 
@@ -431,55 +345,25 @@ fn raft_applies_the_corresponding_change() {
         (Change::Remove(MemberId(4)), RemoveNode, 4),
         (Change::AddLearner(member(4)), AddLearnerNode, 4),
         (Change::Promote(MemberId(4)), AddNode, 4),
-        (
-            Change::Update {
-                id: MemberId(4),
-                peer_urls: vec!["http://a:1".to_owned()],
-            },
-            AddNode,
-            0,
-        ),
+        (Change::Update { id: MemberId(4), peer_urls: vec!["http://a:1".to_owned()] }, AddNode, 0),
     ];
     for (change, change_type, node_id) in cases {
         let applied = conf_change_to_raft(&change.to_conf_change(9)).unwrap();
-        assert_eq!(
-            (applied.change_type, applied.node_id),
-            (change_type, node_id),
-            "{change:?}"
-        );
+        assert_eq!((applied.change_type, applied.node_id), (change_type, node_id), "{change:?}");
     }
     assert_eq!(empty_conf_change_to_raft().node_id, 0);
-    let unknown = ConfChange {
-        change_type: 4,
-        ..ConfChange::default()
-    };
+    let unknown = ConfChange { change_type: 4, ..ConfChange::default() };
     assert_eq!(conf_change_to_raft(&unknown), Err(Error::ConfChangeType(4)));
 }
 
 #[test]
 fn entries_that_etcd_does_not_write_are_rejected() {
-    let joint = Entry {
-        entry_type: EntryType::EntryConfChangeV2.into(),
-        index: 5,
-        ..Entry::default()
-    };
-    assert_eq!(
-        entry_to_raft(joint.clone()),
-        Err(Error::ConfChangeV2 { index: 5 })
-    );
-    assert_eq!(
-        conf::check_conf_change(&joint),
-        Err(Error::ConfChangeV2 { index: 5 })
-    );
-    let unknown = Entry {
-        entry_type: 3,
-        index: 5,
-        ..Entry::default()
-    };
-    let expected = Error::EntryType {
-        index: 5,
-        entry_type: 3,
-    };
+    let joint =
+        Entry { entry_type: EntryType::EntryConfChangeV2.into(), index: 5, ..Entry::default() };
+    assert_eq!(entry_to_raft(joint.clone()), Err(Error::ConfChangeV2 { index: 5 }));
+    assert_eq!(conf::check_conf_change(&joint), Err(Error::ConfChangeV2 { index: 5 }));
+    let unknown = Entry { entry_type: 3, index: 5, ..Entry::default() };
+    let expected = Error::EntryType { index: 5, entry_type: 3 };
     assert_eq!(entry_to_raft(unknown.clone()), Err(expected.clone()));
     assert_eq!(conf::check_conf_change(&unknown), Err(expected));
     for data in [&b""[..], b"\xff", b"\x10\x09"] {
@@ -490,10 +374,7 @@ fn entries_that_etcd_does_not_write_are_rejected() {
         };
         assert!(entry_to_raft(damaged.clone()).is_err(), "{data:?}");
         assert!(conf::check_conf_change(&damaged).is_err(), "{data:?}");
-        let app = Message {
-            entries: vec![damaged],
-            ..message(MessageType::MsgApp)
-        };
+        let app = Message { entries: vec![damaged], ..message(MessageType::MsgApp) };
         assert!(message_to_raft(app).is_err(), "{data:?}");
     }
 }
@@ -528,28 +409,12 @@ fn proposals_that_would_stop_an_etcd_member_are_rejected() {
     const PROMOTE: &str = r#"{"id":4,"peerURLs":null,"isPromote":true}"#;
 
     assert_eq!(check(Add.into(), 4, VALID), Ok(Change::Add(member(4))));
-    assert_eq!(
-        check(Add.into(), 4, PROMOTE),
-        Ok(Change::Promote(MemberId(4)))
-    );
+    assert_eq!(check(Add.into(), 4, PROMOTE), Ok(Change::Promote(MemberId(4))));
     assert_eq!(check(Remove.into(), 4, ""), Ok(Change::Remove(MemberId(4))));
-    assert!(matches!(
-        check(Learner.into(), 4, VALID_LEARNER),
-        Ok(Change::AddLearner(_))
-    ));
-    assert!(matches!(
-        check(Update.into(), 4, VALID),
-        Ok(Change::Update { .. })
-    ));
+    assert!(matches!(check(Learner.into(), 4, VALID_LEARNER), Ok(Change::AddLearner(_))));
+    assert!(matches!(check(Update.into(), 4, VALID), Ok(Change::Update { .. })));
     // Unknown keys, for example of a later etcd, are ignored as in Go.
-    assert!(
-        check(
-            Add.into(),
-            4,
-            r#"{"id":4,"peerURLs":["http://a:1"],"zone":{"a":[1]}}"#
-        )
-        .is_ok()
-    );
+    assert!(check(Add.into(), 4, r#"{"id":4,"peerURLs":["http://a:1"],"zone":{"a":[1]}}"#).is_ok());
 
     // Invalid type or node.
     assert_eq!(check(4, 4, VALID), Err(Error::ConfChangeType(4)));
@@ -558,10 +423,7 @@ fn proposals_that_would_stop_an_etcd_member_are_rejected() {
     assert_eq!(check(Remove.into(), 0, ""), Err(Error::NoNode { id: 1 }));
     // Different IDs.
     for change_type in [Add, Update, Learner] {
-        let differ = Error::IdsDiffer {
-            node_id: 5,
-            context_id: 4,
-        };
+        let differ = Error::IdsDiffer { node_id: 5, context_id: 4 };
         assert_eq!(check(change_type.into(), 5, VALID), Err(differ));
     }
     // A context that must be empty, and empty ones that must not.
@@ -605,10 +467,7 @@ fn proposals_that_would_stop_an_etcd_member_are_rejected() {
 /// Returns a node that is the only voter and the leader.
 fn leader() -> RawNode<MemStorage> {
     let storage = MemStorage::new_with_conf_state((vec![1], vec![]));
-    let config = Config {
-        id: 1,
-        ..Config::default()
-    };
+    let config = Config { id: 1, ..Config::default() };
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let mut node = RawNode::new(&config, storage, &logger).unwrap();
     node.campaign().unwrap();
@@ -632,8 +491,7 @@ fn process_ready(node: &mut RawNode<MemStorage>) -> Vec<Entry> {
         for entry in committed.into_iter().map(entry_from_raft) {
             if entry.entry_type == i32::from(EntryType::EntryConfChange) {
                 let change = conf::decode_conf_change(&entry).unwrap();
-                node.apply_conf_change(&conf_change_to_raft(&change).unwrap())
-                    .unwrap();
+                node.apply_conf_change(&conf_change_to_raft(&change).unwrap()).unwrap();
                 changes.push(entry);
             }
         }
@@ -669,17 +527,11 @@ fn raft_applies_converted_changes_like_etcd() {
         propose(&mut node, entry.clone()).unwrap();
         let applied = process_ready(&mut node);
         assert_eq!(applied.len(), 1, "{change:?}");
-        assert_eq!(
-            applied[0].data, entry.data,
-            "the log must keep etcd's bytes"
-        );
+        assert_eq!(applied[0].data, entry.data, "the log must keep etcd's bytes");
         voters_and_learners(&node)
     };
     assert_eq!(apply(Change::AddLearner(member(4))), (vec![1], vec![4]));
-    let update = |id| Change::Update {
-        id: MemberId(id),
-        peer_urls: vec!["http://a:1".to_owned()],
-    };
+    let update = |id| Change::Update { id: MemberId(id), peer_urls: vec!["http://a:1".to_owned()] };
     // Without the stub, raft-rs would read these as "add learner 1" and demote the voter.
     assert_eq!(apply(update(1)), (vec![1], vec![4]));
     assert_eq!(apply(update(4)), (vec![1], vec![4]));
@@ -699,10 +551,7 @@ fn raft_drops_a_new_learner_without_the_stub() {
     };
     proposal.mut_entries().push(entry);
     let dropped = node.raft.step(proposal);
-    assert!(
-        matches!(dropped, Err(raft::Error::ProposalDropped)),
-        "{dropped:?}"
-    );
+    assert!(matches!(dropped, Err(raft::Error::ProposalDropped)), "{dropped:?}");
 }
 
 #[test]
@@ -713,11 +562,7 @@ fn a_second_change_is_ignored_while_one_is_pending() {
     assert_eq!(process_ready(&mut node).len(), 1);
     assert_eq!(voters_and_learners(&node), (vec![1], vec![4]));
     propose(&mut node, Change::AddLearner(member(5)).to_entry(3)).unwrap();
-    assert_eq!(
-        process_ready(&mut node).len(),
-        1,
-        "the ignored change must not block the next one"
-    );
+    assert_eq!(process_ready(&mut node).len(), 1, "the ignored change must not block the next one");
     assert_eq!(voters_and_learners(&node), (vec![1], vec![4, 5]));
 }
 
@@ -725,8 +570,7 @@ fn a_second_change_is_ignored_while_one_is_pending() {
 fn a_change_that_failed_validation_has_no_effect() {
     let mut node = leader();
     propose(&mut node, Change::AddLearner(member(4)).to_entry(1)).unwrap();
-    node.apply_conf_change(&empty_conf_change_to_raft())
-        .unwrap();
+    node.apply_conf_change(&empty_conf_change_to_raft()).unwrap();
     assert_eq!(voters_and_learners(&node), (vec![1], vec![]));
 }
 
@@ -737,18 +581,10 @@ fn any_change() -> impl Strategy<Value = Change> {
     let urls = proptest::collection::vec(text, 1..3);
     (0..5, 1..u64::MAX, urls, text).prop_map(|(kind, id, peer_urls, name)| {
         let id = MemberId(id);
-        let member = Member {
-            id,
-            peer_urls: peer_urls.clone(),
-            name,
-            ..Member::default()
-        };
+        let member = Member { id, peer_urls: peer_urls.clone(), name, ..Member::default() };
         match kind {
             0 => Change::Add(member),
-            1 => Change::AddLearner(Member {
-                is_learner: true,
-                ..member
-            }),
+            1 => Change::AddLearner(Member { is_learner: true, ..member }),
             2 => Change::Promote(id),
             3 => Change::Update { id, peer_urls },
             _ => Change::Remove(id),
@@ -758,10 +594,7 @@ fn any_change() -> impl Strategy<Value = Change> {
 
 fn any_entry() -> impl Strategy<Value = Entry> {
     let data = proptest::collection::vec(any::<u8>(), 0..20);
-    let normal = data.prop_map(|data| Entry {
-        data: data.into(),
-        ..Entry::default()
-    });
+    let normal = data.prop_map(|data| Entry { data: data.into(), ..Entry::default() });
     let conf = (any_change(), any::<u64>()).prop_map(|(change, id)| change.to_entry(id));
     (prop_oneof![normal, conf], any::<u64>(), any::<u64>()).prop_map(|(entry, term, index)| Entry {
         term,

@@ -91,11 +91,7 @@ pub(crate) async fn leader_lost(context: &Context) -> Status {
     let mut leadership = context.member.progress.leadership();
     loop {
         // There may be many streams: none is woken while there is a leader.
-        if leadership
-            .wait_for(|soft| soft.leader.is_none())
-            .await
-            .is_err()
-        {
+        if leadership.wait_for(|soft| soft.leader.is_none()).await.is_err() {
             return api::Error::Stopped.into();
         }
         let found = leadership.wait_for(|soft| soft.leader.is_some());

@@ -65,10 +65,8 @@ mod tests {
 
     #[test]
     fn a_unary_request_must_arrive_in_time() {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .expect("a runtime");
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let reading = std::pin::pin!(std::future::pending::<Result<(), Status>>());
         let result = runtime.block_on(in_time(reading, Duration::from_millis(20)));
         let text = "quorate: the request did not arrive within 20ms";

@@ -35,10 +35,9 @@ impl RequestBody {
             Self::Http1(body) if body.is_end_stream() => Ok(None),
             Self::Http1(body) => match body.frame().await.transpose() {
                 Ok(frame) => Ok(frame.map(|frame| frame.into_data().unwrap_or_default())),
-                Err(error) => Err(Status::new(
-                    Code::Canceled,
-                    format!("context canceled: {error}"),
-                )),
+                Err(error) => {
+                    Err(Status::new(Code::Canceled, format!("context canceled: {error}")))
+                }
             },
             Self::Http2(body) => body.next().await,
         }

@@ -113,17 +113,9 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
                 is_queued: AtomicBool::new(false),
                 woken: self.woken.clone(),
             });
-            Slot {
-                waker: signal.clone().into(),
-                signal,
-                call: None,
-            }
+            Slot { waker: signal.clone().into(), signal, call: None }
         });
-        slot.call = Some(Call {
-            key,
-            deadline,
-            stage: Stage::New(call),
-        });
+        slot.call = Some(Call { key, deadline, stage: Stage::New(call) });
         if slot.signal.queue() {
             self.runnable.push_back(index);
         }
@@ -209,11 +201,7 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
     fn poll(&mut self, index: usize, start: impl FnOnce(K, T) -> BoxFuture<'a, ()>) -> Option<K> {
         let slot = self.slots.get_mut(index)?.as_mut()?;
         slot.signal.is_queued.swap(false, Ordering::AcqRel);
-        let Call {
-            key,
-            deadline,
-            stage,
-        } = slot.call.take()?;
+        let Call { key, deadline, stage } = slot.call.take()?;
         let (mut future, is_new) = match stage {
             Stage::New(call) => (start(key, call), true),
             Stage::Waiting(future) => (future, false),
@@ -230,11 +218,7 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
         if let Some(deadline) = deadline.filter(|_| is_new) {
             self.deadlines.insert((deadline, index));
         }
-        slot.call = Some(Call {
-            key,
-            deadline,
-            stage: Stage::Waiting(future),
-        });
+        slot.call = Some(Call { key, deadline, stage: Stage::Waiting(future) });
         None
     }
 }

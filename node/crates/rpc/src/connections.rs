@@ -53,11 +53,7 @@ static OPEN_FILES: AtomicU64 = AtomicU64::new(0);
 static LARGEST_HEADERS: AtomicUsize = AtomicUsize::new(0);
 static CLOSED: AtomicU64 = AtomicU64::new(0);
 static EVICTED: AtomicU64 = AtomicU64::new(0);
-static OPEN: Mutex<Open> = Mutex::new(Open {
-    next: 0,
-    connections: BTreeMap::new(),
-    logged: None,
-});
+static OPEN: Mutex<Open> = Mutex::new(Open { next: 0, connections: BTreeMap::new(), logged: None });
 
 struct Open {
     next: u64,
@@ -227,11 +223,7 @@ impl OpenConnection {
         let number = open.next;
         open.next += 1;
         open.connections.insert(number, activity.clone());
-        Self {
-            number,
-            _memory: activity.footprint.charge(footprint::CONNECTION_BYTES),
-            activity,
-        }
+        Self { number, _memory: activity.footprint.charge(footprint::CONNECTION_BYTES), activity }
     }
 }
 
@@ -247,9 +239,7 @@ pub(crate) async fn room(serves: Serves) {
         Serves::Metrics => METRICS_CONNECTIONS_MAX,
         _ => 0,
     };
-    let max = CONNECTIONS_MAX
-        .load(Ordering::Relaxed)
-        .saturating_add(extra);
+    let max = CONNECTIONS_MAX.load(Ordering::Relaxed).saturating_add(extra);
     while !has_room(max) || serves != Serves::Metrics && !has_memory() {
         tokio::time::sleep(ROOM_POLL).await;
     }
@@ -304,10 +294,7 @@ pub(crate) fn evict() {
         return;
     }
     let open = OPEN.lock();
-    let footprints = open
-        .connections
-        .values()
-        .map(|activity| &activity.footprint);
+    let footprints = open.connections.values().map(|activity| &activity.footprint);
     let evicted = footprints.filter(|footprint| footprint.is_evicted());
     if evicted.map(|footprint| footprint.bytes()).sum::<usize>() < excess_bytes {
         open.evict_heaviest(|_| true);
@@ -359,12 +346,7 @@ pub(crate) fn write(text: &mut Text) {
     text.gauge(
         "quorate_client_busiest_connection_calls",
         "Concurrent calls of the client connection that has the most.",
-        OPEN.lock()
-            .connections
-            .values()
-            .map(calls)
-            .max()
-            .unwrap_or(0),
+        OPEN.lock().connections.values().map(calls).max().unwrap_or(0),
     );
     text.gauge(
         "quorate_client_largest_headers_bytes",
@@ -404,11 +386,8 @@ mod tests {
 
     #[test]
     fn the_oldest_idle_connection_is_closed_when_there_is_no_room() {
-        let (busy, idle, newer) = (
-            OpenConnection::open(),
-            OpenConnection::open(),
-            OpenConnection::open(),
-        );
+        let (busy, idle, newer) =
+            (OpenConnection::open(), OpenConnection::open(), OpenConnection::open());
         let stream = busy.activity().stream();
         let is_closed = |connection: &OpenConnection| {
             let mut closed = std::pin::pin!(connection.must_close());

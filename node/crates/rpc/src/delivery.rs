@@ -30,10 +30,7 @@ impl Delivery {
                 &self.response
             }
         }
-        Bytes::from_owner(Attached {
-            response,
-            _delivery: self,
-        })
+        Bytes::from_owner(Attached { response, _delivery: self })
     }
 }
 

@@ -138,10 +138,7 @@ impl Footprint {
 
     /// Counts `bytes`, whatever the limit.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        let mut charge = Charge {
-            footprint: self.clone(),
-            bytes: 0,
-        };
+        let mut charge = Charge { footprint: self.clone(), bytes: 0 };
         charge.resize(bytes);
         charge
     }
@@ -157,10 +154,7 @@ impl Footprint {
                 &self.bytes
             }
         }
-        Bytes::from_owner(Counted {
-            _charge: self.charge(bytes.len()),
-            bytes,
-        })
+        Bytes::from_owner(Counted { _charge: self.charge(bytes.len()), bytes })
     }
 
     /// Marks the connection as one that must end without a grace period.

@@ -8,10 +8,7 @@ use crate::gateway::routes::route;
 use crate::gateway::split::Splitter;
 
 const REQUESTS: [(&str, &str); 3] = [
-    (
-        "/v3/kv/put",
-        r#"{"key":"YQ==","value":"\/\/4\r\n","lease":"1e2","x":["}\"\\",{}]} {}"#,
-    ),
+    ("/v3/kv/put", r#"{"key":"YQ==","value":"\/\/4\r\n","lease":"1e2","x":["}\"\\",{}]} {}"#),
     (
         "/v3/kv/txn",
         r#"{"compare":[{"target":"MOD","modRevision":5}],"success":[{"request_txn":{"failure":[{"request_range":{"key":"YQ"}}]}}]}"#,

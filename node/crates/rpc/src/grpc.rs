@@ -57,17 +57,13 @@ pub(crate) async fn answer(
     let counters = head.path.counters();
     let mut counted = counters
         .map(|method| Counted::start(method, metadata, connection.remote, config, head.began));
-    let span = (counted.as_mut()).map_or_else(Span::default, |counted| {
-        counted.trace(metadata, connection.local)
-    });
+    let span = (counted.as_mut())
+        .map_or_else(Span::default, |counted| counted.trace(metadata, connection.local));
     let result = {
         // Pinned, since every move copies some kilobytes.
         let answer = pin!(async {
-            let call = metadata.call(
-                connection.common_name.as_ref(),
-                connection.remote,
-                span.clone(),
-            )?;
+            let call =
+                metadata.call(connection.common_name.as_ref(), connection.remote, span.clone())?;
             if let Some(counted) = &counted {
                 counted.identify(context, &call);
             }

@@ -39,10 +39,7 @@ pub(crate) fn refusal<B>(
     if host.is_empty() || is_listed(&config.host_whitelist, &host) {
         return None;
     }
-    tracing::warn!(
-        host,
-        "rejecting HTTP request to prevent DNS rebinding attacks"
-    );
+    tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     Some(error(StatusCode::MISDIRECTED_REQUEST, &unknown_host(&host)))
 }
 
@@ -174,10 +171,7 @@ fn version<B>(context: &Context, request: &Request<B>) -> Response<Bytes> {
 
 /// The Host header without a port.
 fn host_name<B>(request: &Request<B>) -> String {
-    let header = request
-        .headers()
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok());
+    let header = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
     let authority = header.or_else(|| request.uri().authority().map(|host| host.as_str()));
     let authority = authority.unwrap_or_default();
     let host = match authority.rsplit_once(':') {

@@ -43,10 +43,7 @@ impl Inbox {
         if self.is_counted()
             && let Err(status) = self.held.grow_within(level, self.bytes)
         {
-            *self = Self {
-                failure: Some(Box::new(status)),
-                ..Self::default()
-            };
+            *self = Self { failure: Some(Box::new(status)), ..Self::default() };
         } else if self.last_part.is_empty() {
             self.last_part = data.to_vec();
         } else if data.is_empty() || self.last_part.len() + data.len() <= PART_BYTES_MAX {

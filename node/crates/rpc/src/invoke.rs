@@ -168,12 +168,7 @@ where
     admission::wait_for_election(&context, &call).await;
     let (require_leader, remote, span) = (call.require_leader, call.remote, call.span.clone());
     let handler = |context, credentials, request, encode| {
-        let call = Call {
-            require_leader,
-            credentials,
-            span,
-            remote,
-        };
+        let call = Call { require_leader, credentials, span, remote };
         handler(context, call, request, encode)
     };
     server_stream(context, call, front, rules, handler).await

@@ -99,11 +99,7 @@ impl Link {
             call_bytes: 0,
             memory: footprint.charge(0),
         };
-        Self {
-            state: Mutex::new(Some(state)),
-            task,
-            began: Instant::now(),
-        }
+        Self { state: Mutex::new(Some(state)), task, began: Instant::now() }
     }
 
     /// Sends GOAWAY, once. The connection ends when its calls have ended.
@@ -158,11 +154,7 @@ impl State {
             return;
         };
         // A client that sends without reading must leave room for the requests of others.
-        let level = if open.writer.is_some() {
-            Level::All
-        } else {
-            Level::Ceiling
-        };
+        let level = if open.writer.is_some() { Level::All } else { Level::Ceiling };
         open.inbox.push(data, level);
         open.is_complete = is_complete;
         if let Some(reader) = open.reader.take() {
@@ -297,11 +289,7 @@ impl Outbound {
 
     /// The receiving side of the same stream.
     pub(crate) fn inbound(&self) -> Inbound {
-        Inbound {
-            link: self.link.clone(),
-            stream: self.stream,
-            has_ended: false,
-        }
+        Inbound { link: self.link.clone(), stream: self.stream, has_ended: false }
     }
 
     /// Sends headers or trailers. Only for the connection's task, which writes after it has polled its

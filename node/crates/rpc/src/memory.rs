@@ -172,11 +172,7 @@ impl Held {
     /// Counts bytes that replace others.
     pub(crate) fn without_limit(bytes: usize) -> Self {
         HELD.fetch_add(bytes, Ordering::Relaxed);
-        Self {
-            bytes,
-            backlogs: Default::default(),
-            pause: None,
-        }
+        Self { bytes, backlogs: Default::default(), pause: None }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -221,11 +217,7 @@ impl Held {
     }
 
     fn grow_or_fail(&mut self, level: Level, bytes: usize) -> Result<(), Status> {
-        if self.grow_up_to(level.bytes(), bytes) {
-            Ok(())
-        } else {
-            Err(exhausted())
-        }
+        if self.grow_up_to(level.bytes(), bytes) { Ok(()) } else { Err(exhausted()) }
     }
 
     /// Returns false, and counts nothing more, if clients would then hold more than `max`.
@@ -241,10 +233,7 @@ impl Held {
 
     /// Returns the same bytes, which are counted until the last reference to them is dropped.
     pub(crate) fn attach_to(mut self, bytes: Bytes) -> Bytes {
-        struct Counted(
-            Bytes,
-            #[expect(dead_code, reason = "dropped with the bytes")] Held,
-        );
+        struct Counted(Bytes, #[expect(dead_code, reason = "dropped with the bytes")] Held);
         impl AsRef<[u8]> for Counted {
             fn as_ref(&self) -> &[u8] {
                 &self.0
@@ -322,11 +311,7 @@ impl ReadMeter {
         Self {
             bytes_max: response_bytes_max(),
             caller: Some(caller),
-            held_max: if has_turn {
-                usize::MAX
-            } else {
-                Level::Reads.bytes()
-            },
+            held_max: if has_turn { usize::MAX } else { Level::Reads.bytes() },
             ..Self::short(0)
         }
     }
@@ -361,8 +346,7 @@ impl mvcc::Meter for ReadMeter {
         if counted - held.bytes < READ_STEP_BYTES {
             return true;
         }
-        self.lacks_room
-            .set(!held.grow_up_to(self.held_max, counted));
+        self.lacks_room.set(!held.grow_up_to(self.held_max, counted));
         caller.strong_count() > 0 && !self.lacks_room()
     }
 }

@@ -109,9 +109,7 @@ impl Metadata {
         let headers = self.rare();
         Ok(ChangeOptions {
             expected: expected(headers)?,
-            tests_disks: headers
-                .get(TEST_DISKS_METADATA)
-                .is_some_and(|value| value == "true"),
+            tests_disks: headers.get(TEST_DISKS_METADATA).is_some_and(|value| value == "true"),
             promote_when_ready: headers.get(PROMOTE).is_some_and(|value| value == "true"),
         })
     }

@@ -68,13 +68,7 @@ impl Chosen {
         bytes: usize,
         took: Duration,
     ) {
-        let call = usage::Call {
-            client: self.caller.client(),
-            method,
-            key,
-            bytes,
-            took,
-        };
+        let call = usage::Call { client: self.caller.client(), method, key, bytes, took };
         // It fails only for the calls that are dropped while their thread ends.
         let _ = TRAFFIC.try_with(|traffic| traffic.lock().add(START.elapsed(), self.sample, &call));
     }
@@ -85,10 +79,7 @@ impl Listed {
     pub(crate) fn of(context: &Context, call: &Call, stream: &Arc<WatchStream>) -> Option<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         context.config.has_usage.then(|| {
-            let (id, caller) = (
-                NEXT.fetch_add(1, Ordering::Relaxed),
-                Caller::of(context, call),
-            );
+            let (id, caller) = (NEXT.fetch_add(1, Ordering::Relaxed), Caller::of(context, call));
             STREAMS.lock().insert(id, (caller, Arc::downgrade(stream)));
             Self(id)
         })
@@ -97,10 +88,7 @@ impl Listed {
 
 impl Caller {
     fn of(context: &Context, call: &Call) -> Self {
-        Self {
-            name: context.member.name_of(&call.credentials),
-            remote: call.remote,
-        }
+        Self { name: context.member.name_of(&call.credentials), remote: call.remote }
     }
 
     fn client(&self) -> Client<'_> {

@@ -280,11 +280,7 @@ impl Method {
         kind: Kind,
         gateway_paths: &'static [&'static str],
     ) -> Self {
-        Self {
-            counters: Counters::new(service, name, kind),
-            gateway_paths,
-            is_diagnosis: false,
-        }
+        Self { counters: Counters::new(service, name, kind), gateway_paths, is_diagnosis: false }
     }
 
     /// The member answers before it has published itself, so that `quorate explain` and the operator
@@ -338,10 +334,7 @@ pub(crate) fn all_counters() -> Vec<&'static Counters> {
 pub(crate) fn gateway_paths() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     METHODS.iter().flat_map(|method| {
         let (service, name) = (method.counters.service, method.counters.name);
-        method
-            .gateway_paths
-            .iter()
-            .map(move |path| (*path, service, name))
+        method.gateway_paths.iter().map(move |path| (*path, service, name))
     })
 }
 
@@ -356,9 +349,7 @@ pub(crate) fn names(path: &str) -> Option<(&str, &str)> {
 }
 
 fn find(service: &str, name: &str) -> Option<&'static Method> {
-    METHODS
-        .iter()
-        .find(|method| method.counters.name == name && method.counters.service == service)
+    METHODS.iter().find(|method| method.counters.name == name && method.counters.service == service)
 }
 
 fn unknown(service: &str, name: &str) -> Status {
@@ -377,10 +368,7 @@ mod tests {
         let range = counters("etcdserverpb.KV", "Range").map(Counters::path);
         assert_eq!(range.as_deref(), Some("/etcdserverpb.KV/Range"));
         assert!(counters("etcdserverpb.Watch", "Range").is_none());
-        assert_eq!(
-            of_path(b"/etcdserverpb.KV/Range").map(Counters::path),
-            range
-        );
+        assert_eq!(of_path(b"/etcdserverpb.KV/Range").map(Counters::path), range);
         assert!(of_path(b"/etcdserverpb.KV.Range").is_none());
     }
 

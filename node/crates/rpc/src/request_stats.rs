@@ -183,22 +183,13 @@ mod tests {
         });
         for (pairs, count) in [(0, 0), (0, 5), (1, 1), (2, 32), (9, 128), (99, 1 << 40)] {
             for byte in [0, 0x20, 0xff] {
-                let pair = api::mvccpb::KeyValue {
-                    value: vec![byte; 40].into(),
-                    ..Default::default()
-                };
-                let range = pb::RangeResponse {
-                    header,
-                    kvs: vec![pair; pairs],
-                    more: byte == 0,
-                    count,
-                };
+                let pair =
+                    api::mvccpb::KeyValue { value: vec![byte; 40].into(), ..Default::default() };
+                let range =
+                    pb::RangeResponse { header, kvs: vec![pair; pairs], more: byte == 0, count };
                 assert_eq!(count_of_range(&range.encode_to_vec()), count);
-                let delete = pb::DeleteRangeResponse {
-                    header,
-                    deleted: count,
-                    prev_kvs: range.kvs,
-                };
+                let delete =
+                    pb::DeleteRangeResponse { header, deleted: count, prev_kvs: range.kvs };
                 assert_eq!(count_of_delete(&delete.encode_to_vec()), count);
             }
         }

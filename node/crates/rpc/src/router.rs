@@ -79,10 +79,7 @@ pub(crate) fn accept(
     if head.is_none() {
         protocol.reset(stream, Code::PROTOCOL_ERROR);
     }
-    Some((
-        Accepted::Http(head?),
-        headers_bytes + footprint::HTTP_CALL_BYTES,
-    ))
+    Some((Accepted::Http(head?), headers_bytes + footprint::HTTP_CALL_BYTES))
 }
 
 /// `None` if a field is invalid.
@@ -132,9 +129,7 @@ pub(crate) async fn answer_http2(
     drop(activity);
     let (head, body) = response.into_parts();
     let block = (head.headers.iter())
-        .fold(over_http2::begin_response(head.status), |block, field| {
-            block.with(field.0, field.1)
-        });
+        .fold(over_http2::begin_response(head.status), |block, field| block.with(field.0, field.1));
     match body {
         ReplyBody::Full(data) => {
             let data = data.unwrap_or_default();

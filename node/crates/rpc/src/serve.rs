@@ -114,9 +114,7 @@ pub async fn serve(
                 after_upgrade: Default::default(),
                 lasting_calls: Arc::default(),
             };
-            let _tls_memory = client
-                .is_tls
-                .then(|| client.footprint.charge(footprint::TLS_BYTES));
+            let _tls_memory = client.is_tls.then(|| client.footprint.charge(footprint::TLS_BYTES));
             let input = (opened.stream, unread);
             if !is_http2 {
                 let serving =

@@ -231,9 +231,9 @@ impl<'a> Session<'a> {
                     Accepted::Grpc(head) => {
                         Box::pin(grpc::answer(context, client, activity, head, to))
                     }
-                    Accepted::Http(head) => Box::pin(router::answer_http2(
-                        context, serves, client, activity, head, to,
-                    )),
+                    Accepted::Http(head) => {
+                        Box::pin(router::answer_http2(context, serves, client, activity, head, to))
+                    }
                 }
             },
             |stream| {
@@ -358,8 +358,7 @@ fn settings(config: &Config, is_grpc_go: bool) -> http2::Config {
             interval: config.keepalive_interval,
             timeout: config.keepalive_timeout,
         }),
-        ping_policy: is_grpc_go.then_some(http2::PingPolicy {
-            interval_min: config.keepalive_min_time,
-        }),
+        ping_policy: is_grpc_go
+            .then_some(http2::PingPolicy { interval_min: config.keepalive_min_time }),
     }
 }

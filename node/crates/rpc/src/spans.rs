@@ -28,10 +28,8 @@ pub(crate) fn of_call(
 ) -> Span {
     Span::of_call(metadata, || {
         let method = format!("{service}/{name}");
-        let mut attributes = vec![
-            ("rpc.method", Value::text(&method)),
-            ("rpc.system.name", Value::text("grpc")),
-        ];
+        let mut attributes =
+            vec![("rpc.method", Value::text(&method)), ("rpc.system.name", Value::text("grpc"))];
         if let Some(local) = local {
             let address = local.ip().to_canonical().to_string();
             attributes.push(("server.address", Value::Text(address)));
@@ -62,10 +60,7 @@ pub(crate) fn end(span: &Span, code: Code) {
 /// Only these codes make a span an error, by the conventions of OpenTelemetry.
 fn is_fault_of_server(code: Code) -> bool {
     use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};
-    matches!(
-        code,
-        Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss
-    )
+    matches!(code, Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss)
 }
 
 /// The name in gRPC's specification, such as `NOT_FOUND`.
@@ -156,10 +151,7 @@ pub(crate) fn txn(request: &pb::TxnRequest) -> Child {
 
 /// `KV.Compact`
 pub(crate) fn compact(request: &pb::CompactionRequest) -> Child {
-    let attributes = vec![
-        ("is_physical", Bool(request.physical)),
-        ("rev", Int(request.revision)),
-    ];
+    let attributes = vec![("is_physical", Bool(request.physical)), ("rev", Int(request.revision))];
     Some(("compact", attributes))
 }
 

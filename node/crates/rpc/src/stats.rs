@@ -114,13 +114,7 @@ impl Counters {
     ) -> Call {
         self.started.fetch_add(1, Ordering::Relaxed);
         version.count(self.is_unary());
-        Call {
-            method: self,
-            began,
-            timed,
-            ended: false,
-            span: Span::default(),
-        }
+        Call { method: self, began, timed, ended: false, span: Span::default() }
     }
 
     /// Counts a received message.
@@ -195,8 +189,7 @@ impl Drop for Call {
 pub(crate) fn write(text: &mut Text, methods: &[&Counters]) {
     let of = |value: fn(&Counters) -> &AtomicU64| -> Vec<(String, u64)> {
         let all = methods.iter();
-        all.map(|method| (method.labels(), value(method).load(Ordering::Relaxed)))
-            .collect()
+        all.map(|method| (method.labels(), value(method).load(Ordering::Relaxed))).collect()
     };
     let started = of(|method| &method.started);
     let received = of(|method| &method.received);
@@ -253,10 +246,7 @@ pub(crate) fn write(text: &mut Text, methods: &[&Counters]) {
             // The client's text must not end the label.
             let version = version.replace(['"', '\\', '\n'], "?");
             [("unary", unary), ("stream", stream)].map(|(kind, count)| {
-                (
-                    format!("client_api_version=\"{version}\",type=\"{kind}\""),
-                    bytes(count),
-                )
+                (format!("client_api_version=\"{version}\",type=\"{kind}\""), bytes(count))
             })
         })
         .filter(|(_, count)| *count > 0)
@@ -290,9 +280,8 @@ mod tests {
         let mut text = Text::default();
         write(&mut text, &[]);
         let text = text.finish();
-        let clients = text
-            .lines()
-            .filter(|line| line.starts_with("etcd_server_client_requests_total{"));
+        let clients =
+            text.lines().filter(|line| line.starts_with("etcd_server_client_requests_total{"));
         assert_eq!(clients.clone().count(), CLIENT_VERSIONS_MAX);
         for line in clients {
             assert!(line.ends_with("\",type=\"unary\"} 1"), "{line}");

@@ -20,19 +20,12 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-            reason: None,
-        }
+        Self { code, message: message.into(), reason: None }
     }
 
     /// grpc-go's error for an unknown method.
     pub(crate) fn unknown_method(service: &str, method: &str) -> Self {
-        Self::new(
-            Code::Unimplemented,
-            format!("unknown method {method} for service {service}"),
-        )
+        Self::new(Code::Unimplemented, format!("unknown method {method} for service {service}"))
     }
 
     /// grpc-go's error for an unknown service.

@@ -151,22 +151,12 @@ impl<R: Message> Sender<R> {
             recipient: recipient.clone(),
             outlet: outlet.clone(),
         };
-        (
-            sender,
-            Responses {
-                receiver,
-                recipient,
-                outlet,
-            },
-        )
+        (sender, Responses { receiver, recipient, outlet })
     }
 
     /// Returns the way past the queue. It needs messages that are not empty.
     pub(crate) fn bypass(&self) -> Bypass {
-        Bypass {
-            outlet: self.outlet.clone(),
-            backlog: self.backlog.clone(),
-        }
+        Bypass { outlet: self.outlet.clone(), backlog: self.backlog.clone() }
     }
 
     /// Waits for room and queues a message. Returns false if the stream has ended.
@@ -267,11 +257,7 @@ impl<R: Message> Sender<R> {
 }
 
 fn line(bytes: usize) -> &'static Line {
-    if bytes > UNSENT_BYTES_MAX {
-        &memory::LARGE_MESSAGES
-    } else {
-        &memory::MESSAGES
-    }
+    if bytes > UNSENT_BYTES_MAX { &memory::LARGE_MESSAGES } else { &memory::MESSAGES }
 }
 
 fn must_shrink(backlog: &Backlog, level: Level) -> bool {
@@ -314,10 +300,7 @@ mod tests {
         assert!(responses.outlet.set(Box::new(Open)).is_ok());
         assert!(bypass.free_outlet().is_some());
 
-        let created = pb::WatchResponse {
-            created: true,
-            ..Default::default()
-        };
+        let created = pb::WatchResponse { created: true, ..Default::default() };
         assert!(sender.message(&created).await);
         assert!(bypass.free_outlet().is_none());
         let message = responses.receiver.recv().await;

@@ -21,10 +21,7 @@ use crate::connections::Activity;
 const RECEIPT_MIN: Duration = Duration::from_secs(30);
 
 static CLOSED: AtomicU64 = AtomicU64::new(0);
-static WAITING: Mutex<Waiting> = Mutex::new(Waiting {
-    next: 0,
-    responses: BTreeMap::new(),
-});
+static WAITING: Mutex<Waiting> = Mutex::new(Waiting { next: 0, responses: BTreeMap::new() });
 
 struct Waiting {
     next: u64,

@@ -56,10 +56,7 @@ impl IndexCache {
     /// Touches no file yet.
     pub(crate) fn new(files: Files, loaded: Option<LoadedCache>) -> IndexCache {
         let uncompared = loaded.filter(|loaded| !loaded.is_compared);
-        let written = loaded.map(|loaded| Position {
-            header: loaded.header,
-            puts: 0,
-        });
+        let written = loaded.map(|loaded| Position { header: loaded.header, puts: 0 });
         IndexCache {
             files,
             uncompared: uncompared.map(|loaded| loaded.header.lineage),

@@ -19,10 +19,7 @@ impl LogWindow {
     /// Returns the number of lines that were omitted since the last one, or `None` if this line
     /// must be omitted, too.
     pub fn line(&mut self, now: Instant) -> Option<u64> {
-        if self
-            .began
-            .is_none_or(|began| now.duration_since(began) > LOG_WINDOW)
-        {
+        if self.began.is_none_or(|began| now.duration_since(began) > LOG_WINDOW) {
             self.began = Some(now);
             self.lines = 0;
         }

@@ -24,10 +24,7 @@ pub(crate) fn of_internal(request: &pb::InternalRaftRequest) -> String {
     } else if let Some(compaction) = &request.compaction {
         format!("compaction:{{revision:{}}}", compaction.revision)
     } else if let Some(grant) = &request.lease_grant {
-        format!(
-            "lease_grant:<ttl:{}-second id:{:016x}>",
-            grant.ttl, grant.id
-        )
+        format!("lease_grant:<ttl:{}-second id:{:016x}>", grant.ttl, grant.id)
     } else if let Some(revoke) = &request.lease_revoke {
         format!("lease_revoke:<id:{:016x}>", revoke.id)
     } else {
@@ -198,9 +195,7 @@ mod tests {
             value: "a secret".into(),
             ..Default::default()
         };
-        let op = |request| pb::RequestOp {
-            request: Some(request),
-        };
+        let op = |request| pb::RequestOp { request: Some(request) };
         let inner = pb::TxnRequest {
             success: vec![op(Request::RequestPut(put("inner")))],
             ..Default::default()
@@ -212,10 +207,7 @@ mod tests {
                 target_union: Some(TargetUnion::Value("a secret".into())),
                 ..Default::default()
             }],
-            success: vec![
-                op(Request::RequestPut(put("b"))),
-                op(Request::RequestTxn(inner)),
-            ],
+            success: vec![op(Request::RequestPut(put("b"))), op(Request::RequestTxn(inner))],
             failure: vec![],
         };
         assert_eq!(

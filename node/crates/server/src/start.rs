@@ -129,11 +129,7 @@ pub fn start(
         source,
         loaded_cache,
     } = bootstrapped;
-    log_cluster(
-        &applier.cluster().get(),
-        source,
-        recovered.hard_state.commit,
-    );
+    log_cluster(&applier.cluster().get(), source, recovered.hard_state.commit);
     warn_of_request_size(&config.requests);
     let was_removed = recovered.removed;
     let last_snapshot = recovered.snapshot_index;
@@ -300,19 +296,10 @@ fn raft_clients(
             weak_member
                 .get()
                 .and_then(Weak::upgrade)
-                .map_or(api::Error::Stopped, |member: Arc<Member>| {
-                    member.timeout_reason(began)
-                })
+                .map_or(api::Error::Stopped, |member: Arc<Member>| member.timeout_reason(began))
         });
         let (random, timeout) = (rng.next_u64(), raft.request_timeout());
-        Arc::new(RaftClient::new(
-            index,
-            id,
-            random,
-            timeout,
-            inbox.clone(),
-            timeout_reason,
-        ))
+        Arc::new(RaftClient::new(index, id, random, timeout, inbox.clone(), timeout_reason))
     });
     RaftClients::new(id, raft_clients.collect())
 }
@@ -431,10 +418,7 @@ fn start_applier(
             hasher: None,
             began: None,
         },
-        storage_version: StorageVersion {
-            lifecycle: shared.lifecycle.clone(),
-            is_due: true,
-        },
+        storage_version: StorageVersion { lifecycle: shared.lifecycle.clone(), is_due: true },
         progress: shared.progress.clone(),
         state: shared.state.clone(),
         lifecycle: shared.lifecycle.clone(),
@@ -487,15 +471,7 @@ fn start_transport(
     config.timeouts = transport.timeouts(raft);
     config.tls = transport.peer_tls.clone();
     let (state, api) = (shared.state.clone(), shared.peer_api.clone());
-    Peers::start(
-        config,
-        state,
-        inbound,
-        snapshots,
-        api,
-        &shared.runtime,
-        &shared.workers,
-    )
+    Peers::start(config, state, inbound, snapshots, api, &shared.runtime, &shared.workers)
 }
 
 fn start_raft_loop(
@@ -538,9 +514,7 @@ fn start_raft_loop(
         tick: raft.tick,
         election_ticks: raft.election_ticks,
     };
-    Loop::spawn("the raft loop", RAFT_KIND, shared, |timer| {
-        raft_loop.run(timer)
-    })
+    Loop::spawn("the raft loop", RAFT_KIND, shared, |timer| raft_loop.run(timer))
 }
 
 /// Creates the member, and passes it to the raft clients and the peer API, which exist before it.
@@ -580,10 +554,7 @@ fn create_member(
         verified_tokens: VerifiedTokens::default(),
         caught_up_with: 0.into(),
     });
-    assert!(
-        shared.member.set(Arc::downgrade(&member)).is_ok(),
-        "the member is set once"
-    );
+    assert!(shared.member.set(Arc::downgrade(&member)).is_ok(), "the member is set once");
     shared.peer_api.set(&member, shared.own_client.clone());
     member
 }

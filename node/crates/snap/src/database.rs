@@ -37,13 +37,7 @@ impl Snapshotter {
     pub fn receive_database(&self, index: u64) -> Result<DatabaseReceiver, Error> {
         let (temporary, file) = self.temporary()?;
         let snapshotter = self.clone();
-        Ok(DatabaseReceiver {
-            snapshotter,
-            index,
-            file,
-            temporary: Some(temporary),
-            written: 0,
-        })
+        Ok(DatabaseReceiver { snapshotter, index, file, temporary: Some(temporary), written: 0 })
     }
 
     /// Saves the database of the snapshot at `index` from a reader and returns its length in bytes.
@@ -87,9 +81,7 @@ impl DatabaseReceiver {
     /// Appends received bytes.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let failed = |source| Error::io("write", self.path(), source);
-        self.file
-            .write_all_at(bytes, self.written)
-            .map_err(failed)?;
+        self.file.write_all_at(bytes, self.written).map_err(failed)?;
         let written = self.written + bytes.len() as u64;
         if written / WRITE_BACK_BYTES != self.written / WRITE_BACK_BYTES {
             self.file.write_back().map_err(failed)?;
@@ -111,9 +103,7 @@ impl DatabaseReceiver {
 
     /// Syncs the received bytes. [`DatabaseReceiver::finish`] does this too, and is fast afterwards.
     pub fn sync(&self) -> Result<(), Error> {
-        self.file
-            .sync_all()
-            .map_err(|source| Error::io("sync", self.path(), source))
+        self.file.sync_all().map_err(|source| Error::io("sync", self.path(), source))
     }
 
     /// Makes the database durable under its final name and returns the path. Only then may the
@@ -121,10 +111,8 @@ impl DatabaseReceiver {
     /// without its database.
     pub fn finish(mut self) -> Result<PathBuf, Error> {
         self.sync()?;
-        let temporary = self
-            .temporary
-            .take()
-            .expect("finish consumes the receiver, so it runs once");
+        let temporary =
+            self.temporary.take().expect("finish consumes the receiver, so it runs once");
         let target = self.snapshotter.database_path(self.index);
         let publish = || {
             self.snapshotter.publish(&temporary, &target)?;

@@ -55,26 +55,14 @@ pub const SNAP_BYTES_MAX: u64 = 512 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot {operation} {path}: {source}")]
-    Io {
-        operation: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("{file} is damaged: expected {expected}, found {found}")]
-    Corrupt {
-        file: PathBuf,
-        expected: String,
-        found: String,
-    },
+    Corrupt { file: PathBuf, expected: String, found: String },
 }
 
 impl Error {
     pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> Error {
-        Error::Io {
-            operation,
-            path: path.to_owned(),
-            source,
-        }
+        Error::Io { operation, path: path.to_owned(), source }
     }
 }
 
@@ -107,11 +95,7 @@ struct SnapFile {
 impl Snapshotter {
     /// Creates a snapshotter for `dir`, which must exist.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> Snapshotter {
-        Snapshotter {
-            disk,
-            dir: dir.to_owned(),
-            temporaries: Arc::default(),
-        }
+        Snapshotter { disk, dir: dir.to_owned(), temporaries: Arc::default() }
     }
 
     /// Removes the temporary files of an earlier process and makes the renames that it did not sync
@@ -133,21 +117,14 @@ impl Snapshotter {
         }
         let data = snapshot.encode_to_vec();
         let crc = crc32c::crc32c(&data);
-        let content = SnapFile {
-            crc: Some(crc),
-            data: Some(data.into()),
-        }
-        .encode_to_vec();
+        let content = SnapFile { crc: Some(crc), data: Some(data.into()) }.encode_to_vec();
         let (temporary, file) = self.temporary()?;
         let written = file
             .write_all_at(&content, 0)
             .and_then(|()| file.sync_all())
             .map_err(|source| Error::io("write", &temporary, source));
         let target = self.path(index, term);
-        self.keep_or_remove(
-            written.and_then(|()| self.publish(&temporary, &target)),
-            &temporary,
-        )
+        self.keep_or_remove(written.and_then(|()| self.publish(&temporary, &target)), &temporary)
     }
 
     /// Returns the snapshot of a record in the log, and changes no file. If its file is missing or
@@ -220,10 +197,8 @@ impl Snapshotter {
 
     /// Returns the matching names in the directory, sorted by term and index, so oldest first.
     fn names(&self, filter: impl Fn(&str) -> bool) -> Result<Vec<String>, Error> {
-        let mut names = self
-            .disk
-            .read_dir(&self.dir)
-            .map_err(|source| Error::io("list", &self.dir, source))?;
+        let mut names =
+            self.disk.read_dir(&self.dir).map_err(|source| Error::io("list", &self.dir, source))?;
         names.retain(|name| filter(name));
         Ok(names)
     }
@@ -270,9 +245,7 @@ impl Snapshotter {
     }
 
     fn sync_dir(&self) -> Result<(), Error> {
-        self.disk
-            .sync_dir(&self.dir)
-            .map_err(|source| Error::io("sync", &self.dir, source))
+        self.disk.sync_dir(&self.dir).map_err(|source| Error::io("sync", &self.dir, source))
     }
 }
 
@@ -297,9 +270,7 @@ fn database_index(name: &str) -> Option<u64> {
 /// Returns whether the name has the form `tmp<n>` or `db.tmp.<n>`. etcd uses the same forms, with
 /// random numbers.
 fn is_temporary(name: &str) -> bool {
-    let number = name
-        .strip_prefix("db.tmp.")
-        .or_else(|| name.strip_prefix("tmp"));
+    let number = name.strip_prefix("db.tmp.").or_else(|| name.strip_prefix("tmp"));
     number.is_some_and(|digits| {
         !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit())
     })
@@ -323,25 +294,16 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Snapshot, Error> {
     let (crc, data) = (file.crc.unwrap_or_default(), file.data.unwrap_or_default());
     // As in etcd: a checksum of zero means that the content was never written.
     if crc == 0 || data.is_empty() {
-        return Err(corrupt(
-            "a checksum and data",
-            format!("{crc:08x} and {} bytes", data.len()),
-        ));
+        return Err(corrupt("a checksum and data", format!("{crc:08x} and {} bytes", data.len())));
     }
     let found = crc32c::crc32c(&data);
     if found != crc {
-        return Err(corrupt(
-            &format!("data with checksum {crc:08x}"),
-            format!("{found:08x}"),
-        ));
+        return Err(corrupt(&format!("data with checksum {crc:08x}"), format!("{found:08x}")));
     }
     Snapshot::decode(data).map_err(|error| corrupt("a raft snapshot", error.to_string()))
 }
 
 /// Returns index and term of a snapshot.
 fn position(snapshot: &Snapshot) -> (u64, u64) {
-    snapshot
-        .metadata
-        .as_ref()
-        .map_or((0, 0), |metadata| (metadata.index, metadata.term))
+    snapshot.metadata.as_ref().map_or((0, 0), |metadata| (metadata.index, metadata.term))
 }

@@ -10,18 +10,10 @@ fn dir() -> &'static Path {
 }
 
 fn snapshot(index: u64, term: u64, data: &[u8]) -> Snapshot {
-    let conf_state = ConfState {
-        voters: vec![1, 2, 3],
-        learners: vec![4],
-        ..Default::default()
-    };
+    let conf_state = ConfState { voters: vec![1, 2, 3], learners: vec![4], ..Default::default() };
     Snapshot {
         data: Bytes::copy_from_slice(data),
-        metadata: Some(SnapshotMetadata {
-            conf_state: Some(conf_state),
-            index,
-            term,
-        }),
+        metadata: Some(SnapshotMetadata { conf_state: Some(conf_state), index, term }),
     }
 }
 
@@ -55,11 +47,7 @@ fn promise_11_the_store_gives_the_latest_snapshot_and_saves_an_incoming_one() {
     assert_eq!(platform::read_all(&disk, &path, 100).unwrap(), b"database");
     snapshotter.save(&snapshot(30, 3, b"{}")).unwrap();
     let valid = [(10, 2), (20, 2), (30, 3)];
-    let latest = snapshotter
-        .load_newest_available(valid)
-        .unwrap()
-        .snapshot
-        .unwrap();
+    let latest = snapshotter.load_newest_available(valid).unwrap().snapshot.unwrap();
     assert_eq!(position(&latest), (30, 3));
 }
 
@@ -92,85 +80,47 @@ fn loads_the_newest_snapshot_that_is_valid_in_the_log() {
 fn any_damaged_byte_is_detected_and_the_file_renamed() {
     let len = {
         let (disk, snapshotter) = fresh();
-        snapshotter
-            .save(&snapshot(20, 2, b"{\"Root\":{}}"))
-            .unwrap();
-        disk.open(&dir().join(&files(&disk)[0]), OpenMode::Read)
-            .unwrap()
-            .len()
-            .unwrap()
+        snapshotter.save(&snapshot(20, 2, b"{\"Root\":{}}")).unwrap();
+        disk.open(&dir().join(&files(&disk)[0]), OpenMode::Read).unwrap().len().unwrap()
     };
     for offset in 0..len {
         let (disk, snapshotter) = fresh();
         snapshotter.save(&snapshot(10, 2, b"{}")).unwrap();
-        snapshotter
-            .save(&snapshot(20, 2, b"{\"Root\":{}}"))
-            .unwrap();
+        snapshotter.save(&snapshot(20, 2, b"{\"Root\":{}}")).unwrap();
         let path = dir().join("0000000000000002-0000000000000014.snap");
         let file = disk.open(&path, OpenMode::ReadWrite).unwrap();
         let mut byte = [0];
         file.read_exact_at(&mut byte, offset).unwrap();
         file.write_all_at(&[byte[0] ^ 4], offset).unwrap();
-        let newest = snapshotter
-            .load_newest_available([(10, 2), (20, 2)])
-            .unwrap();
-        assert_eq!(
-            newest.snapshot,
-            Some(snapshot(10, 2, b"{}")),
-            "damage at {offset}"
-        );
+        let newest = snapshotter.load_newest_available([(10, 2), (20, 2)]).unwrap();
+        assert_eq!(newest.snapshot, Some(snapshot(10, 2, b"{}")), "damage at {offset}");
         assert!(matches!(&newest.broken[..], [Error::Corrupt { file, .. }] if *file == path));
-        assert_eq!(
-            files(&disk)[1],
-            "0000000000000002-0000000000000014.snap.broken"
-        );
+        assert_eq!(files(&disk)[1], "0000000000000002-0000000000000014.snap.broken");
     }
     let (disk, snapshotter) = fresh();
     let name = "0000000000000001-0000000000000001.snap";
     disk.open(&dir().join(name), OpenMode::Create).unwrap();
-    assert_eq!(
-        snapshotter.load_newest_available([]).unwrap().broken.len(),
-        1,
-        "an empty file"
-    );
+    assert_eq!(snapshotter.load_newest_available([]).unwrap().broken.len(), 1, "an empty file");
 }
 
 #[test]
 fn old_and_temporary_files_are_removed() {
     let (disk, snapshotter) = fresh();
-    for name in [
-        "db",
-        "db.tmp.123",
-        "tmp7",
-        "000000000000000a.snap.db",
-        "0000000000000014.snap.db",
-    ] {
+    for name in ["db", "db.tmp.123", "tmp7", "000000000000000a.snap.db", "0000000000000014.snap.db"]
+    {
         disk.open(&dir().join(name), OpenMode::Create).unwrap();
     }
     for index in [10, 20, 30] {
         snapshotter.save(&snapshot(index, 2, b"{}")).unwrap();
     }
     assert_eq!(snapshotter.clean_up().unwrap(), ["db.tmp.123", "tmp7"]);
-    assert_eq!(
-        snapshotter.release_databases(20).unwrap(),
-        ["000000000000000a.snap.db"]
-    );
+    assert_eq!(snapshotter.release_databases(20).unwrap(), ["000000000000000a.snap.db"]);
     assert_eq!(snapshotter.purge(0).unwrap(), [""; 0]);
-    assert_eq!(
-        snapshotter.purge(2).unwrap(),
-        ["0000000000000002-000000000000000a.snap"]
-    );
-    assert_eq!(
-        snapshotter.purge(1).unwrap(),
-        ["0000000000000002-0000000000000014.snap"]
-    );
+    assert_eq!(snapshotter.purge(2).unwrap(), ["0000000000000002-000000000000000a.snap"]);
+    assert_eq!(snapshotter.purge(1).unwrap(), ["0000000000000002-0000000000000014.snap"]);
     assert_eq!(
         files(&disk),
-        [
-            "0000000000000002-000000000000001e.snap",
-            "0000000000000014.snap.db",
-            "db"
-        ]
+        ["0000000000000002-000000000000001e.snap", "0000000000000014.snap.db", "db"]
     );
 }
 
@@ -218,35 +168,21 @@ fn an_incomplete_database_leaves_no_file() {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
             let n = self.0.min(buffer.len());
             self.0 -= n;
-            if n == 0 {
-                Err(io::ErrorKind::ConnectionReset.into())
-            } else {
-                Ok(n)
-            }
+            if n == 0 { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(n) }
         }
     }
-    assert!(
-        snapshotter
-            .save_database(7, &mut Interrupted(3 << 20))
-            .is_err()
-    );
+    assert!(snapshotter.save_database(7, &mut Interrupted(3 << 20)).is_err());
     assert!(files(&disk).is_empty());
 
     let content: Vec<u8> = (0..3_000_000u32).map(|n| n as u8).collect();
-    assert_eq!(
-        snapshotter.save_database(7, &mut &content[..]).unwrap(),
-        3_000_000
-    );
+    assert_eq!(snapshotter.save_database(7, &mut &content[..]).unwrap(), 3_000_000);
     assert_eq!(
         snapshotter.save_database(7, &mut &content[..]).unwrap(),
         3_000_000,
         "a leader may send the same database again"
     );
     assert_eq!(files(&disk), ["0000000000000007.snap.db"]);
-    assert_eq!(
-        platform::read_all(&disk, &snapshotter.database_path(7), 1 << 30).unwrap(),
-        content
-    );
+    assert_eq!(platform::read_all(&disk, &snapshotter.database_path(7), 1 << 30).unwrap(), content);
 
     disk.set_capacity(Some(disk.used_bytes() + 8192));
     let error = snapshotter.save_database(8, &mut &content[..]).unwrap_err();
@@ -269,9 +205,8 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
         let snapshotter = Snapshotter::new(Arc::new(disk.clone()), dir());
         snapshotter.clean_up().map_err(|error| error.to_string())?;
         let names = files(disk);
-        if let Some(name) = names
-            .iter()
-            .find(|name| !name.ends_with(".snap") && !name.ends_with(".snap.db"))
+        if let Some(name) =
+            names.iter().find(|name| !name.ends_with(".snap") && !name.ends_with(".snap.db"))
         {
             return Err(format!("{name} was not cleaned up"));
         }
@@ -288,9 +223,7 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
                 if let Some(broken) = newest.broken.first() {
                     return Err(broken.to_string());
                 }
-                newest
-                    .snapshot
-                    .map(|found| found == snapshot(index, 1, &content(index)))
+                newest.snapshot.map(|found| found == snapshot(index, 1, &content(index)))
             };
             match found {
                 Some(true) => {}
@@ -317,20 +250,14 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
             let (index, bytes) = (next, content(next));
             next += 1;
             let result = if index.is_multiple_of(2) {
-                snapshotter
-                    .save_database(index, &mut &bytes[..])
-                    .map(|_| ())
+                snapshotter.save_database(index, &mut &bytes[..]).map(|_| ())
             } else {
                 snapshotter.save(&snapshot(index, 1, &bytes))
             };
             acknowledged.insert(index, result.is_ok());
         }
         disk.clear_faults();
-        if rng.below(4) == 0 {
-            disk.kill()
-        } else {
-            disk.crash(&mut rng)
-        }
+        if rng.below(4) == 0 { disk.kill() } else { disk.crash(&mut rng) }
     }
     Ok(())
 }
@@ -353,10 +280,7 @@ fn scenarios_fail_on_a_disk_that_ignores_syncs() {
         run_scenario(seed, &disk).is_err()
     };
     let failures = (0..60).filter(|&seed| failed(seed)).count();
-    assert!(
-        failures > 10,
-        "only {failures} of 60 scenarios failed although nothing was synced"
-    );
+    assert!(failures > 10, "only {failures} of 60 scenarios failed although nothing was synced");
 }
 
 /// `testdata/` holds a file that etcd 3.7.3's package `etcdserver/api/snap` wrote with `SaveSnap`.

@@ -44,15 +44,8 @@ const FREQUENCY: i32 = 100;
 
 /// Parts of the names of libraries in which no stack is unwound. The unwinder uses their locks, so
 /// it could deadlock there, and not all of their code has unwind tables.
-const BLOCKLIST: [&str; 7] = [
-    "/libc.so",
-    "/libc-",
-    "/libgcc_s",
-    "/libpthread",
-    "/ld-linux",
-    "/ld-2.",
-    "vdso",
-];
+const BLOCKLIST: [&str; 7] =
+    ["/libc.so", "/libc-", "/libgcc_s", "/libpthread", "/ld-linux", "/ld-2.", "vdso"];
 
 /// The name under which a profile shows the CPU time that has no samples.
 const UNSAMPLED: &str = "[kernel and C library]";
@@ -118,9 +111,7 @@ pub async fn cpu(
 /// The memory of this process that the kernel cannot drop, unlike pages of the database; 0 if unknown.
 pub fn anonymous_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("RssAnon:"));
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
     kilobytes.unwrap_or(0_usize) * 1024
 }
@@ -162,9 +153,7 @@ fn record(folder: PathBuf, wait: impl FnOnce()) -> Result<Vec<u8>, String> {
     for (thread, &ticks) in unsampled.iter().filter(|(_, ticks)| **ticks > 0) {
         profile.add(thread, [UNSAMPLED.as_bytes()], ticks);
     }
-    profile
-        .finish()
-        .map_err(|error| format!("cannot compress the profile: {error}"))
+    profile.finish().map_err(|error| format!("cannot compress the profile: {error}"))
 }
 
 /// The functions of this program that the signal has interrupted, the innermost first. `stack` begins

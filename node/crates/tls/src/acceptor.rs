@@ -76,22 +76,14 @@ pub(crate) struct Failed {
 
 impl Failed {
     pub(crate) fn new(reason: impl Into<String>) -> Failed {
-        Failed {
-            server_name: String::new(),
-            reason: reason.into(),
-            is_eof: false,
-            aborted: None,
-        }
+        Failed { server_name: String::new(), reason: reason.into(), is_eof: false, aborted: None }
     }
 }
 
 impl From<std::io::Error> for Failed {
     fn from(error: std::io::Error) -> Failed {
         match error.kind() {
-            std::io::ErrorKind::UnexpectedEof => Failed {
-                is_eof: true,
-                ..Failed::new("EOF")
-            },
+            std::io::ErrorKind::UnexpectedEof => Failed { is_eof: true, ..Failed::new("EOF") },
             _ => Failed::new(reason(&error)),
         }
     }
@@ -153,10 +145,7 @@ impl Acceptor {
         let mut server_name = String::new();
         let handshake = self.handshake(stream, remote, &mut server_name);
         let accepted = self.in_time(remote, handshake).await;
-        accepted.map_err(|failed| Failed {
-            server_name,
-            ..failed
-        })
+        accepted.map_err(|failed| Failed { server_name, ..failed })
     }
 
     /// Aborts a part of a handshake that takes too long, or when there are too many.
@@ -260,8 +249,8 @@ async fn check_address(certificate: &Certificate, remote: IpAddr) -> Result<(), 
     }
     match is_named(remote, names).await {
         true => Ok(()),
-        false => Err(Error::new(format!(
-            "tls: \"{remote}\" does not match any of DNSNames {names:?}"
-        ))),
+        false => {
+            Err(Error::new(format!("tls: \"{remote}\" does not match any of DNSNames {names:?}")))
+        }
     }
 }

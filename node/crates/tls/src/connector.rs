@@ -93,10 +93,7 @@ impl Connector {
         if settings.trusted_ca_file.is_some() {
             return self.inner.config.read_now();
         }
-        let certificates = settings
-            .certificate
-            .iter()
-            .chain(&settings.client_certificate);
+        let certificates = settings.certificate.iter().chain(&settings.client_certificate);
         for files in certificates {
             certified_key(files)?;
         }
@@ -167,10 +164,7 @@ mod tests {
     #[test]
     fn the_domain_is_verified_without_authorities_of_its_own() {
         let name = |trusted_ca_file| {
-            let settings = Settings {
-                trusted_ca_file,
-                ..Settings::default()
-            };
+            let settings = Settings { trusted_ca_file, ..Settings::default() };
             let connector = Connector::new(settings, Protocols::Http1).for_domain("a.test.");
             connector.inner.settings.server_name.clone()
         };

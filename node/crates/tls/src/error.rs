@@ -72,10 +72,7 @@ fn certificate(error: &CertificateError) -> String {
         | CertificateError::NotValidYetContext { .. } => {
             format!("x509: certificate has expired or is not yet valid: {error}")
         }
-        CertificateError::NotValidForNameContext {
-            expected,
-            presented,
-        } => {
+        CertificateError::NotValidForNameContext { expected, presented } => {
             let expected = expected.to_str();
             match presented.is_empty() {
                 true => format!(

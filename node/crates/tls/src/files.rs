@@ -127,9 +127,7 @@ impl<T: Clone + Send + 'static> Reloaded<T> {
         } else if !shared.files.is_empty()
             && let Some(checked) = self.request_check()
             && !shared.is_stalled.load(Ordering::Relaxed)
-            && tokio::time::timeout(FILES_CHECK_TIMEOUT, checked)
-                .await
-                .is_err()
+            && tokio::time::timeout(FILES_CHECK_TIMEOUT, checked).await.is_err()
             && !shared.is_stalled.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -245,11 +243,7 @@ mod tests {
         assert_eq!(reloaded.get().await.expect("a value"), 2);
 
         *outcome.lock() = Ok(3);
-        assert_eq!(
-            reloaded.get().await.expect("a value"),
-            2,
-            "a success ends the attempts"
-        );
+        assert_eq!(reloaded.get().await.expect("a value"), 2, "a success ends the attempts");
     }
 
     /// The test has one thread, like a serving runtime.

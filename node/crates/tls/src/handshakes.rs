@@ -125,12 +125,7 @@ impl Handshakes {
         {
             aborted.notify_one();
         }
-        Unfinished {
-            handshakes: self,
-            source,
-            number,
-            displaced,
-        }
+        Unfinished { handshakes: self, source, number, displaced }
     }
 }
 

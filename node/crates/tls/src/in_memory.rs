@@ -69,9 +69,7 @@ fn split(chain: &str) -> Result<(CertificateDer<'static>, Vec<CertificateDer<'st
     let blocks = x509::Pem::parse(chain.as_bytes()).blocks.into_iter();
     let blocks = blocks.filter(|block| block.label == "CERTIFICATE");
     let mut all = blocks.map(|block| CertificateDer::from(block.der));
-    let leaf = all
-        .next()
-        .ok_or_else(|| Error::new("there is no certificate"))?;
+    let leaf = all.next().ok_or_else(|| Error::new("there is no certificate"))?;
     Ok((leaf, all.collect()))
 }
 

@@ -60,9 +60,7 @@ impl Identity {
                 }
                 None => String::new(),
             };
-            return Err(Error::new(format!(
-                "private key does not match public key{cause}"
-            )));
+            return Err(Error::new(format!("private key does not match public key{cause}")));
         }
         Ok(Identity { leaf, chain, key })
     }
@@ -104,11 +102,7 @@ impl SigningKey for Key {
         let (scheme, algorithm) = SCHEMES
             .into_iter()
             .find(|(scheme, algorithm)| offered.contains(scheme) && self.0.supports(*algorithm))?;
-        Some(Box::new(KeyWithScheme {
-            key: self.0.clone(),
-            scheme,
-            algorithm,
-        }))
+        Some(Box::new(KeyWithScheme { key: self.0.clone(), scheme, algorithm }))
     }
 
     fn algorithm(&self) -> SignatureAlgorithm {

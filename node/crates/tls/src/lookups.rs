@@ -21,10 +21,7 @@ pub(crate) async fn is_named(address: IpAddr, names: &[String]) -> bool {
     let forward = async {
         for name in names.iter().filter(|name| !name.starts_with("*.")) {
             let name = name.clone();
-            if resolve(&RESOLVED, move || addresses(&name))
-                .await
-                .contains(&address)
-            {
+            if resolve(&RESOLVED, move || addresses(&name)).await.contains(&address) {
                 return true;
             }
         }

@@ -84,10 +84,7 @@ impl Port {
             endpoint,
             plain,
             acceptor,
-            logged: Arc::new(Mutex::new(Logged {
-                since: Instant::now(),
-                count: 0,
-            })),
+            logged: Arc::new(Mutex::new(Logged { since: Instant::now(), count: 0 })),
         }
     }
 
@@ -127,10 +124,9 @@ impl Port {
         match &self.acceptor {
             Some(acceptor) if is_tls.unwrap_or(!self.plain) => {
                 match acceptor.accept(wrap(socket), address).await {
-                    Ok((stream, common_name)) => Some(Opened {
-                        stream: Stream::Tls(Box::new(stream.into())),
-                        common_name,
-                    }),
+                    Ok((stream, common_name)) => {
+                        Some(Opened { stream: Stream::Tls(Box::new(stream.into())), common_name })
+                    }
                     Err(failed) => self.rejected(remote, failed),
                 }
             }
@@ -145,21 +141,13 @@ impl Port {
                     Failed::new("tls: first record does not look like a TLS handshake"),
                 )
             }
-            _ => Some(Opened {
-                stream: Stream::Plain(wrap(socket)),
-                common_name: None,
-            }),
+            _ => Some(Opened { stream: Stream::Plain(wrap(socket)), common_name: None }),
         }
     }
 
     /// Logs a rejected connection with etcd's message.
     fn rejected<T>(&self, remote_addr: Remote, failed: Failed) -> Option<T> {
-        let Failed {
-            server_name,
-            reason: error,
-            is_eof,
-            aborted,
-        } = failed;
+        let Failed { server_name, reason: error, is_eof, aborted } = failed;
         if let Some(reason) = aborted {
             count_aborted(self.endpoint, reason);
         }
@@ -178,10 +166,7 @@ impl Port {
     fn may_warn(&self) -> bool {
         let mut logged = self.logged.lock();
         if logged.since.elapsed() > LOG_WINDOW {
-            *logged = Logged {
-                since: Instant::now(),
-                count: 0,
-            };
+            *logged = Logged { since: Instant::now(), count: 0 };
         }
         logged.count = logged.count.saturating_add(1);
         logged.count <= LOG_WARNINGS_MAX

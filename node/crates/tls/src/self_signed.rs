@@ -36,10 +36,7 @@ pub fn self_signed(dir: &Path, hosts: &[String], years: u64) -> Result<KeyPairFi
             "selfSignedCertValidity is invalid,it should be greater than 0 and at most {YEARS_MAX}"
         )));
     }
-    let files = KeyPairFiles {
-        cert: dir.join("cert.pem"),
-        key: dir.join("key.pem"),
-    };
+    let files = KeyPairFiles { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
     if is_usable(&files) {
         return Ok(files);
     }
@@ -83,12 +80,7 @@ fn is_usable(files: &KeyPairFiles) -> bool {
 
 fn write(path: &Path, tag: &str, der: &[u8], mode: u32) -> Result<(), Error> {
     let text = pem::encode(&pem::Pem::new(tag, der));
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(mode)
-        .open(path);
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| Error::new(format!("cannot write {}: {error}", path.display())))
 }

@@ -111,22 +111,14 @@ pub struct Versions {
 
 impl Default for Versions {
     fn default() -> Versions {
-        Versions {
-            min: Version::Tls12,
-            max: Version::Tls13,
-        }
+        Versions { min: Version::Tls12, max: Version::Tls13 }
     }
 }
 
 impl Versions {
     pub(crate) fn supported(self) -> Vec<&'static SupportedProtocolVersion> {
-        let all = [
-            (Version::Tls13, &version::TLS13),
-            (Version::Tls12, &version::TLS12),
-        ];
-        let accepted = all
-            .iter()
-            .filter(|(version, _)| (self.min..=self.max).contains(version));
+        let all = [(Version::Tls13, &version::TLS13), (Version::Tls12, &version::TLS12)];
+        let accepted = all.iter().filter(|(version, _)| (self.min..=self.max).contains(version));
         accepted.map(|(_, supported)| *supported).collect()
     }
 }
@@ -142,26 +134,14 @@ pub struct CipherSuites {
 
 /// The supported cipher suites for TLS 1.2.
 const SUPPORTED: [(&str, SupportedCipherSuite); 6] = [
-    (
-        "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
-        suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
-    ),
-    (
-        "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-        suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
-    ),
+    ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
+    ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384),
     (
         "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
         suite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
     ),
-    (
-        "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
-        suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
-    ),
-    (
-        "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
-        suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
-    ),
+    ("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256),
+    ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384),
     (
         "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
         suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
@@ -169,11 +149,8 @@ const SUPPORTED: [(&str, SupportedCipherSuite); 6] = [
 ];
 
 /// Further names of Go: the suites of TLS 1.3, which are always enabled.
-const TLS13: [&str; 3] = [
-    "TLS_AES_128_GCM_SHA256",
-    "TLS_AES_256_GCM_SHA384",
-    "TLS_CHACHA20_POLY1305_SHA256",
-];
+const TLS13: [&str; 3] =
+    ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
 /// Further names of Go: suites without forward secrecy or authenticated encryption.
 const WEAK: [&str; 16] = [
@@ -228,10 +205,7 @@ impl CipherSuites {
                 SUPPORTED.map(|(name, _)| name).join(",")
             )));
         }
-        Ok(CipherSuites {
-            chosen: Some(chosen),
-            unsupported,
-        })
+        Ok(CipherSuites { chosen: Some(chosen), unsupported })
     }
 
     /// Whether a suite that is not part of TLS 1.3 is enabled.

@@ -101,19 +101,12 @@ pub fn bind(address: &Address, reuse_port: bool) -> io::Result<Listener> {
     };
     socket.bind(&address)?;
     let file = match path {
-        Some(path) => Some(SocketFile {
-            path: path.clone(),
-            id: file_id(path)?,
-        }),
+        Some(path) => Some(SocketFile { path: path.clone(), id: file_id(path)? }),
         None => None,
     };
     socket.listen(LISTEN_BACKLOG)?;
     socket.set_nonblocking(true)?;
-    Ok(Listener {
-        socket,
-        port: Port::plain(Endpoint::Client),
-        file: file.map(Arc::new),
-    })
+    Ok(Listener { socket, port: Port::plain(Endpoint::Client), file: file.map(Arc::new) })
 }
 
 /// Removes the socket file that a killed process left. A file of another kind, and a socket on
@@ -161,11 +154,7 @@ impl Listener {
     /// A TCP socket that listens already.
     pub fn from_std(socket: std::net::TcpListener) -> io::Result<Listener> {
         socket.set_nonblocking(true)?;
-        Ok(Listener {
-            socket: socket.into(),
-            port: Port::plain(Endpoint::Client),
-            file: None,
-        })
+        Ok(Listener { socket: socket.into(), port: Port::plain(Endpoint::Client), file: None })
     }
 
     /// The listener with other protocols.
@@ -188,11 +177,7 @@ impl Listener {
             None => ServingSocket::Tcp(tokio::net::TcpListener::from_std(self.socket.into())?),
             Some(_) => ServingSocket::Unix(tokio::net::UnixListener::from_std(self.socket.into())?),
         };
-        Ok(Serving {
-            socket,
-            port: self.port,
-            _file: self.file,
-        })
+        Ok(Serving { socket, port: self.port, _file: self.file })
     }
 }
 

@@ -52,12 +52,7 @@ impl ClientVerifier {
     pub(crate) fn new(trusted: Trusted, allowed: AllowedNames, revoked: Option<Revoked>) -> Self {
         let certificates = trusted.certificates().iter();
         let subjects = certificates.map(|it| DistinguishedName::from(it.subject().to_vec()));
-        ClientVerifier {
-            subjects: subjects.collect(),
-            trusted,
-            allowed,
-            revoked,
-        }
+        ClientVerifier { subjects: subjects.collect(), trusted, allowed, revoked }
     }
 }
 
@@ -118,11 +113,7 @@ pub(crate) struct ServerVerifier {
 
 impl ServerVerifier {
     pub(crate) fn new(trusted: Trusted, allowed: AllowedNames) -> ServerVerifier {
-        ServerVerifier {
-            trusted: Some(Arc::new(trusted)),
-            allowed,
-            host: None,
-        }
+        ServerVerifier { trusted: Some(Arc::new(trusted)), allowed, host: None }
     }
 
     /// Verifies a host as it is written. rustls removes a period at its end, and has no server name
@@ -137,11 +128,7 @@ impl ServerVerifier {
 
     /// Accepts every certificate that can be parsed.
     pub(crate) fn accept_all() -> ServerVerifier {
-        ServerVerifier {
-            trusted: None,
-            allowed: AllowedNames::All,
-            host: None,
-        }
+        ServerVerifier { trusted: None, allowed: AllowedNames::All, host: None }
     }
 }
 
@@ -219,17 +206,11 @@ fn verify_chain(
     verified.map_err(|rejected| match rejected {
         Rejected::UnknownAuthority => CertificateError::UnknownIssuer.into(),
         Rejected::Expired { not_before, .. } if seconds(now) < not_before => {
-            CertificateError::NotValidYetContext {
-                time: now,
-                not_before: time(not_before),
-            }
-            .into()
+            CertificateError::NotValidYetContext { time: now, not_before: time(not_before) }.into()
         }
-        Rejected::Expired { not_after, .. } => CertificateError::ExpiredContext {
-            time: now,
-            not_after: time(not_after),
+        Rejected::Expired { not_after, .. } => {
+            CertificateError::ExpiredContext { time: now, not_after: time(not_after) }.into()
         }
-        .into(),
         other => refused(other),
     })
 }
@@ -246,11 +227,7 @@ fn verify_name(certificate: &Certificate, host: &str) -> Result<(), rustls::Erro
     let names = certificate.dns_names().iter().cloned();
     let presented: Vec<String> = addresses.chain(names).collect();
     Err(match ServerName::try_from(host.to_owned()) {
-        Ok(expected) => CertificateError::NotValidForNameContext {
-            expected,
-            presented,
-        }
-        .into(),
+        Ok(expected) => CertificateError::NotValidForNameContext { expected, presented }.into(),
         Err(_) => refused(Error::new(format!(
             "x509: certificate is valid for {presented:?}, not {host:?}"
         ))),

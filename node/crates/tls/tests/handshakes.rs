@@ -17,10 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 fn pair(files: &Files) -> Option<KeyPairFiles> {
-    Some(KeyPairFiles {
-        cert: files.cert.clone(),
-        key: files.key.clone(),
-    })
+    Some(KeyPairFiles { cert: files.cert.clone(), key: files.key.clone() })
 }
 
 /// The server's view of a connection.
@@ -108,10 +105,7 @@ struct Fixture {
 fn fixture() -> Fixture {
     let dir = tempfile::tempdir().expect("a directory");
     let ca = Authority::new(dir.path(), "ca");
-    let server = ca.issue(&Request {
-        file: "server",
-        ..Request::default()
-    });
+    let server = ca.issue(&Request { file: "server", ..Request::default() });
     Fixture { dir, ca, server }
 }
 
@@ -135,12 +129,7 @@ impl Fixture {
     }
 
     fn issue(&self, common_name: &str, serial: u64) -> Files {
-        self.ca.issue(&Request {
-            file: common_name,
-            common_name,
-            serial,
-            ..Request::default()
-        })
+        self.ca.issue(&Request { file: common_name, common_name, serial, ..Request::default() })
     }
 }
 
@@ -153,10 +142,7 @@ fn a_client_is_identified_by_its_verified_certificate() {
     let seen = server.seen.recv().expect("a connection");
     assert_eq!(seen, Outcome::Opened(Some("alice".to_owned())));
 
-    let without = Settings {
-        certificate: None,
-        ..all.client(&client)
-    };
+    let without = Settings { certificate: None, ..all.client(&client) };
     let error = echo(server.address, &without).expect_err("no certificate");
     assert_eq!(error, "remote error: tls: certificate required");
     assert_eq!(server.seen.recv(), Ok(Outcome::Rejected));
@@ -167,11 +153,7 @@ fn a_client_is_identified_by_its_verified_certificate() {
     assert_eq!(error, "remote error: tls: unknown certificate authority");
     assert_eq!(server.seen.recv(), Ok(Outcome::Rejected));
 
-    let expired = all.ca.issue(&Request {
-        file: "expired",
-        expired: true,
-        ..Request::default()
-    });
+    let expired = all.ca.issue(&Request { file: "expired", expired: true, ..Request::default() });
     let error = echo(server.address, &all.client(&expired)).expect_err("it has expired");
     assert_eq!(error, "remote error: tls: expired certificate");
 }
@@ -181,10 +163,8 @@ fn a_server_is_verified_with_the_words_of_go() {
     let all = fixture();
     let client = all.issue("alice", 2);
     let server = |request: Request<'_>| {
-        let settings = Settings {
-            certificate: pair(&all.ca.issue(&request)),
-            ..Settings::default()
-        };
+        let settings =
+            Settings { certificate: pair(&all.ca.issue(&request)), ..Settings::default() };
         serve(tls_port(&settings)).address
     };
     let elsewhere = server(Request {
@@ -196,41 +176,22 @@ fn a_server_is_verified_with_the_words_of_go() {
         echo(elsewhere, &all.client(&client)).expect_err("another host"),
         "tls: failed to verify certificate: x509: certificate is valid for 10.0.0.1, a.example, not 127.0.0.1"
     );
-    let expired = server(Request {
-        file: "old",
-        expired: true,
-        ..Request::default()
-    });
+    let expired = server(Request { file: "old", expired: true, ..Request::default() });
     let error = echo(expired, &all.client(&client)).expect_err("it has expired");
-    assert!(
-        error.contains("x509: certificate has expired or is not yet valid"),
-        "{error}"
-    );
+    assert!(error.contains("x509: certificate has expired or is not yet valid"), "{error}");
     for (name, accepted) in [("a.example", true), ("b.example", false)] {
-        let named = Settings {
-            server_name: Some(name.to_owned()),
-            ..all.client(&client)
-        };
+        let named = Settings { server_name: Some(name.to_owned()), ..all.client(&client) };
         assert_eq!(echo(elsewhere, &named).is_ok(), accepted, "{name}");
     }
-    let skip = Settings {
-        skip_server_verification: true,
-        ..Settings::default()
-    };
+    let skip = Settings { skip_server_verification: true, ..Settings::default() };
     assert_eq!(echo(elsewhere, &skip), Ok(()));
-    let other = Settings {
-        trusted_ca_file: Some(all.server.cert.clone()),
-        ..Settings::default()
-    };
+    let other = Settings { trusted_ca_file: Some(all.server.cert.clone()), ..Settings::default() };
     assert_eq!(
         echo(elsewhere, &other).expect_err("another authority"),
         "tls: failed to verify certificate: x509: certificate signed by unknown authority"
     );
     // A server's own certificate may be trusted directly.
-    let settings = Settings {
-        certificate: pair(&all.server),
-        ..Settings::default()
-    };
+    let settings = Settings { certificate: pair(&all.server), ..Settings::default() };
     assert_eq!(echo(serve(tls_port(&settings)).address, &other), Ok(()));
 }
 
@@ -240,10 +201,7 @@ fn names_and_the_revocation_list_restrict_clients() {
     let (alice, bob) = (all.issue("alice", 2), all.issue("bob", 0xfe_dcba));
     let crl = all.dir.path().join("crl");
     all.ca.revoke(&crl, &[]);
-    let revoking = serve(tls_port(&Settings {
-        crl_file: Some(crl.clone()),
-        ..all.server()
-    }));
+    let revoking = serve(tls_port(&Settings { crl_file: Some(crl.clone()), ..all.server() }));
     assert_eq!(echo(revoking.address, &all.client(&bob)), Ok(()));
     all.ca.revoke(&crl, &[7, 0xfe_dcba]);
     assert!(echo(revoking.address, &all.client(&bob)).is_err());
@@ -263,10 +221,7 @@ fn names_and_the_revocation_list_restrict_clients() {
             hosts: &["alice.example"],
             ..Request::default()
         });
-        let server = serve(tls_port(&Settings {
-            allowed_names,
-            ..all.server()
-        }));
+        let server = serve(tls_port(&Settings { allowed_names, ..all.server() }));
         assert_eq!(echo(server.address, &all.client(&named)), Ok(()));
         let error = echo(server.address, &all.client(&bob)).expect_err("another name");
         assert_eq!(error, "remote error: tls: bad certificate");
@@ -276,10 +231,7 @@ fn names_and_the_revocation_list_restrict_clients() {
 #[test]
 fn the_address_of_a_peer_must_be_in_its_certificate() {
     let all = fixture();
-    let server = serve(tls_port(&Settings {
-        check_client_address: true,
-        ..all.server()
-    }));
+    let server = serve(tls_port(&Settings { check_client_address: true, ..all.server() }));
     for (hosts, accepted) in [
         (&["127.0.0.1"][..], true),
         (&["localhost"], true),
@@ -288,10 +240,7 @@ fn the_address_of_a_peer_must_be_in_its_certificate() {
         (&["10.0.0.1"], false),
         (&["nowhere.invalid"], false),
     ] {
-        let files = all.ca.issue(&Request {
-            hosts,
-            ..Request::default()
-        });
+        let files = all.ca.issue(&Request { hosts, ..Request::default() });
         let result = echo(server.address, &all.client(&files));
         assert_eq!(result.is_ok(), accepted, "{hosts:?}: {result:?}");
     }
@@ -304,11 +253,7 @@ fn replaced_files_are_used_for_new_connections() {
     let client = all.client(&all.issue("alice", 2));
     assert_eq!(echo(server.address, &client), Ok(()));
     // The key without its certificate: the previous pair stays in use.
-    let new = all.ca.issue(&Request {
-        file: "new",
-        hosts: &["127.0.0.2"],
-        ..Request::default()
-    });
+    let new = all.ca.issue(&Request { file: "new", hosts: &["127.0.0.2"], ..Request::default() });
     std::fs::rename(&new.key, &all.server.key).expect("replaced");
     assert_eq!(echo(server.address, &client), Ok(()));
     std::fs::rename(&new.cert, &all.server.cert).expect("replaced");
@@ -338,19 +283,15 @@ fn a_client_with_the_wrong_protocol_gets_an_answer() {
         socket.read_to_end(&mut answer).expect("an answer");
         String::from_utf8_lossy(&answer).into_owned()
     };
-    for request in [
-        &b"GET /health HTTP/1.1\r\nHost: a\r\n\r\n"[..],
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-    ] {
+    for request in
+        [&b"GET /health HTTP/1.1\r\nHost: a\r\n\r\n"[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"]
+    {
         let answer = answer(request);
         assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
         assert!(answer.ends_with("Client sent an HTTP request to an HTTPS server.\n"));
     }
     let error = echo(plain.address, &Settings::default()).expect_err("a plain port");
-    assert_eq!(
-        error,
-        "tls: first record does not look like a TLS handshake"
-    );
+    assert_eq!(error, "tls: first record does not look like a TLS handshake");
     assert_eq!(plain.seen.recv(), Ok(Outcome::Rejected));
 }
 
@@ -389,15 +330,9 @@ fn unfinished_handshakes_do_not_keep_clients_out() {
     let timeout = Duration::from_secs(5);
     first.set_read_timeout(Some(timeout)).expect("a timeout");
     let read = first.read(&mut [0]).map_err(|error| error.kind());
-    assert!(
-        matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),
-        "{read:?}"
-    );
+    assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{read:?}");
     let displaced = tls::aborted_handshakes(Endpoint::Client, Aborted::Limit);
-    assert!(
-        displaced >= (MORE_THAN_THE_LIMIT - tls::sockets_max()) as u64,
-        "{displaced}"
-    );
+    assert!(displaced >= (MORE_THAN_THE_LIMIT - tls::sockets_max()) as u64, "{displaced}");
 }
 
 #[test]
@@ -410,14 +345,9 @@ fn a_generated_certificate_is_stored_and_used_again() {
     let certificate = std::fs::read(&files.cert).expect("a file");
     assert_eq!(tls::self_signed(&folder, &hosts, 1), Ok(files.clone()));
     assert_eq!(std::fs::read(&files.cert).expect("a file"), certificate);
-    let server = serve(tls_port(&Settings {
-        certificate: Some(files.clone()),
-        ..Settings::default()
-    }));
-    let client = Settings {
-        trusted_ca_file: Some(files.cert),
-        ..Settings::default()
-    };
+    let server =
+        serve(tls_port(&Settings { certificate: Some(files.clone()), ..Settings::default() }));
+    let client = Settings { trusted_ca_file: Some(files.cert), ..Settings::default() };
     assert_eq!(echo(server.address, &client), Ok(()));
 }
 
@@ -425,10 +355,7 @@ fn a_generated_certificate_is_stored_and_used_again() {
 #[test]
 fn the_certificates_that_etcd_generates_can_be_used() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/etcd-auto-tls");
-    let files = KeyPairFiles {
-        cert: folder.join("cert.pem"),
-        key: folder.join("key.pem"),
-    };
+    let files = KeyPairFiles { cert: folder.join("cert.pem"), key: folder.join("key.pem") };
     let settings = Settings {
         certificate: Some(files),
         skip_server_verification: true,
@@ -442,10 +369,7 @@ fn accepted_by_etcd(name: &str) -> Settings {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/accepted-by-etcd");
     let file = folder.join(name);
     Settings {
-        certificate: Some(KeyPairFiles {
-            cert: file.clone(),
-            key: file,
-        }),
+        certificate: Some(KeyPairFiles { cert: file.clone(), key: file }),
         trusted_ca_file: Some(folder.join("authorities.pem")),
         ..Settings::default()
     }
@@ -467,10 +391,7 @@ fn certificates_of_version_1_and_of_authorities_can_be_used() {
     for version in [Version::Tls12, Version::Tls13] {
         for client in [old, authority] {
             let client = Settings {
-                versions: Versions {
-                    min: version,
-                    max: version,
-                },
+                versions: Versions { min: version, max: version },
                 ..accepted_by_etcd(client)
             };
             assert_eq!(echo(server.address, &client), Ok(()), "{client:?}");
@@ -483,10 +404,7 @@ fn certificates_of_version_1_and_of_authorities_can_be_used() {
         echo(server.address, &client).expect_err("no names"),
         "tls: failed to verify certificate: x509: certificate is not valid for any names, but wanted to match 127.0.0.1"
     );
-    let skip = Settings {
-        skip_server_verification: true,
-        ..client
-    };
+    let skip = Settings { skip_server_verification: true, ..client };
     assert_eq!(echo(server.address, &skip), Ok(()));
 }
 
@@ -517,10 +435,8 @@ fn an_authority_with_the_same_name_or_without_the_right_to_sign_is_rejected() {
             pem("CERTIFICATE", certificate.der()) + &pem("PRIVATE KEY", key.serialized_der());
         std::fs::write(&cert, both).expect("a file");
         std::fs::write(&trusted_file, pem("CERTIFICATE", trusted)).expect("a file");
-        let server = serve(tls_port(&Settings {
-            trusted_ca_file: Some(trusted_file),
-            ..all.server()
-        }));
+        let server =
+            serve(tls_port(&Settings { trusted_ca_file: Some(trusted_file), ..all.server() }));
         let key = cert.clone();
         echo(server.address, &all.client(&Files { cert, key })).is_ok()
     };
@@ -530,12 +446,8 @@ fn an_authority_with_the_same_name_or_without_the_right_to_sign_is_rejected() {
     let changes: [(&str, Change); 5] = [
         ("CA:FALSE", |it| it.is_ca = IsCa::ExplicitNoCa),
         ("no basic constraints", |it| it.is_ca = IsCa::NoCa),
-        ("expired", |it| {
-            it.not_after = rcgen::date_time_ymd(2020, 1, 1)
-        }),
-        ("no keyCertSign", |it| {
-            it.key_usages = vec![KeyUsagePurpose::CrlSign]
-        }),
+        ("expired", |it| it.not_after = rcgen::date_time_ymd(2020, 1, 1)),
+        ("no keyCertSign", |it| it.key_usages = vec![KeyUsagePurpose::CrlSign]),
         ("only for servers", |it| {
             it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         }),
@@ -582,17 +494,11 @@ fn invalid_files_are_named_without_their_content() {
         error.to_string()
     };
     let with = |cert: &Path, key: &Path| Settings {
-        certificate: Some(KeyPairFiles {
-            cert: cert.to_owned(),
-            key: key.to_owned(),
-        }),
+        certificate: Some(KeyPairFiles { cert: cert.to_owned(), key: key.to_owned() }),
         ..Settings::default()
     };
     let mismatch = text(&with(&all.server.cert, &other.key));
-    assert!(
-        mismatch.starts_with("tls: private key does not match public key"),
-        "{mismatch}"
-    );
+    assert!(mismatch.starts_with("tls: private key does not match public key"), "{mismatch}");
     let missing = text(&with(Path::new("/none.pem"), &other.key));
     assert_eq!(missing, "open /none.pem: no such file or directory");
     let swapped = text(&with(&all.server.key, &all.server.key));
@@ -635,21 +541,12 @@ fn the_error_for_a_pem_file_names_the_cause() {
             (wrapped.lines().nth(1).expect("a line").into(), "base64 -d"),
             ("\n".into(), "is empty"),
             (text[..100].into(), "cut off"),
-            (
-                text.replace('\n', "\\n").into(),
-                "\\n in place of line breaks",
-            ),
+            (text.replace('\n', "\\n").into(), "\\n in place of line breaks"),
             (text.replace('\n', " ").into(), "no line breaks"),
             (text.replace('\n', "\r").into(), "carriage returns"),
             (format!("  {text}").into(), "indented"),
-            (
-                text.replace(secret, &format!("{secret}!")).into(),
-                "not valid base64",
-            ),
-            (
-                format!("{}{text}", text.trim_end()).into(),
-                "no line break between",
-            ),
+            (text.replace(secret, &format!("{secret}!")).into(), "not valid base64"),
+            (format!("{}{text}", text.trim_end()).into(), "no line break between"),
         ];
         for (content, cause) in cases {
             let error = error(original, &content);
@@ -671,17 +568,9 @@ fn the_error_for_a_pem_file_names_the_cause() {
         (&all.server.key, cert.clone(), "may have been switched"),
         (&all.server.key, pkcs8, "encrypted with a password"),
         (&all.server.key, traditional, "encrypted with a password"),
-        (
-            &all.server.cert,
-            format!("\u{feff}{cert}{ca}"),
-            "byte order mark",
-        ),
+        (&all.server.cert, format!("\u{feff}{cert}{ca}"), "byte order mark"),
         (&all.server.cert, format!("{ca}{cert}"), "must be the first"),
-        (
-            &all.ca.cert,
-            format!("{ca}{key}"),
-            "block 2 has the type \"PRIVATE KEY\"",
-        ),
+        (&all.ca.cert, format!("{ca}{key}"), "block 2 has the type \"PRIVATE KEY\""),
     ] {
         let error = error(original, content.as_bytes());
         assert!(error.contains(cause), "{cause}: {error}");

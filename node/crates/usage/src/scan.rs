@@ -49,10 +49,7 @@ impl Scan {
         let row = self.row(key);
         if !is_live {
             row.history_bytes += bytes;
-            let one = Sum {
-                count: 1,
-                ..Sum::default()
-            };
+            let one = Sum { count: 1, ..Sum::default() };
             return self.revisions.add(cut(key), one);
         }
         row.keys += 1;
@@ -70,19 +67,15 @@ impl Scan {
     pub fn finish(self, revision: i64, has_history: bool) -> Space {
         let named = |prefix, row| Prefix { prefix, ..row };
         let rows = self.prefixes.into_iter();
-        let mut prefixes: Vec<_> = rows
-            .map(|(name, row)| named(prefix::name(&name), row))
-            .collect();
+        let mut prefixes: Vec<_> =
+            rows.map(|(name, row)| named(prefix::name(&name), row)).collect();
         if self.other.bytes() > 0 {
             prefixes.push(named(OTHER.to_owned(), self.other));
         }
         prefixes.sort_by_key(|row| Reverse(row.bytes()));
         let mut revised: Vec<_> = self.revisions.rows().collect();
         revised.sort_unstable_by_key(|(key, sum)| (Reverse(sum.count), *key));
-        let key = |key: &[u8], amount| Key {
-            key: text::escape(key),
-            amount,
-        };
+        let key = |key: &[u8], amount| Key { key: text::escape(key), amount };
         let (largest, revised) = (self.largest.iter(), revised.iter().take(KEYS_LISTED));
         Space {
             revision,

@@ -34,11 +34,7 @@ impl AddAssign for Sum {
 
 impl Tally {
     pub(crate) fn new(rows_kept: usize) -> Self {
-        Self {
-            rows: HashMap::new(),
-            rows_kept,
-            dropped: Sum::default(),
-        }
+        Self { rows: HashMap::new(), rows_kept, dropped: Sum::default() }
     }
 
     pub(crate) fn add(&mut self, name: &[u8], sum: Sum) {

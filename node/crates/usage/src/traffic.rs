@@ -148,9 +148,7 @@ impl Traffic {
         };
         let mut rows = Load {
             seconds,
-            keys: (keys.into_iter())
-                .map(|(key, sum)| rate(text::escape(key), sum))
-                .collect(),
+            keys: (keys.into_iter()).map(|(key, sum)| rate(text::escape(key), sum)).collect(),
             ..Load::default()
         };
         let flows = flows.into_iter();

@@ -36,18 +36,9 @@ impl Segment {
         mode: OpenMode,
     ) -> Result<Segment, Error> {
         let path = dir.join(name.to_string());
-        let file = disk
-            .open(&path, mode)
-            .map_err(|source| Error::io("open", &path, source))?;
-        let len = file
-            .len()
-            .map_err(|source| Error::io("get the size of", &path, source))?;
-        Ok(Segment {
-            name,
-            path,
-            file,
-            len,
-        })
+        let file = disk.open(&path, mode).map_err(|source| Error::io("open", &path, source))?;
+        let len = file.len().map_err(|source| Error::io("get the size of", &path, source))?;
+        Ok(Segment { name, path, file, len })
     }
 }
 
@@ -91,23 +82,12 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     pub(crate) fn new(segments: Vec<Segment>) -> Decoder {
-        Decoder {
-            segments,
-            current: 0,
-            offset: 0,
-            crc: 0,
-            buffer: Vec::new(),
-            buffer_offset: 0,
-        }
+        Decoder { segments, current: 0, offset: 0, crc: 0, buffer: Vec::new(), buffer_offset: 0 }
     }
 
     /// Starts at `place`, which is in the first segment.
     pub(crate) fn at(segments: Vec<Segment>, place: Place) -> Decoder {
-        Decoder {
-            offset: place.offset,
-            crc: place.crc,
-            ..Decoder::new(segments)
-        }
+        Decoder { offset: place.offset, crc: place.crc, ..Decoder::new(segments) }
     }
 
     /// The running checksum after the last record.
@@ -174,11 +154,8 @@ impl Decoder {
                 return self.torn_or_corrupt(&bytes, "a record".into(), error.to_string());
             }
         };
-        let place = Place {
-            sequence: self.segment().name.sequence,
-            offset: self.offset,
-            crc: self.crc,
-        };
+        let place =
+            Place { sequence: self.segment().name.sequence, offset: self.offset, crc: self.crc };
         let kind = record.kind.unwrap_or_default();
         let data = record.data.unwrap_or_default();
         let stored = record.crc.unwrap_or_default();
@@ -213,10 +190,7 @@ impl Decoder {
     /// synced.
     fn beyond_end(&mut self, record_bytes: u64, rest: u64) -> Result<Option<Step>, Error> {
         let in_sector = SECTOR_BYTES - (self.offset + FRAME_HEADER_BYTES) % SECTOR_BYTES;
-        let prefix = self.read(
-            self.offset + FRAME_HEADER_BYTES,
-            rest.min(in_sector) as usize,
-        )?;
+        let prefix = self.read(self.offset + FRAME_HEADER_BYTES, rest.min(in_sector) as usize)?;
         if let Some(declared) = declared_size(prefix)
             && declared != record_bytes
         {
@@ -234,10 +208,7 @@ impl Decoder {
         if self.is_last() {
             return Ok(Some(Step::Torn));
         }
-        Err(self.corrupt(
-            "complete records, since another segment follows".into(),
-            found,
-        ))
+        Err(self.corrupt("complete records, since another segment follows".into(), found))
     }
 
     /// Handles a record that does not match its checksum: it is torn if one of its sectors was
@@ -255,12 +226,7 @@ impl Decoder {
     }
 
     pub(crate) fn corrupt(&self, expected: String, found: String) -> Error {
-        Error::Corrupt {
-            file: self.segment().path.clone(),
-            offset: self.offset,
-            expected,
-            found,
-        }
+        Error::Corrupt { file: self.segment().path.clone(), offset: self.offset, expected, found }
     }
 
     fn is_last(&self) -> bool {
@@ -290,9 +256,7 @@ impl Decoder {
 /// sector.
 fn has_zero_sector(mut record: &[u8], mut offset: u64) -> bool {
     while !record.is_empty() {
-        let len = record
-            .len()
-            .min((SECTOR_BYTES - offset % SECTOR_BYTES) as usize);
+        let len = record.len().min((SECTOR_BYTES - offset % SECTOR_BYTES) as usize);
         let (sector, rest) = record.split_at(len);
         if sector.iter().all(|&byte| byte == 0) {
             return true;

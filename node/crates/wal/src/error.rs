@@ -8,11 +8,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot {operation} {path}: {source}")]
-    Io {
-        operation: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { operation: &'static str, path: PathBuf, source: io::Error },
     /// There is no log in the directory.
     #[error("no .wal file in {dir}")]
     NotFound { dir: PathBuf },
@@ -57,11 +53,7 @@ pub enum Error {
     SnapshotNotFound { index: u64, term: u64 },
     /// The log has a snapshot of another term at that index.
     #[error("the log has a snapshot at index {index} of term {found}, expected term {expected}")]
-    SnapshotMismatch {
-        index: u64,
-        expected: u64,
-        found: u64,
-    },
+    SnapshotMismatch { index: u64, expected: u64, found: u64 },
     /// The directory holds segments of different members or clusters.
     #[error("{file} belongs to member {found}, the segments before it to {expected}")]
     MetadataConflict {
@@ -95,10 +87,6 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn io(operation: &'static str, path: &Path, source: io::Error) -> Error {
-        Error::Io {
-            operation,
-            path: path.to_owned(),
-            source,
-        }
+        Error::Io { operation, path: path.to_owned(), source }
     }
 }

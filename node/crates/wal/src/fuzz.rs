@@ -57,11 +57,7 @@ fn open_and_continue(disk: &MemDisk, after: &SnapshotRecord) -> bool {
     {
         assert_eq!(read, entries[..read.len()]);
     }
-    entries.push(Entry {
-        index: last + 1,
-        term: 1 << 40,
-        ..Entry::default()
-    });
+    entries.push(Entry { index: last + 1, term: 1 << 40, ..Entry::default() });
     wal.save(None, &entries[entries.len() - 1..]).unwrap();
     wal.close().unwrap();
     assert_eq!(open().unwrap().1.entries, entries);

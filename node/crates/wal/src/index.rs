@@ -74,18 +74,10 @@ impl Index {
 
     /// Removes the segments before this one, after their files were removed.
     pub(crate) fn remove_before(&mut self, sequence: u64) {
-        while self
-            .segments
-            .front()
-            .is_some_and(|(name, _)| name.sequence < sequence)
-        {
+        while self.segments.front().is_some_and(|(name, _)| name.sequence < sequence) {
             self.segments.pop_front();
         }
-        while self
-            .marks
-            .front()
-            .is_some_and(|mark| mark.place.sequence < sequence)
-        {
+        while self.marks.front().is_some_and(|mark| mark.place.sequence < sequence) {
             self.marks.pop_front();
         }
     }
@@ -97,9 +89,7 @@ impl Index {
         let start = self.marks.get(after.checked_sub(1)?)?.place;
         let enough =
             after.saturating_add(usize::try_from(bytes_max / MARK_BYTES + 1).unwrap_or(usize::MAX));
-        let end = self
-            .marks
-            .get(enough.min(self.marks.partition_point(|mark| mark.index < to)));
+        let end = self.marks.get(enough.min(self.marks.partition_point(|mark| mark.index < to)));
         let last = end.map_or(u64::MAX, |mark| mark.place.sequence);
         let segments = self
             .segments
@@ -133,11 +123,7 @@ pub struct Reader {
 
 impl Reader {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: &Path, index: Arc<Mutex<Index>>) -> Reader {
-        Reader {
-            disk,
-            dir: dir.to_owned(),
-            index,
-        }
+        Reader { disk, dir: dir.to_owned(), index }
     }
 
     /// Returns entries `from..to`, in order, without a gap and beginning with `from`: at least one,
@@ -149,24 +135,13 @@ impl Reader {
         if from >= to {
             return Ok(Vec::new());
         }
-        let Span {
-            start,
-            end,
-            to,
-            segments,
-        } = self
-            .index
-            .lock()
-            .find(from, to, bytes_max)
-            .ok_or_else(unavailable)?;
+        let Span { start, end, to, segments } =
+            self.index.lock().find(from, to, bytes_max).ok_or_else(unavailable)?;
         let mut open = Vec::with_capacity(segments.len());
         for (name, len) in segments {
             match Segment::open(&*self.disk, &self.dir, name, OpenMode::Read) {
                 // A full segment is truncated after its last write, so the file may be shorter.
-                Ok(segment) => open.push(Segment {
-                    len: len.min(segment.len),
-                    ..segment
-                }),
+                Ok(segment) => open.push(Segment { len: len.min(segment.len), ..segment }),
                 // Purged since `find` returned.
                 Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                     return Err(unavailable());
@@ -207,11 +182,7 @@ impl Reader {
             }
         }
         limit(&mut entries, bytes_max);
-        if entries.is_empty() {
-            Err(unavailable())
-        } else {
-            Ok(entries)
-        }
+        if entries.is_empty() { Err(unavailable()) } else { Ok(entries) }
     }
 }
 

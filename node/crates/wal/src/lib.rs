@@ -67,14 +67,9 @@ pub(crate) const SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
 
 /// Returns whether `dir` holds a log: any file with the extension `.wal`, as in etcd's `wal.Exist`.
 pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, Error> {
-    if !disk
-        .exists(dir)
-        .map_err(|source| Error::io("look for", dir, source))?
-    {
+    if !disk.exists(dir).map_err(|source| Error::io("look for", dir, source))? {
         return Ok(false);
     }
-    let names = disk
-        .read_dir(dir)
-        .map_err(|source| Error::io("list", dir, source))?;
+    let names = disk.read_dir(dir).map_err(|source| Error::io("list", dir, source))?;
     Ok(names.iter().any(|name| name.ends_with(".wal")))
 }

@@ -40,16 +40,9 @@ impl SegmentName {
         }
         let number = |digits: &str| {
             let hexadecimal = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-            if hexadecimal {
-                u64::from_str_radix(digits, 16).ok()
-            } else {
-                None
-            }
+            if hexadecimal { u64::from_str_radix(digits, 16).ok() } else { None }
         };
-        Some(SegmentName {
-            sequence: number(sequence)?,
-            index: number(index)?,
-        })
+        Some(SegmentName { sequence: number(sequence)?, index: number(index)? })
     }
 }
 
@@ -60,9 +53,7 @@ pub(crate) fn temporary(number: u64) -> String {
 
 /// Returns an error if the directory holds files that a log does not leave behind.
 pub(crate) fn reject_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-    let mut names = disk
-        .read_dir(dir)
-        .map_err(|source| Error::io("list", dir, source))?;
+    let mut names = disk.read_dir(dir).map_err(|source| Error::io("list", dir, source))?;
     names.retain(|name| !is_leftover(disk, dir, name));
     if names.is_empty() {
         return Ok(());
@@ -72,10 +63,7 @@ pub(crate) fn reject_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), Er
         names.truncate(FOREIGN_NAMES_MAX);
         names.push(format!("and {more} more"));
     }
-    Err(Error::ForeignFiles {
-        dir: dir.to_owned(),
-        names,
-    })
+    Err(Error::ForeignFiles { dir: dir.to_owned(), names })
 }
 
 fn is_leftover(disk: &dyn Disk, dir: &Path, name: &str) -> bool {
@@ -99,15 +87,8 @@ fn is_reserved_segment(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
     let failed = |source| Error::io("read", path, source);
     let file = disk.open(path, OpenMode::Read).map_err(failed)?;
     let len = file.len().map_err(failed)?;
-    let segment = Segment {
-        name: SegmentName {
-            sequence: 0,
-            index: 0,
-        },
-        path: path.to_owned(),
-        file,
-        len,
-    };
+    let segment =
+        Segment { name: SegmentName { sequence: 0, index: 0 }, path: path.to_owned(), file, len };
     Ok(match Decoder::new(vec![segment]).next()? {
         Step::Record(record) => record.kind == kind::CRC,
         Step::End => true,
@@ -117,18 +98,12 @@ fn is_reserved_segment(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
 
 /// Lists the segments of a directory in order and ignores all other files.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentName>, Error> {
-    let names = disk
-        .read_dir(dir)
-        .map_err(|source| Error::io("list", dir, source))?;
-    let mut names: Vec<SegmentName> = names
-        .iter()
-        .filter_map(|name| SegmentName::parse(name))
-        .collect();
+    let names = disk.read_dir(dir).map_err(|source| Error::io("list", dir, source))?;
+    let mut names: Vec<SegmentName> =
+        names.iter().filter_map(|name| SegmentName::parse(name)).collect();
     names.sort_unstable_by_key(|name| name.sequence);
     if names.is_empty() {
-        return Err(Error::NotFound {
-            dir: dir.to_owned(),
-        });
+        return Err(Error::NotFound { dir: dir.to_owned() });
     }
     Ok(names)
 }
@@ -144,10 +119,7 @@ pub(crate) fn from_index(
     let first = names
         .iter()
         .rposition(|name| name.index <= index)
-        .ok_or_else(|| Error::SegmentNotFound {
-            dir: dir.to_owned(),
-            index,
-        })?;
+        .ok_or_else(|| Error::SegmentNotFound { dir: dir.to_owned(), index })?;
     let names = &names[first..];
     for pair in names.windows(2) {
         if pair[0].sequence.checked_add(1) != Some(pair[1].sequence) {
@@ -201,14 +173,7 @@ mod tests {
         let names = [name(0, 0), name(1, 100), name(2, 98), name(3, 150)];
         let first = |index| from_index(Path::new("wal"), &names, index).unwrap()[0].sequence;
         assert_eq!(
-            [
-                first(0),
-                first(97),
-                first(98),
-                first(100),
-                first(149),
-                first(150)
-            ],
+            [first(0), first(97), first(98), first(100), first(149), first(150)],
             [0, 0, 2, 2, 2, 3]
         );
         assert!(matches!(
@@ -218,11 +183,7 @@ mod tests {
         let with_gap = [name(0, 0), name(2, 98)];
         assert!(matches!(
             from_index(Path::new("wal"), &with_gap, 5),
-            Err(Error::SegmentMissing {
-                after: 0,
-                found: 2,
-                ..
-            })
+            Err(Error::SegmentMissing { after: 0, found: 2, .. })
         ));
         assert_eq!(consecutive(&with_gap), &with_gap[1..]);
         assert_eq!(consecutive(&names), &names);

@@ -103,10 +103,7 @@ pub(crate) fn open_segments(
 ) -> Result<Vec<Segment>, Error> {
     let names = names::list(disk, dir)?;
     let names = names::from_index(dir, &names, index)?;
-    names
-        .into_iter()
-        .map(|name| Segment::open(disk, dir, name, mode))
-        .collect()
+    names.into_iter().map(|name| Segment::open(disk, dir, name, mode)).collect()
 }
 
 /// Reads all records of the segments and applies etcd's rules.
@@ -198,10 +195,7 @@ pub(crate) fn replay(
         }
     };
     if !snapshot_seen {
-        return Err(Error::SnapshotNotFound {
-            index: after.index,
-            term: after.term,
-        });
+        return Err(Error::SnapshotNotFound { index: after.index, term: after.term });
     }
     recovered.metadata = metadata.ok_or_else(|| Error::Corrupt {
         file: dir.to_owned(),
@@ -276,9 +270,7 @@ pub(crate) fn lock(segments: &[Segment]) -> Result<(), Error> {
     for segment in segments {
         let locked = segment.file.try_lock_exclusive();
         if !locked.map_err(|source| Error::io("lock", &segment.path, source))? {
-            return Err(Error::Locked {
-                file: segment.path.clone(),
-            });
+            return Err(Error::Locked { file: segment.path.clone() });
         }
     }
     Ok(())
@@ -296,20 +288,14 @@ pub(crate) fn clear_after_tail(
     tail: &Tail,
 ) -> Result<Option<Repair>, Error> {
     let segment = tail.segments.last().expect("a log has a segment");
-    let repair = if tail.torn {
-        Some(copy_segment(&**disk, dir, segment, tail.offset)?)
-    } else {
-        None
-    };
+    let repair =
+        if tail.torn { Some(copy_segment(&**disk, dir, segment, tail.offset)?) } else { None };
     let failed = |source| Error::io("clear the end of", &segment.path, source);
     if tail.offset < segment.len {
         segment.file.set_len(tail.offset).map_err(failed)?;
         // A torn segment is not preallocated again, as in etcd's repair.
         if !tail.torn {
-            segment
-                .file
-                .allocate(tail.offset, segment.len - tail.offset)
-                .map_err(failed)?;
+            segment.file.allocate(tail.offset, segment.len - tail.offset).map_err(failed)?;
         }
     }
     // Sync even if nothing was cut: the records just read may be only in the page cache, if the
@@ -337,11 +323,7 @@ fn copy_segment(
     copy_bytes(segment, &*target, segment.len).map_err(failed)?;
     target.set_len(segment.len).map_err(failed)?;
     target.sync_all().map_err(failed)?;
-    Ok(Repair {
-        file: segment.path.clone(),
-        offset,
-        copy,
-    })
+    Ok(Repair { file: segment.path.clone(), offset, copy })
 }
 
 fn copy_bytes(segment: &Segment, target: &dyn DiskFile, len: u64) -> io::Result<()> {
@@ -364,10 +346,9 @@ fn decode_entry(decoder: &Decoder, data: Bytes) -> Result<Entry, Error> {
     let entry = Entry::decode(data)
         .map_err(|error| decoder.corrupt("an entry".into(), error.to_string()))?;
     if entry.index == 0 || entry.index == u64::MAX {
-        return Err(decoder.corrupt(
-            "an entry with a valid index".into(),
-            format!("index {}", entry.index),
-        ));
+        return Err(
+            decoder.corrupt("an entry with a valid index".into(), format!("index {}", entry.index))
+        );
     }
     Ok(entry)
 }
@@ -381,21 +362,16 @@ fn decode_snapshot(decoder: &Decoder, data: Bytes) -> Result<SnapshotRecord, Err
     let snapshot = SnapshotRecord::decode(data)
         .map_err(|error| decoder.corrupt("a snapshot record".into(), error.to_string()))?;
     if snapshot.index == u64::MAX {
-        return Err(decoder.corrupt(
-            "a snapshot with a valid index".into(),
-            format!("index {}", u64::MAX),
-        ));
+        return Err(
+            decoder.corrupt("a snapshot with a valid index".into(), format!("index {}", u64::MAX))
+        );
     }
     Ok(snapshot)
 }
 
 fn metadata_conflict(decoder: &Decoder, expected: Metadata, found: Metadata) -> Error {
-    let show = |metadata: Metadata| {
-        format!(
-            "{:x} of cluster {:x}",
-            metadata.node_id, metadata.cluster_id
-        )
-    };
+    let show =
+        |metadata: Metadata| format!("{:x} of cluster {:x}", metadata.node_id, metadata.cluster_id);
     Error::MetadataConflict {
         file: decoder.segment().path.clone(),
         expected: show(expected),
@@ -407,7 +383,5 @@ fn metadata_conflict(decoder: &Decoder, expected: Metadata, found: Metadata) -> 
 pub(crate) fn into_files(
     segments: Vec<Segment>,
 ) -> impl Iterator<Item = (SegmentName, Arc<dyn DiskFile>)> {
-    segments
-        .into_iter()
-        .map(|segment| (segment.name, segment.file))
+    segments.into_iter().map(|segment| (segment.name, segment.file))
 }

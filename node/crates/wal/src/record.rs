@@ -84,10 +84,8 @@ impl Metadata {
     }
 
     pub(crate) fn encode(self, buffer: &mut Vec<u8>, crc: &mut u32) {
-        let message = MetadataMessage {
-            node_id: Some(self.node_id),
-            cluster_id: Some(self.cluster_id),
-        };
+        let message =
+            MetadataMessage { node_id: Some(self.node_id), cluster_id: Some(self.cluster_id) };
         encode(buffer, crc, kind::METADATA, &message);
     }
 }
@@ -126,20 +124,13 @@ impl SnapshotRecord {
 /// can verify the segment without the earlier ones.
 pub(crate) fn encode_crc(buffer: &mut Vec<u8>, crc: u32) {
     let mut unchanged = crc;
-    encode_data(
-        buffer,
-        &mut unchanged,
-        kind::CRC,
-        None::<(usize, fn(&mut Vec<u8>))>,
-    );
+    encode_data(buffer, &mut unchanged, kind::CRC, None::<(usize, fn(&mut Vec<u8>))>);
 }
 
 /// Appends a frame with `message` as its data, and updates the running checksum.
 pub(crate) fn encode<M: Message>(buffer: &mut Vec<u8>, crc: &mut u32, kind: i64, message: &M) {
     let write = |buffer: &mut Vec<u8>| {
-        message
-            .encode(buffer)
-            .expect("a Vec grows to hold any message");
+        message.encode(buffer).expect("a Vec grows to hold any message");
     };
     encode_data(buffer, crc, kind, Some((message.encoded_len(), write)));
 }
@@ -194,11 +185,7 @@ fn encode_data(
 /// Splits the first eight bytes of a frame into the length of the record and the length of the
 /// padding.
 pub(crate) fn frame_size(length: u64) -> (u64, u64) {
-    let pad = if length >> 63 == 1 {
-        (length >> 56) & 0x7
-    } else {
-        0
-    };
+    let pad = if length >> 63 == 1 { (length >> 56) & 0x7 } else { 0 };
     (length & ((1 << 56) - 1), pad)
 }
 
@@ -253,12 +240,7 @@ mod tests {
             let mut buffer = vec![0xaa; 16];
             let data = Bytes::from(vec![len as u8; len]);
             let before = crc;
-            let entry = raftpb::Entry {
-                index: len as u64,
-                term: 1,
-                data,
-                ..Default::default()
-            };
+            let entry = raftpb::Entry { index: len as u64, term: 1, data, ..Default::default() };
             encode(&mut buffer, &mut crc, kind::ENTRY, &entry);
             let frame = &buffer[16..];
             assert_eq!(frame.len() % 8, 0);
@@ -280,21 +262,11 @@ mod tests {
         let mut buffer = Vec::new();
         let mut crc = 0;
         encode_crc(&mut buffer, crc);
-        Metadata {
-            node_id: 1,
-            cluster_id: 2,
-        }
-        .encode(&mut buffer, &mut crc);
+        Metadata { node_id: 1, cluster_id: 2 }.encode(&mut buffer, &mut crc);
         SnapshotRecord::default().encode(&mut buffer, &mut crc);
-        assert_eq!(
-            buffer[..16],
-            [4, 0, 0, 0, 0, 0, 0, 0x84, 0x08, 4, 0x10, 0, 0, 0, 0, 0]
-        );
+        assert_eq!(buffer[..16], [4, 0, 0, 0, 0, 0, 0, 0x84, 0x08, 4, 0x10, 0, 0, 0, 0, 0]);
         let data = [0x08, 1, 0x10, 2];
         assert_eq!(buffer[16 + 8 + 2 + 1 + 5 + 2..][..4], data);
-        assert_eq!(
-            crc,
-            crc32c::crc32c_append(crc32c::crc32c(&data), &[0x08, 0, 0x10, 0])
-        );
+        assert_eq!(crc, crc32c::crc32c_append(crc32c::crc32c(&data), &[0x08, 0, 0x10, 0]));
     }
 }

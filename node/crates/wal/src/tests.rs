@@ -10,22 +10,15 @@ use raftpb::{ConfState, Entry, HardState};
 use super::*;
 
 const DIR: &str = "/member/wal";
-const METADATA: Metadata = Metadata {
-    node_id: 0x8e9e_05c5_2164_694d,
-    cluster_id: 0xcdf8_181e_3239_3d34,
-};
+const METADATA: Metadata =
+    Metadata { node_id: 0x8e9e_05c5_2164_694d, cluster_id: 0xcdf8_181e_3239_3d34 };
 
 fn dir() -> &'static Path {
     Path::new(DIR)
 }
 
 fn entry(index: u64, term: u64, data: &[u8]) -> Entry {
-    Entry {
-        index,
-        term,
-        data: Bytes::copy_from_slice(data),
-        ..Default::default()
-    }
+    Entry { index, term, data: Bytes::copy_from_slice(data), ..Default::default() }
 }
 
 fn state(term: u64, vote: u64, commit: u64) -> HardState {
@@ -41,11 +34,7 @@ fn open(disk: &MemDisk) -> Result<(Wal, Recovered), Error> {
 }
 
 fn segments(disk: &MemDisk) -> Vec<String> {
-    disk.read_dir(dir())
-        .unwrap()
-        .into_iter()
-        .filter(|name| name.ends_with(".wal"))
-        .collect()
+    disk.read_dir(dir()).unwrap().into_iter().filter(|name| name.ends_with(".wal")).collect()
 }
 
 /// Changes one byte of a file, durably.
@@ -68,17 +57,8 @@ fn create_makes_an_empty_log_once() {
         Err(Error::AlreadyExists { .. })
     ));
     let (_, recovered) = open(&disk).unwrap();
-    assert_eq!(
-        recovered,
-        Recovered {
-            metadata: METADATA,
-            ..Default::default()
-        }
-    );
-    assert_eq!(
-        valid_snapshots(&disk, dir()).unwrap(),
-        [SnapshotRecord::default()]
-    );
+    assert_eq!(recovered, Recovered { metadata: METADATA, ..Default::default() });
+    assert_eq!(valid_snapshots(&disk, dir()).unwrap(), [SnapshotRecord::default()]);
 }
 
 /// A mount point can be neither removed nor replaced, and the file system keeps `lost+found` in it.
@@ -92,10 +72,7 @@ fn create_works_in_a_mount_point_and_reuses_leftovers() {
     let wal = create(&disk);
     wal.preallocation().run().unwrap();
     let first = "0000000000000000-0000000000000000.wal";
-    assert_eq!(
-        disk.read_dir(dir()).unwrap(),
-        ["0.tmp", first, "lost+found"]
-    );
+    assert_eq!(disk.read_dir(dir()).unwrap(), ["0.tmp", first, "lost+found"]);
     wal.discard().unwrap();
     assert_eq!(disk.read_dir(dir()).unwrap(), ["lost+found"]);
 }
@@ -151,10 +128,7 @@ fn entries_term_and_vote_need_a_sync_but_the_commit_index_does_not() {
     assert!(!wal.save(Some(&HardState::default()), &[]).unwrap());
     assert!(wal.save(Some(&state(1, 0, 0)), &[]).unwrap());
     assert!(wal.save(Some(&state(1, 2, 0)), &[]).unwrap());
-    assert!(
-        wal.save(Some(&state(1, 2, 0)), &[entry(1, 1, b"a")])
-            .unwrap()
-    );
+    assert!(wal.save(Some(&state(1, 2, 0)), &[entry(1, 1, b"a")]).unwrap());
     assert!(!wal.save(Some(&state(1, 2, 1)), &[]).unwrap());
 }
 
@@ -164,29 +138,20 @@ fn sync_writes_all_saves_with_one_write_and_one_fdatasync() {
     let mut wal = create(&disk);
     let before = disk.stats();
     for index in 1..=100 {
-        wal.save(Some(&state(1, 1, index - 1)), &[entry(index, 1, &[7; 300])])
-            .unwrap();
+        wal.save(Some(&state(1, 1, index - 1)), &[entry(index, 1, &[7; 300])]).unwrap();
     }
     wal.sync().unwrap();
     wal.sync().unwrap();
     let after = disk.stats();
-    assert_eq!(
-        (after.writes - before.writes, after.syncs - before.syncs),
-        (1, 1)
-    );
+    assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
 }
 
 #[test]
 fn an_overwriting_entry_removes_the_entries_after_it() {
     let disk = MemDisk::new();
     let mut wal = create(&disk);
-    wal.save(
-        None,
-        &[entry(1, 1, b"a"), entry(2, 1, b"b"), entry(3, 1, b"c")],
-    )
-    .unwrap();
-    wal.save(Some(&state(2, 1, 1)), &[entry(2, 2, b"B")])
-        .unwrap();
+    wal.save(None, &[entry(1, 1, b"a"), entry(2, 1, b"b"), entry(3, 1, b"c")]).unwrap();
+    wal.save(Some(&state(2, 1, 1)), &[entry(2, 2, b"B")]).unwrap();
     wal.sync().unwrap();
     assert_eq!(
         wal.reader().entries(1, 10, u64::MAX).unwrap(),
@@ -204,11 +169,7 @@ fn a_full_segment_is_truncated_and_the_next_one_repeats_the_hard_state() {
     let mut wal = create(&disk);
     wal.set_segment_bytes(4096);
     for index in 1..=18 {
-        wal.save(
-            Some(&state(3, 7, index - 1)),
-            &[entry(index, 3, &[index as u8; 1000])],
-        )
-        .unwrap();
+        wal.save(Some(&state(3, 7, index - 1)), &[entry(index, 3, &[index as u8; 1000])]).unwrap();
         if wal.should_preallocate() {
             wal.preallocation().run().unwrap();
         }
@@ -217,48 +178,28 @@ fn a_full_segment_is_truncated_and_the_next_one_repeats_the_hard_state() {
     let names = segments(&disk);
     assert_eq!(names.len(), 4);
     assert_eq!(names[1], "0000000000000001-0000000000000006.wal");
-    let first = disk
-        .open(&dir().join(&names[0]), OpenMode::Read)
-        .unwrap()
-        .len()
-        .unwrap();
+    let first = disk.open(&dir().join(&names[0]), OpenMode::Read).unwrap().len().unwrap();
     assert!((5000..6000).contains(&first), "truncated to {first} bytes");
     let file_len = |name: &String| {
         let file = disk.open(&dir().join(name), OpenMode::Read).unwrap();
         file.len().unwrap()
     };
-    let (full, total) = (
-        names[..3].iter().map(file_len).sum::<u64>(),
-        wal.written_bytes(),
-    );
+    let (full, total) = (names[..3].iter().map(file_len).sum::<u64>(), wal.written_bytes());
     assert!(
         (full + 3000..full + 4096).contains(&total),
         "{total} bytes, {full} of them in full segments"
     );
-    let snapshot = SnapshotRecord {
-        index: 17,
-        term: 3,
-        conf_state: Some(ConfState::default()),
-    };
+    let snapshot = SnapshotRecord { index: 17, term: 3, conf_state: Some(ConfState::default()) };
     wal.save_snapshot(&snapshot).unwrap();
     drop(wal);
     for name in &names[..3] {
         disk.remove_file(&dir().join(name)).unwrap();
     }
-    assert_eq!(
-        valid_snapshots(&disk, dir()).unwrap(),
-        std::slice::from_ref(&snapshot)
-    );
+    assert_eq!(valid_snapshots(&disk, dir()).unwrap(), std::slice::from_ref(&snapshot));
     let (_, recovered) = Wal::open(Arc::new(disk.clone()), dir(), snapshot).unwrap();
     assert_eq!(recovered.entries, [entry(18, 3, &[18; 1000])]);
-    assert_eq!(
-        (recovered.hard_state, recovered.metadata),
-        (state(3, 7, 17), METADATA)
-    );
-    assert!(matches!(
-        open(&disk),
-        Err(Error::SegmentNotFound { index: 0, .. })
-    ));
+    assert_eq!((recovered.hard_state, recovered.metadata), (state(3, 7, 17), METADATA));
+    assert!(matches!(open(&disk), Err(Error::SegmentNotFound { index: 0, .. })));
 }
 
 #[test]
@@ -268,67 +209,37 @@ fn a_snapshot_record_is_valid_once_it_is_committed() {
     let snapshot = |index, term| SnapshotRecord {
         index,
         term,
-        conf_state: Some(ConfState {
-            voters: vec![1, 2, 3],
-            ..Default::default()
-        }),
+        conf_state: Some(ConfState { voters: vec![1, 2, 3], ..Default::default() }),
     };
-    wal.save(
-        Some(&state(1, 1, 2)),
-        &[entry(1, 1, b"a"), entry(2, 1, b"b")],
-    )
-    .unwrap();
+    wal.save(Some(&state(1, 1, 2)), &[entry(1, 1, b"a"), entry(2, 1, b"b")]).unwrap();
     wal.save_snapshot(&snapshot(2, 1)).unwrap();
     wal.save_snapshot(&snapshot(50, 2)).unwrap();
     wal.save(None, &[entry(51, 2, b"z")]).unwrap();
     wal.sync().unwrap();
-    assert_eq!(
-        valid_snapshots(&disk, dir()).unwrap(),
-        [SnapshotRecord::default(), snapshot(2, 1)]
-    );
+    assert_eq!(valid_snapshots(&disk, dir()).unwrap(), [SnapshotRecord::default(), snapshot(2, 1)]);
     let reader = wal.reader();
     assert_eq!(reader.entries(51, 60, 1).unwrap(), [entry(51, 2, b"z")]);
     assert!(
-        matches!(
-            reader.entries(1, 60, 1),
-            Err(Error::Unavailable { from: 1 })
-        ),
+        matches!(reader.entries(1, 60, 1), Err(Error::Unavailable { from: 1 })),
         "entries before a gap must not be readable"
     );
     drop(wal);
     let after = |snapshot| {
         Wal::open(Arc::new(disk.clone()), dir(), snapshot).map(|(_, recovered)| recovered)
     };
-    assert_eq!(
-        after(snapshot(50, 2)).unwrap().entries,
-        [entry(51, 2, b"z")]
-    );
-    assert!(matches!(
-        after(snapshot(50, 1)),
-        Err(Error::SnapshotMismatch { found: 2, .. })
-    ));
-    assert!(matches!(
-        after(snapshot(49, 1)),
-        Err(Error::EntryMissing { found: 51, .. })
-    ));
-    assert!(matches!(
-        after(snapshot(51, 2)),
-        Err(Error::SnapshotNotFound { .. })
-    ));
+    assert_eq!(after(snapshot(50, 2)).unwrap().entries, [entry(51, 2, b"z")]);
+    assert!(matches!(after(snapshot(50, 1)), Err(Error::SnapshotMismatch { found: 2, .. })));
+    assert!(matches!(after(snapshot(49, 1)), Err(Error::EntryMissing { found: 51, .. })));
+    assert!(matches!(after(snapshot(51, 2)), Err(Error::SnapshotNotFound { .. })));
 }
 
 #[test]
 fn a_log_continues_after_its_snapshot_if_an_older_entry_is_last() {
     let disk = MemDisk::new();
-    let snapshot = SnapshotRecord {
-        index: 15,
-        term: 1,
-        conf_state: Some(ConfState::default()),
-    };
+    let snapshot = SnapshotRecord { index: 15, term: 1, conf_state: Some(ConfState::default()) };
     let mut wal = create(&disk);
     wal.save_snapshot(&snapshot).unwrap();
-    wal.save(Some(&state(1, 1, 15)), &[entry(3, 1, b"old")])
-        .unwrap();
+    wal.save(Some(&state(1, 1, 15)), &[entry(3, 1, b"old")]).unwrap();
     wal.close().unwrap();
     let open = || Wal::open(Arc::new(disk.clone()), dir(), snapshot.clone()).unwrap();
     let next = [entry(16, 1, b"next")];
@@ -341,11 +252,7 @@ fn a_log_continues_after_its_snapshot_if_an_older_entry_is_last() {
 /// The log holds entries appended by a leader without a quorum, then a snapshot from its successor.
 #[test]
 fn a_received_snapshot_replaces_the_entries_after_it() {
-    let snapshot = SnapshotRecord {
-        index: 3,
-        term: 2,
-        conf_state: Some(ConfState::default()),
-    };
+    let snapshot = SnapshotRecord { index: 3, term: 2, conf_state: Some(ConfState::default()) };
     let old = [1, 2, 3, 4, 5].map(|index| entry(index, 1, b"old"));
     let new = entry(4, 2, b"new");
     let log = |write: &dyn Fn(&mut Wal)| {
@@ -380,8 +287,7 @@ fn a_received_snapshot_replaces_the_entries_after_it() {
     // member then takes at the same index replaces nothing.
     let entries = log(&|wal| {
         wal.save_snapshot(&snapshot).unwrap();
-        wal.save(Some(&committed), std::slice::from_ref(&new))
-            .unwrap();
+        wal.save(Some(&committed), std::slice::from_ref(&new)).unwrap();
         wal.save_snapshot(&snapshot).unwrap();
         wal.save(Some(&state(2, 0, 4)), &[]).unwrap();
     });
@@ -396,16 +302,11 @@ fn a_received_snapshot_replaces_the_entries_after_it() {
     for late in [4, 6] {
         let entries = log(&|wal| {
             wal.save_snapshot(&snapshot).unwrap();
-            wal.save(Some(&state(1, 1, 1)), &[entry(late, 1, b"late")])
-                .unwrap();
+            wal.save(Some(&state(1, 1, 1)), &[entry(late, 1, b"late")]).unwrap();
             wal.save_snapshot(&snapshot).unwrap();
             wal.save(Some(&committed), &[]).unwrap();
         });
-        assert_eq!(
-            entries,
-            [],
-            "a snapshot received twice, with entry {late} in between"
-        );
+        assert_eq!(entries, [], "a snapshot received twice, with entry {late} in between");
     }
 
     // A snapshot that this member took: the log has the entry at its index.
@@ -435,8 +336,7 @@ fn purge_removes_only_released_segments() {
     wal.set_segment_bytes(2048);
     for index in 1..=30 {
         wal.sync().unwrap();
-        wal.save(Some(&state(1, 1, index)), &[entry(index, 1, &[1; 1000])])
-            .unwrap();
+        wal.save(Some(&state(1, 1, index)), &[entry(index, 1, &[1; 1000])]).unwrap();
     }
     wal.sync().unwrap();
     let names = segments(&disk);
@@ -466,11 +366,7 @@ fn corruption_is_reported_with_file_and_offset() {
         let mut wal = create(&disk);
         wal.set_segment_bytes(4096);
         for index in 1..=9 {
-            wal.save(
-                Some(&state(1, 1, 0)),
-                &[entry(index, 1, &[index as u8; 1000])],
-            )
-            .unwrap();
+            wal.save(Some(&state(1, 1, 0)), &[entry(index, 1, &[index as u8; 1000])]).unwrap();
         }
         wal.close().unwrap();
         disk
@@ -482,11 +378,7 @@ fn corruption_is_reported_with_file_and_offset() {
             let disk = fresh();
             flip(&disk, &path, offset);
             match open(&disk) {
-                Err(Error::Corrupt {
-                    file,
-                    offset: frame,
-                    ..
-                }) => {
+                Err(Error::Corrupt { file, offset: frame, .. }) => {
                     assert_eq!(file, path);
                     assert!(
                         frame <= offset && offset < frame + 1100,
@@ -513,8 +405,7 @@ fn corruption_is_reported_with_file_and_offset() {
 fn a_torn_tail_is_truncated_and_a_copy_kept() {
     let disk = MemDisk::new();
     let mut wal = create(&disk);
-    wal.save(Some(&state(1, 1, 0)), &[entry(1, 1, b"a")])
-        .unwrap();
+    wal.save(Some(&state(1, 1, 0)), &[entry(1, 1, b"a")]).unwrap();
     wal.sync().unwrap();
     let end = {
         let path = dir().join(&segments(&disk)[0]);
@@ -526,35 +417,17 @@ fn a_torn_tail_is_truncated_and_a_copy_kept() {
         path
     };
     drop(wal);
-    assert_eq!(
-        read(&disk, dir(), &SnapshotRecord::default())
-            .unwrap()
-            .entries
-            .len(),
-        1
-    );
+    assert_eq!(read(&disk, dir(), &SnapshotRecord::default()).unwrap().entries.len(), 1);
     let (mut wal, recovered) = open(&disk).unwrap();
     assert_eq!(recovered.entries, [entry(1, 1, b"a")]);
     let repair = recovered.repaired.expect("the torn tail was repaired");
     assert_eq!(repair.file, end);
-    assert_eq!(
-        disk.open(&end, OpenMode::Read).unwrap().len().unwrap(),
-        repair.offset
-    );
-    assert_eq!(
-        disk.open(&repair.copy, OpenMode::Read)
-            .unwrap()
-            .len()
-            .unwrap(),
-        SEGMENT_BYTES
-    );
+    assert_eq!(disk.open(&end, OpenMode::Read).unwrap().len().unwrap(), repair.offset);
+    assert_eq!(disk.open(&repair.copy, OpenMode::Read).unwrap().len().unwrap(), SEGMENT_BYTES);
     wal.save(None, &[entry(2, 2, b"b")]).unwrap();
     wal.sync().unwrap();
     drop(wal);
-    assert_eq!(
-        open(&disk).unwrap().1.entries,
-        [entry(1, 1, b"a"), entry(2, 2, b"b")]
-    );
+    assert_eq!(open(&disk).unwrap().1.entries, [entry(1, 1, b"a"), entry(2, 2, b"b")]);
 }
 
 #[test]
@@ -567,8 +440,7 @@ fn a_full_disk_stops_the_log_and_keeps_synced_entries() {
         // The first segment is preallocated with 64 MB; continue until the first small one.
         while segments(&disk).len() < 2 {
             synced += 1;
-            wal.save(Some(&state(1, 1, 0)), &[entry(synced, 1, &[3; 900])])
-                .unwrap();
+            wal.save(Some(&state(1, 1, 0)), &[entry(synced, 1, &[3; 900])]).unwrap();
             wal.sync().unwrap();
         }
         disk.set_capacity(Some(disk.used_bytes() + spare));
@@ -582,9 +454,7 @@ fn a_full_disk_stops_the_log_and_keeps_synced_entries() {
                 Err(error) => break error,
             }
         };
-        let Error::Io { source, .. } = &error else {
-            panic!("{error}")
-        };
+        let Error::Io { source, .. } = &error else { panic!("{error}") };
         assert_eq!(source.raw_os_error(), Some(libc::ENOSPC));
         assert!(matches!(
             wal.save(None, &[entry(synced + 2, 1, b"x")]),
@@ -600,8 +470,7 @@ fn a_full_disk_stops_the_log_and_keeps_synced_entries() {
             "recovered {} entries, {synced} were synced",
             recovered.entries.len()
         );
-        wal.save(None, &[entry(recovered.entries.len() as u64 + 1, 2, b"on")])
-            .unwrap();
+        wal.save(None, &[entry(recovered.entries.len() as u64 + 1, 2, b"on")]).unwrap();
         wal.sync().unwrap();
     }
 }
@@ -617,21 +486,12 @@ fn a_failed_sync_stops_the_log() {
         os_error: libc::EIO,
     });
     wal.save(None, &[entry(1, 1, b"a")]).unwrap();
-    assert!(matches!(
-        wal.sync(),
-        Err(Error::Io {
-            operation: "sync",
-            ..
-        })
-    ));
+    assert!(matches!(wal.sync(), Err(Error::Io { operation: "sync", .. })));
     assert!(
         matches!(wal.sync(), Err(Error::Stopped { .. })),
         "a second sync would succeed although the data is lost"
     );
-    assert!(matches!(
-        wal.save_snapshot(&SnapshotRecord::default()),
-        Err(Error::Stopped { .. })
-    ));
+    assert!(matches!(wal.save_snapshot(&SnapshotRecord::default()), Err(Error::Stopped { .. })));
 }
 
 #[test]
@@ -720,21 +580,10 @@ fn etcd_scenario(mut save: impl FnMut(HardState, Option<Entry>, Option<SnapshotR
         if let (3, Some(entry)) = (index, &mut new) {
             entry.entry_type = raftpb::EntryType::EntryConfChange as i32;
         }
-        let conf_state = ConfState {
-            voters: vec![1, 2, 3],
-            learners: vec![4],
-            ..Default::default()
-        };
-        let snapshot = SnapshotRecord {
-            index: 15,
-            term: 1,
-            conf_state: Some(conf_state),
-        };
-        save(
-            state(term, 7, index - 1),
-            new,
-            (index == 20).then_some(snapshot),
-        );
+        let conf_state =
+            ConfState { voters: vec![1, 2, 3], learners: vec![4], ..Default::default() };
+        let snapshot = SnapshotRecord { index: 15, term: 1, conf_state: Some(conf_state) };
+        save(state(term, 7, index - 1), new, (index == 20).then_some(snapshot));
     }
 }
 
@@ -757,23 +606,15 @@ fn etcd_log_dir() -> PathBuf {
 fn opens_and_continues_a_log_written_by_etcd() {
     let snapshots = valid_snapshots(&RealDisk, &etcd_log_dir()).unwrap();
     assert_eq!(
-        snapshots
-            .iter()
-            .map(|snapshot| (snapshot.index, snapshot.term))
-            .collect::<Vec<_>>(),
+        snapshots.iter().map(|snapshot| (snapshot.index, snapshot.term)).collect::<Vec<_>>(),
         [(0, 0), (15, 1)]
     );
     assert_eq!(snapshots[1].conf_state.as_ref().unwrap().learners, [4]);
     let recovered = read(&RealDisk, &etcd_log_dir(), &SnapshotRecord::default()).unwrap();
     assert_eq!(recovered.entries, etcd_entries());
+    assert_eq!((recovered.hard_state, recovered.metadata), (state(2, 7, 59), METADATA));
     assert_eq!(
-        (recovered.hard_state, recovered.metadata),
-        (state(2, 7, 59), METADATA)
-    );
-    assert_eq!(
-        read(&RealDisk, &etcd_log_dir(), &snapshots[1])
-            .unwrap()
-            .entries,
+        read(&RealDisk, &etcd_log_dir(), &snapshots[1]).unwrap().entries,
         etcd_entries()[15..]
     );
 
@@ -789,20 +630,13 @@ fn opens_and_continues_a_log_written_by_etcd() {
     ));
     wal.set_segment_bytes(6000);
     for index in 61..=80 {
-        wal.save(
-            Some(&state(3, 1, index)),
-            &[entry(index, 3, &payload(index, 3))],
-        )
-        .unwrap();
+        wal.save(Some(&state(3, 1, index)), &[entry(index, 3, &payload(index, 3))]).unwrap();
         wal.sync().unwrap();
     }
     wal.close().unwrap();
     let (wal, recovered) = Wal::open(disk, copy.path(), SnapshotRecord::default()).unwrap();
     assert_eq!(recovered.entries.len(), 80);
-    assert_eq!(
-        wal.reader().entries(58, 81, u64::MAX).unwrap(),
-        recovered.entries[57..]
-    );
+    assert_eq!(wal.reader().entries(58, 81, u64::MAX).unwrap(), recovered.entries[57..]);
 }
 
 #[test]
@@ -835,15 +669,7 @@ fn writes_the_same_bytes_as_etcd() {
 fn read_everything(disk: &MemDisk) {
     let _ = valid_snapshots(disk, dir());
     for index in [0, 15, u64::MAX - 1] {
-        let _ = read(
-            disk,
-            dir(),
-            &SnapshotRecord {
-                index,
-                term: 1,
-                conf_state: None,
-            },
-        );
+        let _ = read(disk, dir(), &SnapshotRecord { index, term: 1, conf_state: None });
     }
     if let Ok((mut wal, recovered)) = open(disk) {
         for (from, to) in [(0, 1), (1, 10), (20, u64::MAX), (1, u64::MAX)] {
@@ -904,12 +730,8 @@ fn invalid_records_with_valid_checksums_never_cause_a_panic() {
             };
             let (a, b) = (number(&mut rng), number(&mut rng));
             match rng.below(5) {
-                0 => SnapshotRecord {
-                    index: a,
-                    term: b,
-                    conf_state: None,
-                }
-                .encode(&mut bytes, &mut crc),
+                0 => SnapshotRecord { index: a, term: b, conf_state: None }
+                    .encode(&mut bytes, &mut crc),
                 1 => encode(&mut bytes, &mut crc, rng.below(8) as i64, &state(a, b, a)),
                 2 => encode(&mut bytes, &mut crc, kind::STATE, &state(1, b, a)),
                 _ => encode(&mut bytes, &mut crc, kind::ENTRY, &entry(a, b, b"x")),
@@ -918,10 +740,7 @@ fn invalid_records_with_valid_checksums_never_cause_a_panic() {
         let disk = MemDisk::new();
         disk.create_dir_all(dir()).unwrap();
         let path = dir().join("0000000000000000-0000000000000000.wal");
-        disk.open(&path, OpenMode::Create)
-            .unwrap()
-            .write_all_at(&bytes, 0)
-            .unwrap();
+        disk.open(&path, OpenMode::Create).unwrap().write_all_at(&bytes, 0).unwrap();
         read_everything(&disk);
     }
 }

@@ -84,10 +84,7 @@ impl Wal {
             .map_err(|source| Error::io("create", dir, source))?;
         names::reject_foreign_files(&*disk, dir)?;
         let (temporary, file) = reserve_segment(&*disk, dir, 0, SEGMENT_BYTES)?;
-        let name = SegmentName {
-            sequence: 0,
-            index: 0,
-        };
+        let name = SegmentName { sequence: 0, index: 0 };
         let path = dir.join(name.to_string());
         let mut buffer = Vec::new();
         let mut crc = 0;
@@ -108,9 +105,7 @@ impl Wal {
         // second must not replace the log of the first.
         if exists(&*disk, dir)? {
             let _ = disk.remove_file(&temporary);
-            return Err(Error::AlreadyExists {
-                dir: dir.to_owned(),
-            });
+            return Err(Error::AlreadyExists { dir: dir.to_owned() });
         }
         if let Err(error) = publish() {
             // Best effort, under either name: the next attempt can use what is left.
@@ -261,11 +256,7 @@ impl Wal {
             return Ok(());
         }
         self.write()?;
-        let result = if self.no_sync {
-            Ok(())
-        } else {
-            self.tail().sync_data()
-        };
+        let result = if self.no_sync { Ok(()) } else { self.tail().sync_data() };
         self.check_io(result, "sync")?;
         self.unsynced = false;
         self.synced = self.written;
@@ -299,9 +290,7 @@ impl Wal {
     pub fn release_to(&mut self, index: u64) -> Result<(), Error> {
         self.check()?;
         let first_not_below = self.files.iter().position(|(name, _)| name.index >= index);
-        let keep_from = first_not_below
-            .unwrap_or(self.files.len())
-            .saturating_sub(1);
+        let keep_from = first_not_below.unwrap_or(self.files.len()).saturating_sub(1);
         self.files.drain(..keep_from);
         Ok(())
     }
@@ -316,10 +305,7 @@ impl Wal {
         let names = names::list(&*self.disk, &self.dir)?;
         let first_locked = self.files.front().map_or(0, |(name, _)| name.sequence);
         let is_unused = |name: &&SegmentName| name.sequence < first_locked;
-        let Some(name) = names
-            .first()
-            .filter(is_unused)
-            .filter(|_| names.len() > segments_max)
+        let Some(name) = names.first().filter(is_unused).filter(|_| names.len() > segments_max)
         else {
             return Ok(None);
         };
@@ -331,9 +317,7 @@ impl Wal {
         let file = remove().map_err(|source| Error::io("remove", &path, source))?;
         // Sync after each removal, so that after a power failure no later segment is missing
         // while an earlier one is still there.
-        self.disk
-            .sync_dir(&self.dir)
-            .map_err(|source| Error::io("sync", &self.dir, source))?;
+        self.disk.sync_dir(&self.dir).map_err(|source| Error::io("sync", &self.dir, source))?;
         self.index.lock().remove_before(name.sequence + 1);
         Ok(Some(file))
     }
@@ -361,9 +345,7 @@ impl Wal {
         self.sync()?;
         let unused = self.spare.lock().close();
         if let Some((path, _)) = unused {
-            self.disk
-                .remove_file(&path)
-                .map_err(|source| Error::io("remove", &path, source))?;
+            self.disk.remove_file(&path).map_err(|source| Error::io("remove", &path, source))?;
         }
         Ok(())
     }
@@ -375,9 +357,7 @@ impl Wal {
         let segments = self.files.iter();
         let segments = segments.map(|(name, _)| self.dir.join(name.to_string()));
         for path in next.into_iter().chain(segments) {
-            self.disk
-                .remove_file(&path)
-                .map_err(|source| Error::io("remove", &path, source))?;
+            self.disk.remove_file(&path).map_err(|source| Error::io("remove", &path, source))?;
         }
         Ok(())
     }
@@ -397,14 +377,7 @@ impl Wal {
                 self.last_index
             );
             let offset = self.written + self.buffer.len() as u64;
-            index.add_entry(
-                entry.index,
-                Place {
-                    sequence,
-                    offset,
-                    crc: self.crc,
-                },
-            );
+            index.add_entry(entry.index, Place { sequence, offset, crc: self.crc });
             record::encode(&mut self.buffer, &mut self.crc, kind::ENTRY, entry);
             self.last_index = entry.index;
         }
@@ -439,10 +412,7 @@ impl Wal {
         let next = self.preallocation().take();
         let (path, file) = next.map_err(|error| self.stop(error))?;
         let (old, _) = self.files.back().expect("a log has a tail");
-        let name = SegmentName {
-            sequence: old.sequence + 1,
-            index: self.last_index + 1,
-        };
+        let name = SegmentName { sequence: old.sequence + 1, index: self.last_index + 1 };
 
         let mut head = Vec::new();
         record::encode_crc(&mut head, self.crc);
@@ -450,19 +420,12 @@ impl Wal {
         if self.state != HardState::default() {
             record::encode(&mut head, &mut self.crc, kind::STATE, &self.state);
         }
-        let result = file.write_all_at(&head, 0).and_then(|()| {
-            if self.no_sync {
-                Ok(())
-            } else {
-                file.sync_data()
-            }
-        });
+        let result = file
+            .write_all_at(&head, 0)
+            .and_then(|()| if self.no_sync { Ok(()) } else { file.sync_data() });
         result.map_err(|source| self.stop(Error::io("write", &path, source)))?;
         let target = self.dir.join(name.to_string());
-        let renamed = self
-            .disk
-            .rename(&path, &target)
-            .and_then(|()| self.disk.sync_dir(&self.dir));
+        let renamed = self.disk.rename(&path, &target).and_then(|()| self.disk.sync_dir(&self.dir));
         renamed.map_err(|source| self.stop(Error::io("rename", &path, source)))?;
 
         self.files.push_back((name, file));
@@ -506,9 +469,7 @@ impl Wal {
     fn check(&self) -> Result<(), Error> {
         match &self.stopped {
             None => Ok(()),
-            Some(reason) => Err(Error::Stopped {
-                reason: reason.clone(),
-            }),
+            Some(reason) => Err(Error::Stopped { reason: reason.clone() }),
         }
     }
 }
@@ -526,8 +487,7 @@ fn sync_dir_and_parent(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         _ => Path::new("."),
     };
     for dir in [dir, parent] {
-        disk.sync_dir(dir)
-            .map_err(|source| Error::io("sync", dir, source))?;
+        disk.sync_dir(dir).map_err(|source| Error::io("sync", dir, source))?;
     }
     Ok(())
 }

@@ -46,12 +46,7 @@ impl Epoll {
         let mut events = [libc::epoll_event { events: 0, u64: 0 }; EVENTS_MAX];
         // SAFETY: the kernel writes at most `EVENTS_MAX` events.
         let count = unsafe {
-            libc::epoll_wait(
-                self.0.as_raw_fd(),
-                events.as_mut_ptr(),
-                EVENTS_MAX as i32,
-                -1,
-            )
+            libc::epoll_wait(self.0.as_raw_fd(), events.as_mut_ptr(), EVENTS_MAX as i32, -1)
         };
         let count = usize::try_from(count).unwrap_or(0);
         events.into_iter().take(count).map(|event| {

@@ -178,8 +178,7 @@ fn a_socket_loses_no_event() {
     let mut received = Vec::new();
     thread::scope(|scope| {
         scope.spawn(|| {
-            sent.chunks(777)
-                .for_each(|piece| theirs.write_all(piece).unwrap());
+            sent.chunks(777).for_each(|piece| theirs.write_all(piece).unwrap());
             theirs.shutdown(std::net::Shutdown::Write).unwrap();
         });
         reader.read_to_end(&mut received).unwrap();

@@ -21,11 +21,7 @@ pub struct Timer {
 impl Timer {
     pub fn new(workers: &Workers) -> io::Result<Timer> {
         let timer = sys::timerfd().map_err(not_created("a timer", "open files"))?;
-        Ok(Timer {
-            watched: workers.events().add(timer.as_fd(), false)?,
-            timer,
-            set_to: None,
-        })
+        Ok(Timer { watched: workers.events().add(timer.as_fd(), false)?, timer, set_to: None })
     }
 
     /// Waits until `deadline`. A deadline that moves later with each call costs no system call: the

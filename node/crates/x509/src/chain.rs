@@ -152,8 +152,7 @@ impl<'a> Search<'a> {
 
     fn skip(&mut self, issuer: &Certificate, reason: String) {
         let name = issuer.common_name.clone();
-        self.unfit
-            .get_or_insert(Rejected::UnfitAuthority { name, reason });
+        self.unfit.get_or_insert(Rejected::UnfitAuthority { name, reason });
     }
 
     fn is_signed(&mut self, chain: &[&Certificate]) -> bool {
@@ -245,9 +244,7 @@ fn is_same_subject(a: &Certificate, b: &Certificate) -> bool {
 /// The conditions for every certificate of a chain.
 fn check_alone(certificate: &Certificate, now: i64) -> Result<(), Rejected> {
     if let Some(id) = &certificate.extensions.unhandled {
-        return Err(Rejected::Other(format!(
-            "x509: unhandled critical extension {id}"
-        )));
+        return Err(Rejected::Other(format!("x509: unhandled critical extension {id}")));
     }
     match certificate.is_valid_at(now) {
         true => Ok(()),

@@ -42,9 +42,7 @@ impl Revoked {
             ));
         }
         let serials = serials(fields, signed.algorithm).ok_or_else(|| Error::malformed("crl"))?;
-        Ok(Revoked {
-            serials: serials.into_iter().collect(),
-        })
+        Ok(Revoked { serials: serials.into_iter().collect() })
     }
 
     /// Returns an error if the certificate is in the list.
@@ -54,9 +52,7 @@ impl Revoked {
         }
         let serial = certificate.serial.iter();
         let serial: String = serial.map(|byte| format!("{byte:02x}")).collect();
-        Err(Error::new(format!(
-            "transport: certificate serial {serial} revoked"
-        )))
+        Err(Error::new(format!("transport: certificate serial {serial} revoked")))
     }
 }
 

@@ -78,10 +78,7 @@ impl Extensions {
                 return Err(invalid("is a duplicate"));
             }
             if extension.is_critical
-                && matches!(
-                    id,
-                    SUBJECT_KEY_ID | AUTHORITY_KEY_ID | AUTHORITY_INFO_ACCESS
-                )
+                && matches!(id, SUBJECT_KEY_ID | AUTHORITY_KEY_ID | AUTHORITY_INFO_ACCESS)
             {
                 return Err(invalid("is incorrectly marked critical"));
             }

@@ -37,14 +37,8 @@ const PUBLIC_KEYS: [&[u8]; 6] = [
     include_bytes!("../../jwt/testdata/rsa-pub-pkcs1.pem"),
 ];
 
-const ALGORITHMS: [Algorithm; 6] = [
-    Ecdsa(Sha256),
-    Ecdsa(Sha384),
-    Ecdsa(Sha512),
-    Ed25519,
-    RsaPkcs1(Sha256),
-    RsaPss(Sha512),
-];
+const ALGORITHMS: [Algorithm; 6] =
+    [Ecdsa(Sha256), Ecdsa(Sha384), Ecdsa(Sha512), Ed25519, RsaPkcs1(Sha256), RsaPss(Sha512)];
 
 /// In 2065, when all certificates of the files are valid.
 const NOW: i64 = 3_000_000_000;
@@ -56,9 +50,7 @@ fn blocks(file: &[u8]) -> Vec<Vec<u8>> {
 
 fn certificates(file: &[u8]) -> Vec<Certificate> {
     let blocks = blocks(file).into_iter();
-    blocks
-        .filter_map(|der| Certificate::parse(&der).ok())
-        .collect()
+    blocks.filter_map(|der| Certificate::parse(&der).ok()).collect()
 }
 
 /// Most changes of the length fail at the outermost element, so most of these keep it.

@@ -33,10 +33,7 @@ pub(crate) struct Names {
 
 impl Names {
     pub(crate) fn read(mut value: Der<'_>) -> Option<Names> {
-        let mut names = Names {
-            der: value.0.to_vec(),
-            ..Names::default()
-        };
+        let mut names = Names { der: value.0.to_vec(), ..Names::default() };
         for (tag, bytes) in value.sequence()?.all(Der::any)? {
             match tag {
                 EMAIL => names.emails.push(ascii(bytes)?.to_owned()),
@@ -100,8 +97,7 @@ pub(crate) fn ascii(bytes: &[u8]) -> Option<&str> {
 
 pub(crate) fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Reads a distinguished name. Returns its encoding and its last common name.

@@ -123,12 +123,9 @@ impl<'a> Open<'a> {
     fn begin(number: usize, line: &'a [u8]) -> Result<Open<'a>, &'static str> {
         let label = line.strip_prefix(BEGIN);
         match label.and_then(|label| label.strip_suffix(DASHES)) {
-            Some(label) if !contains(label, DASHES) => Ok(Open {
-                line: number,
-                label,
-                headers: Vec::new(),
-                body: Vec::new(),
-            }),
+            Some(label) if !contains(label, DASHES) => {
+                Ok(Open { line: number, label, headers: Vec::new(), body: Vec::new() })
+            }
             _ if line.starts_with(BYTE_ORDER_MARK) => {
                 Err("starts with a byte order mark; save the file as UTF-8 without one")
             }

@@ -61,9 +61,8 @@ fn valid<'a>(
     allows_any: bool,
 ) -> Option<BTreeSet<&'a [u8]>> {
     let ids = policies.ids.iter().map(Vec::as_slice);
-    let mut valid: BTreeSet<&[u8]> = ids
-        .filter(|id| *id != ANY && (expected.contains(id) || expected.contains(ANY)))
-        .collect();
+    let mut valid: BTreeSet<&[u8]> =
+        ids.filter(|id| *id != ANY && (expected.contains(id) || expected.contains(ANY))).collect();
     if allows_any && policies.ids.contains(ANY) {
         valid.extend(expected.iter().copied());
     }

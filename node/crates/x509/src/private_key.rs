@@ -98,10 +98,7 @@ fn malformed() -> Error {
 
 fn pkcs1(der: &[u8]) -> Result<PrivateKey, Error> {
     let (public, key) = rsa::Key::parse(der)?;
-    Ok(PrivateKey {
-        public,
-        secret: Secret::Rsa(Box::new(key)),
-    })
+    Ok(PrivateKey { public, secret: Secret::Rsa(Box::new(key)) })
 }
 
 /// `outer` is the curve in the PKCS #8 structure around the key.

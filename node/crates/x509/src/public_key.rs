@@ -70,10 +70,9 @@ impl PublicKey {
             RSA | EC | ED25519 | DSA if unused_bits > 0 => None,
             RSA => PublicKey::parse_pkcs1(bytes).filter(|_| parameters == NULL),
             EC => match Curve::named_by(parameters)? {
-                Some(curve) => curve.has_point(bytes).then(|| PublicKey::Ecdsa {
-                    curve,
-                    point: bytes.to_vec(),
-                }),
+                Some(curve) => curve
+                    .has_point(bytes)
+                    .then(|| PublicKey::Ecdsa { curve, point: bytes.to_vec() }),
                 None => Some(PublicKey::Other("ECDSA with P-224".to_owned())),
             },
             ED25519 => (parameters.is_empty() && bytes.len() == 32)
@@ -93,10 +92,7 @@ impl PublicKey {
         let mut numbers = Der(der).sequence()?;
         let (modulus, exponent) = (numbers.positive()?, numbers.positive()?);
         i64::try_from(der::to_u64(exponent)?).ok()?;
-        Some(PublicKey::Rsa {
-            modulus: modulus.to_vec(),
-            exponent: exponent.to_vec(),
-        })
+        Some(PublicKey::Rsa { modulus: modulus.to_vec(), exponent: exponent.to_vec() })
     }
 
     /// The length of an RSA key.
@@ -140,10 +136,7 @@ impl PublicKey {
                     Algorithm::RsaPss(Hash::Sha512) => &signature::RSA_PSS_2048_8192_SHA512,
                     Algorithm::Ecdsa(_) | Algorithm::Ed25519 => return false,
                 };
-                let key = RsaPublicKeyComponents {
-                    n: modulus,
-                    e: exponent,
-                };
+                let key = RsaPublicKeyComponents { n: modulus, e: exponent };
                 self.check_supported().is_ok() && key.verify(parameters, message, signature).is_ok()
             }
             (PublicKey::Ecdsa { curve, point }, Algorithm::Ecdsa(hash)) => {
@@ -187,11 +180,8 @@ impl Hash {
 impl Algorithm {
     /// The algorithm of a certificate's signature.
     pub(crate) fn identified_by(identifier: &Identifier<'_>) -> Result<Algorithm, Error> {
-        let insecure = |name| {
-            Error::new(format!(
-                "x509: cannot verify signature: insecure algorithm {name}"
-            ))
-        };
+        let insecure =
+            |name| Error::new(format!("x509: cannot verify signature: insecure algorithm {name}"));
         let algorithm = match identifier.id {
             [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, number] => match number {
                 4 => return Err(insecure("MD5-RSA")),

@@ -35,10 +35,7 @@ impl Key {
                 "the RSA key does not consist of two primes with their exponents and coefficient: create another key",
             ));
         };
-        let public = PublicKey::Rsa {
-            modulus: modulus.to_vec(),
-            exponent: exponent.to_vec(),
-        };
+        let public = PublicKey::Rsa { modulus: modulus.to_vec(), exponent: exponent.to_vec() };
         public.check_supported()?;
         // Go rejects a short private exponent, which can be found from the public key.
         if version > 1 || !input.is_empty() || d.len() <= modulus.len() / 2 {
@@ -52,8 +49,7 @@ impl Key {
         };
         let power = power.ok_or_else(damaged)?;
         let key = RsaKeyPair::from_der(der).map_or(Key::Other(power), |key| Key::Ring(key.into()));
-        key.sign(&public, Algorithm::RsaPkcs1(Hash::Sha256), &[])
-            .ok_or_else(damaged)?;
+        key.sign(&public, Algorithm::RsaPkcs1(Hash::Sha256), &[]).ok_or_else(damaged)?;
         Ok((public, key))
     }
 
@@ -68,8 +64,7 @@ impl Key {
         match self {
             Key::Ring(key) => {
                 let (mut signature, random) = (vec![0; bytes], SystemRandom::new());
-                key.sign(encoding(algorithm)?, &random, message, &mut signature)
-                    .ok()?;
+                key.sign(encoding(algorithm)?, &random, message, &mut signature).ok()?;
                 Some(signature)
             }
             Key::Other(power) => {

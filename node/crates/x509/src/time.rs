@@ -63,8 +63,5 @@ fn pairs(digits: &[u8]) -> Option<Vec<i8>> {
 
 /// The time in the form of RFC 3339.
 pub(crate) fn text(seconds: i64) -> String {
-    format!(
-        "{}Z",
-        EPOCH.saturating_add(SignedDuration::from_secs(seconds))
-    )
+    format!("{}Z", EPOCH.saturating_add(SignedDuration::from_secs(seconds)))
 }

@@ -68,8 +68,7 @@ fn has_valid_escapes(text: &str) -> bool {
 
 /// Whether a text has only letters, digits and these signs.
 fn consists_of(text: &str, signs: &[u8]) -> bool {
-    text.bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || signs.contains(&byte))
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(&byte))
 }
 
 /// An email address by RFC 2821.
@@ -102,9 +101,7 @@ impl Mailbox {
         if !is_quoted && local.split(|byte| *byte == b'.').any(<[u8]>::is_empty) {
             return None;
         }
-        let domain: String = bytes
-            .map(|it| char::from(it.to_ascii_lowercase()))
-            .collect();
+        let domain: String = bytes.map(|it| char::from(it.to_ascii_lowercase())).collect();
         is_domain(&domain).then_some(Mailbox { local, domain })
     }
 }

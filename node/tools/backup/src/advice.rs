@@ -9,27 +9,15 @@ use anyhow::{Result, anyhow};
 
 /// Parts of errors, and what the user can do. The first match counts.
 const ADVICE: &[(&[&str], &str)] = &[
-    (
-        &["RequestTimeTooSkewed"],
-        "synchronize the clocks of the node and the store",
-    ),
+    (&["RequestTimeTooSkewed"], "synchronize the clocks of the node and the store"),
     (&["SignatureDoesNotMatch"], "check AWS_SECRET_ACCESS_KEY"),
-    (
-        &["UserNotFound", "InvalidAccessKeyId"],
-        "check AWS_ACCESS_KEY_ID",
-    ),
-    (
-        &["ExpiredToken", "InvalidToken"],
-        "renew or remove AWS_SESSION_TOKEN",
-    ),
+    (&["UserNotFound", "InvalidAccessKeyId"], "check AWS_ACCESS_KEY_ID"),
+    (&["ExpiredToken", "InvalidToken"], "renew or remove AWS_SESSION_TOKEN"),
     (
         &["RetentionPolicyNotMet", "retention policy"],
         "the bucket's retention policy forbids replacing and deleting objects; use versioning to protect them",
     ),
-    (
-        &["AccessDenied"],
-        "allow this identity to get, put, list and delete objects",
-    ),
+    (&["AccessDenied"], "allow this identity to get, put, list and delete objects"),
     (
         &["AuthorizationHeaderMalformed", "redirect without LOCATION"],
         "check the region in store.s3.region",
@@ -39,10 +27,7 @@ const ADVICE: &[(&[&str], &str)] = &[
         &["InvalidObjectState"],
         "the object is in an archive storage class; restore it in the store first",
     ),
-    (
-        &["UnknownIssuer"],
-        "set the certificate authority of the store in store.s3.caSecretName",
-    ),
+    (&["UnknownIssuer"], "set the certificate authority of the store in store.s3.caSecretName"),
     (
         &["not valid for name", "NotValidForName"],
         "the certificate of the store has another name; check store.s3.endpoint and store.s3.pathStyle",
@@ -59,10 +44,7 @@ const ADVICE: &[(&[&str], &str)] = &[
         &["169.254.169.254"],
         "set credentials in store.s3.credentialsSecretName, or a workload identity",
     ),
-    (
-        &["Insufficient Storage", "QuotaExceeded", "No space left"],
-        "free space in the store",
-    ),
+    (&["Insufficient Storage", "QuotaExceeded", "No space left"], "free space in the store"),
     (
         &["Permission denied"],
         "the files of a volume are for the user and the group that wrote them; give this Pod that group in podTemplate.securityContext",
@@ -82,13 +64,8 @@ const ADVICE: &[(&[&str], &str)] = &[
 ];
 
 /// Errors that a bucket in the endpoint causes.
-const WRONG_PLACE: &[&str] = &[
-    "NoSuchKey",
-    "NoSuchBucket",
-    "404 Not Found",
-    "dns error",
-    "not valid for name",
-];
+const WRONG_PLACE: &[&str] =
+    &["NoSuchKey", "NoSuchBucket", "404 Not Found", "dns error", "not valid for name"];
 
 /// Ways in which a server with TLS ends a request without it.
 const TLS_EXPECTED: &[&str] = &[

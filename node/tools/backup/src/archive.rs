@@ -134,16 +134,12 @@ impl<'a> Command<'a> {
             let now = Instant::now();
             due = now + interval;
             let has_segment = self.write_segment(&history.directory, &segment)?;
-            self.audit
-                .poll(&history, &mut archiver.head, self.progress)?;
+            self.audit.poll(&history, &mut archiver.head, self.progress)?;
             self.insist(&history.directory, || {
                 writer.write(self.store, &mut archiver.head, has_segment, now)
             })?;
             self.progress.archived(history.number, &archiver.head);
-            self.progress.step(format!(
-                "archiving the revisions of {}",
-                archiver.member.endpoint
-            ));
+            self.progress.step(format!("archiving the revisions of {}", archiver.member.endpoint));
             if is_compacted {
                 archiver = Archiver::start(archiver.member, archiver.codec, archiver.head)?;
                 due = now;
@@ -165,8 +161,7 @@ impl<'a> Command<'a> {
             None => head::recover(store, &history.directory, empty.clone())?,
             stored => stored,
         };
-        self.progress
-            .step(format!("reading the keys of {}", member.endpoint));
+        self.progress.step(format!("reading the keys of {}", member.endpoint));
         if let Some(snapshot) = snapshot
             && snapshot.cluster_id == member.cluster_id
             && stored.iter().all(|head| head.revision < snapshot.revision)
@@ -187,9 +182,7 @@ impl<'a> Command<'a> {
         let codec = &self.store.codec;
         let key = directory.segment(first.revision, last.revision, codec.extension());
         let bytes = segment.encode_to_vec();
-        self.insist(directory, || {
-            self.store.put(&key, codec.encode(&bytes[..])?)
-        })?;
+        self.insist(directory, || self.store.put(&key, codec.encode(&bytes[..])?))?;
         Ok(true)
     }
 
@@ -257,21 +250,11 @@ impl<'a> Archiver<'a> {
                     head.revision
                 );
                 head.state = Some(codec.state_digest(state.sum()));
-                head.last_gap = Some(Gap {
-                    first_revision: next,
-                    last_revision: head.revision,
-                });
+                head.last_gap = Some(Gap { first_revision: next, last_revision: head.revision });
                 state
             }
         };
-        Ok(Self {
-            member,
-            codec,
-            watch,
-            lease_queries: JoinSet::new(),
-            head,
-            state,
-        })
+        Ok(Self { member, codec, watch, lease_queries: JoinSet::new(), head, state })
     }
 
     /// Collects all revisions that are made until `due`, or as many as fit into a segment. Also
@@ -331,13 +314,8 @@ impl<'a> Archiver<'a> {
     fn add(&mut self, segment: &mut Segment, events: &[Event], received: Timestamp) -> Result<()> {
         let revision = events.first().map_or(0, revision_of);
         let expected = self.head.revision.saturating_add(1);
-        ensure!(
-            revision == expected,
-            "the member sent revision {revision}, expected {expected}"
-        );
-        let leases = events
-            .iter()
-            .filter_map(|event| Some(event.kv.as_ref()?.lease));
+        ensure!(revision == expected, "the member sent revision {revision}, expected {expected}");
+        let leases = events.iter().filter_map(|event| Some(event.kv.as_ref()?.lease));
         for id in leases.filter(|id| *id != 0) {
             if let Entry::Vacant(entry) = segment.leases.entry(id) {
                 entry.insert(UNKNOWN_TTL);
@@ -360,9 +338,7 @@ impl<'a> Archiver<'a> {
         let member = self.member.clone();
         self.lease_queries.spawn(async move {
             let request = LeaseTimeToLiveRequest { id, keys: false };
-            member
-                .unary("/etcdserverpb.Lease/LeaseTimeToLive", &request)
-                .await
+            member.unary("/etcdserverpb.Lease/LeaseTimeToLive", &request).await
         });
     }
 

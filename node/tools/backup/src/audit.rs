@@ -46,14 +46,7 @@ struct Findings {
 
 impl Audit {
     pub(crate) fn new(store: Arc<Store>, base: Directory) -> Self {
-        Self {
-            store,
-            base,
-            history: 0,
-            due: Instant::now(),
-            running: None,
-            found: None,
-        }
+        Self { store, base, history: 0, due: Instant::now(), running: None, found: None }
     }
 
     /// Starts a search if one is due, and adds the gaps of the last one to `head`. All revisions of
@@ -81,10 +74,7 @@ impl Audit {
         let ended = self.running.take_if(|thread| thread.is_finished());
         match ended.and_then(|thread| thread.join().ok()) {
             Some(Ok(found)) => {
-                ensure!(
-                    found.last_history <= history.number,
-                    "a backup has begun a later history"
-                );
+                ensure!(found.last_history <= history.number, "a backup has begun a later history");
                 progress.audited(found.started, found.snapshot_time);
                 self.found = Some(found);
             }
@@ -132,22 +122,14 @@ fn search(store: &Store, base: &Directory, own: &History, head: &Head) -> Result
         older_gaps = gaps(segments, oldest, head.revision);
         let needs_snapshot = |gap: &mut Gap| gap.last_revision > newest.max(head.start_revision);
         gap = older_gaps.pop_if(needs_snapshot).map(|gap| Gap {
-            first_revision: gap
-                .first_revision
-                .max(head.start_revision.saturating_add(1)),
+            first_revision: gap.first_revision.max(head.start_revision.saturating_add(1)),
             ..gap
         });
         // These revisions are the head's last gap, or were made before the archive began.
         older_gaps.retain(|gap| gap.last_revision != head.start_revision);
         older_gaps.drain(..older_gaps.len().saturating_sub(OLDER_GAPS_MAX));
     }
-    Ok(Findings {
-        started,
-        last_history,
-        snapshot_time,
-        gap,
-        older_gaps,
-    })
+    Ok(Findings { started, last_history, snapshot_time, gap, older_gaps })
 }
 
 /// The revisions between `covered` and `last` that are in none of the sorted segments.
@@ -161,10 +143,7 @@ fn gaps(
     let stored = segments.into_iter().filter(|one| *one.start() <= last);
     for revisions in stored.chain([next..=next]) {
         if *revisions.start() > covered.saturating_add(1) {
-            gaps.push(Gap {
-                first_revision: covered + 1,
-                last_revision: revisions.start() - 1,
-            });
+            gaps.push(Gap { first_revision: covered + 1, last_revision: revisions.start() - 1 });
         }
         covered = covered.max(*revisions.end());
     }
@@ -179,8 +158,7 @@ mod tests {
     fn only_missing_revisions_between_the_snapshot_and_the_head_are_a_gap() {
         let missing = |after, last| -> Vec<_> {
             let gaps = gaps([3..=9, 4..=5, 10..=12, 15..=16], after, last).into_iter();
-            gaps.map(|gap| (gap.first_revision, gap.last_revision))
-                .collect()
+            gaps.map(|gap| (gap.first_revision, gap.last_revision)).collect()
         };
         assert_eq!(missing(2, 12), []);
         assert_eq!(missing(14, 16), []);

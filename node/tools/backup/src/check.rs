@@ -28,9 +28,7 @@ fn size_and_key(text: &str) -> Result<(u64, String)> {
 pub(crate) fn run(flags: &Flags) -> Result<String> {
     let store = Store::open(&flags.store)?;
     let keys = flags.snapshot.iter().map(|(_, key)| key);
-    let parents: BTreeSet<&str> = keys
-        .filter_map(|key| Some(key.rsplit_once('/')?.0))
-        .collect();
+    let parents: BTreeSet<&str> = keys.filter_map(|key| Some(key.rsplit_once('/')?.0)).collect();
     let mut sizes = BTreeMap::new();
     for parent in parents {
         sizes.extend(store.list(parent, |key, size| Some((key, size)))?);

@@ -41,9 +41,7 @@ impl Codec {
     }
 
     pub(crate) fn events_digest(&self, events: &[Event]) -> String {
-        let encoded = events
-            .iter()
-            .flat_map(Event::encode_length_delimited_to_vec);
+        let encoded = events.iter().flat_map(Event::encode_length_delimited_to_vec);
         self.digest(&encoded.collect::<Vec<u8>>())
     }
 
@@ -89,9 +87,7 @@ impl Codec {
             return Ok(Box::new(MultiGzDecoder::new(key.decrypt(source)?)));
         }
         let mut start = Vec::new();
-        (&mut source)
-            .take(MAGIC.len() as u64)
-            .read_to_end(&mut start)?;
+        (&mut source).take(MAGIC.len() as u64).read_to_end(&mut start)?;
         ensure!(
             start != MAGIC,
             "the object is encrypted; set the encryption key in store.encryptionSecretName"
@@ -113,10 +109,7 @@ pub(crate) struct Hashing<R> {
 
 impl<R: Read> Hashing<R> {
     pub(crate) fn new(source: R) -> Self {
-        Self {
-            source,
-            context: Context::new(&SHA256),
-        }
+        Self { source, context: Context::new(&SHA256) }
     }
 
     /// Reads the rest of the source.
@@ -135,9 +128,5 @@ impl<R: Read> Read for Hashing<R> {
 }
 
 pub(crate) fn hex(digest: impl AsRef<[u8]>) -> String {
-    digest
-        .as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -49,10 +49,7 @@ pub(crate) fn run(flags: &Flags) -> Result<String> {
         count += unneeded.len();
         store.delete(unneeded)?;
     }
-    Ok(format!(
-        "deleted the snapshot {} and {count} objects of the archive",
-        flags.name
-    ))
+    Ok(format!("deleted the snapshot {} and {count} objects of the archive", flags.name))
 }
 
 /// A Pod may start long after its creation, when a schedule uses the directory again.
@@ -86,9 +83,7 @@ fn unneeded_revisions(
     let segments = directory.segments(store)?.into_iter();
     // A snapshot of an unknown revision may need all segments.
     let snapshots = directory.manifests(store)?.into_iter();
-    let oldest = snapshots
-        .map(|one| one.map_or(0, |(manifest, _)| manifest.revision))
-        .min();
+    let oldest = snapshots.map(|one| one.map_or(0, |(manifest, _)| manifest.revision)).min();
     Ok(match oldest {
         Some(oldest) => segments
             .filter(|(revisions, _)| *revisions.end() <= oldest)

@@ -57,9 +57,7 @@ impl Key {
 
     pub(crate) fn decrypt<R: Read>(&self, mut source: R) -> Result<Chunks<R>> {
         let mut header = [0; MAGIC.len() + SALT_BYTES];
-        source
-            .read_exact(&mut header)
-            .context("cannot read the header")?;
+        source.read_exact(&mut header).context("cannot read the header")?;
         let salt = header
             .strip_prefix(MAGIC)
             .context("an encryption key is set, but the object is not encrypted; remove store.encryptionSecretName")?;
@@ -69,9 +67,7 @@ impl Key {
     fn chunks<R>(&self, source: R, salt: &[u8], direction: Direction) -> Result<Chunks<R>> {
         let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
         let info = [&MAGIC[..]];
-        let key = secret
-            .expand(&info, &AES_256_GCM)
-            .map_err(|_| anyhow!("cannot derive a key"))?;
+        let key = secret.expand(&info, &AES_256_GCM).map_err(|_| anyhow!("cannot derive a key"))?;
         Ok(Chunks {
             source,
             key: LessSafeKey::new(key.into()),
@@ -105,9 +101,7 @@ impl<R: Read> Chunks<R> {
             Direction::Decrypt => CHUNK_BYTES + TAG_BYTES,
         };
         let mut chunk = Vec::with_capacity(CHUNK_BYTES + TAG_BYTES);
-        let read = (&mut self.source)
-            .take(full as u64)
-            .read_to_end(&mut chunk)?;
+        let read = (&mut self.source).take(full as u64).read_to_end(&mut chunk)?;
         let mut nonce = [0; NONCE_LEN];
         nonce[4..].copy_from_slice(&self.number.to_be_bytes());
         let nonce = Nonce::assume_unique_for_key(nonce);
@@ -163,14 +157,7 @@ mod tests {
     #[test]
     fn streams_of_all_lengths_are_decrypted() {
         let key = Key(vec![1; 32]);
-        for length in [
-            0,
-            1,
-            CHUNK_BYTES - 1,
-            CHUNK_BYTES,
-            CHUNK_BYTES + 1,
-            3 * CHUNK_BYTES,
-        ] {
+        for length in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
             let plain: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
             let sealed = all(key.encrypt(&plain[..])).unwrap();
             assert_eq!(all(key.decrypt(&sealed[..])).unwrap(), plain);

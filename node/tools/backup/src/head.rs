@@ -133,11 +133,7 @@ impl Writer {
     ) -> Result<()> {
         let is_versioned = store.keeps_versions();
         let pause = self.interval * if is_versioned { VERSIONED_INTERVALS } else { 1 };
-        head.pause_ms = if is_versioned {
-            pause.as_millis() as u32
-        } else {
-            0
-        };
+        head.pause_ms = if is_versioned { pause.as_millis() as u32 } else { 0 };
         // Segments may follow each other faster than Google Cloud Storage replaces an object.
         let is_due = self.written.as_ref().is_none_or(|(time, old)| {
             now >= *time + pause

@@ -70,9 +70,7 @@ impl History {
     fn new(base: &Directory, number: u32) -> Self {
         let directory = match number {
             0 => base.clone(),
-            _ => format!("{}/{PREFIX}{number}", base.as_str())
-                .as_str()
-                .into(),
+            _ => format!("{}/{PREFIX}{number}", base.as_str()).as_str().into(),
         };
         Self { number, directory }
     }
@@ -133,10 +131,9 @@ impl std::error::Error for Diverged {}
 impl fmt::Display for Diverged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Behind { revision, current } => write!(
-                f,
-                "the store has revision {revision}, the cluster only {current}"
-            )?,
+            Self::Behind { revision, current } => {
+                write!(f, "the store has revision {revision}, the cluster only {current}")?
+            }
             Self::Differs { revision } => {
                 write!(f, "revision {revision} differs from the stored one")?;
             }

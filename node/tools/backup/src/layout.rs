@@ -38,9 +38,7 @@ pub(crate) fn new_attempt(backup: &str) -> Result<String> {
 /// Whether a path below `snapshots/` is that of a snapshot or a manifest of this backup.
 fn belongs_to(backup: &str, file: &str) -> bool {
     let of_snapshot = |extension: &&str| file.strip_suffix(extension)?.strip_suffix(".db.");
-    let attempt = file
-        .strip_suffix(".json")
-        .or_else(|| EXTENSIONS.iter().find_map(of_snapshot));
+    let attempt = file.strip_suffix(".json").or_else(|| EXTENSIONS.iter().find_map(of_snapshot));
     attempt
         .and_then(|attempt| attempt.rsplit_once('.'))
         .is_some_and(|(name, suffix)| name == backup && suffix.len() == 2 * ATTEMPT_BYTES)
@@ -150,8 +148,7 @@ impl Directory {
             (manifest, is_complete)
         };
         let keys = sizes.keys().filter(|key| key.ends_with(".json"));
-        keys.map(|key| Ok(read_unless_damaged(store, key, advice)?.map(with_state)))
-            .collect()
+        keys.map(|key| Ok(read_unless_damaged(store, key, advice)?.map(with_state))).collect()
     }
 
     /// The revisions and keys of all segments, in order. Segments overlap if an archiver was killed
@@ -320,23 +317,14 @@ impl Segment {
     pub(crate) fn read(store: &Store, key: &str) -> Result<Self> {
         let object = store.get(key)?.context("it was deleted")?;
         let mut bytes = Vec::new();
-        let size = store
-            .codec
-            .decode(object)?
-            .take(SEGMENT_BYTES_MAX)
-            .read_to_end(&mut bytes)?;
-        ensure!(
-            (1..SEGMENT_BYTES_MAX).contains(&(size as u64)),
-            "it is empty or too large"
-        );
+        let size = store.codec.decode(object)?.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes)?;
+        ensure!((1..SEGMENT_BYTES_MAX).contains(&(size as u64)), "it is empty or too large");
         Ok(Self::decode(Bytes::from(bytes))?)
     }
 
     /// Whether it has format 2.
     pub(crate) fn has_states(&self) -> bool {
-        self.transactions
-            .first()
-            .is_some_and(|one| one.state.is_some())
+        self.transactions.first().is_some_and(|one| one.state.is_some())
     }
 
     /// The TTL of a lease, if the archiver could query it. Format 1 does not record that.

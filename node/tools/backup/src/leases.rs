@@ -33,8 +33,7 @@ impl Leases {
             return;
         }
         self.of_key.insert(kv.key.to_vec(), kv.lease);
-        self.ttls
-            .extend(segment.known_ttl(kv.lease).map(|ttl| (kv.lease, ttl)));
+        self.ttls.extend(segment.known_ttl(kv.lease).map(|ttl| (kv.lease, ttl)));
         if self.ttls.len() > 2 * self.of_key.len() + UNUSED_MAX {
             let used = self.used();
             self.ttls.retain(|id, _| used.contains(id));
@@ -46,11 +45,7 @@ impl Leases {
         for id in self.used() {
             let (key, ttl) = (id.to_be_bytes(), self.ttls.get(&id).copied());
             if ttl.is_some() || writer.get(Bucket::Lease, &key)?.is_none() {
-                let lease = Lease {
-                    id,
-                    ttl: ttl.unwrap_or(UNKNOWN_TTL),
-                    remaining_ttl: 0,
-                };
+                let lease = Lease { id, ttl: ttl.unwrap_or(UNKNOWN_TTL), remaining_ttl: 0 };
                 writer.put(Bucket::Lease, &key, lease.encode_to_vec().into());
             }
         }

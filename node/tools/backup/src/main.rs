@@ -95,10 +95,7 @@ fn main() -> ExitCode {
     if let Some(file) = &flags.result_file
         && let Err(error) = std::fs::write(file, text)
     {
-        eprintln!(
-            "error: cannot write {}: {error}; the result was: {text}",
-            file.display()
-        );
+        eprintln!("error: cannot write {}: {error}; the result was: {text}", file.display());
         return ExitCode::FAILURE;
     }
     if result.is_err() {

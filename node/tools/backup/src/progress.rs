@@ -108,11 +108,7 @@ impl Progress {
 
 async fn respond(mut stream: TcpStream, body: String) -> io::Result<()> {
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
-    while lines
-        .next_line()
-        .await?
-        .is_some_and(|line| !line.is_empty())
-    {}
+    while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
     let response = format!("HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{body}");
     stream.write_all(response.as_bytes()).await
 }

@@ -219,22 +219,10 @@ mod tests {
 
     #[test]
     fn a_time_at_which_the_archiver_was_behind_is_rejected() {
-        let segment = Segment {
-            after_us: 100_000_000,
-            ..Segment::default()
-        };
-        let transaction = Transaction {
-            revision: 8,
-            received_us: 200_000_000,
-            ..Transaction::default()
-        };
-        let at = |second| {
-            is_after(
-                Timestamp::from_second(second).unwrap(),
-                &segment,
-                &transaction,
-            )
-        };
+        let segment = Segment { after_us: 100_000_000, ..Segment::default() };
+        let transaction =
+            Transaction { revision: 8, received_us: 200_000_000, ..Transaction::default() };
+        let at = |second| is_after(Timestamp::from_second(second).unwrap(), &segment, &transaction);
         assert!(at(50).unwrap() && at(110).unwrap());
         assert!(!at(200).unwrap());
         let error = at(111).unwrap_err().to_string();

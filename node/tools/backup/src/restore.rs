@@ -67,18 +67,13 @@ pub(crate) struct Flags {
 impl Flags {
     fn target(&self) -> Option<Target> {
         let revision = self.revision.map(Target::Revision);
-        revision
-            .or(self.time.map(Target::Time))
-            .or(self.latest.then_some(Target::Latest))
+        revision.or(self.time.map(Target::Time)).or(self.latest.then_some(Target::Latest))
     }
 }
 
 /// Returns the restored revision and its time as JSON, unless the data is restored already.
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
-    let (urls, token) = (
-        &flags.initial_advertise_peer_urls,
-        &flags.initial_cluster_token,
-    );
+    let (urls, token) = (&flags.initial_advertise_peer_urls, &flags.initial_cluster_token);
     let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
     let finished = flags.data_dir.join("member");
     if finished.try_exists()? {
@@ -86,9 +81,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     }
     progress.step("connecting to the store");
     let store = Store::open(&flags.store)?;
-    let replay = flags
-        .target()
-        .map(|target| target::plan(&store, &flags.snapshot, target));
+    let replay = flags.target().map(|target| target::plan(&store, &flags.snapshot, target));
     let replay = replay.transpose()?;
 
     let file = directory.prepare()?;
@@ -104,9 +97,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let raised = raised_revision(revision, Timestamp::now());
     // The member continues at this revision, and runs the compaction when it starts.
     let scheduled = Bytes::copy_from_slice(&mvcc::Revision::new(raised, 0).to_bytes());
-    database
-        .writer
-        .put(Bucket::Meta, b"scheduledCompactRev", scheduled);
+    database.writer.put(Bucket::Meta, b"scheduledCompactRev", scheduled);
     directory.finish(&mut database)?;
     let cluster_id = format!("{:016x}", directory.cluster_id());
     let result = json!({"revision": revision, "time": time, "keys": keys,
@@ -131,9 +122,7 @@ fn check_restored(directory: &Path, member: &Member) -> Result<String> {
     };
     let file = directory.join("snap/db");
     let database = Database::open(&file, mvcc::Arrived::default()).with_context(exists)?;
-    let record = database
-        .writer
-        .get(Bucket::Members, member.id.to_string().as_bytes())?;
+    let record = database.writer.get(Bucket::Members, member.id.to_string().as_bytes())?;
     record.with_context(exists)?;
     Ok(format!("{} is restored already", directory.display()))
 }
@@ -162,11 +151,7 @@ fn adapt_auth(writer: &mut Writer, flags: &Flags) -> Result<()> {
             options: Some(UserAddOptions { no_password: true }),
             ..User::default()
         };
-        writer.put(
-            Bucket::AuthUsers,
-            name.as_bytes(),
-            user.encode_to_vec().into(),
-        );
+        writer.put(Bucket::AuthUsers, name.as_bytes(), user.encode_to_vec().into());
     }
     Ok(())
 }

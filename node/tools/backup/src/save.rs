@@ -74,28 +74,20 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     // A damaged archive must not prevent snapshots.
     let head = head::read(&store, &history.directory).unwrap_or_default();
     head.iter().try_for_each(|head| head.check_key(&store))?;
-    let ends = [
-        history.last_snapshot(&store)?,
-        head.as_ref().map(Point::from),
-    ];
+    let ends = [history.last_snapshot(&store)?, head.as_ref().map(Point::from)];
     let scratch =
         tempfile::tempdir_in(&flags.scratch_dir).context("cannot use the scratch directory")?;
     let file = scratch.path().join("db");
-    let Received {
-        checksum,
-        database,
-        member,
-        time,
-    } = receive_with_retries(&flags.member, &file, progress)?;
+    let Received { checksum, database, member, time } =
+        receive_with_retries(&flags.member, &file, progress)?;
     let revision = database.mvcc.revision();
     let of_member = hash_of(&member, &database, progress);
     let sum = database.state()?.sum();
     let ends = ends.iter().flatten();
     let ends = ends.filter(|end| end.cluster_id == member.cluster_id);
     if let Some(end) = ends.max_by_key(|end| (end.revision, end.state.is_some()))
-        && let Err(error) = end.check(&store.codec, revision, |at| {
-            Ok(database.state_at(at)?.map(|state| state.sum()))
-        })
+        && let Err(error) = end
+            .check(&store.codec, revision, |at| Ok(database.state_at(at)?.map(|state| state.sum())))
     {
         history = history.next(&flags.directory, &error.downcast::<Diverged>()?);
     }
@@ -204,9 +196,7 @@ fn hash_of(member: &Member, snapshot: &Database, progress: &Progress) -> Option<
     progress.step("requesting the member's hash");
     let (revision, compacted) = (snapshot.mvcc.revision(), snapshot.mvcc.compact_revision());
     // For the revision of a compaction, a member returns the hash from before that compaction.
-    let request = HashKvRequest {
-        revision: if revision == compacted { 0 } else { revision },
-    };
+    let request = HashKvRequest { revision: if revision == compacted { 0 } else { revision } };
     let call = member.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
     let cause = match member.while_alive(HASH_TIMEOUT, call) {
         Ok(hash) if hash.hash_revision == revision && hash.compact_revision == compacted => {

@@ -35,8 +35,7 @@ impl Store {
         if let Some(mac) = mac(&self.codec, &mut value) {
             value[MAC] = mac.into();
         }
-        self.put(key, &serde_json::to_vec_pretty(&value)?[..])
-            .map(drop)
+        self.put(key, &serde_json::to_vec_pretty(&value)?[..]).map(drop)
     }
 
     /// Fails with [`NotAuthentic`] if the field `mac` is wrong. The result has that field only if

@@ -120,11 +120,7 @@ impl Store {
     /// Writes an object whose content has `bytes` before it is encoded, and returns its size.
     pub(crate) fn put_large(&self, key: &str, source: impl Read, bytes: u64) -> Result<u64> {
         let path = Path::parse(key)?;
-        let mut parts = Parts {
-            source,
-            part_bytes: part_bytes(bytes),
-            read_bytes: 0,
-        };
+        let mut parts = Parts { source, part_bytes: part_bytes(bytes), read_bytes: 0 };
         let first = parts.read()?;
         let result = loop {
             let checked = self.with_checksums.get();
@@ -142,10 +138,7 @@ impl Store {
             }
         };
         // A bucket whose versioning is suspended returns "null".
-        if result
-            .version
-            .is_some_and(|id| !id.is_empty() && id != "null")
-        {
+        if result.version.is_some_and(|id| !id.is_empty() && id != "null") {
             self.has_returned_version.store(true, Ordering::Relaxed);
         }
         Ok(parts.read_bytes)
@@ -209,9 +202,7 @@ impl Store {
     pub(crate) fn directories(&self, directory: &str) -> Result<Vec<String>> {
         let path = Path::parse(directory)?;
         let listed = wait(self.objects.list_with_delimiter(Some(&path)));
-        let paths = listed
-            .map_err(self.failed("list", directory))?
-            .common_prefixes;
+        let paths = listed.map_err(self.failed("list", directory))?.common_prefixes;
         let names = paths.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
     }
@@ -219,9 +210,7 @@ impl Store {
     /// Deletes those of the objects that exist.
     pub(crate) fn delete(&self, keys: impl IntoIterator<Item = String>) -> Result<()> {
         let paths: Vec<_> = keys.into_iter().map(|key| Ok(Path::parse(key)?)).collect();
-        let mut results = self
-            .objects
-            .delete_stream(futures::stream::iter(paths).boxed());
+        let mut results = self.objects.delete_stream(futures::stream::iter(paths).boxed());
         while let Some(result) = wait(results.next()) {
             match result {
                 Err(error) if !is_absent(&error) => {
@@ -280,19 +269,12 @@ fn s3(flags: &Flags, bucket: &str) -> Result<AmazonS3Builder> {
         .with_client_options(options)
         // Google Cloud Storage and others cannot delete several objects with one request.
         .with_disable_bulk_delete(true)
-        .with_retry(RetryConfig {
-            max_retries: flags.s3_retries,
-            ..RetryConfig::default()
-        });
+        .with_retry(RetryConfig { max_retries: flags.s3_retries, ..RetryConfig::default() });
     if let Some(region) = &flags.s3_region {
         builder = builder.with_region(region);
     }
     if let Some(endpoint) = endpoint.map(|url| url.trim_end_matches('/')) {
-        let scheme = if endpoint.contains("://") {
-            ""
-        } else {
-            "https://"
-        };
+        let scheme = if endpoint.contains("://") { "" } else { "https://" };
         let endpoint = format!("{scheme}{endpoint}");
         let endpoint = match flags.s3_path_style {
             true => endpoint,
@@ -305,11 +287,7 @@ fn s3(flags: &Flags, bucket: &str) -> Result<AmazonS3Builder> {
         builder = builder.with_endpoint(endpoint);
     }
     // A Secret that was created from a file often ends with a line break, which no header may have.
-    for name in [
-        "AWS_ACCESS_KEY_ID",
-        "AWS_SECRET_ACCESS_KEY",
-        "AWS_SESSION_TOKEN",
-    ] {
+    for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"] {
         if let Ok(value) = std::env::var(name) {
             builder = builder.with_config(name.to_lowercase().parse()?, value.trim());
         }
@@ -367,11 +345,7 @@ impl<R: Read> Parts<R> {
         first: Bytes,
     ) -> Result<Result<PutResult, Error>> {
         let mut sent = wait(upload.put_part(first.into()));
-        let mut part = if sent.is_ok() {
-            self.read()?
-        } else {
-            Bytes::new()
-        };
+        let mut part = if sent.is_ok() { self.read()? } else { Bytes::new() };
         while sent.is_ok() && !part.is_empty() {
             let sending = tokio::spawn(upload.put_part(part.into()));
             let next = self.read();

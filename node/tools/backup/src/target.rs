@@ -106,14 +106,7 @@ impl<'a> Archive<'a> {
                 complete_to = complete_to.max(*revisions.end());
             }
         }
-        Ok(Self {
-            store,
-            directory,
-            manifest,
-            end,
-            complete_to,
-            needs_macs,
-        })
+        Ok(Self { store, directory, manifest, end, complete_to, needs_macs })
     }
 
     /// A revision can be restored without the head.

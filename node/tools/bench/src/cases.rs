@@ -266,26 +266,14 @@ fn put(flags: &Put, plan: &Plan, show: bool) -> Result<Outcome> {
         };
         return gateway::run(plan, "put", body, show);
     }
-    let mut next = |number, _client| Call {
-        method: 0,
-        kind: 0,
-        request: put_request(key(number), &value),
-    };
-    let workload = Workload {
-        name: "put",
-        methods: &[PUT],
-        kinds: &["put"],
-        next: &mut next,
-    };
+    let mut next =
+        |number, _client| Call { method: 0, kind: 0, request: put_request(key(number), &value) };
+    let workload = Workload { name: "put", methods: &[PUT], kinds: &["put"], next: &mut next };
     load::run(plan, workload, show)
 }
 
 fn put_request(key: Vec<u8>, value: &Bytes) -> Bytes {
-    framed(&PutRequest {
-        key: key.into(),
-        value: value.clone(),
-        ..Default::default()
-    })
+    framed(&PutRequest { key: key.into(), value: value.clone(), ..Default::default() })
 }
 
 fn range(flags: &Range, plan: &Plan, show: bool) -> Result<Outcome> {
@@ -312,22 +300,10 @@ fn range(flags: &Range, plan: &Plan, show: bool) -> Result<Outcome> {
         count_only: flags.count_only,
         ..Default::default()
     });
-    let methods = if flags.stream {
-        [RANGE_STREAM]
-    } else {
-        [RANGE]
-    };
-    let mut next = |_number, _client| Call {
-        method: 0,
-        kind: 0,
-        request: request.clone(),
-    };
-    let workload = Workload {
-        name: "range",
-        methods: &methods,
-        kinds: &["range"],
-        next: &mut next,
-    };
+    let methods = if flags.stream { [RANGE_STREAM] } else { [RANGE] };
+    let mut next = |_number, _client| Call { method: 0, kind: 0, request: request.clone() };
+    let workload =
+        Workload { name: "range", methods: &methods, kinds: &["range"], next: &mut next };
     load::run(plan, workload, show)
 }
 
@@ -348,37 +324,20 @@ fn txn_mixed(flags: &TxnMixed, plan: &Plan, show: bool) -> Result<Outcome> {
     let mut random = Random::new();
     let mut next = |number, _client| {
         if random.fraction() < reads {
-            return Call {
-                method: 0,
-                kind: 0,
-                request: all.clone(),
-            };
+            return Call { method: 0, kind: 0, request: all.clone() };
         }
-        let put = PutRequest {
-            key: keys.key(number).into(),
-            value: value.clone(),
-            ..Default::default()
-        };
-        Call {
-            method: 0,
-            kind: 1,
-            request: txn(request_op::Request::RequestPut(put)),
-        }
+        let put =
+            PutRequest { key: keys.key(number).into(), value: value.clone(), ..Default::default() };
+        Call { method: 0, kind: 1, request: txn(request_op::Request::RequestPut(put)) }
     };
-    let workload = Workload {
-        name: "txn-mixed",
-        methods: &[TXN],
-        kinds: &["range", "put"],
-        next: &mut next,
-    };
+    let workload =
+        Workload { name: "txn-mixed", methods: &[TXN], kinds: &["range", "put"], next: &mut next };
     load::run(plan, workload, show)
 }
 
 fn txn(request: request_op::Request) -> Bytes {
     framed(&TxnRequest {
-        success: vec![RequestOp {
-            request: Some(request),
-        }],
+        success: vec![RequestOp { request: Some(request) }],
         ..Default::default()
     })
 }
@@ -389,25 +348,17 @@ fn keep_alive(plan: &Plan, show: bool) -> Result<Outcome> {
     let mut requests = Vec::new();
     let runtime = load::runtime()?;
     runtime.block_on(async {
-        let mut connection = load::connect(&plan.endpoints, &plan.access, 1)
-            .await?
-            .remove(0);
+        let mut connection = load::connect(&plan.endpoints, &plan.access, 1).await?.remove(0);
         for _ in 0..plan.clients {
-            let grant = LeaseGrantRequest {
-                ttl: LEASE_TTL_S,
-                ..Default::default()
-            };
+            let grant = LeaseGrantRequest { ttl: LEASE_TTL_S, ..Default::default() };
             let lease: LeaseGrantResponse = connection.unary(GRANT, &grant).await?;
             requests.push(framed(&LeaseKeepAliveRequest { id: lease.id }));
         }
         anyhow::Ok(())
     })?;
     drop(runtime);
-    let mut next = |_number, client: usize| Call {
-        method: 0,
-        kind: 0,
-        request: requests[client].clone(),
-    };
+    let mut next =
+        |_number, client: usize| Call { method: 0, kind: 0, request: requests[client].clone() };
     let workload = Workload {
         name: "lease-keepalive",
         methods: &[KEEP_ALIVE],
@@ -497,20 +448,12 @@ mod tests {
     #[test]
     fn keys_are_encoded_as_in_etcds_tool() {
         // encoding/binary.PutVarint of 0, 1, 63, 64 and 99999.
-        let expected: [(u64, &[u8]); 5] = [
-            (0, &[0]),
-            (1, &[2]),
-            (63, &[126]),
-            (64, &[128, 1]),
-            (99_999, &[190, 154, 12]),
-        ];
+        let expected: [(u64, &[u8]); 5] =
+            [(0, &[0]), (1, &[2]), (63, &[126]), (64, &[128, 1]), (99_999, &[190, 154, 12])];
         for (number, bytes) in expected {
             assert_eq!(varint(number), bytes, "{number}");
         }
-        let keys = Keys {
-            size: 8,
-            space: 100,
-        };
+        let keys = Keys { size: 8, space: 100 };
         assert_eq!(keys.key(164), [128, 1, 0, 0, 0, 0, 0, 0]);
     }
 

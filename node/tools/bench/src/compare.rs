@@ -86,8 +86,7 @@ pub(crate) struct Flags {
 /// The rows, with their descriptions for the help text.
 fn row_names() -> Vec<PossibleValue> {
     let rows = ROWS.iter();
-    rows.map(|row| PossibleValue::new(row.name).help(row.about))
-        .collect()
+    rows.map(|row| PossibleValue::new(row.name).help(row.about)).collect()
 }
 
 /// A quota of 8 GiB, so that no database reaches it.
@@ -156,33 +155,18 @@ pub(crate) fn main(flags: Flags) -> Result<()> {
     let mut etcd = Rounds::new(settings.rows.len());
     let mut quorate = Rounds::new(settings.rows.len());
     for round in 1..=settings.rounds {
-        let run = Run {
-            settings: &settings,
-            round,
-            side: Side::Etcd,
-        };
+        let run = Run { settings: &settings, round, side: Side::Etcd };
         run.run(&mut etcd, None)?;
-        let run = Run {
-            side: Side::Quorate,
-            ..run
-        };
+        let run = Run { side: Side::Quorate, ..run };
         run.run(&mut quorate, Some(&etcd))?;
     }
-    let lines = verdict::evaluate(
-        &settings.rows,
-        targets::TARGETS,
-        &etcd,
-        &quorate,
-        settings.is_whole(),
-    );
+    let lines =
+        verdict::evaluate(&settings.rows, targets::TARGETS, &etcd, &quorate, settings.is_whole());
     let failures = show::failures(&settings.rows, &lines, &quorate);
     // etcd may fail requests on a busy machine. That does not fail the comparison, but is reported.
     let notes = show::errors(&settings.rows, &etcd);
     let text = if json {
-        format!(
-            "{:#}\n",
-            show::json(&settings, &lines, &quorate, &notes, &failures)
-        )
+        format!("{:#}\n", show::json(&settings, &lines, &quorate, &notes, &failures))
     } else {
         show::text(&settings, &lines, &quorate, &notes)
     };
@@ -205,20 +189,15 @@ fn end(failures: &[String]) -> Result<()> {
 
 impl Rounds {
     fn new(rows: usize) -> Self {
-        Self {
-            full: vec![Vec::new(); rows],
-            rated: vec![Vec::new(); rows],
-            memory: Vec::new(),
-        }
+        Self { full: vec![Vec::new(); rows], rated: vec![Vec::new(); rows], memory: Vec::new() }
     }
 }
 
 impl Settings {
     fn of(flags: Flags) -> Result<Self> {
         let only = &flags.only;
-        let chosen = ROWS
-            .iter()
-            .filter(|row| only.is_empty() || only.iter().any(|only| row.name == only));
+        let chosen =
+            ROWS.iter().filter(|row| only.is_empty() || only.iter().any(|only| row.name == only));
         let etcd = flags.etcd.unwrap_or_else(|| tools().join("etcd"));
         ensure!(
             etcd.is_file(),
@@ -272,9 +251,8 @@ impl Settings {
 /// working directory.
 pub(crate) fn target() -> PathBuf {
     let program = std::env::current_exe().unwrap_or_default();
-    let above = program
-        .ancestors()
-        .find(|folder| folder.file_name().is_some_and(|name| name == "target"));
+    let above =
+        program.ancestors().find(|folder| folder.file_name().is_some_and(|name| name == "target"));
     above.map_or_else(|| PathBuf::from("target"), Path::to_owned)
 }
 
@@ -306,10 +284,8 @@ impl Run<'_> {
     fn run_mode(self, mode: Mode, rounds: &mut Rounds, etcd: Option<&Rounds>) -> Result<()> {
         let settings = self.settings;
         let rows = settings.rows.iter().enumerate();
-        let rows: Vec<(usize, &Row)> = rows
-            .filter(|(_, row)| row.mode == mode)
-            .map(|(index, row)| (index, *row))
-            .collect();
+        let rows: Vec<(usize, &Row)> =
+            rows.filter(|(_, row)| row.mode == mode).map(|(index, row)| (index, *row)).collect();
         // An API server takes long to start, and one round already averages many seconds.
         if rows.is_empty() || (mode == Mode::ControlPlane && self.round > 1) {
             return Ok(());
@@ -417,9 +393,7 @@ impl Run<'_> {
         let (before, start) = (Usage::of(cluster)?, Instant::now());
         std::thread::sleep(IDLE_DURATION / if settings.quick { QUICK_DIVISOR } else { 1 });
         self.check_running(cluster, row)?;
-        control_plane
-            .check_running()
-            .with_context(|| self.place(row))?;
+        control_plane.check_running().with_context(|| self.place(row))?;
         let mut outcome = Outcome::new(row.name, &[]);
         outcome.elapsed = start.elapsed();
         Ok(before.cost(&Usage::of(cluster)?, &outcome, row.unit))
@@ -477,9 +451,8 @@ fn lead_from_first(endpoints: &[String], access: &Access, start: Instant) -> Res
     load::runtime()?.block_on(async {
         let mut connections = load::connect(endpoints, access, endpoints.len()).await?;
         loop {
-            let status: StatusResponse = connections[0]
-                .unary(STATUS, &StatusRequest::default())
-                .await?;
+            let status: StatusResponse =
+                connections[0].unary(STATUS, &StatusRequest::default()).await?;
             let first = status.header.map_or(0, |header| header.member_id);
             if first != 0 && status.leader == first {
                 return Ok(());

@@ -22,20 +22,14 @@ pub(crate) fn run(
     body: impl FnMut(u64) -> Bytes,
     show: bool,
 ) -> Result<Outcome> {
-    ensure!(
-        !plan.endpoints.is_empty(),
-        "--endpoints is empty, expected host:port"
-    );
+    ensure!(!plan.endpoints.is_empty(), "--endpoints is empty, expected host:port");
     let body = RefCell::new(body);
     let access = &plan.access;
     load::runtime()?.block_on(async {
         let mut heads = Vec::new();
         for endpoint in &plan.endpoints {
             let head = head(access, endpoint, name).await;
-            heads.push((
-                endpoint,
-                head.map_err(|error| Failure::new(endpoint, &error))?,
-            ));
+            heads.push((endpoint, head.map_err(|error| Failure::new(endpoint, &error))?));
         }
         let mut clients = Vec::new();
         for (endpoint, head) in heads.iter().cycle().take(plan.clients) {
@@ -107,10 +101,7 @@ impl<B: FnMut(u64) -> Bytes> Client for JsonClient<'_, B> {
         let error: Value = serde_json::from_slice(&body).unwrap_or_default();
         let code = error["code"].as_u64().and_then(|code| code.try_into().ok());
         Err(match (code, error["message"].as_str()) {
-            (Some(code), Some(text)) => Error::Status {
-                code,
-                text: text.to_owned(),
-            },
+            (Some(code), Some(text)) => Error::Status { code, text: text.to_owned() },
             _ => Error::Broken(format!("HTTP status {status}, expected 200")),
         })
     }

@@ -144,9 +144,7 @@ pub(crate) fn during<T>(
         });
         let result = has_begun.recv().map(|()| work());
         drop(working);
-        let outcome = thread
-            .join()
-            .map_err(|_| anyhow!("the traffic has panicked"))?;
+        let outcome = thread.join().map_err(|_| anyhow!("the traffic has panicked"))?;
         match result {
             Ok(result) => Ok((result, outcome)),
             Err(ended) => Err(outcome.err().unwrap_or_else(|| ended.into())),
@@ -179,10 +177,7 @@ fn run_until(
 
 impl Run {
     async fn connect(plan: &Plan, schedule: Vec<Arrival>) -> Result<Self> {
-        let access = Access {
-            as_go_client: true,
-            ..plan.access.clone()
-        };
+        let access = Access { as_go_client: true, ..plan.access.clone() };
         let mut connections = Vec::new();
         for _ in &RESOURCES {
             connections.extend(load::links(plan, &access, API_SERVERS).await?);
@@ -206,10 +201,7 @@ impl Run {
             let mut revisions = Vec::new();
             for batch in objects.collect::<Vec<_>>().chunks(CREATE_BATCH) {
                 let puts = batch.iter().map(|it| requests::put(*it, !it.number));
-                let request = TxnRequest {
-                    success: puts.collect(),
-                    ..Default::default()
-                };
+                let request = TxnRequest { success: puts.collect(), ..Default::default() };
                 let call = self.call(batch[0], TXN, &request, 0);
                 let response: TxnResponse = in_time("the creation of the objects", call).await?;
                 revision = revision_of(response.header.as_ref())?;
@@ -250,9 +242,8 @@ impl Run {
     ) -> Result<()> {
         let mut stop = std::pin::pin!(stop.fuse());
         let watchers = streams.into_iter().enumerate();
-        let mut watchers: FuturesUnordered<_> = watchers
-            .map(|(index, stream)| self.watch(index, stream))
-            .collect();
+        let mut watchers: FuturesUnordered<_> =
+            watchers.map(|(index, stream)| self.watch(index, stream)).collect();
         // An API server does not close a watch while other requests are measured.
         let mut complete = Vec::new();
         let mut in_flight = FuturesUnordered::new();
@@ -332,14 +323,8 @@ impl Run {
         let revision = self.watched.iter().map(Cell::get).min().unwrap_or(0);
         if revision > *compacted && revision != COMPLETE {
             *compacted = revision;
-            let request = CompactionRequest {
-                revision,
-                physical: false,
-            };
-            let first = Object {
-                resource: 0,
-                number: 0,
-            };
+            let request = CompactionRequest { revision, physical: false };
+            let first = Object { resource: 0, number: 0 };
             let _: CompactionResponse = self.call(first, COMPACT, &request, number).await?;
         }
         Ok(())

@@ -138,10 +138,7 @@ mod tests {
     fn run(endpoint: &str, command: &str) -> load::Outcome {
         let mut arguments: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
         arguments.push(format!("--endpoints=http://{endpoint}"));
-        case(&arguments)
-            .unwrap()
-            .run(false, &mut || Ok(()))
-            .unwrap()
+        case(&arguments).unwrap().run(false, &mut || Ok(())).unwrap()
     }
 
     /// Runs every case against etcd and checks the number of responses and the error texts.
@@ -175,12 +172,7 @@ mod tests {
 
         let put = "put --sequential-keys --key-space-size=50 --val-size=300 --conns=2 --clients=10 --total=200";
         let outcome = run(put);
-        assert_eq!(
-            (outcome.answered(), outcome.failed()),
-            (200, 0),
-            "{:?}",
-            outcome.errors
-        );
+        assert_eq!((outcome.answered(), outcome.failed()), (200, 0), "{:?}", outcome.errors);
 
         // As one message, and as a stream of messages.
         for stream in ["", "--stream"] {
@@ -192,24 +184,14 @@ mod tests {
         let mixed = run(
             "txn-mixed --key-size=16 --key-space-size=9 --rw-ratio=1 --limit=3 --clients=4 --total=200",
         );
-        assert_eq!(
-            (mixed.answered(), mixed.failed()),
-            (200, 0),
-            "{:?}",
-            mixed.errors
-        );
+        assert_eq!((mixed.answered(), mixed.failed()), (200, 0), "{:?}", mixed.errors);
         assert!(
             mixed.kinds.iter().all(|(_, latency)| latency.len() > 50),
             "expected about as many ranges as puts"
         );
 
         let kept = run("lease-keepalive --clients=3 --conns=2 --total=60");
-        assert_eq!(
-            (kept.answered(), kept.failed()),
-            (60, 0),
-            "{:?}",
-            kept.errors
-        );
+        assert_eq!((kept.answered(), kept.failed()), (60, 0), "{:?}", kept.errors);
 
         let json_put =
             run("put --gateway --key-space-size=50 --val-size=300 --clients=3 --total=30");
@@ -228,19 +210,12 @@ mod tests {
         let watched = run(
             "watch-latency --streams=3 --watchers-per-stream=2 --put-total=20 --put-rate=1000 --prevkv",
         );
-        let counts: Vec<u64> = watched
-            .kinds
-            .iter()
-            .map(|(_, latency)| latency.len())
-            .collect();
+        let counts: Vec<u64> = watched.kinds.iter().map(|(_, latency)| latency.len()).collect();
         assert_eq!(counts, [20, 120, 120]);
 
         let kubernetes = run("kubernetes --nodes=3000 --total=150 --rw-ratio=1 --compactions=2");
         let count = |kind: usize| kubernetes.kinds[kind].1.len();
-        assert_eq!(
-            (count(kubernetes::WRITE), count(kubernetes::EVENT)),
-            (150, 450)
-        );
+        assert_eq!((count(kubernetes::WRITE), count(kubernetes::EVENT)), (150, 450));
         assert!(count(kubernetes::READ) > 100);
 
         // A second load changes the objects that the first has just created.
@@ -252,10 +227,7 @@ mod tests {
             Ok(())
         };
         let error = case(&first).unwrap().run(false, &mut second).unwrap_err();
-        assert!(
-            error.to_string().contains("only one load at a time"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("only one load at a time"), "{error}");
 
         let refused = run("put --val-size=2000000 --total=3");
         assert_eq!(
@@ -276,33 +248,19 @@ mod tests {
     #[test]
     fn an_error_names_the_wrong_argument() {
         let error_text = |arguments: &[&str]| {
-            let arguments: Vec<String> = arguments
-                .iter()
-                .map(|&argument| argument.to_owned())
-                .collect();
+            let arguments: Vec<String> =
+                arguments.iter().map(|&argument| argument.to_owned()).collect();
             main(&arguments).unwrap_err().to_string()
         };
         for (arguments, text) in [
             (&[][..], "requires a subcommand"),
             (&["putt"], "subcommand 'putt'"),
             (&["put", "--consistency", "s"], "'--consistency'"),
-            (
-                &["range", "k", "--consistency", "x"],
-                "'x' for '--consistency <l|s>'",
-            ),
+            (&["range", "k", "--consistency", "x"], "'x' for '--consistency <l|s>'"),
             (&["range"], "<KEY>"),
-            (
-                &["put", "--key-size", "2", "--key-space-size", "1000000"],
-                "--key-size 2",
-            ),
-            (
-                &["put", "--endpoints", "127.0.0.1:1"],
-                "cannot connect to 127.0.0.1:1",
-            ),
-            (
-                &["compare", "--only", "nothing"],
-                "'nothing' for '--only <ROW>'",
-            ),
+            (&["put", "--key-size", "2", "--key-space-size", "1000000"], "--key-size 2"),
+            (&["put", "--endpoints", "127.0.0.1:1"], "cannot connect to 127.0.0.1:1"),
+            (&["compare", "--only", "nothing"], "'nothing' for '--only <ROW>'"),
         ] {
             let error = error_text(arguments);
             assert!(error.contains(text), "{arguments:?}: {error}");

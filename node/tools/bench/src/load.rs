@@ -169,9 +169,7 @@ impl Outcome {
 
     pub(crate) fn record(&mut self, kind: usize, latency: Duration) {
         let latency = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
-        self.kinds[kind]
-            .1
-            .saturating_record(latency.max(LATENCY_NS_RANGE.0));
+        self.kinds[kind].1.saturating_record(latency.max(LATENCY_NS_RANGE.0));
     }
 
     pub(crate) fn count_error(&mut self, error: &Error) {
@@ -191,9 +189,7 @@ pub(crate) fn run(plan: &Plan, workload: Workload<'_>, show: bool) -> Result<Out
 
 /// A single-threaded tokio runtime.
 pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
-    Ok(tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?)
+    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
 /// By default, an endpoint that does not respond within this time is an error. The load is not moved to the
@@ -221,10 +217,7 @@ async fn open_all(
     access: &Access,
     count: usize,
 ) -> Result<Vec<(Link, Connection)>> {
-    ensure!(
-        !endpoints.is_empty(),
-        "--endpoints is empty, expected host:port"
-    );
+    ensure!(!endpoints.is_empty(), "--endpoints is empty, expected host:port");
     let mut connections = Vec::new();
     // A member accepts a token as soon as it has applied the login, and so first the member that
     // returned it.
@@ -288,9 +281,7 @@ pub(crate) async fn measure(
         interval_s: plan.rate.map(f64::recip),
     };
     let cpu = proc::own_cpu()?;
-    let clients = clients
-        .into_iter()
-        .map(|client| work(&shared, &plan.access.target, client));
+    let clients = clients.into_iter().map(|client| work(&shared, &plan.access.target, client));
     let mut clients: FuturesUnordered<_> = clients.collect();
     loop {
         tokio::select! {
@@ -380,10 +371,7 @@ impl Client for GrpcClient<'_, '_> {
     async fn operate(&mut self, number: u64) -> Result<Done, Error> {
         let call = (self.next.borrow_mut())(number, self.index);
         let reply = self.handle.call(call.method, call.request, false).await?;
-        Ok(Done {
-            kind: call.kind,
-            bytes: reply.bytes,
-        })
+        Ok(Done { kind: call.kind, bytes: reply.bytes })
     }
 
     async fn reopen(&mut self) {
@@ -412,11 +400,7 @@ pub(crate) struct Handle {
 impl Handle {
     fn new(connection: Connection, paths: &[&'static str], generation: u64) -> Result<Self, Error> {
         let methods = paths.iter().map(|&path| connection.method(path));
-        Ok(Self {
-            methods: methods.collect::<Result<_, _>>()?,
-            connection,
-            generation,
-        })
+        Ok(Self { methods: methods.collect::<Result<_, _>>()?, connection, generation })
     }
 
     /// Calls the method with this index; see [`Connection::call`].

@@ -21,16 +21,11 @@ const LEASE_TTL_S: i64 = 600;
 /// Runs the load on the lock with this name.
 pub(crate) fn run(name: &str, plan: &Plan, show: bool) -> Result<Outcome> {
     load::runtime()?.block_on(async {
-        let mut first = load::connect(&plan.endpoints, &plan.access, 1)
-            .await?
-            .remove(0);
+        let mut first = load::connect(&plan.endpoints, &plan.access, 1).await?.remove(0);
         let connections = load::share_connections(plan, &METHODS).await?;
         let (mut clients, mut leases) = (Vec::new(), Vec::new());
         for shared in connections.iter().cycle().take(plan.clients) {
-            let grant = LeaseGrantRequest {
-                ttl: LEASE_TTL_S,
-                ..Default::default()
-            };
+            let grant = LeaseGrantRequest { ttl: LEASE_TTL_S, ..Default::default() };
             let LeaseGrantResponse { id: lease, .. } = first.unary(GRANT, &grant).await?;
             leases.push(lease);
             let name = Bytes::copy_from_slice(name.as_bytes());
@@ -38,9 +33,7 @@ pub(crate) fn run(name: &str, plan: &Plan, show: bool) -> Result<Outcome> {
                 shared,
                 handle: shared.handle(),
                 unlock: framed(&UnlockRequest {
-                    key: [&name[..], format!("/{lease:x}").as_bytes()]
-                        .concat()
-                        .into(),
+                    key: [&name[..], format!("/{lease:x}").as_bytes()].concat().into(),
                 }),
                 lock: framed(&LockRequest { name, lease }),
             });

@@ -22,12 +22,7 @@ impl Progress {
             redraw.set_missed_tick_behavior(MissedTickBehavior::Skip);
             redraw
         });
-        Self {
-            name,
-            total,
-            start: Instant::now(),
-            redraw,
-        }
+        Self { name, total, start: Instant::now(), redraw }
     }
 
     /// Completes when the bar must be redrawn; never if there is no bar.

@@ -110,19 +110,12 @@ fn bars(latency: &Histogram<u64>) -> Vec<String> {
         counts.push((to, latency.count_between(from, to)));
         from = to + 1;
     }
-    let highest = counts
-        .iter()
-        .map(|(_, count)| *count)
-        .max()
-        .unwrap_or(0)
-        .max(1);
+    let highest = counts.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
     counts
         .iter()
         .map(|(to, count)| {
             let bar = "*".repeat((count * BAR_WIDTH_MAX).div_ceil(highest) as usize);
-            format!("≤ {:>10} {count:>8} {bar}", ms(*to))
-                .trim_end()
-                .to_owned()
+            format!("≤ {:>10} {count:>8} {bar}", ms(*to)).trim_end().to_owned()
         })
         .collect()
 }
@@ -141,20 +134,11 @@ mod tests {
         let latency = outcome.latency();
         let sum: u64 = bars(&latency)
             .iter()
-            .map(|bar| {
-                bar.split_whitespace()
-                    .nth(2)
-                    .unwrap()
-                    .parse::<u64>()
-                    .unwrap()
-            })
+            .map(|bar| bar.split_whitespace().nth(2).unwrap().parse::<u64>().unwrap())
             .sum();
         // The buckets of `Histogram` have a width of 0.1 %, so a value at an edge may be counted
         // twice.
-        assert!(
-            (1000..=1000 + HISTOGRAM_LINES as u64).contains(&sum),
-            "{sum}"
-        );
+        assert!((1000..=1000 + HISTOGRAM_LINES as u64).contains(&sum), "{sum}");
         assert_eq!(json(&outcome)["latency_ms"]["put"]["count"], 1000);
     }
 }

@@ -118,11 +118,7 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
     for (name, value) in machine(&dir) {
         writeln!(text, "{name}: {value}")?;
     }
-    writeln!(
-        text,
-        "\n{:48}{:>9}{:>9}{:>8}  goal",
-        "", "quorate", "etcd", "ratio"
-    )?;
+    writeln!(text, "\n{:48}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
     for figure in &own {
         let theirs = theirs.iter().find(|it| it.name == figure.name);
         writeln!(text, "{}", figure.row(theirs.map(|it| it.value)).trim_end())?;
@@ -190,18 +186,9 @@ mod tests {
             let row = Figure::new("a", value, goal).row(theirs);
             row.split_whitespace().collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(
-            row(1.0, Goal::Ratio(0.5), Some(4.0)),
-            "a 1.00 4.00 0.25x 0.5x, met"
-        );
-        assert_eq!(
-            row(3.0, Goal::Ratio(0.5), Some(4.0)),
-            "a 3.00 4.00 0.75x 0.5x, MISSED"
-        );
+        assert_eq!(row(1.0, Goal::Ratio(0.5), Some(4.0)), "a 1.00 4.00 0.25x 0.5x, met");
+        assert_eq!(row(3.0, Goal::Ratio(0.5), Some(4.0)), "a 3.00 4.00 0.75x 0.5x, MISSED");
         assert_eq!(row(1.0, Goal::Ratio(0.5), Some(f64::NAN)), "a 1.00 failed");
-        assert_eq!(
-            row(f64::NAN, Goal::AtMost(100.0), None),
-            "a failed 100, MISSED"
-        );
+        assert_eq!(row(f64::NAN, Goal::AtMost(100.0), None), "a failed 100, MISSED");
     }
 }

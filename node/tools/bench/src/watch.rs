@@ -59,11 +59,8 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Kinds of latencies in the [`Outcome`].
-const KINDS: &[&str] = &[
-    "put",
-    "event after the put was sent",
-    "event after the response to the put",
-];
+const KINDS: &[&str] =
+    &["put", "event after the put was sent", "event after the response to the put"];
 /// The index of the time from a put to an event in [`KINDS`].
 pub(crate) const EVENT: usize = 1;
 
@@ -177,11 +174,7 @@ async fn receive(
     while left > 0 {
         let answer: WatchResponse = stream.next().await?.context("the watch stream ended")?;
         if answer.canceled {
-            bail!(
-                "watcher {} was canceled: {:?}",
-                answer.watch_id,
-                answer.cancel_reason
-            );
+            bail!("watcher {} was canceled: {:?}", answer.watch_id, answer.cancel_reason);
         }
         let now = Instant::now();
         let seen = seen.entry(answer.watch_id).or_default();
@@ -199,9 +192,7 @@ async fn receive(
             outcome.record(EVENT, now - sent);
             outcome.record(2, now.saturating_duration_since(answered));
             *seen += 1;
-            left = left
-                .checked_sub(1)
-                .context("received more events than puts were sent")?;
+            left = left.checked_sub(1).context("received more events than puts were sent")?;
         }
     }
     Ok(())

@@ -39,10 +39,7 @@ pub fn usage(text: impl Display) -> Error {
 /// The items of a list flag without surrounding spaces and without empty ones.
 pub fn items(list: &[String]) -> Vec<String> {
     let items = list.iter().map(|item| item.trim());
-    items
-        .filter(|item| !item.is_empty())
-        .map(str::to_owned)
-        .collect()
+    items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
 /// A value parser for a number in a range.
@@ -54,11 +51,7 @@ where
 {
     move |text| match text.parse() {
         Ok(value) if range.contains(&value) => Ok(value),
-        _ => Err(format!(
-            "expected a number from {} to {}",
-            range.start(),
-            range.end()
-        )),
+        _ => Err(format!("expected a number from {} to {}", range.start(), range.end())),
     }
 }
 
@@ -115,9 +108,7 @@ pub fn rewrite(command: &Command, arguments: &[String]) -> Vec<String> {
 pub fn needs_value(command: &Command, argument: &str) -> bool {
     let flags = flags(command);
     let found = found(&flags, argument.strip_prefix('-').unwrap_or_default());
-    found
-        .iter()
-        .any(|(flag, value)| value.is_none() && requires_value(flag))
+    found.iter().any(|(flag, value)| value.is_none() && requires_value(flag))
 }
 
 /// Whether the next argument is the value of a flag that has none. A boolean has its value only after
@@ -129,8 +120,7 @@ fn requires_value(flag: &Arg) -> bool {
 /// The flags of a command and its subcommands.
 fn flags(command: &Command) -> Vec<&Arg> {
     let own = command.get_arguments().filter(|arg| !arg.is_positional());
-    own.chain(command.get_subcommands().flat_map(flags))
-        .collect()
+    own.chain(command.get_subcommands().flat_map(flags)).collect()
 }
 
 /// The flags in an argument without its first dash, with the values that it contains: one flag, or
@@ -226,10 +216,7 @@ mod tests {
             ("put --totl=7", "'--totl'"),
             ("put -totl=7", "'--totl'"),
             ("put --total", "'--total <TOTAL>'"),
-            (
-                "put --total=7x",
-                "'7x' for '--total <TOTAL>': expected a number from 1 to 100",
-            ),
+            ("put --total=7x", "'7x' for '--total <TOTAL>': expected a number from 1 to 100"),
             ("put --all=maybe", "'maybe' for '--all'"),
             ("putt", "'putt'"),
         ] {

@@ -110,10 +110,7 @@ impl Cause {
 
     /// Whether all members would return the same. A wrong password would cost each a hash.
     pub fn is_final(self) -> bool {
-        matches!(
-            self,
-            Cause::LoginRejected | Cause::PasswordUnreadable | Cause::PermissionDenied
-        )
+        matches!(self, Cause::LoginRejected | Cause::PasswordUnreadable | Cause::PermissionDenied)
     }
 
     /// A denial in plain words, which etcd's texts are not.
@@ -194,11 +191,7 @@ impl Failure {
     }
 
     fn line(&self, endpoints: &str) -> String {
-        let start = if self.is_dial {
-            "cannot connect to "
-        } else {
-            ""
-        };
+        let start = if self.is_dial { "cannot connect to " } else { "" };
         let line = format!("{start}{endpoints}: {}", self.reason());
         match self.cause.remedy() {
             Some(remedy) => format!("{line}; {remedy}"),
@@ -226,9 +219,7 @@ pub fn summarize(failures: &[Failure]) -> Vec<String> {
         }
     }
     let lines = groups.iter();
-    lines
-        .map(|(first, endpoints)| first.line(&endpoints.join(", ")))
-        .collect()
+    lines.map(|(first, endpoints)| first.line(&endpoints.join(", "))).collect()
 }
 
 #[cfg(test)]

@@ -64,10 +64,7 @@ impl Login {
                 is_from_tls: given.iter().all(|endpoint| has_tls(endpoint)),
             },
         };
-        Login {
-            credentials,
-            state: Mutex::new(state),
-        }
+        Login { credentials, state: Mutex::new(state) }
     }
 
     /// Logs in, and returns the token; `None` without a user, and if auth is not enabled.
@@ -123,9 +120,9 @@ impl Login {
     /// The token that may be sent to an endpoint.
     pub(crate) fn token(&self, endpoint: &str) -> Option<String> {
         match &*self.state.lock() {
-            State::Issued {
-                token, is_from_tls, ..
-            } if !is_from_tls || has_tls(endpoint) => Some(token.clone()),
+            State::Issued { token, is_from_tls, .. } if !is_from_tls || has_tls(endpoint) => {
+                Some(token.clone())
+            }
             _ => None,
         }
     }

@@ -28,11 +28,7 @@ pub struct Defaults {
 impl Defaults {
     /// The default endpoint, and one value for both timeouts.
     pub const fn with_timeout(timeout: Duration) -> Defaults {
-        Defaults {
-            has_endpoint: true,
-            dial_timeout: timeout,
-            command_timeout: timeout,
-        }
+        Defaults { has_endpoint: true, dial_timeout: timeout, command_timeout: timeout }
     }
 }
 
@@ -145,10 +141,7 @@ impl Flags {
             }
             return Ok(Credentials::None);
         };
-        let named = |name: &str, password| User {
-            name: name.to_owned(),
-            password,
-        };
+        let named = |name: &str, password| User { name: name.to_owned(), password };
         if let Some(file) = &self.password_file {
             std::fs::metadata(file)
                 .with_context(|| format!("--password-file: cannot read {}", file.display()))?;
@@ -236,10 +229,7 @@ mod tests {
             ("--endpoints=a:1 INSECURE_TRANSPORT=0", "https://a:1"),
             ("--endpoints=http://a:1 INSECURE_TRANSPORT=0", "a:1"),
             ("ENDPOINTS=a:1 INSECURE_SKIP_TLS_VERIFY=t", "https://a:1"),
-            (
-                "ENDPOINTS=a:1 INSECURE_SKIP_TLS_VERIFY=t --insecure-skip-tls-verify=false",
-                "a:1",
-            ),
+            ("ENDPOINTS=a:1 INSECURE_SKIP_TLS_VERIFY=t --insecure-skip-tls-verify=false", "a:1"),
             ("ENDPOINTS=a:1 CACERT=", "a:1"),
         ] {
             let endpoints = resolve(line).expect(line).endpoints;

@@ -45,10 +45,7 @@ struct State {
 impl Session {
     /// Connects to nothing yet.
     pub fn new(target: Target) -> Session {
-        Session {
-            target,
-            state: Arc::default(),
-        }
+        Session { target, state: Arc::default() }
     }
 
     /// The given endpoints, then those of the last member list.
@@ -224,11 +221,7 @@ impl Session {
             let mut all = urls.map(|url| target.security.endpoint(url));
             all.find(|endpoint| !needs_tls || has_tls(endpoint))
         };
-        list.members
-            .iter()
-            .filter_map(endpoint)
-            .take(ENDPOINTS_MAX)
-            .collect()
+        list.members.iter().filter_map(endpoint).take(ENDPOINTS_MAX).collect()
     }
 }
 
@@ -244,17 +237,11 @@ mod tests {
             ..Default::default()
         };
         let list = pb::MemberListResponse {
-            members: vec![
-                member(&["http://a:1"]),
-                member(&["http://b:1", "https://b:2"]),
-            ],
+            members: vec![member(&["http://a:1"]), member(&["http://b:1", "https://b:2"])],
             ..Default::default()
         };
         let listed = |given: &str| {
-            let flags = Flags {
-                endpoints: vec![given.to_owned()],
-                ..Flags::default()
-            };
+            let flags = Flags { endpoints: vec![given.to_owned()], ..Flags::default() };
             let defaults = Defaults::with_timeout(Duration::MAX);
             Session::new(flags.resolve(&Variables::default(), defaults).unwrap()).listed(&list)
         };

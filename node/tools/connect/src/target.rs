@@ -95,9 +95,9 @@ impl Target {
             Err(error) => return Err(error),
         };
         match tokio::time::timeout(self.dial_timeout, self.mismatch(endpoint)).await {
-            Ok(Some(reason)) => Err(Error::Broken(format!(
-                "cannot connect to {endpoint}: {reason}"
-            ))),
+            Ok(Some(reason)) => {
+                Err(Error::Broken(format!("cannot connect to {endpoint}: {reason}")))
+            }
             Ok(None) | Err(_) => Err(error),
         }
     }

@@ -117,10 +117,7 @@ async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
         let endpoint = |member: &Value| Some(member["endpoint"].as_str()?.to_owned());
         answering = members.clone().filter_map(endpoint).collect();
         let point = Point {
-            unix_seconds: SystemTime::UNIX_EPOCH
-                .elapsed()
-                .unwrap_or_default()
-                .as_secs_f64(),
+            unix_seconds: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64(),
             totals,
             database_bytes: (members.filter_map(|it| it["answer"]["database_bytes"].as_u64()))
                 .max(),
@@ -172,9 +169,6 @@ mod tests {
         assert!((POINTS_MAX / 2..=POINTS_MAX).contains(&sampled.points.len()));
         assert_eq!(sampled.points[0].unix_seconds, 0.0);
         let point = &sampled.to_json()["points"][200];
-        assert_eq!(
-            (&point["requests"], &point["sync"]),
-            (&json!(7.0), &Value::Null)
-        );
+        assert_eq!((&point["requests"], &point["sync"]), (&json!(7.0), &Value::Null));
     }
 }

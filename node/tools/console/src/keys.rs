@@ -60,11 +60,8 @@ pub(crate) async fn list(session: &Session, prefix: &[u8], from: &[u8]) -> Resul
 
 /// The latest revisions of a key, the newest first, and its lease.
 pub(crate) async fn history(session: &Session, key: &[u8], reveal: bool) -> Result<Value> {
-    let mut request = pb::RangeRequest {
-        key: key.to_vec().into(),
-        serializable: true,
-        ..Default::default()
-    };
+    let mut request =
+        pb::RangeRequest { key: key.to_vec().into(), serializable: true, ..Default::default() };
     let mut pair = range(session, &request).await?.kvs.pop();
     let lease = match pair.as_ref().map_or(0, |pair| pair.lease) {
         0 => Value::Null,
@@ -91,10 +88,7 @@ pub(crate) async fn history(session: &Session, key: &[u8], reveal: bool) -> Resu
 /// The changes below a prefix after a revision, without values; waits a while for the first.
 pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>) -> Result<Value> {
     let keys = keys_from(prefix, prefix);
-    let first = pb::RangeRequest {
-        range_end: Default::default(),
-        ..keys.clone()
-    };
+    let first = pb::RangeRequest { range_end: Default::default(), ..keys.clone() };
     let (endpoint, now) = range_at(session, &first).await?;
     let now = now.header.unwrap_or_default().revision;
     let Some(after) = after else {

@@ -32,11 +32,7 @@ use tokio::net::TcpListener;
 /// The address contains a random token. Everybody on this machine who has it can read what the
 /// user of this command can read.
 #[derive(Debug, Parser)]
-#[command(
-    name = "quorate console",
-    args_override_self = true,
-    verbatim_doc_comment
-)]
+#[command(name = "quorate console", args_override_self = true, verbatim_doc_comment)]
 struct Flags {
     /// The port on 127.0.0.1; 0 selects a free one
     #[arg(long, value_name = "PORT", default_value_t = 0)]

@@ -29,11 +29,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html", include_str!("../page/index.html")),
     ("/style.css", "text/css", include_str!("../page/style.css")),
-    (
-        "/icon.svg",
-        "image/svg+xml",
-        include_str!("../page/icon.svg"),
-    ),
+    ("/icon.svg", "image/svg+xml", include_str!("../page/icon.svg")),
     ("/dom.js", SCRIPT, include_str!("../page/dom.js")),
     ("/cluster.js", SCRIPT, include_str!("../page/cluster.js")),
     ("/usage.js", SCRIPT, include_str!("../page/usage.js")),
@@ -65,9 +61,7 @@ pub(crate) async fn serve(listener: TcpListener, console: Arc<Console>) -> Resul
         tokio::spawn(async move {
             let mut builder = http1::Builder::new();
             let builder = builder.timer(TokioTimer::new());
-            let _ = builder
-                .serve_connection(TokioIo::new(socket), service)
-                .await;
+            let _ = builder.serve_connection(TokioIo::new(socket), service).await;
             drop(permit);
         });
     }

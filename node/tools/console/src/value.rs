@@ -49,10 +49,7 @@ fn kubernetes(value: &[u8], parsed: Option<&Value>) -> Value {
         _ => return Value::Null,
     }
     .map(|part| part.map(escape));
-    kind.map_or(
-        Value::Null,
-        |kind| json!({ "kind": kind, "name": name, "namespace": namespace }),
-    )
+    kind.map_or(Value::Null, |kind| json!({ "kind": kind, "name": name, "namespace": namespace }))
 }
 
 /// Indents valid JSON. Printing it again would round numbers, sort fields and drop duplicates.

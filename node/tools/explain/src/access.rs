@@ -60,9 +60,7 @@ pub(crate) fn amend(report: &mut Report, access: Access) {
     let mut unlisted = std::mem::take(&mut report.unlisted);
     unlisted.retain(|(endpoint, _)| !contains(&restricted, endpoint));
     report.unlisted = unlisted.clone();
-    report
-        .unlisted
-        .retain(|(endpoint, _)| !contains(&mismatched, endpoint));
+    report.unlisted.retain(|(endpoint, _)| !contains(&mismatched, endpoint));
     let mut findings = findings::of(report);
     report.unlisted = unlisted;
 
@@ -140,9 +138,7 @@ pub(crate) fn to_json(error: &Unanswered) -> Value {
 }
 
 fn contains(errors: &[Unanswered], endpoint: &str) -> bool {
-    errors
-        .iter()
-        .any(|error| error.failure.endpoint == endpoint)
+    errors.iter().any(|error| error.failure.endpoint == endpoint)
 }
 
 /// Removes the findings that would not hold if the members that deny their status were healthy.
@@ -223,13 +219,7 @@ fn finding(cause: Cause, message: String) -> Finding {
     if remedy.contains("--user") {
         remedy += "; in the kubectl plugin, --user is called --login";
     }
-    Finding {
-        severity: Severity::Warning,
-        code,
-        member: None,
-        message,
-        remedy,
-    }
+    Finding { severity: Severity::Warning, code, member: None, message, remedy }
 }
 
 #[cfg(test)]
@@ -274,16 +264,10 @@ mod tests {
 
     #[test]
     fn a_member_that_denies_its_status_is_not_reported_as_dead() {
-        let denied = || client::Error::Status {
-            code: 3,
-            text: api::Error::UserEmpty.to_string(),
-        };
+        let denied = || client::Error::Status { code: 3, text: api::Error::UserEmpty.to_string() };
         let down = || client::Error::Broken("Connection refused".to_owned());
         assert_eq!(codes([denied(), denied()]), ["user_required"]);
-        assert_eq!(
-            codes([denied(), down()]),
-            ["member_unreachable", "user_required"]
-        );
+        assert_eq!(codes([denied(), down()]), ["member_unreachable", "user_required"]);
         assert_eq!(codes([down(), down()])[0], "no_quorum");
     }
 }

@@ -57,13 +57,7 @@ fn finding(
     message: String,
     remedy: impl Into<String>,
 ) -> Finding {
-    Finding {
-        severity,
-        code,
-        member,
-        message,
-        remedy: remedy.into(),
-    }
+    Finding { severity, code, member, message, remedy: remedy.into() }
 }
 
 /// All findings of a report, the most severe first.
@@ -146,22 +140,13 @@ fn of_cluster(cluster: &Cluster, findings: &mut Vec<Finding>) {
             "CORRUPT" => "alarm_corrupt",
             _ => "alarm",
         };
-        findings.push(finding(
-            Severity::Critical,
-            code,
-            Some(alarm.member),
-            message,
-            remedy,
-        ));
+        findings.push(finding(Severity::Critical, code, Some(alarm.member), message, remedy));
     }
 }
 
 fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
-    let (voters, healthy, need) = (
-        cluster.quorum.voters,
-        cluster.quorum.healthy.len(),
-        cluster.quorum.need(),
-    );
+    let (voters, healthy, need) =
+        (cluster.quorum.voters, cluster.quorum.healthy.len(), cluster.quorum.need());
     let faulty = cluster.faulty_voters;
     if healthy < need && healthy + faulty >= need {
         findings.push(finding(
@@ -204,10 +189,7 @@ fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
             Severity::Note,
             "even_voters",
             None,
-            format!(
-                "{voters} voters tolerate no more failures than {}",
-                voters - 1
-            ),
+            format!("{voters} voters tolerate no more failures than {}", voters - 1),
             "use an odd number of voters, unless this is an intermediate step",
         ));
     }
@@ -360,11 +342,8 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
             "run this command again: a member that has not yet applied the last change catches up by itself; if the difference remains, check the connections between the members",
         ));
     }
-    let leaders: BTreeSet<u64> = cluster
-        .answers()
-        .map(|(_, answer)| answer.leader)
-        .filter(|leader| *leader != 0)
-        .collect();
+    let leaders: BTreeSet<u64> =
+        cluster.answers().map(|(_, answer)| answer.leader).filter(|leader| *leader != 0).collect();
     if leaders.len() > 1 {
         let seen: Vec<String> = cluster
             .answers()
@@ -398,20 +377,15 @@ fn agreement(cluster: &Cluster, findings: &mut Vec<Finding>) {
             ));
         }
     }
-    let minors: BTreeSet<String> = cluster
-        .answers()
-        .map(|(_, answer)| minor(&answer.version))
-        .collect();
+    let minors: BTreeSet<String> =
+        cluster.answers().map(|(_, answer)| minor(&answer.version)).collect();
     if minors.len() > 1 {
         let minors: Vec<&str> = minors.iter().map(String::as_str).collect();
         findings.push(finding(
             Severity::Note,
             "versions_differ",
             None,
-            format!(
-                "the members run different etcd versions: {}",
-                minors.join(", ")
-            ),
+            format!("the members run different etcd versions: {}", minors.join(", ")),
             "complete the upgrade or downgrade",
         ));
     }
@@ -452,12 +426,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
         .clusters
         .iter()
         .filter(|cluster| cluster.id == stopped.cluster)
-        .any(|cluster| {
-            !cluster
-                .members
-                .iter()
-                .any(|m| m.listed.id == stopped.member)
-        });
+        .any(|cluster| !cluster.members.iter().any(|m| m.listed.id == stopped.member));
     if stopped.removed.contains(&stopped.member) || removed_there {
         findings.push(finding(
             Severity::Critical,
@@ -467,10 +436,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
             "delete the directory, add a new member (`etcdctl member add`), and start it with --initial-cluster-state=existing",
         ));
     } else if !report.clusters.is_empty()
-        && !report
-            .clusters
-            .iter()
-            .any(|cluster| cluster.id == stopped.cluster)
+        && !report.clusters.iter().any(|cluster| cluster.id == stopped.cluster)
     {
         findings.push(finding(
             Severity::Critical,
@@ -490,10 +456,7 @@ fn of_disk(disk: &Disk, report: &Report, findings: &mut Vec<Finding>) {
             Severity::Warning,
             "disk_has_alarm",
             Some(alarm.member),
-            format!(
-                "according to {path}, member {:x} has raised {}",
-                alarm.member, alarm.kind
-            ),
+            format!("according to {path}, member {:x} has raised {}", alarm.member, alarm.kind),
             "remove the cause, then run `etcdctl alarm disarm`",
         ));
     }

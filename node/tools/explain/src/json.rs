@@ -90,10 +90,8 @@ fn of_member(member: &Member) -> Value {
     };
     value["behind"] = member.behind.into();
     value["endpoint"] = member.endpoint.clone().into();
-    value["unreachable"] = list(
-        &member.failures,
-        |(endpoint, error)| json!({ "endpoint": endpoint, "error": error }),
-    );
+    value["unreachable"] =
+        list(&member.failures, |(endpoint, error)| json!({ "endpoint": endpoint, "error": error }));
     value["answer"] = member.answer.as_ref().map_or(Value::Null, |answer| {
         json!({
             "program": match answer.program {

@@ -55,11 +55,7 @@ pub const DEFAULTS: Defaults = Defaults::with_timeout(Duration::from_secs(2));
 /// changes are allowed, what is wrong, and what to do. The command changes nothing.
 /// It also queries the members that the endpoints list. With --data-dir, only a flag names endpoints.
 #[derive(Debug, Parser)]
-#[command(
-    name = "quorate explain",
-    args_override_self = true,
-    verbatim_doc_comment
-)]
+#[command(name = "quorate explain", args_override_self = true, verbatim_doc_comment)]
 struct Flags {
     /// Data directories of stopped members, separated by commas; they are not changed
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
@@ -87,14 +83,8 @@ struct Flags {
 pub fn main(arguments: &[String]) -> Result<()> {
     let mut flags: Flags = cli::parse(arguments)?;
     let data_dirs = cli::items(&flags.data_dir);
-    let wal_dir = flags
-        .wal_dir
-        .filter(|dir| !dir.is_empty())
-        .map(PathBuf::from);
-    ensure!(
-        wal_dir.is_none() || data_dirs.len() == 1,
-        "--wal-dir requires exactly one --data-dir"
-    );
+    let wal_dir = flags.wal_dir.filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    ensure!(wal_dir.is_none() || data_dirs.len() == 1, "--wal-dir requires exactly one --data-dir");
 
     if flags.user_from_input {
         flags.connect.read_user_from_input()?;
@@ -108,10 +98,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
     let disks = data_dirs
         .iter()
         .map(|dir| {
-            let paths = offline::Paths {
-                data_dir: dir.into(),
-                wal_dir: wal_dir.clone(),
-            };
+            let paths = offline::Paths { data_dir: dir.into(), wal_dir: wal_dir.clone() };
             observed::Disk::of(dir, offline::survey(&disk, &paths))
         })
         .collect();
@@ -149,11 +136,7 @@ fn create_report(target: Option<Target>, disks: Vec<observed::Disk>, json: bool)
     runtime.shutdown_background();
     let mut report = report::report(&observed::Observed { endpoints, disks });
     access::amend(&mut report, access);
-    Ok(if json {
-        json::render(&report)
-    } else {
-        text::render(&report)
-    })
+    Ok(if json { json::render(&report) } else { text::render(&report) })
 }
 
 #[expect(clippy::print_stdout, reason = "the output of the command")]

@@ -39,11 +39,7 @@ async fn query(session: &Session, timeout: Duration) -> (Vec<PolledEndpoint>, Ac
         session.try_to_log_in(timeout).await;
         endpoints = poll::all(&given, target, timeout, &mut unanswered).await;
     }
-    let access = Access {
-        unanswered,
-        login_failure: target.login_failure(),
-        lacks_root: false,
-    };
+    let access = Access { unanswered, login_failure: target.login_failure(), lacks_root: false };
     (endpoints, access)
 }
 

@@ -129,18 +129,12 @@ impl Disk {
     pub(crate) fn of(path: &str, survey: Result<offline::Survey, SurveyError>) -> Disk {
         let found = match survey {
             Ok(survey) => Found::Stopped(Box::new(Stopped::of(&survey))),
-            Err(SurveyError::Held {
-                member, cluster, ..
-            }) => Found::InUse {
-                member: member.0,
-                cluster,
-            },
+            Err(SurveyError::Held { member, cluster, .. }) => {
+                Found::InUse { member: member.0, cluster }
+            }
             Err(error) => Found::Unreadable(error.to_string()),
         };
-        Disk {
-            path: path.to_owned(),
-            found,
-        }
+        Disk { path: path.to_owned(), found }
     }
 }
 
@@ -160,10 +154,7 @@ impl Stopped {
             alarms: survey
                 .alarms
                 .iter()
-                .map(|(member, kind)| Alarm {
-                    member: member.0,
-                    kind: kind.clone(),
-                })
+                .map(|(member, kind)| Alarm { member: member.0, kind: kind.clone() })
                 .collect(),
             members: survey
                 .members

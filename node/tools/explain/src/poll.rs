@@ -67,9 +67,7 @@ pub(crate) async fn all(
 }
 
 fn answers(polled: &[PolledEndpoint]) -> impl Iterator<Item = &Answer> {
-    polled
-        .iter()
-        .filter_map(|polled| polled.answer.as_ref().ok())
+    polled.iter().filter_map(|polled| polled.answer.as_ref().ok())
 }
 
 async fn round(
@@ -160,16 +158,12 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
     let mut connection = target.open(endpoint).await?.without_login()?;
     let mut second = connection.clone();
     // Not linearizable, so that the member answers from its own state without a quorum.
-    let list = pb::MemberListRequest {
-        linearizable: false,
-    };
+    let list = pb::MemberListRequest { linearizable: false };
     let status = pb::StatusRequest::default();
     let status = connection.unary("/etcdserverpb.Maintenance/Status", &status);
     let list = second.unary("/etcdserverpb.Cluster/MemberList", &list);
-    let (status, list) = tokio::join!(
-        within(target.command_timeout, status),
-        within(target.command_timeout, list)
-    );
+    let (status, list) =
+        tokio::join!(within(target.command_timeout, status), within(target.command_timeout, list));
     let status: pb::StatusResponse = status?;
     let list: pb::MemberListResponse = match list {
         Err(error) if Cause::of(&error) != Cause::Other => return Err(error),
@@ -192,11 +186,7 @@ async fn calls(endpoint: &str, target: &Target) -> Result<Answer, Error> {
         database_bytes: status.db_size,
         database_used_bytes: status.db_size_in_use,
         quota_bytes: status.db_size_quota,
-        alarms: status
-            .errors
-            .iter()
-            .filter_map(|text| alarm(text))
-            .collect(),
+        alarms: status.errors.iter().filter_map(|text| alarm(text)).collect(),
         errors,
         log_is_stalled: false,
         is_downgrading: status.downgrade_info.is_some_and(|info| info.enabled),
@@ -231,10 +221,7 @@ fn without_user(url: String) -> String {
 /// `memberID:123 alarm:NOSPACE` with one space or two. Returns `None` for other errors, such as `no
 /// leader`. The request that lists alarms is not used because it goes through the raft log.
 fn alarm(text: &str) -> Option<Alarm> {
-    let mut alarm = Alarm {
-        member: 0,
-        kind: String::new(),
-    };
+    let mut alarm = Alarm { member: 0, kind: String::new() };
     for word in text.split_whitespace() {
         match word.split_once(':')? {
             ("memberID", id) => alarm.member = id.parse().ok()?,
@@ -246,10 +233,7 @@ fn alarm(text: &str) -> Option<Alarm> {
 }
 
 fn program(metrics: &str) -> Program {
-    match (
-        metrics.contains(QUORATE_METRIC),
-        metrics.contains(ETCD_METRIC),
-    ) {
+    match (metrics.contains(QUORATE_METRIC), metrics.contains(ETCD_METRIC)) {
         (true, false) => Program::Quorate,
         (false, true) => Program::Etcd,
         _ => Program::Unknown,
@@ -260,15 +244,11 @@ fn program(metrics: &str) -> Program {
 pub(crate) fn gauge(metrics: &str, name: &str) -> i64 {
     let mut lines = metrics.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value
-        .and_then(|value| value.parse::<f64>().ok())
-        .unwrap_or(0.0) as i64
+    value.and_then(|value| value.parse::<f64>().ok()).unwrap_or(0.0) as i64
 }
 
 fn connected(metrics: &str) -> BTreeMap<u64, bool> {
-    let lines = metrics
-        .lines()
-        .filter(|line| line.starts_with(ACTIVE_PEERS));
+    let lines = metrics.lines().filter(|line| line.starts_with(ACTIVE_PEERS));
     lines
         .filter_map(|line| {
             let (_, remote) = line.split_once("Remote=\"")?;
@@ -293,14 +273,8 @@ mod tests {
     fn an_alarm_is_parsed_from_a_status_error() {
         let alarm = |text| alarm(text).map(|alarm| (alarm.member, alarm.kind));
         let no_space = Some((9_372_538_179_322_589_801, "NOSPACE".to_owned()));
-        assert_eq!(
-            alarm("memberID:9372538179322589801 alarm:NOSPACE"),
-            no_space
-        );
-        assert_eq!(
-            alarm("memberID:9372538179322589801  alarm:NOSPACE "),
-            no_space
-        );
+        assert_eq!(alarm("memberID:9372538179322589801 alarm:NOSPACE"), no_space);
+        assert_eq!(alarm("memberID:9372538179322589801  alarm:NOSPACE "), no_space);
         assert_eq!(alarm("alarm:CORRUPT"), Some((0, "CORRUPT".to_owned())));
         assert_eq!(alarm("etcdserver: no leader"), None);
         assert_eq!(alarm(""), None);

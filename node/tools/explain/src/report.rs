@@ -81,16 +81,11 @@ pub(crate) fn report(observed: &Observed) -> Report {
         .endpoints
         .iter()
         .filter_map(|polled| {
-            Some((
-                polled.endpoint.as_str(),
-                polled.answer.as_ref().err()?.as_str(),
-            ))
+            Some((polled.endpoint.as_str(), polled.answer.as_ref().err()?.as_str()))
         })
         .collect();
-    let clusters: Vec<Cluster> = by_cluster
-        .into_iter()
-        .map(|(id, polled)| cluster(id, &polled, &failures))
-        .collect();
+    let clusters: Vec<Cluster> =
+        by_cluster.into_iter().map(|(id, polled)| cluster(id, &polled, &failures)).collect();
     let named: BTreeSet<&str> = clusters
         .iter()
         .flat_map(|cluster| &cluster.members)
@@ -136,9 +131,7 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
     let mut members: Vec<Member> = listed
         .iter()
         .map(|listed| {
-            let answer = answers
-                .iter()
-                .find(|(_, answer)| answer.member == listed.id);
+            let answer = answers.iter().find(|(_, answer)| answer.member == listed.id);
             let own = |endpoint: &str| {
                 listed
                     .client_urls
@@ -180,19 +173,10 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
         member.health = contact.with_fault(fault);
     }
 
-    let view = view(
-        &members,
-        leader.filter(|_| can_commit),
-        furthest.unwrap_or(0),
-    );
+    let view = view(&members, leader.filter(|_| can_commit), furthest.unwrap_or(0));
     let verdicts = verdicts(&view);
-    let now = verdicts
-        .first()
-        .map_or_else(|| arithmetic(&view), |verdict| verdict.before.clone());
-    let faulty_voters = view
-        .voters()
-        .filter(|voter| voter.health.fault().is_some())
-        .count();
+    let now = verdicts.first().map_or_else(|| arithmetic(&view), |verdict| verdict.before.clone());
+    let faulty_voters = view.voters().filter(|voter| voter.health.fault().is_some()).count();
     let lost_by_faults = faulty_voters > 0 && now.healthy.len() < now.need();
     Cluster {
         id,
@@ -202,10 +186,7 @@ fn cluster(id: u64, polled: &[&PolledEndpoint], failures: &[(&str, &str)]) -> Cl
         faulty_voters,
         leader_program: leaders_answer.map_or(Program::Unknown, |answer| answer.program),
         failures_tolerated: now.healthy.len().saturating_sub(now.need()),
-        alarms: answers
-            .iter()
-            .flat_map(|(_, answer)| answer.alarms.iter().cloned())
-            .collect(),
+        alarms: answers.iter().flat_map(|(_, answer)| answer.alarms.iter().cloned()).collect(),
         members,
         lists,
         quorum: now,
@@ -219,13 +200,7 @@ fn lists(answers: &[(&str, &Answer)], leaders: Option<&Answer>) -> Vec<(Vec<u64>
     let mut order: Vec<&Answer> = answers.iter().map(|(_, answer)| *answer).collect();
     order.retain(|answer| !answer.members.is_empty());
     let leads = |answer: &Answer| leaders.is_some_and(|leader| leader.member == answer.member);
-    order.sort_by_key(|answer| {
-        (
-            !leads(answer),
-            std::cmp::Reverse(answer.applied),
-            answer.member,
-        )
-    });
+    order.sort_by_key(|answer| (!leads(answer), std::cmp::Reverse(answer.applied), answer.member));
     for answer in order {
         let mut list = answer.members.clone();
         list.sort_by_key(|member| member.id);
@@ -270,20 +245,12 @@ fn health(member: &Member, leader: Option<u64>, leaders_answer: Option<&Answer>)
 fn view(members: &[Member], leader: Option<u64>, committed: u64) -> View {
     let members = members.iter().map(|member| {
         let matched = member.behind.map(|behind| {
-            if behind <= IN_STEP_ENTRIES {
-                committed
-            } else {
-                committed - behind.min(committed)
-            }
+            if behind <= IN_STEP_ENTRIES { committed } else { committed - behind.min(committed) }
         });
         let is_connected = member.health == Health::Healthy || member.health.fault().is_some();
         quorum::Member {
             id: MemberId(member.listed.id),
-            role: if member.listed.is_learner {
-                Role::Learner
-            } else {
-                Role::Voter
-            },
+            role: if member.listed.is_learner { Role::Learner } else { Role::Voter },
             started: !member.listed.name.is_empty(),
             connected_for: is_connected.then_some(Duration::MAX),
             health: member.health,
@@ -320,10 +287,7 @@ fn verdicts(view: &View) -> Vec<Verdict> {
         let others = view.voters().filter(|voter| voter.id != leader);
         steps.extend(others.map(|voter| Step::MoveLeader(voter.id)));
     }
-    steps
-        .into_iter()
-        .map(|step| quorum::check_step(view, step, Policy::default()))
-        .collect()
+    steps.into_iter().map(|step| quorum::check_step(view, step, Policy::default())).collect()
 }
 
 impl Cluster {
@@ -340,8 +304,6 @@ impl Cluster {
 
     /// The members that answered.
     pub(crate) fn answers(&self) -> impl Iterator<Item = (&Member, &Answer)> {
-        self.members
-            .iter()
-            .filter_map(|member| Some((member, member.answer.as_ref()?)))
+        self.members.iter().filter_map(|member| Some((member, member.answer.as_ref()?)))
     }
 }

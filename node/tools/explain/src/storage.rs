@@ -50,10 +50,7 @@ pub(crate) async fn test_all(polled: &mut [PolledEndpoint], target: &Target) {
 /// The errors of a `Status` response that are about the member itself.
 pub(crate) fn own_errors(status: &pb::StatusResponse) -> Vec<String> {
     let errors = status.errors.iter();
-    errors
-        .filter(|error| quorum::is_own_error(error))
-        .cloned()
-        .collect()
+    errors.filter(|error| quorum::is_own_error(error)).cloned().collect()
 }
 
 /// The highest commit index that a member of a cluster has reported.

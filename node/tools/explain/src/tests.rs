@@ -59,21 +59,14 @@ fn answer(id: u64, members: &[u64]) -> Answer {
         storage_version: String::new(),
         members: members.iter().map(|id| listed(*id)).collect(),
         connected: Some(
-            members
-                .iter()
-                .filter(|other| **other != id)
-                .map(|other| (*other, true))
-                .collect(),
+            members.iter().filter(|other| **other != id).map(|other| (*other, true)).collect(),
         ),
     }
 }
 
 fn polled(answer: Answer) -> PolledEndpoint {
     let endpoint = listed(answer.member).client_urls[0].replace("http://", "");
-    PolledEndpoint {
-        endpoint,
-        answer: Ok(answer),
-    }
+    PolledEndpoint { endpoint, answer: Ok(answer) }
 }
 
 fn dead(id: u64) -> PolledEndpoint {
@@ -83,10 +76,7 @@ fn dead(id: u64) -> PolledEndpoint {
 }
 
 fn healthy(members: &[u64]) -> Vec<PolledEndpoint> {
-    members
-        .iter()
-        .map(|id| polled(answer(*id, members)))
-        .collect()
+    members.iter().map(|id| polled(answer(*id, members))).collect()
 }
 
 /// Changes the answer of one member.
@@ -133,17 +123,11 @@ fn stopped(member: u64) -> Stopped {
 }
 
 fn disk(found: Found) -> Disk {
-    Disk {
-        path: "/var/lib/m3".to_owned(),
-        found,
-    }
+    Disk { path: "/var/lib/m3".to_owned(), found }
 }
 
 fn observed(endpoints: Vec<PolledEndpoint>) -> Observed {
-    Observed {
-        endpoints,
-        disks: Vec::new(),
-    }
+    Observed { endpoints, disks: Vec::new() }
 }
 
 /// Compares the text with the expected file, or writes the file.
@@ -152,20 +136,14 @@ fn expect(scenario: &str, observed: &Observed) {
 }
 
 fn compare(file: &str, found: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("testdata")
-        .join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(file);
     if std::env::var_os("QUORATE_BLESS").is_some() {
         std::fs::create_dir_all(path.parent().expect("the path has a parent"))
             .expect("testdata is writable");
         std::fs::write(&path, found).expect("testdata is writable");
     }
     let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(
-        expected == found,
-        "{} differs; found:\n{found}",
-        path.display()
-    );
+    assert!(expected == found, "{} differs; found:\n{found}", path.display());
 }
 
 fn codes(observed: &Observed) -> Vec<&'static str> {
@@ -195,9 +173,7 @@ const HUNG: &str = "a write of the log has not returned for 37 s: its disk does 
 #[test]
 fn the_disk_of_one_of_three_hangs() {
     let mut endpoints = healthy(&[A, B, C]);
-    change(&mut endpoints, C, |answer| {
-        answer.errors.push(HUNG.to_owned())
-    });
+    change(&mut endpoints, C, |answer| answer.errors.push(HUNG.to_owned()));
     let observed = observed(endpoints);
     expect("disk_hangs", &observed);
     assert_eq!(codes(&observed), ["no_margin", "member_error"]);
@@ -207,9 +183,7 @@ fn the_disk_of_one_of_three_hangs() {
 #[test]
 fn the_leader_and_a_follower_cannot_store_entries() {
     let mut endpoints = healthy(&[A, B, C]);
-    change(&mut endpoints, A, |answer| {
-        answer.errors.push(HUNG.to_owned())
-    });
+    change(&mut endpoints, A, |answer| answer.errors.push(HUNG.to_owned()));
     change(&mut endpoints, C, |answer| {
         answer.program = Program::Etcd;
         answer.applied -= 1;
@@ -217,10 +191,7 @@ fn the_leader_and_a_follower_cannot_store_entries() {
     });
     let observed = observed(endpoints);
     expect("disks_hang", &observed);
-    assert_eq!(
-        codes(&observed),
-        ["no_quorum", "member_error", "member_stalled"]
-    );
+    assert_eq!(codes(&observed), ["no_quorum", "member_error", "member_stalled"]);
     assert!(!report(&observed).clusters[0].can_commit);
 }
 
@@ -269,10 +240,7 @@ fn a_database_is_full() {
     let mut endpoints = healthy(&[A, B, C]);
     for id in [A, B, C] {
         change(&mut endpoints, id, |answer| {
-            answer.alarms.push(Alarm {
-                member: B,
-                kind: "NOSPACE".to_owned(),
-            });
+            answer.alarms.push(Alarm { member: B, kind: "NOSPACE".to_owned() });
         });
     }
     change(&mut endpoints, B, |answer| answer.database_bytes = 2 << 30);
@@ -344,10 +312,7 @@ fn no_endpoint_answers() {
 #[test]
 fn a_stopped_members_disk() {
     let found = Found::Stopped(Box::new(stopped(C)));
-    let observed = Observed {
-        endpoints: Vec::new(),
-        disks: vec![disk(found)],
-    };
+    let observed = Observed { endpoints: Vec::new(), disks: vec![disk(found)] };
     expect("stopped_disk", &observed);
     compare("stopped_disk.json", &json::render(&report(&observed)));
 }
@@ -357,10 +322,8 @@ fn the_disk_of_a_removed_member_is_detected_by_its_own_data_or_by_the_others() {
     let mut removed = stopped(C);
     removed.members.retain(|member| member.id != C);
     removed.removed.push(C);
-    let by_disk = Observed {
-        endpoints: Vec::new(),
-        disks: vec![disk(Found::Stopped(Box::new(removed)))],
-    };
+    let by_disk =
+        Observed { endpoints: Vec::new(), disks: vec![disk(Found::Stopped(Box::new(removed)))] };
     expect("removed_disk", &by_disk);
     let by_others = Observed {
         endpoints: healthy(&[A, B]),
@@ -379,20 +342,12 @@ fn a_disk_of_another_cluster_one_in_use_and_one_without_a_member() {
         endpoints: healthy(&[A, B, C]),
         disks: vec![
             disk(Found::Stopped(Box::new(other))),
-            disk(Found::InUse {
-                member: A,
-                cluster: CLUSTER,
-            }),
-            disk(Found::Unreadable(
-                "/var/lib/m3 contains no member".to_owned(),
-            )),
+            disk(Found::InUse { member: A, cluster: CLUSTER }),
+            disk(Found::Unreadable("/var/lib/m3 contains no member".to_owned())),
         ],
     };
     expect("disks", &observed);
-    assert_eq!(
-        codes(&observed),
-        ["disk_of_another_cluster", "disk_unreadable", "disk_in_use"]
-    );
+    assert_eq!(codes(&observed), ["disk_of_another_cluster", "disk_unreadable", "disk_in_use"]);
 }
 
 #[test]

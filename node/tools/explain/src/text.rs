@@ -24,12 +24,7 @@ pub(crate) fn render(report: &Report) -> String {
     }
     text.push_str("what looks wrong, and what to do\n");
     for (number, finding) in (1..).zip(&report.findings) {
-        let _ = writeln!(
-            text,
-            "  {number}. {}: {}",
-            finding.severity.word(),
-            finding.message
-        );
+        let _ = writeln!(text, "  {number}. {}: {}", finding.severity.word(), finding.message);
         let _ = writeln!(text, "     do: {}", finding.remedy);
     }
     text
@@ -42,11 +37,9 @@ fn of_cluster(cluster: &Cluster, text: &mut String) {
         Some(leader) if cluster.can_commit => {
             format!("{} in term {}", cluster.name(leader), cluster.term)
         }
-        Some(leader) => format!(
-            "none; the last one was {} in term {}",
-            cluster.name(leader),
-            cluster.term
-        ),
+        Some(leader) => {
+            format!("none; the last one was {} in term {}", cluster.name(leader), cluster.term)
+        }
         None => format!("none in term {}", cluster.term),
     };
     let _ = writeln!(text, "  leader  {leader}");
@@ -55,11 +48,7 @@ fn of_cluster(cluster: &Cluster, text: &mut String) {
         .iter()
         .map(|alarm| format!("{} of {}", alarm.kind, cluster.name(alarm.member)))
         .collect();
-    let alarms = if alarms.is_empty() {
-        "none".to_owned()
-    } else {
-        alarms.join(", ")
-    };
+    let alarms = if alarms.is_empty() { "none".to_owned() } else { alarms.join(", ") };
     let _ = writeln!(text, "  alarms  {alarms}\n");
 
     table(cluster, text);
@@ -105,22 +94,16 @@ fn row(member: &Member) -> [String; 11] {
     let of = |value: Option<String>| value.unwrap_or_else(unknown);
     [
         format!("{:x}", member.listed.id),
-        if member.listed.name.is_empty() {
-            unknown()
-        } else {
-            member.listed.name.clone()
-        },
+        if member.listed.name.is_empty() { unknown() } else { member.listed.name.clone() },
         role(&member.listed).to_owned(),
         match member.health {
             Health::Healthy => "healthy".to_owned(),
             Health::Unhealthy(reason) => reason.to_string(),
         },
-        of(member.endpoint.clone().or_else(|| {
-            member
-                .failures
-                .first()
-                .map(|(endpoint, _)| endpoint.clone())
-        })),
+        of(member
+            .endpoint
+            .clone()
+            .or_else(|| member.failures.first().map(|(endpoint, _)| endpoint.clone()))),
         of(answer.map(|answer| match answer.program {
             Program::Quorate => format!("quorate (etcd {})", answer.version),
             Program::Etcd => format!("etcd {}", answer.version),
@@ -178,10 +161,8 @@ fn steps(cluster: &Cluster, text: &mut String) {
         }
         (true, _) => "",
     };
-    let _ = writeln!(
-        text,
-        "  steps, with the answer of the strict reconfiguration check{condition}"
-    );
+    let _ =
+        writeln!(text, "  steps, with the answer of the strict reconfiguration check{condition}");
     for verdict in &cluster.verdicts {
         let _ = writeln!(text, "    {}", step(cluster, verdict));
     }
@@ -222,10 +203,8 @@ fn of_disk(disk: &Disk, text: &mut String) {
     let stopped = match &disk.found {
         Found::Stopped(stopped) => stopped,
         Found::InUse { member, cluster } => {
-            let _ = writeln!(
-                text,
-                "  in use by the running member {member:x} of cluster {cluster:x}"
-            );
+            let _ =
+                writeln!(text, "  in use by the running member {member:x} of cluster {cluster:x}");
             return;
         }
         Found::Unreadable(error) => {
@@ -234,9 +213,7 @@ fn of_disk(disk: &Disk, text: &mut String) {
         }
     };
     let own = stopped.members.iter().find(|m| m.id == stopped.member);
-    let name = own
-        .map(|member| member.name.as_str())
-        .filter(|n| !n.is_empty());
+    let name = own.map(|member| member.name.as_str()).filter(|n| !n.is_empty());
     let name = name.map_or_else(String::new, |name| format!(" {name}"));
     let standing = match own {
         Some(member) => role(member),
@@ -266,11 +243,7 @@ fn of_disk(disk: &Disk, text: &mut String) {
         bytes(stopped.database_bytes)
     );
     let voters = stopped.members.iter().filter(|m| !m.is_learner).count();
-    let _ = writeln!(
-        text,
-        "  quorum  {voters} voters, {} needed",
-        quorum::need(voters)
-    );
+    let _ = writeln!(text, "  quorum  {voters} voters, {} needed", quorum::need(voters));
     for member in &stopped.members {
         let _ = writeln!(text, "    {}", listed(member));
     }
@@ -280,25 +253,12 @@ fn of_disk(disk: &Disk, text: &mut String) {
 }
 
 fn listed(member: &Listed) -> String {
-    let name = if member.name.is_empty() {
-        "(not started)"
-    } else {
-        &member.name
-    };
-    format!(
-        "{:x} {} {name} {}",
-        member.id,
-        role(member),
-        member.peer_urls.join(",")
-    )
+    let name = if member.name.is_empty() { "(not started)" } else { &member.name };
+    format!("{:x} {} {name} {}", member.id, role(member), member.peer_urls.join(","))
 }
 
 fn role(member: &Listed) -> &'static str {
-    if member.is_learner {
-        "learner"
-    } else {
-        "voter"
-    }
+    if member.is_learner { "learner" } else { "voter" }
 }
 
 /// Formats a number of bytes with a decimal unit.

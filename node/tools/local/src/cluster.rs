@@ -107,10 +107,7 @@ pub(crate) fn is_free(port: u16) -> bool {
 impl Cluster {
     /// Creates the directory and the members' flags; starts no process.
     pub fn prepare(options: &Options) -> Result<Self> {
-        ensure!(
-            options.members > 0,
-            "cannot create a cluster with 0 members, expected at least 1"
-        );
+        ensure!(options.members > 0, "cannot create a cluster with 0 members, expected at least 1");
         let dir = std::path::absolute(&options.dir)?;
         DirBuilder::new()
             .recursive(true)
@@ -154,10 +151,7 @@ impl Cluster {
 
     /// Starts all members that do not run. The calling thread must outlive them, see [`crate`].
     pub fn start(&mut self) -> Result<()> {
-        self.members
-            .iter_mut()
-            .filter(|member| !member.runs())
-            .try_for_each(Member::start)
+        self.members.iter_mut().filter(|member| !member.runs()).try_for_each(Member::start)
     }
 
     /// Whether all members serve. If one has exited, returns an error with the end of its log.
@@ -174,20 +168,13 @@ impl Cluster {
 
     /// The members' client endpoints, `host:port`, in order.
     pub fn endpoints(&self) -> Vec<String> {
-        self.members
-            .iter()
-            .map(|member| member.endpoint.clone())
-            .collect()
+        self.members.iter().map(|member| member.endpoint.clone()).collect()
     }
 
     /// Sends SIGTERM to all members and, after [`STOP_TIMEOUT`], SIGKILL to those that still run;
     /// returns when all have ended.
     pub fn stop(&mut self) {
-        for child in self
-            .members
-            .iter()
-            .filter_map(|member| member.child.as_ref())
-        {
+        for child in self.members.iter().filter_map(|member| member.child.as_ref()) {
             // An error means that the process has ended; the wait below handles that.
             let _ = os::terminate(child);
         }
@@ -242,9 +229,8 @@ impl Member {
             .stderr(log)
             .process_group(0);
         os::die_with_parent(&mut command);
-        let child = command
-            .spawn()
-            .with_context(|| format!("cannot start {}", self.program.display()))?;
+        let child =
+            command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         self.child = Some(child);
         Ok(())
     }
@@ -287,22 +273,15 @@ impl Member {
             return Ok(true);
         }
         let bytes = read_from(&self.log, self.log_read)?;
-        self.ready = bytes
-            .windows(READY.len())
-            .any(|window| window == READY.as_bytes());
+        self.ready = bytes.windows(READY.len()).any(|window| window == READY.as_bytes());
         // The last line may be incomplete: search it again in the next call.
-        let lines = bytes
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |at| at + 1);
+        let lines = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         self.log_read += lines as u64;
         Ok(self.ready)
     }
 
     fn is_alive(&mut self) -> bool {
-        self.child
-            .as_mut()
-            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     fn exit_report(&self, status: ExitStatus) -> String {
@@ -313,11 +292,7 @@ impl Member {
         let text = String::from_utf8_lossy(&bytes);
         let lines: Vec<&str> = text.lines().collect();
         let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n  ");
-        format!(
-            "{} exited ({status}); the end of {}:\n  {tail}",
-            self.name,
-            self.log.display()
-        )
+        format!("{} exited ({status}); the end of {}:\n  {tail}", self.name, self.log.display())
     }
 }
 
@@ -358,15 +333,8 @@ pub(crate) mod tests {
         fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
         let flags = vec!["--snapshot-count=5".to_owned()];
         let dir = dir.join("cluster");
-        Cluster::prepare(&Options {
-            program,
-            members: 2,
-            base_port: 4001,
-            dir,
-            flags,
-            tls: false,
-        })
-        .unwrap()
+        Cluster::prepare(&Options { program, members: 2, base_port: 4001, dir, flags, tls: false })
+            .unwrap()
     }
 
     fn eventually<T>(mut condition: impl FnMut() -> Option<T>) -> T {
@@ -375,10 +343,7 @@ pub(crate) mod tests {
             if let Some(value) = condition() {
                 return value;
             }
-            assert!(
-                Instant::now() < deadline,
-                "the condition did not hold within 20 s"
-            );
+            assert!(Instant::now() < deadline, "the condition did not hold within 20 s");
             thread::sleep(POLL);
         }
     }
@@ -388,10 +353,7 @@ pub(crate) mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let base = taken.local_addr().unwrap().port() - 1;
         let found = free_block(base, 2).unwrap();
-        assert!(
-            found >= base + 4,
-            "{found} is not beyond the block of {base}"
-        );
+        assert!(found >= base + 4, "{found} is not beyond the block of {base}");
         assert!(free_block(u16::MAX - 2, 2).is_err(), "ports beyond 65535");
     }
 
@@ -426,10 +388,7 @@ pub(crate) mod tests {
         member.kill();
         fs::write(dir.path().join("program"), "#!/bin/sh\nexec sleep 600\n").unwrap();
         member.start().unwrap();
-        assert!(
-            !member.is_ready().unwrap(),
-            "found the line that the previous start logged"
-        );
+        assert!(!member.is_ready().unwrap(), "found the line that the previous start logged");
     }
 
     #[test]

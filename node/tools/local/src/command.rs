@@ -78,9 +78,7 @@ pub fn main(arguments: &[String]) -> Result<()> {
     let flags: Flags = cli::parse(arguments)?;
     let data_dir = DataDir::of(&flags)?;
     let options = options(&flags, &data_dir)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut local = Local::new(&options)?;
         let result = local.run(flags.console).await;
@@ -204,15 +202,11 @@ fn read_layout(dir: &Path) -> Result<Option<Layout>> {
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     };
     let number = |value: &Value| value.as_u64().and_then(|number| u16::try_from(number).ok());
-    let layout = serde_json::from_slice::<Value>(&text)
-        .ok()
-        .and_then(|json| {
-            let members = usize::from(number(&json["members"])?);
-            let base_port = number(&json["base_port"])?;
-            (1..=MEMBERS_MAX)
-                .contains(&members)
-                .then_some(Layout { members, base_port })
-        });
+    let layout = serde_json::from_slice::<Value>(&text).ok().and_then(|json| {
+        let members = usize::from(number(&json["members"])?);
+        let base_port = number(&json["base_port"])?;
+        (1..=MEMBERS_MAX).contains(&members).then_some(Layout { members, base_port })
+    });
     let Some(layout) = layout else {
         bail!(
             "{} is corrupt, expected content like {{\"members\": 3, \"base_port\": 2379}}",
@@ -261,11 +255,7 @@ impl Local {
         // Signal handlers first: from here on Ctrl-C stops the members too.
         let signals = Signals::new()?;
         let cluster = Cluster::prepare(options)?;
-        let probes = cluster
-            .members
-            .iter()
-            .map(|member| Probe::new(&member.endpoint))
-            .collect();
+        let probes = cluster.members.iter().map(|member| Probe::new(&member.endpoint)).collect();
         Ok(Self {
             cluster,
             probes,
@@ -349,11 +339,7 @@ impl Local {
 
     fn key(&mut self, key: u8) -> Result<()> {
         let index = usize::from(key.wrapping_sub(b'1'));
-        let Some(member) = self
-            .cluster
-            .members
-            .get_mut(index)
-            .filter(|_| key.is_ascii_digit())
+        let Some(member) = self.cluster.members.get_mut(index).filter(|_| key.is_ascii_digit())
         else {
             return Ok(());
         };
@@ -369,12 +355,7 @@ impl Local {
 
     fn kill_leader(&mut self) {
         let leader = self.last.as_ref().and_then(|(summary, _)| summary.leader());
-        match self
-            .cluster
-            .members
-            .iter_mut()
-            .find(|member| Some(member.name.as_str()) == leader)
-        {
+        match self.cluster.members.iter_mut().find(|member| Some(member.name.as_str()) == leader) {
             Some(member) if member.runs() => {
                 member.kill();
                 notice(&format!("{} killed", member.name));
@@ -386,16 +367,11 @@ impl Local {
     async fn show_status(&mut self) -> Result<()> {
         let mut responses = Vec::new();
         // Concurrently, so that a member that hangs does not delay the others.
-        let members = self
-            .cluster
-            .members
-            .iter()
-            .map(|member| (member.name.clone(), member.runs()));
+        let members =
+            self.cluster.members.iter().map(|member| (member.name.clone(), member.runs()));
         let mut polls = tokio::task::JoinSet::new();
-        for (index, (probe, (name, runs))) in std::mem::take(&mut self.probes)
-            .into_iter()
-            .zip(members)
-            .enumerate()
+        for (index, (probe, (name, runs))) in
+            std::mem::take(&mut self.probes).into_iter().zip(members).enumerate()
         {
             let mut probe = probe;
             polls.spawn(async move {
@@ -409,10 +385,7 @@ impl Local {
             self.probes.push(probe);
             responses.push((name, answer));
         }
-        let before = self
-            .last
-            .as_ref()
-            .map(|(summary, at)| (summary, at.elapsed()));
+        let before = self.last.as_ref().map(|(summary, at)| (summary, at.elapsed()));
         let summary = Summary::of(&responses, before);
         if self.terminal {
             let mut out = io::stdout().lock();
@@ -465,11 +438,7 @@ fn line(text: &str) -> Result<()> {
 
 /// Prints a notice on standard error; on a terminal it overwrites the status line.
 fn notice(text: &str) {
-    let prefix = if io::stdout().is_terminal() {
-        "\r\x1b[K"
-    } else {
-        ""
-    };
+    let prefix = if io::stdout().is_terminal() { "\r\x1b[K" } else { "" };
     // Standard error may be closed.
     let _ = writeln!(io::stderr(), "{prefix}{text}");
 }

@@ -1,8 +1,5 @@
 //! Three system calls that std does not have.
-#![expect(
-    unsafe_code,
-    reason = "prctl, kill and termios have no safe wrapper in std"
-)]
+#![expect(unsafe_code, reason = "prctl, kill and termios have no safe wrapper in std")]
 
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -17,12 +14,8 @@ pub(crate) fn die_with_parent(command: &mut Command) {
     let parent = std::process::id();
     let in_child = move || {
         // SAFETY: prctl with integers only, and getppid; both may be called between fork and exec.
-        let (result, now) = unsafe {
-            (
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL),
-                libc::getppid(),
-            )
-        };
+        let (result, now) =
+            unsafe { (libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL), libc::getppid()) };
         if result != 0 {
             return Err(io::Error::last_os_error());
         }
@@ -76,11 +69,7 @@ impl Drop for SingleKeys {
         // SAFETY: `before` is the value from tcgetattr. An error means that the terminal was
         // closed.
         let _ = unsafe {
-            libc::tcsetattr(
-                io::stdin().as_raw_fd(),
-                libc::TCSANOW,
-                &raw const self.before,
-            )
+            libc::tcsetattr(io::stdin().as_raw_fd(), libc::TCSANOW, &raw const self.before)
         };
     }
 }

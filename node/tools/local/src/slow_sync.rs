@@ -31,9 +31,7 @@ pub fn run<T: Send>(delay: Duration, work: impl FnOnce() -> T + Send) -> io::Res
         if let Ok(listener) = receiver.recv() {
             delay_calls(&listener, delay, || worker.is_finished())?;
         }
-        worker
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
@@ -55,10 +53,8 @@ fn install_filter() -> io::Result<OwnedFd> {
         instruction(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
         instruction(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0),
     ];
-    let program = libc::sock_fprog {
-        len: instructions.len() as u16,
-        filter: instructions.as_mut_ptr(),
-    };
+    let program =
+        libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
     // Without SPEC_ALLOW, some kernels turn on mitigations that slow the programs down.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
     let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
@@ -93,15 +89,9 @@ fn delay_calls(listener: &OwnedFd, delay: Duration, finished: impl Fn() -> bool)
 
 /// Waits for a call for at most `timeout`, and returns its ID.
 fn receive(listener: &OwnedFd, timeout: Duration) -> io::Result<Option<u64>> {
-    let mut poll = libc::pollfd {
-        fd: listener.as_raw_fd(),
-        events: libc::POLLIN,
-        revents: 0,
-    };
-    let timeout = libc::timespec {
-        tv_sec: timeout.as_secs() as _,
-        tv_nsec: timeout.subsec_nanos().into(),
-    };
+    let mut poll = libc::pollfd { fd: listener.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    let timeout =
+        libc::timespec { tv_sec: timeout.as_secs() as _, tv_nsec: timeout.subsec_nanos().into() };
     // SAFETY: one pollfd and a timespec that outlive the call, and no signal mask.
     let polled = unsafe { libc::ppoll(&raw mut poll, 1, &raw const timeout, std::ptr::null()) };
     if !succeeded(polled)? || poll.revents & libc::POLLIN == 0 {

@@ -32,10 +32,7 @@ pub(crate) struct Answer {
 
 impl Probe {
     pub(crate) fn new(endpoint: &str) -> Self {
-        Self {
-            endpoint: endpoint.to_owned(),
-            connection: None,
-        }
+        Self { endpoint: endpoint.to_owned(), connection: None }
     }
 
     /// `None` if the member does not answer within [`STATUS_TIMEOUT`].
@@ -63,22 +60,14 @@ impl Probe {
             Some(connection) => connection,
             none => none.insert(Connection::open(&self.endpoint).await?),
         };
-        connection
-            .unary(
-                "/etcdserverpb.Maintenance/Status",
-                &StatusRequest::default(),
-            )
-            .await
+        connection.unary("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await
     }
 }
 
 /// The number of finished requests, from the text of `/metrics`.
 fn handled(metrics: &str) -> Option<u64> {
     let mut sum = None;
-    for line in metrics
-        .lines()
-        .filter(|line| line.starts_with(REQUESTS_HANDLED))
-    {
+    for line in metrics.lines().filter(|line| line.starts_with(REQUESTS_HANDLED)) {
         let value: f64 = line.rsplit(' ').next()?.parse().ok()?;
         let sum = sum.get_or_insert(0);
         if !line.contains(STATUS_METHOD) {
@@ -119,11 +108,8 @@ impl Summary {
         before: Option<(&Self, Duration)>,
     ) -> Self {
         let mut summary = Self::default();
-        let answered = || {
-            responses
-                .iter()
-                .filter_map(|(name, answer)| Some((name, answer.as_ref()?)))
-        };
+        let answered =
+            || responses.iter().filter_map(|(name, answer)| Some((name, answer.as_ref()?)));
         let mut applied_least = u64::MAX;
         let mut index_most = 0;
         for (name, Answer { status, handled }) in answered() {
@@ -229,10 +215,7 @@ mod tests {
 
     #[test]
     fn the_summary_shows_the_leader_of_the_highest_term_and_the_largest_lag() {
-        let before = Summary {
-            handled: Some(100),
-            ..Summary::default()
-        };
+        let before = Summary { handled: Some(100), ..Summary::default() };
         let responses = [
             ("m1".to_owned(), Some(answer(1, 1, 2, 50, 50))),
             ("m2".to_owned(), Some(answer(2, 2, 3, 60, 40))),
@@ -247,10 +230,7 @@ mod tests {
 
     #[test]
     fn a_member_that_needs_a_user_is_not_shown_as_down() {
-        let denied = Answer {
-            status: None,
-            handled: None,
-        };
+        let denied = Answer { status: None, handled: None };
         let responses = [("m1".to_owned(), Some(denied)), ("m2".to_owned(), None)];
         assert_eq!(
             Summary::of(&responses, None).to_string(),
@@ -260,10 +240,7 @@ mod tests {
 
     #[test]
     fn no_speed_is_shown_after_a_counter_was_reset() {
-        let before = Summary {
-            handled: Some(1000),
-            ..Summary::default()
-        };
+        let before = Summary { handled: Some(1000), ..Summary::default() };
         let responses = [("m1".to_owned(), Some(answer(1, 1, 2, 50, 50)))];
         let summary = Summary::of(&responses, Some((&before, Duration::from_secs(1))));
         assert_eq!(summary.speed, None);

@@ -1,8 +1,5 @@
 //! `quorate local` as a process: its output, its signals, and that it leaves no process or file.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test may panic on an unexpected error"
-)]
+#![expect(clippy::unwrap_used, reason = "a test may panic on an unexpected error")]
 
 use std::io::{BufRead as _, BufReader, Lines};
 use std::net::TcpListener;
@@ -44,26 +41,17 @@ impl Local {
     fn start(flags: &[String]) -> Self {
         let temporary = tempfile::tempdir().unwrap();
         let stderr = std::fs::File::create(temporary.path().join(STDERR)).unwrap();
-        let mut child = command(flags, temporary.path())
-            .stdout(Stdio::piped())
-            .stderr(stderr)
-            .spawn()
-            .unwrap();
+        let mut child =
+            command(flags, temporary.path()).stdout(Stdio::piped()).stderr(stderr).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self {
-            child,
-            lines,
-            temporary,
-        }
+        Self { child, lines, temporary }
     }
 
     /// The client ports, from the first line.
     fn ports(&mut self) -> Vec<u16> {
         let endpoints = self.lines.next().unwrap().unwrap();
         let ports = endpoints.split(',');
-        ports
-            .map(|one| one.strip_prefix("127.0.0.1:").unwrap().parse().unwrap())
-            .collect()
+        ports.map(|one| one.strip_prefix("127.0.0.1:").unwrap().parse().unwrap()).collect()
     }
 
     /// Standard error so far.
@@ -86,9 +74,7 @@ impl Local {
     }
 
     fn signal(&self, name: &str) {
-        let status = Command::new("/bin/kill")
-            .args([name, &self.child.id().to_string()])
-            .status();
+        let status = Command::new("/bin/kill").args([name, &self.child.id().to_string()]).status();
         assert!(status.unwrap().success(), "{name}");
     }
 
@@ -120,10 +106,7 @@ const BASE_PORT: u16 = 27_600;
 const STDERR: &str = "stderr";
 
 fn flags(members: u16, base_port: u16) -> Vec<String> {
-    vec![
-        format!("--members={members}"),
-        format!("--base-port={base_port}"),
-    ]
+    vec![format!("--members={members}"), format!("--base-port={base_port}")]
 }
 
 #[test]
@@ -150,9 +133,7 @@ fn signals_kill_the_leader_restart_it_and_stop_the_cluster() {
         panic!("expected six fields: {healthy:?}");
     };
     let number = |part: &str, before: &str, after: &str| -> f64 {
-        let number = part
-            .strip_prefix(before)
-            .and_then(|part| part.strip_suffix(after));
+        let number = part.strip_prefix(before).and_then(|part| part.strip_suffix(after));
         let number = number.unwrap_or_else(|| panic!("{part:?} in {healthy:?}"));
         number.parse().unwrap()
     };
@@ -225,10 +206,7 @@ fn a_kept_directory_restarts_its_cluster_and_rejects_other_flags() {
 fn an_invalid_command_line_exits_with_code_2() {
     for (argument, wanted) in [
         ("--no-such-flag=1", "unexpected argument '--no-such-flag'"),
-        (
-            "--members=0",
-            "invalid value '0' for '--members <N>': expected a number from 1 to 31",
-        ),
+        ("--members=0", "invalid value '0' for '--members <N>': expected a number from 1 to 31"),
         ("m1", "unexpected argument 'm1'"),
     ] {
         let (stderr, code) = start_error(&[argument.to_owned()]);

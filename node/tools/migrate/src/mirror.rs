@@ -89,10 +89,7 @@ struct Mirror<'a> {
 #[expect(clippy::print_stdout, reason = "the output of the command")]
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     flags.source.target()?;
-    let (urls, token) = (
-        &flags.initial_advertise_peer_urls,
-        &flags.initial_cluster_token,
-    );
+    let (urls, token) = (&flags.initial_advertise_peer_urls, &flags.initial_cluster_token);
     let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
     let shown = flags.data_dir.display();
     ensure!(
@@ -102,10 +99,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     platform::create_durable_dir(&platform::RealDisk, &flags.data_dir)
         .with_context(|| format!("cannot create {shown}"))?;
     let lock = std::fs::File::open(&flags.data_dir)?;
-    ensure!(
-        lock.try_lock().is_ok(),
-        "another mirror uses {shown}; stop it first"
-    );
+    ensure!(lock.try_lock().is_ok(), "another mirror uses {shown}; stop it first");
 
     let runtime = replica::runtime()?;
     let _entered = runtime.enter();
@@ -116,13 +110,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         requests.recv().await;
         request.store(true, Ordering::Relaxed);
     });
-    let mut mirror = Mirror {
-        flags,
-        directory,
-        is_requested,
-        copy: None,
-        alarm: None,
-    };
+    let mut mirror = Mirror { flags, directory, is_requested, copy: None, alarm: None };
     let result = mirror.run().and_then(|mut copy| {
         let finished = mirror.directory.finish(&mut copy.database);
         finished.with_context(|| {
@@ -131,9 +119,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         Ok(copy)
     });
     let copy = result.inspect_err(|_| {
-        let member = mirror
-            .alarm
-            .map(|_| Endpoints::new(&flags.source).connect());
+        let member = mirror.alarm.map(|_| Endpoints::new(&flags.source).connect());
         if let Some(Err(error)) = member.map(|member| mirror.disarm(&member?)) {
             note(format_args!("{error:#}; run `etcdctl alarm disarm`"));
         }
@@ -218,9 +204,7 @@ impl Mirror<'_> {
                 reported = polled;
                 copy.check_auth(member, false)?;
                 let lag = (revision - copy.database.mvcc.revision()).max(0);
-                note(format_args!(
-                    "the source is at revision {revision}; lag: {lag} revisions"
-                ));
+                note(format_args!("the source is at revision {revision}; lag: {lag} revisions"));
             }
         }
         copy.check_auth(member, true)?;

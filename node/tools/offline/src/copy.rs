@@ -21,28 +21,15 @@ pub(crate) enum Error {
     #[error(
         "not enough space for the copy: {from} needs {needed} bytes, {free} are free in {to}; free some space or choose another location with --copy-to"
     )]
-    NoSpace {
-        from: PathBuf,
-        to: PathBuf,
-        needed: u64,
-        free: u64,
-    },
+    NoSpace { from: PathBuf, to: PathBuf, needed: u64, free: u64 },
     #[error("{0} already exists; choose another location with --copy-to")]
     Exists(PathBuf),
     #[error("cannot {action} {path}: {source}")]
-    Io {
-        action: &'static str,
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: io::Error },
 }
 
 fn failed<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Error + 'a {
-    move |source| Error::Io {
-        action,
-        path: path.to_owned(),
-        source,
-    }
+    move |source| Error::Io { action, path: path.to_owned(), source }
 }
 
 /// The files to copy.
@@ -127,11 +114,7 @@ impl Copy {
         let mut partial = to.as_os_str().to_owned();
         partial.push(".partial");
         let partial = PathBuf::from(partial);
-        if self
-            .disk
-            .exists(&partial)
-            .map_err(failed("access", &partial))?
-        {
+        if self.disk.exists(&partial).map_err(failed("access", &partial))? {
             return Err(Error::Exists(partial));
         }
         let copied = self.copy(&partial).and_then(|()| {
@@ -165,12 +148,8 @@ impl Copy {
 }
 
 fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
-    let source = disk
-        .open(from, OpenMode::Read)
-        .map_err(failed("read", from))?;
-    let target = disk
-        .open(to, OpenMode::CreateNew)
-        .map_err(failed("create", to))?;
+    let source = disk.open(from, OpenMode::Read).map_err(failed("read", from))?;
+    let target = disk.open(to, OpenMode::CreateNew).map_err(failed("create", to))?;
     let len = source.len().map_err(failed("read", from))?;
     target.set_len(len).map_err(failed("write", to))?;
     let mut wrong_write = None;
@@ -232,17 +211,13 @@ mod tests {
 
     fn write(disk: &MemDisk, path: &str, bytes: &[u8]) {
         let path = Path::new(path);
-        disk.create_dir_all(path.parent().expect("the path has a parent"))
-            .expect("created");
+        disk.create_dir_all(path.parent().expect("the path has a parent")).expect("created");
         let file = disk.open(path, OpenMode::CreateNew).expect("created");
         file.write_all_at(bytes, 0).expect("written");
     }
 
     fn paths() -> Paths {
-        Paths {
-            data_dir: "/d".into(),
-            wal_dir: Some("/w".into()),
-        }
+        Paths { data_dir: "/d".into(), wal_dir: Some("/w".into()) }
     }
 
     #[test]
@@ -251,12 +226,10 @@ mod tests {
         let copy = Copy::of(&disk, &paths()).expect("the files can be listed");
         // Of the log only the first and the last chunk, as the others are empty.
         assert_eq!(copy.bytes, 100_000 + 65_536 + 200_000 - 3 * 65_536);
-        copy.to(Path::new("/c"), &|_| Ok(SPACE))
-            .expect("enough space");
-        for (from, to) in [
-            ("/d/member/snap/db", "/c/member/snap/db"),
-            ("/w/0.wal", "/c/member/wal/0.wal"),
-        ] {
+        copy.to(Path::new("/c"), &|_| Ok(SPACE)).expect("enough space");
+        for (from, to) in
+            [("/d/member/snap/db", "/c/member/snap/db"), ("/w/0.wal", "/c/member/wal/0.wal")]
+        {
             let read = |path| read_all(&*disk, Path::new(path), SPACE).expect("a file");
             assert!(read(from) == read(to), "{to} differs");
         }
@@ -268,14 +241,10 @@ mod tests {
     fn a_copy_without_enough_space_creates_no_file() {
         let disk = disk();
         let copy = Copy::of(&disk, &paths()).expect("the files can be listed");
-        let refused = copy
-            .to(Path::new("/c"), &|_| Ok(copy.bytes - 1))
-            .expect_err("not enough space");
+        let refused =
+            copy.to(Path::new("/c"), &|_| Ok(copy.bytes - 1)).expect_err("not enough space");
         let text = refused.to_string();
-        assert!(
-            text.contains("needs 168928 bytes, 168927 are free"),
-            "{text}"
-        );
+        assert!(text.contains("needs 168928 bytes, 168927 are free"), "{text}");
         assert_eq!(disk.read_dir(Path::new("/")).expect("the root"), ["d", "w"]);
     }
 
@@ -290,10 +259,7 @@ mod tests {
             os_error: 28, // ENOSPC
         });
         let disk: Arc<dyn Disk> = Arc::new(real);
-        let paths = Paths {
-            data_dir: "/d".into(),
-            wal_dir: None,
-        };
+        let paths = Paths { data_dir: "/d".into(), wal_dir: None };
         let copy = Copy::of(&disk, &paths).expect("the files can be listed");
         let refused = copy.to(Path::new("/c"), &|_| Ok(SPACE)).expect_err("full");
         assert!(refused.to_string().contains("cannot write"), "{refused}");

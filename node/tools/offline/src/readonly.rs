@@ -33,20 +33,15 @@ struct Probe {
 const TEMPORARY_FILE: &str = ".tmp.";
 
 fn read_only_error() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::ReadOnlyFilesystem,
-        "the disk is opened read-only",
-    )
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the disk is opened read-only")
 }
 
 impl Disk for ReadOnly {
     fn open(&self, path: &Path, _: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(File {
             file: self.disk.open(path, OpenMode::Read)?,
-            probe: (!self.caller_has_lock).then(|| Probe {
-                disk: self.disk.clone(),
-                path: path.to_owned(),
-            }),
+            probe: (!self.caller_has_lock)
+                .then(|| Probe { disk: self.disk.clone(), path: path.to_owned() }),
         }))
     }
 

@@ -74,9 +74,7 @@ struct Options {
 
 pub(crate) fn main(flags: Flags) -> Result<()> {
     let options = Options::of(flags)?;
-    let seconds = std::time::UNIX_EPOCH
-        .elapsed()
-        .map_or(0, |since| since.as_secs());
+    let seconds = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     recover(&disk, &options, seconds, &platform::free_bytes, &mut show)
 }
@@ -87,19 +85,15 @@ impl Options {
             flags.wal_dir.is_none() || flags.data_dir.len() == 1,
             "--wal-dir requires exactly one --data-dir"
         );
-        let paths = flags.data_dir.into_iter().map(|data_dir| Paths {
-            data_dir,
-            wal_dir: flags.wal_dir.clone(),
-        });
+        let paths = flags
+            .data_dir
+            .into_iter()
+            .map(|data_dir| Paths { data_dir, wal_dir: flags.wal_dir.clone() });
         Ok(Options {
             paths: paths.collect(),
             target: flags.member_id.map(MemberId).zip(flags.cluster_id),
             copy_to: flags.copy_to,
-            uncommitted: if flags.drop_uncommitted {
-                Uncommitted::Drop
-            } else {
-                Uncommitted::Keep
-            },
+            uncommitted: if flags.drop_uncommitted { Uncommitted::Drop } else { Uncommitted::Keep },
             accept_loss: flags.accept_loss,
         })
     }
@@ -132,16 +126,12 @@ fn recover(
     };
     let found_ids = || {
         let ids = survivors.iter().map(|survivor| {
-            format!(
-                "member {} of cluster {:x}",
-                survivor.member, survivor.cluster
-            )
+            format!("member {} of cluster {:x}", survivor.member, survivor.cluster)
         });
         ids.collect::<Vec<_>>().join(", ")
     };
-    let Some(chosen) = survivors
-        .iter()
-        .find(|survivor| survivor.member == member && survivor.cluster == cluster)
+    let Some(chosen) =
+        survivors.iter().find(|survivor| survivor.member == member && survivor.cluster == cluster)
     else {
         bail!(
             "none of the disks belongs to member {member} of cluster {cluster:x}; found: {}. Nothing was changed",
@@ -178,19 +168,12 @@ fn write(
         .open(&database, OpenMode::ReadWrite)
         .with_context(|| format!("cannot open {}", database.display()))?;
     ensure!(
-        lock.try_lock_exclusive()
-            .with_context(|| format!("cannot lock {}", database.display()))?,
+        lock.try_lock_exclusive().with_context(|| format!("cannot lock {}", database.display()))?,
         "{} is in use by a running process; nothing was changed",
         database.display()
     );
     let now = survey::read(disk, paths, true)?;
-    let end = |survey: &Survey| {
-        (
-            survey.last_term(),
-            survey.last_index(),
-            survey.log.hard_state,
-        )
-    };
+    let end = |survey: &Survey| (survey.last_term(), survey.last_index(), survey.log.hard_state);
     ensure!(
         end(&now) == end(chosen),
         "{} was changed by another process while this command ran. This command changed nothing; run it again",
@@ -263,9 +246,7 @@ next
 
 /// Describes one disk.
 fn describe(survivor: &Survey) -> String {
-    let Survey {
-        member, cluster, ..
-    } = survivor;
+    let Survey { member, cluster, .. } = survivor;
     let mut text = String::new();
     let _ = writeln!(text, "disk       {}", survivor.paths.data_dir.display());
     let name = survivor.name_of(*member).unwrap_or("(no name)");
@@ -290,16 +271,8 @@ fn describe(survivor: &Survey) -> String {
             "  cluster  {} {} {}{}",
             other.id,
             if other.is_learner { "learner" } else { "voter" },
-            if other.name.is_empty() {
-                "(not started)"
-            } else {
-                &other.name
-            },
-            if other.id == *member {
-                ", this disk"
-            } else {
-                ""
-            }
+            if other.name.is_empty() { "(not started)" } else { &other.name },
+            if other.id == *member { ", this disk" } else { "" }
         );
     }
     if survivor.removed.contains(member) {
@@ -391,12 +364,8 @@ fn more_than(other: &Survey, chosen: &Survey) -> u64 {
 /// The reasons not to recover this disk.
 fn objections(chosen: &Survey, survivors: &[Survey]) -> Vec<String> {
     let mut objections = Vec::new();
-    let voters: Vec<MemberId> = chosen
-        .members
-        .iter()
-        .filter(|member| !member.is_learner)
-        .map(|member| member.id)
-        .collect();
+    let voters: Vec<MemberId> =
+        chosen.members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
     let mut shown: Vec<MemberId> = survivors
         .iter()
         .filter(|survivor| survivor.cluster == chosen.cluster)
@@ -445,9 +414,7 @@ fn suggestion(survivors: &[Survey], uncommitted: Uncommitted) -> String {
         .iter()
         .map(|survivor| format!("--data-dir {}", survivor.paths.data_dir.display()))
         .collect();
-    let wal = survivors
-        .iter()
-        .find_map(|survivor| survivor.paths.wal_dir.as_ref());
+    let wal = survivors.iter().find_map(|survivor| survivor.paths.wal_dir.as_ref());
     let wal = wal.map_or_else(String::new, |dir| format!(" --wal-dir {}", dir.display()));
     let drop = match uncommitted {
         Uncommitted::Keep => "",
@@ -502,28 +469,14 @@ mod tests {
 
     /// Creates the disk of a member with a number of log entries in term 1 and this commit index.
     fn disk_of(disk: &Arc<dyn Disk>, name: &str, entries: u64, committed: u64) -> Paths {
-        let paths = Paths {
-            data_dir: format!("/{name}").into(),
-            wal_dir: None,
-        };
+        let paths = Paths { data_dir: format!("/{name}").into(), wal_dir: None };
         disk.create_dir_all(&paths.snap()).expect("a folder");
         let (local, cluster) = (id(name), seed().cluster_id());
-        let metadata = Metadata {
-            node_id: local.0,
-            cluster_id: cluster,
-        };
+        let metadata = Metadata { node_id: local.0, cluster_id: cluster };
         let mut wal = Wal::create(disk.clone(), &paths.wal(), metadata).expect("a log");
         let mut log = bootstrap_entries(&seed());
-        log.extend((4..=entries).map(|index| Entry {
-            term: 1,
-            index,
-            ..Entry::default()
-        }));
-        let state = HardState {
-            term: 1,
-            vote: 0,
-            commit: committed,
-        };
+        log.extend((4..=entries).map(|index| Entry { term: 1, index, ..Entry::default() }));
+        let state = HardState { term: 1, vote: 0, commit: committed };
         wal.save(Some(&state), &log).expect("saved");
         wal.close().expect("closed");
 
@@ -553,17 +506,11 @@ mod tests {
 
     fn run(disk: &Arc<dyn Disk>, options: &Options, free: u64) -> Result<String> {
         let mut output = String::new();
-        recover(disk, options, 7, &|_| Ok(free), &mut |text| {
-            output.push_str(text)
-        })
-        .map(|()| output)
+        recover(disk, options, 7, &|_| Ok(free), &mut |text| output.push_str(text)).map(|()| output)
     }
 
     fn error_text(disk: &Arc<dyn Disk>, options: &Options, free: u64) -> String {
-        format!(
-            "{:#}",
-            run(disk, options, free).expect_err("the command fails")
-        )
+        format!("{:#}", run(disk, options, free).expect_err("the command fails"))
     }
 
     fn memory() -> Arc<dyn Disk> {
@@ -578,11 +525,7 @@ mod tests {
                 9,
                 "its last 2 entries, which it does not know to be committed, will be kept",
             ),
-            (
-                Uncommitted::Drop,
-                7,
-                "will be dropped, although they may have been acknowledged",
-            ),
+            (Uncommitted::Drop, 7, "will be dropped, although they may have been acknowledged"),
         ] {
             let disk = memory();
             let paths = disk_of(&disk, "a", 9, 7);
@@ -592,16 +535,10 @@ mod tests {
             assert!(output.contains(text), "{output}");
             let after = survey(&disk, &paths).expect("a valid data directory");
             // Followed by the removals of two members; all entries are committed.
-            assert_eq!(
-                (after.last_index(), after.committed()),
-                (last + 2, last + 2)
-            );
+            assert_eq!((after.last_index(), after.committed()), (last + 2, last + 2));
             assert_eq!(after.members.len(), 1);
             assert_eq!(after.members[0].id, id("a"));
-            let copy = Paths {
-                data_dir: "/a.before-recover-7".into(),
-                wal_dir: None,
-            };
+            let copy = Paths { data_dir: "/a.before-recover-7".into(), wal_dir: None };
             assert_eq!(survey(&disk, &copy).expect("the copy").last_index(), 9);
             let again = run(&disk, &options, SPACE).expect("the IDs match");
             assert!(
@@ -616,16 +553,8 @@ mod tests {
         let disk = memory();
         let paths = disk_of(&disk, "a", 9, 9);
         let text = error_text(&disk, &options_for(&[&paths], id("a")), 100);
-        assert!(
-            text.contains("nothing was changed: not enough space for the copy"),
-            "{text}"
-        );
-        assert_eq!(
-            survey(&disk, &paths)
-                .expect("a valid data directory")
-                .last_index(),
-            9
-        );
+        assert!(text.contains("nothing was changed: not enough space for the copy"), "{text}");
+        assert_eq!(survey(&disk, &paths).expect("a valid data directory").last_index(), 9);
     }
 
     #[test]
@@ -633,11 +562,7 @@ mod tests {
         let disk = memory();
         let paths = disk_of(&disk, "a", 9, 9);
         let mut wrong = options_for(&[&paths], id("b"));
-        let there = format!(
-            "found: member {} of cluster {:x}",
-            id("a"),
-            seed().cluster_id()
-        );
+        let there = format!("found: member {} of cluster {:x}", id("a"), seed().cluster_id());
         assert!(error_text(&disk, &wrong, SPACE).contains(&there));
         wrong.target = Some((id("a"), 1));
         assert!(error_text(&disk, &wrong, SPACE).contains(&there));
@@ -665,19 +590,11 @@ mod tests {
         let removed = format!("member {} was removed from cluster {cluster:x}", id("a"));
         assert!(text.contains(&removed), "{text}");
         assert!(text.contains("Nothing was changed"), "{text}");
-        assert_eq!(
-            survey(&disk, &paths)
-                .expect("a valid data directory")
-                .last_index(),
-            9
-        );
+        assert_eq!(survey(&disk, &paths).expect("a valid data directory").last_index(), 9);
 
         options.target = None;
         let shown = run(&disk, &options, SPACE).expect("the disks are shown");
-        assert!(
-            shown.contains("None of the disks can be recovered"),
-            "{shown}"
-        );
+        assert!(shown.contains("None of the disks can be recovered"), "{shown}");
     }
 
     #[test]
@@ -699,18 +616,12 @@ mod tests {
         let mut options = options_for(&[&short, &long], id("a"));
         let text = error_text(&disk, &options, SPACE);
         assert!(text.contains("the disks of 2 of 3 voters exist"), "{text}");
-        let more = format!(
-            "member {} has 3 entries that member {} does not have",
-            id("b"),
-            id("a")
-        );
+        let more =
+            format!("member {} has 3 entries that member {} does not have", id("b"), id("a"));
         assert!(text.contains(&more), "{text}");
         options.target = None;
         let shown = run(&disk, &options, SPACE).expect("the disks are shown");
-        assert!(
-            shown.contains(&format!("--member-id {}", id("b"))),
-            "{shown}"
-        );
+        assert!(shown.contains(&format!("--member-id {}", id("b"))), "{shown}");
         options.target = Some((id("a"), seed().cluster_id()));
         options.accept_loss = true;
         run(&disk, &options, SPACE).expect("the loss is accepted");

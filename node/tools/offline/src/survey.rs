@@ -30,9 +30,7 @@ impl Paths {
     /// The directory of the WAL.
     #[must_use]
     pub fn wal(&self) -> PathBuf {
-        self.wal_dir
-            .clone()
-            .unwrap_or_else(|| self.data_dir.join("member/wal"))
+        self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("member/wal"))
     }
 
     /// The directory of the snapshots and the database.
@@ -82,20 +80,12 @@ pub enum Error {
     #[error(
         "{data_dir} is in use by the running member {member} of cluster {cluster:x}; stop the member first, or query it by its endpoint"
     )]
-    Held {
-        data_dir: PathBuf,
-        member: MemberId,
-        cluster: u64,
-    },
+    Held { data_dir: PathBuf, member: MemberId, cluster: u64 },
     /// The WAL does not contain the entries between the database and its last snapshot.
     #[error(
         "the applied index {applied} of the database {db} is lower than the index {snapshot} of the last snapshot in the WAL: the database is too old for this WAL"
     )]
-    DatabaseBehind {
-        db: PathBuf,
-        applied: u64,
-        snapshot: u64,
-    },
+    DatabaseBehind { db: PathBuf, applied: u64, snapshot: u64 },
     #[error(transparent)]
     Wal(#[from] wal::Error),
     #[error(transparent)]
@@ -161,10 +151,7 @@ pub(crate) fn read(
     paths: &Paths,
     caller_has_lock: bool,
 ) -> Result<Survey, Error> {
-    let disk: Arc<dyn Disk> = Arc::new(ReadOnly {
-        disk: disk.clone(),
-        caller_has_lock,
-    });
+    let disk: Arc<dyn Disk> = Arc::new(ReadOnly { disk: disk.clone(), caller_has_lock });
     let wal_dir = paths.wal();
     if !wal::exists(&*disk, &wal_dir)? {
         return Err(Error::NoMember(paths.data_dir.clone(), wal_dir));
@@ -177,11 +164,9 @@ pub(crate) fn read(
     let log = wal::read(&*disk, &wal_dir, &snapshot)?;
     let (member, cluster) = (MemberId(log.metadata.node_id), log.metadata.cluster_id);
     let held = |error| match error {
-        backend::Error::Locked { .. } => Error::Held {
-            data_dir: paths.data_dir.clone(),
-            member,
-            cluster,
-        },
+        backend::Error::Locked { .. } => {
+            Error::Held { data_dir: paths.data_dir.clone(), member, cluster }
+        }
         error => Error::Backend(error),
     };
     let open = |path: &Path| Backend::open(disk.clone(), path, backend::Options::default());
@@ -191,9 +176,8 @@ pub(crate) fn read(
     if backend.committed_index() < snapshot.index {
         // At its next start the member would replace the database with the received one.
         let received = snapshotter.database_path(snapshot.index);
-        let is_there = disk
-            .exists(&received)
-            .map_err(|error| Error::Io(received.clone(), error))?;
+        let is_there =
+            disk.exists(&received).map_err(|error| Error::Io(received.clone(), error))?;
         if is_there {
             path = received;
             (backend, _, _) = open(&path).map_err(held)?;
@@ -217,10 +201,7 @@ pub(crate) fn read(
         .and_then(|stored| stored.reconcile(&view, &history))
         .map_err(|error| Error::Membership(path.clone(), error))?
         .membership;
-    let mut members = membership
-        .members()
-        .map(|member| (member.id, member.clone()))
-        .collect();
+    let mut members = membership.members().map(|member| (member.id, member.clone())).collect();
     let mut removed = membership.removed().collect();
     let committed = log.hard_state.commit;
     for entry in &log.entries {

@@ -45,10 +45,7 @@ impl Database {
         // The backend would create it.
         ensure!(file.try_exists()?, "{} does not exist", file.display());
         const INVALID: &str = "the snapshot is not a valid database";
-        let options = backend::Options {
-            defer_check_bytes: 0,
-            ..backend::Options::default()
-        };
+        let options = backend::Options { defer_check_bytes: 0, ..backend::Options::default() };
         let (backend, mut writer, mut committer) =
             Backend::open(Arc::new(RealDisk), file, options).context(INVALID)?;
         let read_bytes = AtomicU64::new(0);
@@ -64,25 +61,13 @@ impl Database {
         let (mvcc, keys, _) = (arrived.index(backend, &read_bytes))
             .and_then(|indexed| Mvcc::open_indexed(indexed, &mut writer))
             .context("the snapshot has an invalid record")?;
-        Ok(Self {
-            writer,
-            mvcc,
-            keys,
-            storage_version: version,
-            file: file.to_owned(),
-            committer,
-        })
+        Ok(Self { writer, mvcc, keys, storage_version: version, file: file.to_owned(), committer })
     }
 
     /// Reads all keys at a revision; `None` if it is compacted.
     pub fn state_at(&self, revision: i64) -> Result<Option<State>> {
         State::read(|key, limit| {
-            let options = RangeOptions {
-                end: b"\0",
-                revision,
-                limit,
-                ..RangeOptions::key(&key)
-            };
+            let options = RangeOptions { end: b"\0", revision, limit, ..RangeOptions::key(&key) };
             match self.mvcc.range(&options) {
                 Err(mvcc::Error::Compacted) => Ok(None),
                 result => Ok(Some(result?.kvs)),
@@ -127,10 +112,7 @@ impl Database {
     /// Returns whether the compaction has more steps.
     pub fn compaction_step(&mut self) -> Result<bool> {
         Ok(self.mvcc.compaction_hash_step(HASH_STEP_RECORDS)?
-            || self
-                .keys
-                .compact_step(&mut self.writer, COMPACT_STEP_RECORDS)?
-                != CompactStep::Idle)
+            || self.keys.compact_step(&mut self.writer, COMPACT_STEP_RECORDS)? != CompactStep::Idle)
     }
 
     /// The size of the file.

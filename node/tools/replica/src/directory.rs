@@ -99,15 +99,8 @@ fn replace_members(writer: &mut Writer, member: &Member) -> Result<SnapshotRecor
         }
     }
     writer.delete(Bucket::Cluster, b"downgrade");
-    writer.put(
-        Bucket::Members,
-        member.id.to_string().as_bytes(),
-        member.to_json().into(),
-    );
-    let conf_state = ConfState {
-        voters: vec![member.id.0],
-        ..ConfState::default()
-    };
+    writer.put(Bucket::Members, member.id.to_string().as_bytes(), member.to_json().into());
+    let conf_state = ConfState { voters: vec![member.id.0], ..ConfState::default() };
     membership::store::save_conf_state(writer, &conf_state);
     let applied = writer.applied();
     ensure!(
@@ -118,11 +111,7 @@ fn replace_members(writer: &mut Writer, member: &Member) -> Result<SnapshotRecor
     );
     let (index, term) = (applied.index + 1, applied.term + 1);
     writer.end_entry(index, term);
-    Ok(SnapshotRecord {
-        index,
-        term,
-        conf_state: Some(conf_state),
-    })
+    Ok(SnapshotRecord { index, term, conf_state: Some(conf_state) })
 }
 
 fn write_log(
@@ -132,33 +121,15 @@ fn write_log(
     position: SnapshotRecord,
 ) -> Result<()> {
     let disk = Arc::new(RealDisk);
-    let ids = wal::Metadata {
-        node_id: member.id.0,
-        cluster_id: membership.cluster_id(),
-    };
+    let ids = wal::Metadata { node_id: member.id.0, cluster_id: membership.cluster_id() };
     let mut wal = Wal::create(disk.clone(), &directory.join("wal"), ids)?;
     wal.save_snapshot(&position)?;
-    let SnapshotRecord {
-        index,
-        term,
-        conf_state,
-    } = position;
-    wal.save(
-        Some(&HardState {
-            term,
-            vote: 0,
-            commit: index,
-        }),
-        &[],
-    )?;
+    let SnapshotRecord { index, term, conf_state } = position;
+    wal.save(Some(&HardState { term, vote: 0, commit: index }), &[])?;
     wal.close()?;
     Snapshotter::new(disk, &directory.join("snap")).save(&Snapshot {
         data: membership::v2store::encode(membership).into(),
-        metadata: Some(SnapshotMetadata {
-            conf_state,
-            index,
-            term,
-        }),
+        metadata: Some(SnapshotMetadata { conf_state, index, term }),
     })?;
     Ok(())
 }

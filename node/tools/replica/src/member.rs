@@ -77,10 +77,7 @@ impl Flags {
         if let Some(target) = self.target.get() {
             return Ok(target);
         }
-        let defaults = Defaults {
-            has_endpoint: false,
-            ..Defaults::with_timeout(CALL_TIMEOUT)
-        };
+        let defaults = Defaults { has_endpoint: false, ..Defaults::with_timeout(CALL_TIMEOUT) };
         let target = self.connect.resolve(&Variables::of_process(), defaults)?;
         Ok(self.target.get_or_init(|| target))
     }
@@ -251,11 +248,7 @@ impl Member {
         };
         wait(connect::within(timeout, call)).map_err(|error| {
             let failure = Failure::new(&self.endpoint, &error);
-            if failure.cause.is_denial() {
-                failure.into()
-            } else {
-                error.into()
-            }
+            if failure.cause.is_denial() { failure.into() } else { error.into() }
         })
     }
 
@@ -278,12 +271,7 @@ impl Member {
 }
 
 fn small_read(serializable: bool) -> RangeRequest {
-    RangeRequest {
-        key: "\0".into(),
-        count_only: true,
-        serializable,
-        ..RangeRequest::default()
-    }
+    RangeRequest { key: "\0".into(), count_only: true, serializable, ..RangeRequest::default() }
 }
 
 /// Waits for a call to a member.

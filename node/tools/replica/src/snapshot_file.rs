@@ -37,12 +37,8 @@ pub struct SnapshotFile {
 impl SnapshotFile {
     /// Creates a file that only its owner can read.
     pub fn create(file: &Path) -> Result<Self> {
-        let created = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(file);
+        let created =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
         let created = created.with_context(|| format!("cannot create {}", file.display()))?;
         Ok(SnapshotFile {
             file: BufWriter::with_capacity(WRITE_BYTES, created),
@@ -68,10 +64,7 @@ impl SnapshotFile {
         );
         let file = self.file.into_inner().map_err(io::Error::from)?;
         file.set_len(size - CHECKSUM_BYTES as u64)?;
-        Ok(Written {
-            checksum: self.tail[..].try_into()?,
-            arrived: self.arriving.finish(),
-        })
+        Ok(Written { checksum: self.tail[..].try_into()?, arrived: self.arriving.finish() })
     }
 }
 

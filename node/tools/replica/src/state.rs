@@ -77,13 +77,7 @@ impl State {
 
 fn term(kv: &KeyValue) -> u64 {
     let length = kv.key.len() as i64;
-    let numbers = [
-        kv.create_revision,
-        kv.mod_revision,
-        kv.version,
-        kv.lease,
-        length,
-    ];
+    let numbers = [kv.create_revision, kv.mod_revision, kv.version, kv.lease, length];
     let numbers = numbers.map(i64::to_be_bytes);
     u64::from_be_bytes(digest(&[numbers.as_flattened(), &kv.key, &kv.value]))
 }
@@ -128,10 +122,8 @@ mod tests {
             prev_kv: None,
         });
         kvs[70].value = "b".into();
-        let events = [
-            event(EventType::Put, kvs[70].clone()),
-            event(EventType::Delete, kvs.remove(3)),
-        ];
+        let events =
+            [event(EventType::Put, kvs[70].clone()), event(EventType::Delete, kvs.remove(3))];
         assert_ne!(followed.sum(), state(&kvs).sum());
         for _ in 0..2 {
             followed.apply(&events);
@@ -142,9 +134,6 @@ mod tests {
     /// The number is stored in archives, and follows from `docs/backup-format.md`.
     #[test]
     fn the_sum_is_that_of_the_format() {
-        assert_eq!(
-            state(&[kv("a", "bc"), kv("ab", "c")]).sum(),
-            0x723f_bb99_deec_b577
-        );
+        assert_eq!(state(&[kv("a", "bc"), kv("ab", "c")]).sum(), 0x723f_bb99_deec_b577);
     }
 }

@@ -46,9 +46,7 @@ impl Watch {
                     stream.next().await?.context("the member ended the watch")?;
                 let received = Timestamp::now();
                 let bytes = size_of::<WatchResponse>() + response.encoded_len();
-                let permit = room
-                    .clone()
-                    .acquire_many_owned(bytes.min(WAITING_BYTES_MAX) as u32);
+                let permit = room.clone().acquire_many_owned(bytes.min(WAITING_BYTES_MAX) as u32);
                 sender.send((response, received, permit.await?))?;
             }
         });

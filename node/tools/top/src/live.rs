@@ -42,23 +42,15 @@ impl Drop for Screen {
 /// Whether the output is a terminal that this process may control. A background job would be stopped.
 pub(crate) fn has_terminal() -> bool {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields: Vec<_> = stat
-        .rsplit(") ")
-        .take(1)
-        .flat_map(|it| it.split(' '))
-        .collect();
+    let fields: Vec<_> = stat.rsplit(") ").take(1).flat_map(|it| it.split(' ')).collect();
     let (own_group, foreground_group) = (fields.get(2), fields.get(5));
     io::stdout().is_terminal() && own_group == foreground_group
 }
 
 pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> Result<()> {
     let mut signals = Vec::new();
-    for kind in [
-        SignalKind::terminate,
-        SignalKind::interrupt,
-        SignalKind::hangup,
-        SignalKind::quit,
-    ] {
+    for kind in [SignalKind::terminate, SignalKind::interrupt, SignalKind::hangup, SignalKind::quit]
+    {
         let mut signal = signal(kind())?;
         signals.push(Box::pin(async move { signal.recv().await }));
     }
@@ -74,9 +66,7 @@ pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> R
     });
     let (mut updates, mut latest) = (std::pin::pin!(updates), Ok(first));
     loop {
-        let size = terminal::size()
-            .ok()
-            .filter(|size| size.0 > 0 && size.1 > 0);
+        let size = terminal::size().ok().filter(|size| size.0 > 0 && size.1 > 0);
         let (width, height) = size.unwrap_or((80, 24));
         let page = page(&latest, flags.rows, width.into(), height.into());
         let clear = Clear(ClearType::FromCursorDown);
@@ -145,10 +135,7 @@ mod tests {
             assert_eq!(page.matches("  /").count(), rows, "{page}");
             assert!(page.lines().count() <= height && page.contains("not included: m2"));
         }
-        assert_eq!(
-            page(&observed, 20, 80, 1),
-            "q quits; --once has more tables"
-        );
+        assert_eq!(page(&observed, 20, 80, 1), "q quits; --once has more tables");
         assert_eq!(wrap("abcde\n\nf", 3), ["abc", "de", "", "f"]);
     }
 }

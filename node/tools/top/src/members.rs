@@ -72,17 +72,11 @@ pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed>
         None if can_scan => {}
         None => bail!("{}", summarize(&observed.missing).join("; ")),
         Some(endpoint) => {
-            let request = Request {
-                window_seconds: 0,
-                wants_space: true,
-                wait_ms: SCAN_WAIT_MS,
-            };
+            let request = Request { window_seconds: 0, wants_space: true, wait_ms: SCAN_WAIT_MS };
             match session.call(endpoint, usage::METHOD, &request).await {
-                Ok(Report {
-                    space,
-                    scan_percent,
-                    ..
-                }) => (observed.report.space, observed.report.scan_percent) = (space, scan_percent),
+                Ok(Report { space, scan_percent, .. }) => {
+                    (observed.report.space, observed.report.scan_percent) = (space, scan_percent)
+                }
                 Err(error) => observed.missing.push(Failure::new(endpoint, &error)),
             }
         }
@@ -123,10 +117,7 @@ async fn loads(session: &Session, window_seconds: u32) -> Result<Vec<(String, Lo
 }
 
 async fn load_of(session: &Session, endpoint: &str, window_seconds: u32) -> Load {
-    let request = Request {
-        window_seconds,
-        ..Request::default()
-    };
+    let request = Request { window_seconds, ..Request::default() };
     let report = session.call(endpoint, usage::METHOD, &request).await?;
     let (path, request) = ("/etcdserverpb.Maintenance/Status", pb::StatusRequest {});
     let status: pb::StatusResponse = session.call(endpoint, path, &request).await?;

@@ -22,10 +22,7 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
     if let Some(load) = &report.load {
         let (seconds, members) = (load.seconds, observed.members.len());
         let plural = if members == 1 { "" } else { "s" };
-        let _ = writeln!(
-            text,
-            "load of the last {seconds:.0} s, on {members} member{plural}"
-        );
+        let _ = writeln!(text, "load of the last {seconds:.0} s, on {members} member{plural}");
         let tables = [
             ("CLIENT, METHOD AND PREFIX", &load.flows),
             ("CLIENT", &load.clients),

@@ -44,14 +44,11 @@ pub fn next_authority(
         // It cannot sign a successor, so it gets a new certificate for the same name and key.
         Some((pair, parsed)) if current.is_some() => {
             let key = private_key(pair);
-            key.and_then(|key| self_signed(&parsed.common_name(), &key, period))
-                .ok()
+            key.and_then(|key| self_signed(&parsed.common_name(), &key, period)).ok()
         }
         _ => None,
     };
-    successor
-        .map_or_else(|| new_authority(name, period), Ok)
-        .map(Some)
+    successor.map_or_else(|| new_authority(name, period), Ok).map(Some)
 }
 
 /// Creates a self-signed certificate authority.
@@ -86,13 +83,7 @@ fn cross_signed(old: &KeyPair, name: &str, period: Period) -> Result<KeyPair, Er
         until_s = until_s.max(Parsed::read(der)?.until_s());
     }
     let lifetime_s = until_s.saturating_sub(period.now_s);
-    let mut params = params(
-        name,
-        Period {
-            lifetime_s,
-            ..period
-        },
-    );
+    let mut params = params(name, Period { lifetime_s, ..period });
     params.use_authority_key_identifier_extension = true;
     let cross = params.signed_by(&private_key(&new)?, &signer(old)?);
     let cross = cross.map_err(failed)?.der().to_vec();

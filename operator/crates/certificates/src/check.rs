@@ -95,10 +95,7 @@ pub(crate) fn roots<'a>(
     };
     let candidates = authorities.into_iter().filter(may_be_root);
     let candidates = candidates.take(ISSUERS_MAX);
-    candidates
-        .filter(|der| leads_to(chain, &to_pem([*der]), now_s))
-        .cloned()
-        .collect()
+    candidates.filter(|der| leads_to(chain, &to_pem([*der]), now_s)).cloned().collect()
 }
 
 /// The certificates of a PEM text that can be read.

@@ -79,20 +79,12 @@ pub fn issue(authority: &KeyPair, subject: &Subject, period: Period) -> Result<K
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if !subject.names.is_empty() {
-        params
-            .extended_key_usages
-            .push(ExtendedKeyUsagePurpose::ServerAuth);
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
     params.use_authority_key_identifier_extension = true;
     let left = issuer.until_s().saturating_sub(period.now_s);
     let lifetime_s = period.lifetime_s.min(left);
-    limit(
-        &mut params,
-        Period {
-            lifetime_s,
-            ..period
-        },
-    );
+    limit(&mut params, Period { lifetime_s, ..period });
     let key = rcgen::KeyPair::generate().map_err(failed)?;
     let certificate = params.signed_by(&key, &signer(authority)?);
     let mut pair = encoded(&certificate.map_err(failed)?, &key);

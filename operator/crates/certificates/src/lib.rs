@@ -39,9 +39,7 @@ pub struct KeyPair {
 impl std::fmt::Debug for KeyPair {
     /// Without the key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KeyPair")
-            .field("certificate", &self.certificate)
-            .finish_non_exhaustive()
+        f.debug_struct("KeyPair").field("certificate", &self.certificate).finish_non_exhaustive()
     }
 }
 
@@ -62,11 +60,7 @@ pub enum Error {
     #[error("the certificate lacks the names {0}; issue one that has them")]
     Names(String),
     #[error("{which} is valid only from {since} until {until}; replace it")]
-    Validity {
-        which: String,
-        since: String,
-        until: String,
-    },
+    Validity { which: String, since: String, until: String },
     /// The members' verifier rejects it.
     #[error(
         "the certificate was not issued by an authority in ca.crt, or members reject its chain ({0}); add the authority there, or the intermediate certificates to tls.crt"

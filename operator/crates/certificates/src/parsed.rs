@@ -25,18 +25,14 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<Vec<u8>>, Error> {
 /// The certificates as PEM text.
 pub(crate) fn to_pem<'a>(certificates: impl IntoIterator<Item = &'a Vec<u8>>) -> String {
     let certificates = certificates.into_iter().cloned();
-    let parts: Vec<_> = certificates
-        .map(|der| pem::Pem::new("CERTIFICATE", der))
-        .collect();
+    let parts: Vec<_> = certificates.map(|der| pem::Pem::new("CERTIFICATE", der)).collect();
     pem::encode_many(&parts)
 }
 
 /// The private key in a PEM text.
 pub(crate) fn key_der(text: &str) -> Result<Vec<u8>, Error> {
     let parts = pem::parse_many(text).map_err(|_| Error::NoKey)?;
-    let mut keys = parts
-        .into_iter()
-        .filter(|one| one.tag().ends_with("PRIVATE KEY"));
+    let mut keys = parts.into_iter().filter(|one| one.tag().ends_with("PRIVATE KEY"));
     keys.next().map(pem::Pem::into_contents).ok_or(Error::NoKey)
 }
 
@@ -51,9 +47,7 @@ impl Parsed {
 
     pub(crate) fn read(der: &[u8]) -> Result<Self, Error> {
         let certificate = Certificate::from_der(der);
-        certificate
-            .map(Self)
-            .map_err(|error| Error::Malformed(error.to_string()))
+        certificate.map(Self).map_err(|error| Error::Malformed(error.to_string()))
     }
 
     pub(crate) fn common_name(&self) -> String {
@@ -205,13 +199,7 @@ mod tests {
         assert_eq!(check(vec![], true), Ok(()));
         assert_eq!(check(vec![ServerAuth, ClientAuth], true), Ok(()));
         assert_eq!(check(vec![ClientAuth], false), Ok(()));
-        assert_eq!(
-            check(vec![ClientAuth], true),
-            Err(Error::Usage("serverAuth"))
-        );
-        assert_eq!(
-            check(vec![ServerAuth], true),
-            Err(Error::Usage("clientAuth"))
-        );
+        assert_eq!(check(vec![ClientAuth], true), Err(Error::Usage("serverAuth")));
+        assert_eq!(check(vec![ServerAuth], true), Err(Error::Usage("clientAuth")));
     }
 }

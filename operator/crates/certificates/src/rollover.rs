@@ -52,10 +52,7 @@ pub enum Leaf<'a> {
     /// From a user or from cert-manager.
     Given(&'a KeyPair),
     /// Issued here.
-    Issued {
-        authority: &'a KeyPair,
-        subject: &'a Subject,
-    },
+    Issued { authority: &'a KeyPair, subject: &'a Subject },
 }
 
 /// The desired content of a Secret.
@@ -239,9 +236,7 @@ fn extend(
         content.extended_s = now_s;
         let in_use = source.client_certificates.iter();
         let in_use = in_use.flat_map(|chain| Parsed::first(chain).map(|one| one.until_s()));
-        let issued_s = source
-            .spread_until_s(content)
-            .saturating_add(source.lifetime_s);
+        let issued_s = source.spread_until_s(content).saturating_add(source.lifetime_s);
         content.trusted_until_s = in_use.fold(issued_s.max(content.trusted_until_s), u64::max);
     }
     trusted

@@ -41,11 +41,7 @@ pub struct Auth {
     pub root_password_secret_key: Option<String>,
 
     /// If true, auth needs no TLS, and the operator logs in as root. Passwords and tokens then cross the network in plain text, and every Pod that reaches the port for members can change all data. It requires rootPasswordSecretName.
-    #[serde(
-        rename = "allowWithoutTLS",
-        default,
-        skip_serializing_if = "std::ops::Not::not"
-    )]
+    #[serde(rename = "allowWithoutTLS", default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_without_tls: bool,
 
     /// If set, the members issue JSON Web Tokens, which all of them accept, also after a restart. A change restarts the members one by one.
@@ -77,8 +73,7 @@ impl Auth {
     /// The key of the password in `root_password_secret_name`.
     pub fn root_password_key(&self) -> &str {
         let key = self.root_password_secret_key.as_deref();
-        key.filter(|_| self.root_password_secret_name.is_some())
-            .unwrap_or("password")
+        key.filter(|_| self.root_password_secret_name.is_some()).unwrap_or("password")
     }
 }
 

@@ -208,16 +208,12 @@ pub struct Snapshot {
 impl QuorateBackup {
     /// The phase in the status.
     pub fn phase(&self) -> BackupPhase {
-        self.status
-            .as_ref()
-            .map(|status| status.phase)
-            .unwrap_or_default()
+        self.status.as_ref().map(|status| status.phase).unwrap_or_default()
     }
 
     /// The snapshot of a completed backup that is not being deleted.
     pub fn snapshot(&self) -> Option<&Snapshot> {
-        self.recorded_snapshot()
-            .filter(|_| self.metadata.deletion_timestamp.is_none())
+        self.recorded_snapshot().filter(|_| self.metadata.deletion_timestamp.is_none())
     }
 
     /// The snapshot in the status, also while the backup is being deleted.
@@ -256,14 +252,12 @@ impl QuorateBackup {
 
     /// The progress, the result or the error.
     pub fn message(&self) -> &str {
-        self.ready()
-            .map_or("waiting for the operator", |ready| &ready.message)
+        self.ready().map_or("waiting for the operator", |ready| &ready.message)
     }
 
     /// Whether its schedule has found that the store lacks the snapshot.
     pub fn is_lost(&self) -> bool {
-        self.ready()
-            .is_some_and(|ready| ready.reason == crate::Reason::SnapshotLost.as_str())
+        self.ready().is_some_and(|ready| ready.reason == crate::Reason::SnapshotLost.as_str())
     }
 
     /// The name of the schedule that it belongs to.

@@ -749,10 +749,7 @@ pub struct NetworkPolicy {
 
 impl Default for NetworkPolicy {
     fn default() -> Self {
-        Self {
-            enabled: yes(),
-            clients: None,
-        }
+        Self { enabled: yes(), clients: None }
     }
 }
 
@@ -771,10 +768,7 @@ pub struct DisruptionBudget {
 
 impl Default for DisruptionBudget {
     fn default() -> Self {
-        Self {
-            enabled: yes(),
-            without_tolerance: None,
-        }
+        Self { enabled: yes(), without_tolerance: None }
     }
 }
 

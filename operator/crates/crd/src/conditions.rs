@@ -311,9 +311,8 @@ pub fn condition(
 /// condition that is present only while it is true is removed when it is not.
 pub fn set_condition(conditions: &mut Vec<Condition>, mut new: Condition) -> bool {
     let at = conditions.iter().position(|old| old.type_ == new.type_);
-    let abnormal = ConditionType::ALL
-        .iter()
-        .any(|kind| kind.abnormal() && kind.as_str() == new.type_);
+    let abnormal =
+        ConditionType::ALL.iter().any(|kind| kind.abnormal() && kind.as_str() == new.type_);
     if abnormal && new.status != ConditionStatus::True.as_str() {
         return at.map(|at| conditions.remove(at)).is_some();
     }
@@ -362,24 +361,12 @@ mod tests {
     #[test]
     fn a_condition_keeps_its_time_while_its_status_stays() {
         let mut list = Vec::new();
-        assert!(set_condition(
-            &mut list,
-            ready(ConditionStatus::True, "3/3", 1)
-        ));
-        assert!(!set_condition(
-            &mut list,
-            ready(ConditionStatus::True, "3/3", 2)
-        ));
-        assert!(set_condition(
-            &mut list,
-            ready(ConditionStatus::True, "5/5", 3)
-        ));
+        assert!(set_condition(&mut list, ready(ConditionStatus::True, "3/3", 1)));
+        assert!(!set_condition(&mut list, ready(ConditionStatus::True, "3/3", 2)));
+        assert!(set_condition(&mut list, ready(ConditionStatus::True, "5/5", 3)));
         assert_eq!(list[0].last_transition_time, at(1));
         assert!(is_true(&list, ConditionType::Ready));
-        assert!(set_condition(
-            &mut list,
-            ready(ConditionStatus::Unknown, "5/5", 4)
-        ));
+        assert!(set_condition(&mut list, ready(ConditionStatus::Unknown, "5/5", 4)));
         assert_eq!(list[0].last_transition_time, at(4));
         assert!(!is_true(&list, ConditionType::Ready));
         assert_eq!(list.len(), 1);
@@ -434,10 +421,7 @@ mod tests {
         let types = ConditionType::ALL.iter().map(|one| one.as_str());
         for word in types.chain(Reason::ALL.iter().map(|one| one.as_str())) {
             assert!(word.len() <= 64 && word.starts_with(|c: char| c.is_ascii_uppercase()));
-            assert!(
-                word.bytes().all(|byte| byte.is_ascii_alphanumeric()),
-                "{word}"
-            );
+            assert!(word.bytes().all(|byte| byte.is_ascii_alphanumeric()), "{word}");
         }
     }
 }

@@ -54,10 +54,7 @@ fn chart_values_schema() -> Value {
         let about = "Annotations of the QuorateCluster.";
         properties.insert("annotations".to_owned(), words(about));
         let about = "For the condition of a parent chart; not used here.";
-        properties.insert(
-            "enabled".to_owned(),
-            json!({"description": about, "type": "boolean"}),
-        );
+        properties.insert("enabled".to_owned(), json!({"description": about, "type": "boolean"}));
         let secrets = json!({
             "description": "Secrets for pulling the image, as names or as objects with a name.",
             "type": ["array", "null"],
@@ -103,10 +100,7 @@ fn close(schema: &mut Value) {
 
 fn definition(crd: &CustomResourceDefinition) -> Value {
     let mut value = serde_json::to_value(crd).expect("a generated definition has a JSON form");
-    if let Some(versions) = value
-        .pointer_mut("/spec/versions")
-        .and_then(Value::as_array_mut)
-    {
+    if let Some(versions) = value.pointer_mut("/spec/versions").and_then(Value::as_array_mut) {
         for version in versions {
             if let Some(schema) = version.pointer_mut("/schema/openAPIV3Schema") {
                 if crd.spec.names.kind == "QuorateCluster" {
@@ -183,8 +177,7 @@ fn adapt_pod_types(schema: &mut Value, path: &str) {
 
 /// Whether a path such as `.spec.podTemplate.env[].name` is below a field of `podTemplate`.
 fn is_in_pod_type(path: &str) -> bool {
-    path.split_once(".podTemplate.")
-        .is_some_and(|(_, field)| field.contains(['.', '[', '{']))
+    path.split_once(".podTemplate.").is_some_and(|(_, field)| field.contains(['.', '[', '{']))
 }
 
 /// Whether this is a map from field names to schemas. There `nullable` and `format` can be names of
@@ -211,10 +204,8 @@ mod tests {
     fn committed_definitions_match_the_types() {
         for folder_name in FOLDERS {
             let folder = workspace().join(folder_name);
-            let mut expected: Vec<(String, String)> = definitions()
-                .iter()
-                .map(|one| (file_name(one), yaml(one)))
-                .collect();
+            let mut expected: Vec<(String, String)> =
+                definitions().iter().map(|one| (file_name(one), yaml(one))).collect();
             expected.sort();
             if std::env::var("QUORATE_BLESS").is_ok_and(|value| value == "1") {
                 fs::create_dir_all(&folder).expect("the workspace can be written");
@@ -228,15 +219,8 @@ mod tests {
                 })
                 .map(|entry| entry.expect("a folder of the workspace").path())
                 .map(|path| {
-                    let name = path
-                        .file_name()
-                        .unwrap_or_default()
-                        .to_string_lossy()
-                        .into_owned();
-                    (
-                        name,
-                        fs::read_to_string(&path).expect("a file of the workspace"),
-                    )
+                    let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                    (name, fs::read_to_string(&path).expect("a file of the workspace"))
                 })
                 .collect();
             committed.sort();
@@ -279,15 +263,8 @@ mod tests {
 
     fn schemas(visit: &mut dyn FnMut(&str, &Value)) {
         for definition in definitions() {
-            let kind = definition["spec"]["names"]["kind"]
-                .as_str()
-                .unwrap_or_default()
-                .to_owned();
-            walk(
-                &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"],
-                &kind,
-                visit,
-            );
+            let kind = definition["spec"]["names"]["kind"].as_str().unwrap_or_default().to_owned();
+            walk(&definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"], &kind, visit);
         }
     }
 
@@ -307,10 +284,7 @@ mod tests {
                 return;
             }
             let description = schema["description"].as_str().unwrap_or_default();
-            assert!(
-                description.len() >= 8,
-                "{path} has no description: {schema}"
-            );
+            assert!(description.len() >= 8, "{path} has no description: {schema}");
             fields += 1;
         });
         assert!(fields > 150, "only {fields} fields were found");
@@ -329,9 +303,7 @@ mod tests {
             "migration.peers[]",
         ];
         schemas(&mut |path, schema| {
-            if of_kubernetes
-                .iter()
-                .any(|name| path.contains(&format!(".{name}")))
+            if of_kubernetes.iter().any(|name| path.contains(&format!(".{name}")))
                 || is_in_pod_type(path)
                 || path.ends_with(['}', ']'])
                 || path.matches('.').count() < 2
@@ -387,10 +359,7 @@ mod tests {
         assert_eq!(cluster.spec.replicas, 3);
         let status = cluster.status.expect("a status");
         assert_eq!(status.members[0].role, crate::Role::Unknown);
-        assert_eq!(
-            status.operation.expect("an operation").kind,
-            crate::OperationKind::Unknown
-        );
+        assert_eq!(status.operation.expect("an operation").kind, crate::OperationKind::Unknown);
         let text = r#"{"apiVersion":"quorate.dev/v1alpha1","kind":"QuorateMember","metadata":{"name":"a-0"},
             "spec":{"clusterName":"a","number":0,"template":{"version":"0.1.0"}},"status":{}}"#;
         serde_json::from_str::<QuorateMember>(text).expect("missing fields have defaults");

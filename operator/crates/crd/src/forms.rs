@@ -57,10 +57,7 @@ pub(crate) fn endpoint() -> Rule {
 }
 
 pub(crate) fn region() -> Rule {
-    rule(
-        "[a-zA-Z0-9_-]+",
-        "expected the name of a region, such as eu-central-1",
-    )
+    rule("[a-zA-Z0-9_-]+", "expected the name of a region, such as eu-central-1")
 }
 
 pub(crate) fn sha256() -> Rule {

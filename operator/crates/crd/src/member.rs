@@ -12,10 +12,7 @@ use crate::{CLUSTER_NAME_MAX, Condition, Time};
 
 /// The desired state of a member. The operator writes it. To request the safe replacement of a member, delete its object.
 #[derive(CustomResource, KubeSchema, Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[expect(
-    clippy::duplicated_attributes,
-    reason = "columns have types and priorities in common"
-)]
+#[expect(clippy::duplicated_attributes, reason = "columns have types and priorities in common")]
 #[kube(
     group = "quorate.dev",
     version = "v1alpha1",
@@ -74,11 +71,7 @@ use crate::{CLUSTER_NAME_MAX, Condition, Time};
         description = "Number of log entries behind the leader",
         priority = 1
     ),
-    printcolumn(
-        name = "Age",
-        type_ = "date",
-        json_path = ".metadata.creationTimestamp"
-    )
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
 #[x_kube(

@@ -70,12 +70,9 @@ impl<'a> Restorable<'a> {
         schedules: &'a [QuorateBackupSchedule],
         now: Timestamp,
     ) -> Vec<Self> {
-        let own = backups
-            .iter()
-            .filter(|backup| backup.spec.cluster_name == cluster);
-        let mut completed: Vec<_> = own
-            .filter_map(|backup| Some((backup, backup.snapshot()?)))
-            .collect();
+        let own = backups.iter().filter(|backup| backup.spec.cluster_name == cluster);
+        let mut completed: Vec<_> =
+            own.filter_map(|backup| Some((backup, backup.snapshot()?))).collect();
         completed.sort_by_key(|(_, snapshot)| (snapshot.time.0, snapshot.revision));
         completed.reverse();
         let with_archive = |&(backup, snapshot): &(&'a QuorateBackup, &'a Snapshot)| {
@@ -166,9 +163,7 @@ impl<'a> Restorable<'a> {
             }
         }
         let ranges = directories.iter().take(DESCRIBED_MAX);
-        let ranges: Vec<String> = ranges
-            .map(|(newest, oldest)| oldest.range(newest))
-            .collect();
+        let ranges: Vec<String> = ranges.map(|(newest, oldest)| oldest.range(newest)).collect();
         match ranges.is_empty() {
             true => "there is no completed backup".to_owned(),
             false => format!("these can be restored: {}", ranges.join("; ")),

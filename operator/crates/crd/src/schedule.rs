@@ -109,10 +109,7 @@ pub struct Archive {
 
 impl Default for Archive {
     fn default() -> Self {
-        Self {
-            enabled: false,
-            interval_seconds: 5,
-        }
+        Self { enabled: false, interval_seconds: 5 }
     }
 }
 
@@ -221,9 +218,7 @@ impl QuorateBackupSchedule {
         let name = format!("{}-{}", self.name_any(), time.strftime("%Y%m%d-%H%M%S"));
         let mut backup = QuorateBackup::new(&name, self.backup_spec());
         backup.metadata.namespace = self.namespace();
-        backup
-            .labels_mut()
-            .insert(SCHEDULE_LABEL.to_owned(), self.name_any());
+        backup.labels_mut().insert(SCHEDULE_LABEL.to_owned(), self.name_any());
         backup
     }
 

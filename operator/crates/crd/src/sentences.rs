@@ -21,10 +21,7 @@ const FIELDS: [(&str, &str); 15] = [
         "image.repository",
         "a repository in lower case, without a scheme, a tag or a digest, such as registry.example/quorate",
     ),
-    (
-        "image.tag",
-        "only the tag, of letters, digits, _ . and -, such as 0.1.0-patched",
-    ),
+    ("image.tag", "only the tag, of letters, digits, _ . and -, such as 0.1.0-patched"),
     (
         "image.digest",
         "sha256: and 64 hexadecimal digits in lower case, without the repository and the @",
@@ -59,19 +56,12 @@ pub(crate) fn replace_patterns(spec: &mut Value) {
             field = &mut field["items"];
         }
         let pattern = field.as_object_mut().and_then(|all| all.remove("pattern"));
-        let pattern = pattern
-            .as_ref()
-            .and_then(Value::as_str)
-            .expect("the field has a pattern");
+        let pattern = pattern.as_ref().and_then(Value::as_str).expect("the field has a pattern");
         let pattern = match expected {
             LONG_DURATION => pattern.replace("|h)", "|h|d|w)"),
             _ => pattern.to_owned(),
         };
-        let number = if field["type"].is_null() {
-            "type(self) == int || "
-        } else {
-            ""
-        };
+        let number = if field["type"].is_null() { "type(self) == int || " } else { "" };
         field["x-kubernetes-validations"] = json!([{
             "rule": format!("{number}self.matches(r'{pattern}')"),
             "message": format!("{path} must be {expected}"),

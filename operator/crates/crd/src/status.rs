@@ -291,11 +291,7 @@ pub struct Operation {
     pub order: Option<String>,
 
     /// UID of the deleted cluster whose volumes are adopted.
-    #[serde(
-        rename = "clusterUID",
-        default,
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "clusterUID", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub cluster_uid: Option<String>,
 

@@ -95,11 +95,7 @@ impl Bucket {
     /// The endpoint with a scheme.
     pub fn endpoint_url(&self) -> Option<String> {
         let endpoint = self.endpoint.as_ref()?;
-        let scheme = if endpoint.contains("://") {
-            ""
-        } else {
-            "https://"
-        };
+        let scheme = if endpoint.contains("://") { "" } else { "https://" };
         Some(format!("{scheme}{endpoint}"))
     }
 }

@@ -26,10 +26,9 @@ impl fmt::Display for Error {
                 to,
                 "{text:?} is not a duration, expected whole numbers with ms, s, m or h, such as 500ms or 1m30s"
             ),
-            Self::Quantity(text) => write!(
-                to,
-                "{text:?} is not a number of bytes, expected a quantity such as 20Gi"
-            ),
+            Self::Quantity(text) => {
+                write!(to, "{text:?} is not a number of bytes, expected a quantity such as 20Gi")
+            }
             Self::MemberId(text) => {
                 write!(to, "{text:?} is not an ID, expected 16 hexadecimal digits")
             }
@@ -73,10 +72,7 @@ impl DurationText {
                 .find(|(unit, _)| rest.starts_with(unit))
                 .ok_or_else(wrong)?;
             rest = &rest[unit.len()..];
-            sum = number
-                .checked_mul(ms)
-                .and_then(|ms| sum.checked_add(ms))
-                .ok_or_else(wrong)?;
+            sum = number.checked_mul(ms).and_then(|ms| sum.checked_add(ms)).ok_or_else(wrong)?;
         }
         Ok(sum)
     }
@@ -119,18 +115,15 @@ impl QuantityText {
     /// The string is not such a quantity, or its bytes exceed an `i64`.
     pub fn as_bytes(&self) -> Result<i64, Error> {
         let wrong = || Error::Quantity(self.0.clone());
-        let unit_at = self
-            .0
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .unwrap_or(self.0.len());
+        let unit_at =
+            self.0.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(self.0.len());
         let (number, unit) = self.0.split_at(unit_at);
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let number: u64 = format!("{whole}{fraction}").parse().map_err(|_| wrong())?;
         // The API server writes 0.1Gi in a claim as 107374182400m.
         let decimals = fraction.len() + if unit == "m" { 3 } else { 0 };
-        let divisor = u32::try_from(decimals)
-            .ok()
-            .and_then(|decimals| 10_u128.checked_pow(decimals));
+        let divisor =
+            u32::try_from(decimals).ok().and_then(|decimals| 10_u128.checked_pow(decimals));
         let (base, power): (u128, u32) = match unit {
             "" | "m" => (1, 0),
             "k" => (1000, 1),
@@ -269,17 +262,9 @@ mod tests {
         assert_eq!(ms("1h30m1s5ms"), Ok(5_401_005));
         assert_eq!(ms("0s"), Ok(0));
         assert_eq!(ms("1w2d3h"), ms("219h"));
-        for wrong in [
-            "",
-            "5",
-            "s",
-            "1.5s",
-            "-1s",
-            "1y",
-            "1sm",
-            "99999999999999999999h",
-            "9999999999999999h",
-        ] {
+        for wrong in
+            ["", "5", "s", "1.5s", "-1s", "1y", "1sm", "99999999999999999999h", "9999999999999999h"]
+        {
             assert_eq!(ms(wrong), Err(Error::Duration(wrong.to_owned())));
         }
     }

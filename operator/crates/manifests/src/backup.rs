@@ -40,12 +40,8 @@ const PASSWORD_PATH: &str = "/etc/quorate/root";
 const ENCRYPTION_PATH: &str = "/etc/quorate/encryption";
 
 /// The flags of a member that a restore needs too.
-const MEMBER_FLAGS: [&str; 4] = [
-    "--name=",
-    "--data-dir=",
-    "--initial-advertise-peer-urls=",
-    "--initial-cluster-token=",
-];
+const MEMBER_FLAGS: [&str; 4] =
+    ["--name=", "--data-dir=", "--initial-advertise-peer-urls=", "--initial-cluster-token="];
 
 /// A command of the program that has a Pod of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,28 +93,18 @@ pub fn source(
     let status = cluster.status.as_ref()?;
     let operation = status.operation.as_ref().map(|operation| operation.kind);
     // The Pod of the first member is replaced at the end of the bootstrap.
-    if matches!(
-        operation,
-        Some(OperationKind::Bootstrap | OperationKind::RecoverQuorum)
-    ) || cluster.metadata.deletion_timestamp.is_some() && !cluster.spec.deletion_protection
+    if matches!(operation, Some(OperationKind::Bootstrap | OperationKind::RecoverQuorum))
+        || cluster.metadata.deletion_timestamp.is_some() && !cluster.spec.deletion_protection
     {
         return None;
     }
-    let (cluster_id, template) = (
-        status.cluster_id.clone()?,
-        &status.target.as_ref()?.template,
-    );
-    let recoveries = status
-        .recovery
-        .as_ref()
-        .map_or(0, |recovery| recovery.count);
+    let (cluster_id, template) = (status.cluster_id.clone()?, &status.target.as_ref()?.template);
+    let recoveries = status.recovery.as_ref().map_or(0, |recovery| recovery.count);
     // No schedule has this name.
     let schedule = schedule.unwrap_or("_manual");
     let (namespace, name) = (cluster.namespace()?, cluster.name_any());
     Some(BackupSource {
-        directory: store.key(&format!(
-            "{namespace}/{name}/{cluster_id}-{recoveries}/{schedule}"
-        )),
+        directory: store.key(&format!("{namespace}/{name}/{cluster_id}-{recoveries}/{schedule}")),
         cluster_id,
         recoveries,
         version: template.version.clone(),
@@ -146,14 +132,7 @@ pub fn save_pod(
     command.use_store(&spec.store, false);
     command.use_cluster(cluster, source, tls);
     command.flag("endpoints", endpoints(cluster, tls, settings));
-    command.pod(
-        Task::Save,
-        backup,
-        &spec.cluster_name,
-        source,
-        &spec.pod_template,
-        settings,
-    )
+    command.pod(Task::Save, backup, &spec.cluster_name, source, &spec.pod_template, settings)
 }
 
 /// The Pod that deletes a snapshot. It needs neither the cluster nor the encryption key.
@@ -167,19 +146,9 @@ pub fn delete_pod(
     let (spec, mut command) = (&backup.spec, Command::default());
     command.switch("abandoned", abandoned);
     command.flag("name", snapshot_name(backup));
-    let store = Store {
-        encryption_secret_name: None,
-        ..spec.store.clone()
-    };
+    let store = Store { encryption_secret_name: None, ..spec.store.clone() };
     command.use_store(&store, false);
-    command.pod(
-        Task::Delete,
-        backup,
-        &spec.cluster_name,
-        source,
-        &spec.pod_template,
-        settings,
-    )
+    command.pod(Task::Delete, backup, &spec.cluster_name, source, &spec.pod_template, settings)
 }
 
 /// The Pod that archives revisions.
@@ -191,10 +160,7 @@ pub fn archive_pod(
     settings: &Settings,
 ) -> Pod {
     let (spec, mut command) = (&schedule.spec, Command::default());
-    command.flag(
-        "interval-ms",
-        i64::from(spec.archive.interval_seconds) * 1000,
-    );
+    command.flag("interval-ms", i64::from(spec.archive.interval_seconds) * 1000);
     command.use_store(&spec.store, false);
     command.use_cluster(cluster, source, tls);
     command.flag("endpoints", endpoints(cluster, tls, settings));
@@ -206,13 +172,9 @@ pub fn archive_pod(
         &spec.pod_template,
         settings,
     );
-    pod.labels_mut().insert(
-        REVISION_LABEL.to_owned(),
-        archive_revision(schedule, source, cluster, tls),
-    );
-    pod.annotations_mut()
-        .entry(SAFE_TO_EVICT.to_owned())
-        .or_insert(true.to_string());
+    pod.labels_mut()
+        .insert(REVISION_LABEL.to_owned(), archive_revision(schedule, source, cluster, tls));
+    pod.annotations_mut().entry(SAFE_TO_EVICT.to_owned()).or_insert(true.to_string());
     pod
 }
 
@@ -246,17 +208,11 @@ pub fn add_restore(
     settings: &Settings,
 ) {
     let mut command = Command::default();
-    command.listen(
-        &pod.namespace().unwrap_or_default(),
-        &pod.name_any(),
-        settings,
-    );
+    command.listen(&pod.namespace().unwrap_or_default(), &pod.name_any(), settings);
     let spec = pod.spec.get_or_insert_default();
     let member = spec.containers.first().cloned().unwrap_or_default();
     let is_shared = |argument: &String| MEMBER_FLAGS.iter().any(|flag| argument.starts_with(flag));
-    command
-        .arguments
-        .extend(member.args.into_iter().flatten().filter(is_shared));
+    command.arguments.extend(member.args.into_iter().flatten().filter(is_shared));
     command.env.clone_from(&restore.pod_template.env);
     command.use_store(&restore.store, true);
     command.flag("snapshot", &restore.key);
@@ -281,8 +237,7 @@ pub fn add_restore(
     inherited::add_volumes(spec, &mut container, command.volumes, &restore.pod_template);
     spec.init_containers.get_or_insert_default().push(container);
     if restore.service_account_name.is_some() {
-        spec.service_account_name
-            .clone_from(&restore.service_account_name);
+        spec.service_account_name.clone_from(&restore.service_account_name);
     }
 }
 
@@ -296,45 +251,25 @@ fn snapshot_name(backup: &QuorateBackup) -> String {
     if let Some(name) = saved {
         return name.to_owned();
     }
-    format!(
-        "{}-{:.8}",
-        backup.name_any(),
-        backup.uid().unwrap_or_default()
-    )
+    format!("{}-{:.8}", backup.name_any(), backup.uid().unwrap_or_default())
 }
 
 /// The voters, healthy followers first to spare the leader, and then the Service.
 fn endpoints(cluster: &QuorateCluster, tls: bool, settings: &Settings) -> String {
     let members = cluster.status.iter().flat_map(|status| &status.members);
-    let mut members: Vec<_> = members
-        .filter(|member| member.role != Role::Learner)
-        .collect();
-    let leader = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.leader.as_ref());
-    members.sort_by_key(|member| {
-        (
-            member.health != Health::Healthy,
-            Some(&member.name) == leader,
-        )
-    });
+    let mut members: Vec<_> = members.filter(|member| member.role != Role::Learner).collect();
+    let leader = cluster.status.as_ref().and_then(|status| status.leader.as_ref());
+    members.sort_by_key(|member| (member.health != Health::Healthy, Some(&member.name) == leader));
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let domain = cluster.spec.membership.domain.as_deref();
-    let hosts = members.iter().map(|member| {
-        settings
-            .member_host
-            .host(&namespace, &name, &member.name, domain)
-    });
+    let hosts = members
+        .iter()
+        .map(|member| settings.member_host.host(&namespace, &name, &member.name, domain));
     // At the beginning of a migration, the data is only in the source.
     let source = cluster.migration_source().filter(|_| cluster.is_mixed());
     let urls = hosts
         .map(|host| host.client_url(tls))
-        .chain(
-            source
-                .into_iter()
-                .flat_map(|source| source.endpoints.clone()),
-        )
+        .chain(source.into_iter().flat_map(|source| source.endpoints.clone()))
         .chain([client_url(cluster, tls)]);
     urls.collect::<Vec<_>>().join(",")
 }
@@ -351,8 +286,7 @@ struct Command {
 impl Command {
     fn flag(&mut self, name: &str, value: impl std::fmt::Display) {
         // The kubelet would replace `$(NAME)` by a variable, such as a credential.
-        self.arguments
-            .push(format!("--{name}={value}").replace('$', "$$"));
+        self.arguments.push(format!("--{name}={value}").replace('$', "$$"));
     }
 
     fn optional_flag(&mut self, name: &str, value: Option<impl std::fmt::Display>) {
@@ -393,11 +327,7 @@ impl Command {
         }
         if tls {
             self.mount_secret("tls", &operator_secret_name(&cluster.name_any()), TLS_PATH);
-            for (flag, file) in [
-                ("cacert", "ca.crt"),
-                ("cert", "tls.crt"),
-                ("key", "tls.key"),
-            ] {
+            for (flag, file) in [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")] {
                 self.flag(flag, format!("{TLS_PATH}/{file}"));
             }
         }
@@ -463,10 +393,7 @@ impl Command {
         settings: &Settings,
     ) -> Pod {
         let name = task.pod_name(owner);
-        self.optional_flag(
-            "directory",
-            (task != Task::Check).then_some(&source.directory),
-        );
+        self.optional_flag("directory", (task != Task::Check).then_some(&source.directory));
         self.listen(&owner.namespace().unwrap_or_default(), &name, settings);
         let container = Container {
             image: Some(image_name(&source.image, &source.version, settings)),
@@ -477,17 +404,11 @@ impl Command {
         };
         let mut volumes = overrides.volumes.clone();
         volumes.retain(|volume| task == Task::Save || volume.name != "scratch");
-        self.volumes
-            .retain(|own| volumes.iter().all(|volume| volume.name != own.name));
+        self.volumes.retain(|own| volumes.iter().all(|volume| volume.name != own.name));
         let pull_secrets = source.image.pull_secrets.iter();
-        let pull_secrets = pull_secrets.map(|secret| LocalObjectReference {
-            name: secret.name.clone(),
-        });
-        let restart_policy = if task == Task::Archive {
-            "Always"
-        } else {
-            "Never"
-        };
+        let pull_secrets =
+            pull_secrets.map(|secret| LocalObjectReference { name: secret.name.clone() });
+        let restart_policy = if task == Task::Archive { "Always" } else { "Never" };
         Pod {
             metadata: ObjectMeta {
                 name: Some(name),

@@ -25,9 +25,7 @@ pub fn budget(cluster: &QuorateCluster, min_available: u32) -> PodDisruptionBudg
             ..ObjectMeta::default()
         },
         spec: Some(PodDisruptionBudgetSpec {
-            min_available: Some(IntOrString::Int(
-                i32::try_from(min_available).unwrap_or(i32::MAX),
-            )),
+            min_available: Some(IntOrString::Int(i32::try_from(min_available).unwrap_or(i32::MAX))),
             selector: Some(LabelSelector {
                 match_labels: Some(voters(&name)),
                 ..LabelSelector::default()

@@ -33,13 +33,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-const PLACEHOLDERS: [&str; 5] = [
-    "{member}",
-    "{service}",
-    "{namespace}",
-    "{cluster}",
-    "{loopback}",
-];
+const PLACEHOLDERS: [&str; 5] = ["{member}", "{service}", "{namespace}", "{cluster}", "{loopback}"];
 
 impl Default for HostTemplate {
     /// The name that the headless Service gives to a Pod, without the DNS domain of the Kubernetes
@@ -55,10 +49,7 @@ impl HostTemplate {
     /// # Errors
     /// An unknown placeholder, or none that differs between members.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let invalid = |at: &str| Error {
-            template: text.to_owned(),
-            at: at.to_owned(),
-        };
+        let invalid = |at: &str| Error { template: text.to_owned(), at: at.to_owned() };
         let mut rest = text.to_owned();
         for known in PLACEHOLDERS {
             rest = rest.replace(known, "");
@@ -98,12 +89,7 @@ impl HostTemplate {
 /// An address for each namespace and member, from a hash. Other programs use 127.0.0.x.
 fn loopback(namespace: &str, member: &str) -> String {
     let hash = Sha256::digest(format!("{namespace}/{member}"));
-    format!(
-        "127.{}.{}.{}",
-        1 + hash[0] % 254,
-        hash[1],
-        1 + hash[2] % 254
-    )
+    format!("127.{}.{}.{}", 1 + hash[0] % 254, hash[1], 1 + hash[2] % 254)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,10 +125,7 @@ mod tests {
         let template = HostTemplate::default();
         assert_eq!(HostTemplate::parse(&template.0), Ok(template.clone()));
         let host = template.host("shop", "orders", "orders-4", None);
-        assert_eq!(
-            host.peer_url(false),
-            "http://orders-4.orders-peers.shop.svc:2380"
-        );
+        assert_eq!(host.peer_url(false), "http://orders-4.orders-peers.shop.svc:2380");
         assert_eq!(host.listen, "0.0.0.0");
         let host = template.host("shop", "orders", "orders-4", Some("cluster.local"));
         assert_eq!(
@@ -157,23 +140,15 @@ mod tests {
         let host = template.host("shop", "orders", "orders-4", Some("cluster.local"));
         assert_eq!(host.name, host.listen);
         assert_eq!(host.name, loopback("shop", "orders-4"));
-        assert_ne!(
-            host.name,
-            template.host("shop", "orders", "orders-5", None).name
-        );
-        assert_ne!(
-            host.name,
-            template.host("farm", "orders", "orders-4", None).name
-        );
+        assert_ne!(host.name, template.host("shop", "orders", "orders-5", None).name);
+        assert_ne!(host.name, template.host("farm", "orders", "orders-4", None).name);
         assert!(!host.name.starts_with("127.0."));
     }
 
     #[test]
     fn an_invalid_template_is_rejected_with_the_reason() {
         let text = |template: &str| {
-            HostTemplate::parse(template)
-                .expect_err("an invalid template")
-                .to_string()
+            HostTemplate::parse(template).expect_err("an invalid template").to_string()
         };
         assert!(
             text("{pod}.x").contains("has \"{pod}.x\", expected {member}, "),

@@ -36,11 +36,7 @@ pub fn check_pod_name(cluster: &str) -> String {
 pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let (tls, cluster_name) = (&cluster.spec.tls, cluster.name_any());
     let name = check_pod_name(&cluster_name);
-    let transport = if tls.enabled {
-        Transport::Tls
-    } else {
-        Transport::Plain
-    };
+    let transport = if tls.enabled { Transport::Tls } else { Transport::Plain };
     let mut template = template(cluster, transport);
     (template.storage.kind, template.storage.set_owner) = (crd::StorageType::EmptyDir, false);
     let mut member = member_object(cluster, 0, false, template);
@@ -49,20 +45,12 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     pod.metadata.owner_references = Some(owned_by_cluster(cluster));
     pod.labels_mut().extend(member_labels(&cluster_name, &name));
     let generation = cluster.metadata.generation.unwrap_or_default();
-    pod.annotations_mut()
-        .insert(GENERATION_ANNOTATION.to_owned(), generation.to_string());
+    pod.annotations_mut().insert(GENERATION_ANNOTATION.to_owned(), generation.to_string());
 
-    let (namespace, domain) = (
-        cluster.namespace(),
-        cluster.spec.membership.domain.as_deref(),
-    );
+    let (namespace, domain) = (cluster.namespace(), cluster.spec.membership.domain.as_deref());
     let first = crate::member_name(&cluster_name, 0);
-    let host = (settings.member_host).host(
-        &namespace.unwrap_or_default(),
-        &cluster_name,
-        &first,
-        domain,
-    );
+    let host =
+        (settings.member_host).host(&namespace.unwrap_or_default(), &cluster_name, &first, domain);
     let endpoints = cluster.migration_source().map(|it| it.endpoints.join(","));
     let mut arguments = vec![
         "migrate".to_owned(),
@@ -78,10 +66,8 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let spec = pod.spec.get_or_insert_default();
     spec.restart_policy = Some("OnFailure".to_owned());
     let own = spec.containers.remove(0);
-    let (mut env, mut mounts) = (
-        own.env.unwrap_or_default(),
-        own.volume_mounts.unwrap_or_default(),
-    );
+    let (mut env, mut mounts) =
+        (own.env.unwrap_or_default(), own.volume_mounts.unwrap_or_default());
     if tls.enabled {
         let secret = secret_volume("quorate-operator", &operator_secret_name(&cluster_name));
         mounts.push(read_only(&secret.name, OPERATOR_TLS_PATH));
@@ -117,11 +103,7 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
 /// The backup of the migration that began with this generation of the spec.
 pub fn backup_name(cluster: &QuorateCluster, generation: i64) -> String {
     let uid = cluster.uid().unwrap_or_default();
-    format!(
-        "{}-before-{uid:.5}-{}",
-        cluster.name_any(),
-        generation % 1000
-    )
+    format!("{}-before-{uid:.5}-{}", cluster.name_any(), generation % 1000)
 }
 
 /// It has no owner, so that it outlasts a cluster that is deleted after a failed migration.
@@ -154,10 +136,7 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
     let is_taken = has_voters(service, cluster);
     // Such as NAME, NAME.NAMESPACE.svc and POD.NAME.NAMESPACE.svc.
     let names_it = |url: &&str| crd::url_host(url).split('.').take(2).any(|it| it == name);
-    let is_headless = service
-        .spec
-        .iter()
-        .any(|it| it.cluster_ip.as_deref() == Some("None"));
+    let is_headless = service.spec.iter().any(|it| it.cluster_ip.as_deref() == Some("None"));
     let is_used_by_peers = |url: &&str| {
         let host = crd::url_host(url);
         host.split('.').next() == Some(&name) || is_headless && names_it(url)
@@ -236,14 +215,12 @@ fn former_spec(service: &Service) -> Option<Value> {
 
 fn selector(service: &Service) -> BTreeMap<String, String> {
     let spec = service.spec.as_ref();
-    spec.and_then(|spec| spec.selector.clone())
-        .unwrap_or_default()
+    spec.and_then(|spec| spec.selector.clone()).unwrap_or_default()
 }
 
 fn ports(service: &Service) -> &[ServicePort] {
     let spec = service.spec.as_ref();
-    spec.and_then(|spec| spec.ports.as_deref())
-        .unwrap_or_default()
+    spec.and_then(|spec| spec.ports.as_deref()).unwrap_or_default()
 }
 
 fn is_for_clients(port: &ServicePort) -> bool {
@@ -274,24 +251,16 @@ mod tests {
         let mut headless = spec.clone();
         headless["clusterIP"] = json!("None");
         let selects = |spec: &Value, url| selects_members(&service(spec.clone()), &cluster(url));
-        assert_eq!(
-            selects(&spec, "http://etcd-0.etcd-headless.n.svc:2380"),
-            Ok(false)
-        );
+        assert_eq!(selects(&spec, "http://etcd-0.etcd-headless.n.svc:2380"), Ok(false));
         // The second label is a namespace here.
         assert_eq!(selects(&spec, "http://peer-0.etcd.svc:2380"), Ok(false));
-        for (spec, url) in [
-            (&spec, "http://etcd:2380"),
-            (&headless, "http://etcd-0.etcd.n.svc:2380"),
-        ] {
+        for (spec, url) in
+            [(&spec, "http://etcd:2380"), (&headless, "http://etcd-0.etcd.n.svc:2380")]
+        {
             assert!(selects(spec, url).unwrap_err().contains("reach each other"));
         }
         let manual = json!({"ports": [{"port": 2379}]});
-        assert!(
-            selects(&manual, "http://a:1")
-                .unwrap_err()
-                .contains("no selector")
-        );
+        assert!(selects(&manual, "http://a:1").unwrap_err().contains("no selector"));
     }
 
     #[test]
@@ -308,10 +277,7 @@ mod tests {
         assert_eq!(selects_members(&taken, &cluster("http://a:1")), Ok(true));
         let back = restore_service(&taken).unwrap();
         let selector = back["spec"]["selector"].as_object().unwrap();
-        let kept: Vec<_> = selector
-            .iter()
-            .filter(|(_, value)| !value.is_null())
-            .collect();
+        let kept: Vec<_> = selector.iter().filter(|(_, value)| !value.is_null()).collect();
         assert_eq!((selector.len(), kept.len()), (voters("q").len() + 1, 1));
         assert_eq!(back["spec"]["ports"], ports);
 

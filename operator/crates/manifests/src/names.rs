@@ -71,11 +71,7 @@ pub fn member_name(cluster: &str, number: u64) -> String {
 /// The number in a member's name; `None` if [`member_name`] does not build this name for the
 /// cluster.
 pub fn member_number(cluster: &str, name: &str) -> Option<u64> {
-    let number: u64 = name
-        .strip_prefix(cluster)?
-        .strip_prefix('-')?
-        .parse()
-        .ok()?;
+    let number: u64 = name.strip_prefix(cluster)?.strip_prefix('-')?.parse().ok()?;
     (member_name(cluster, number) == name).then_some(number)
 }
 
@@ -189,10 +185,7 @@ pub(crate) fn cluster_labels(cluster: &str) -> BTreeMap<String, String> {
 /// Labels of every object of a member.
 pub fn member_labels(cluster: &str, member: &str) -> BTreeMap<String, String> {
     let mut labels = cluster_labels(cluster);
-    labels.insert(
-        "app.kubernetes.io/component".to_owned(),
-        "member".to_owned(),
-    );
+    labels.insert("app.kubernetes.io/component".to_owned(), "member".to_owned());
     labels.insert(MEMBER_LABEL.to_owned(), member.to_owned());
     labels
 }
@@ -211,25 +204,10 @@ mod tests {
     #[test]
     fn only_names_of_members_have_a_number() {
         assert_eq!(member_number("a", "a-0"), Some(0));
-        assert_eq!(
-            member_number("a", &member_name("a", u64::MAX)),
-            Some(u64::MAX)
-        );
-        for other in [
-            "a",
-            "a-",
-            "a-01",
-            "a-+1",
-            "a-b-1",
-            "b-1",
-            "a1",
-            "a-99999999999999999999",
-        ] {
+        assert_eq!(member_number("a", &member_name("a", u64::MAX)), Some(u64::MAX));
+        for other in ["a", "a-", "a-01", "a-+1", "a-b-1", "b-1", "a1", "a-99999999999999999999"] {
             assert_eq!(member_number("a", other), None, "{other}");
         }
-        assert_eq!(
-            member_of_volume_claim(&volume_claim_name("a-3")),
-            Some("a-3")
-        );
+        assert_eq!(member_of_volume_claim(&volume_claim_name("a-3")), Some("a-3"));
     }
 }

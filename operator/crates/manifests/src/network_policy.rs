@@ -24,14 +24,10 @@ use crate::owner::owned_by_cluster;
 /// allows the operator and the Pods of backups, which use the client port.
 pub fn network_policy(cluster: &QuorateCluster, settings: &Settings) -> NetworkPolicy {
     let name = cluster.name_any();
-    let selected = LabelSelector {
-        match_labels: Some(selector(&name)),
-        ..LabelSelector::default()
-    };
-    let members = NetworkPolicyPeer {
-        pod_selector: Some(selected.clone()),
-        ..NetworkPolicyPeer::default()
-    };
+    let selected =
+        LabelSelector { match_labels: Some(selector(&name)), ..LabelSelector::default() };
+    let members =
+        NetworkPolicyPeer { pod_selector: Some(selected.clone()), ..NetworkPolicyPeer::default() };
     let clients = cluster.spec.network_policy.clients.as_ref();
     // Kubernetes would allow all clients if the list were empty, but it always has the members.
     let clients = clients.map(|clients| {

@@ -102,10 +102,7 @@ pub enum Begin {
     },
     /// An init container first runs `quorate util recover`, which turns the disk into a cluster of
     /// one and keeps a copy next to the data.
-    Recover {
-        member_id: MemberIdText,
-        cluster_id: MemberIdText,
-    },
+    Recover { member_id: MemberIdText, cluster_id: MemberIdText },
 }
 
 /// Builds a member's Pod from the member's own template. `voter` is the value of the voter label.
@@ -123,10 +120,7 @@ pub fn pod(
     labels.extend(member_labels(&cluster_name, &name));
     labels.insert(REVISION_LABEL.to_owned(), revision(template));
     labels.insert(VOTER_LABEL.to_owned(), voter.to_string());
-    labels.insert(
-        "app.kubernetes.io/version".to_owned(),
-        template.version.clone(),
-    );
+    labels.insert("app.kubernetes.io/version".to_owned(), template.version.clone());
     let mut init_containers = Vec::from_iter(set_owner(member, settings));
     init_containers.extend(of_user(&overrides.init_containers));
     init_containers.extend(recover(member, settings, begin));
@@ -162,16 +156,11 @@ pub fn pod(
                     .image
                     .pull_secrets
                     .iter()
-                    .map(|secret| LocalObjectReference {
-                        name: secret.name.clone(),
-                    })
+                    .map(|secret| LocalObjectReference { name: secret.name.clone() })
                     .collect::<Vec<_>>(),
             ),
             affinity: Some(
-                overrides
-                    .affinity
-                    .clone()
-                    .unwrap_or_else(|| node_anti_affinity(cluster)),
+                overrides.affinity.clone().unwrap_or_else(|| node_anti_affinity(cluster)),
             ),
             topology_spread_constraints: some(
                 overrides
@@ -191,10 +180,7 @@ pub fn pod(
 
 fn volumes(cluster: &str, member: &QuorateMember) -> Vec<Volume> {
     let storage = &member.spec.template.storage;
-    let mut data = Volume {
-        name: "data".to_owned(),
-        ..Volume::default()
-    };
+    let mut data = Volume { name: "data".to_owned(), ..Volume::default() };
     if storage.kind.is_ephemeral() {
         data.empty_dir = Some(EmptyDirVolumeSource {
             medium: (storage.kind == StorageType::Memory).then(|| "Memory".to_owned()),
@@ -213,11 +199,7 @@ fn volumes(cluster: &str, member: &QuorateMember) -> Vec<Volume> {
     let jwt = template.jwt.iter();
     let jwt = jwt.map(|jwt| secret_volume(JWT_VOLUME, &jwt.secret_name));
     let others = template.pod_template.volumes.clone();
-    std::iter::once(data)
-        .chain(tls)
-        .chain(jwt)
-        .chain(others)
-        .collect()
+    std::iter::once(data).chain(tls).chain(jwt).chain(others).collect()
 }
 
 pub(crate) fn secret_volume(name: &str, secret: &str) -> Volume {
@@ -256,10 +238,7 @@ pub(crate) fn resources(overrides: &PodTemplate) -> ResourceRequirements {
     for (name, amount) in REQUESTS {
         // Kubernetes takes a limit without a request as the request.
         if !resources.limits.iter().any(|all| all.contains_key(name)) {
-            let request = resources
-                .requests
-                .get_or_insert_default()
-                .entry(name.to_owned());
+            let request = resources.requests.get_or_insert_default().entry(name.to_owned());
             request.or_insert_with(|| Quantity(amount.to_owned()));
         }
     }
@@ -276,10 +255,7 @@ fn annotations(template: &MemberTemplate, begin: &Begin) -> BTreeMap<String, Str
     annotations.extend(template.pod_template.annotations.clone());
     let transport = template.transport;
     if transport.has_tls() {
-        annotations.insert(
-            TRANSPORT_ANNOTATION.to_owned(),
-            transport.as_str().to_owned(),
-        );
+        annotations.insert(TRANSPORT_ANNOTATION.to_owned(), transport.as_str().to_owned());
     }
     let (start, membership) = match begin {
         Begin::New => ("new", None),
@@ -364,11 +340,7 @@ fn set_owner(member: &QuorateMember, settings: &Settings) -> Option<Container> {
 
 /// The init container that turns the survivor's disk into a cluster of one.
 fn recover(member: &QuorateMember, settings: &Settings, begin: &Begin) -> Option<Container> {
-    let Begin::Recover {
-        member_id,
-        cluster_id,
-    } = begin
-    else {
+    let Begin::Recover { member_id, cluster_id } = begin else {
         return None;
     };
     let arguments = [
@@ -439,15 +411,9 @@ fn arguments(
         format!("--data-dir={DATA_DIR}"),
         format!("--listen-peer-urls={}", listen(PEER_PORT)),
         format!("--listen-client-urls={}", listen(CLIENT_PORT)),
-        format!(
-            "--listen-metrics-urls=http://{}:{METRICS_PORT}",
-            host.listen
-        ),
+        format!("--listen-metrics-urls=http://{}:{METRICS_PORT}", host.listen),
         format!("--initial-advertise-peer-urls={peer_url}"),
-        format!(
-            "--advertise-client-urls={}",
-            client_urls(member, &host, tls)
-        ),
+        format!("--advertise-client-urls={}", client_urls(member, &host, tls)),
         format!("--initial-cluster-token={}", cluster_token(cluster)),
         format!("--initial-cluster-state={state}"),
         format!("--initial-cluster={members}"),
@@ -478,10 +444,7 @@ fn client_urls(member: &QuorateMember, host: &Host, tls: bool) -> String {
 }
 
 fn auth_token(jwt: &crd::Jwt) -> String {
-    let (key, method) = (
-        &jwt.secret_key,
-        jwt.sign_method.as_deref().unwrap_or("RS256"),
-    );
+    let (key, method) = (&jwt.secret_key, jwt.sign_method.as_deref().unwrap_or("RS256"));
     let ttl = jwt.ttl.iter().map(|ttl| format!(",ttl={}", ttl.0));
     let ttl: String = ttl.collect();
     format!("--auth-token=jwt,priv-key={JWT_PATH}/{key},sign-method={method}{ttl}")
@@ -548,19 +511,10 @@ fn options(options: &Options) -> Vec<String> {
     let compaction = options.auto_compaction.as_ref();
     let typed = [
         ("quota-backend-bytes", bytes(&options.quota_backend_bytes)),
-        (
-            "auto-compaction-mode",
-            compaction.map(|one| one.mode.as_flag().to_owned()),
-        ),
-        (
-            "auto-compaction-retention",
-            compaction.map(|one| one.retention.0.clone()),
-        ),
+        ("auto-compaction-mode", compaction.map(|one| one.mode.as_flag().to_owned())),
+        ("auto-compaction-retention", compaction.map(|one| one.retention.0.clone())),
         // Only the value that is not the default, because older images lack the flag.
-        (
-            "auto-defrag",
-            (options.auto_defrag == Some(false)).then(|| "false".to_owned()),
-        ),
+        ("auto-defrag", (options.auto_defrag == Some(false)).then(|| "false".to_owned())),
         ("snapshot-count", number(options.snapshot_count)),
         ("heartbeat-interval", ms(&options.heartbeat_interval)),
         ("election-timeout", ms(&options.election_timeout)),
@@ -591,17 +545,10 @@ fn port(name: &str, port: i32) -> ContainerPort {
 }
 
 fn mounts(template: &MemberTemplate) -> Vec<VolumeMount> {
-    let tls = template
-        .transport
-        .has_tls()
-        .then(|| read_only("tls", TLS_PATH));
+    let tls = template.transport.has_tls().then(|| read_only("tls", TLS_PATH));
     let jwt = template.jwt.iter().map(|_| read_only(JWT_VOLUME, JWT_PATH));
     let others = template.pod_template.volume_mounts.clone();
-    std::iter::once(data())
-        .chain(tls)
-        .chain(jwt)
-        .chain(others)
-        .collect()
+    std::iter::once(data()).chain(tls).chain(jwt).chain(others).collect()
 }
 
 fn data() -> VolumeMount {
@@ -661,10 +608,7 @@ fn zone_spread(cluster: &QuorateCluster) -> TopologySpreadConstraint {
 /// member is promoted. If it counted, every node would have a member, and the new member could be
 /// placed next to a remaining one, although the old member's node becomes free.
 fn remaining_members(cluster: &QuorateCluster) -> LabelSelector {
-    let operation = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.operation.as_ref());
+    let operation = cluster.status.as_ref().and_then(|status| status.operation.as_ref());
     let replaced = operation
         .filter(|operation| operation.kind == OperationKind::ReplaceMember)
         .and_then(|operation| operation.member.clone());

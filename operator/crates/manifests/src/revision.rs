@@ -37,9 +37,7 @@ pub fn template(cluster: &QuorateCluster, transport: Transport) -> MemberTemplat
         },
         transport,
         jwt: spec.auth.jwt.clone(),
-        held_version: cluster
-            .migration_status()
-            .and_then(|it| it.held_version.clone()),
+        held_version: cluster.migration_status().and_then(|it| it.held_version.clone()),
         etcd_peer_hosts: etcd_peers.into_iter().map(str::to_owned).collect(),
     }
 }

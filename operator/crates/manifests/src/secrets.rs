@@ -38,9 +38,7 @@ pub fn secret(
     annotations: BTreeMap<String, String>,
     data: BTreeMap<String, String>,
 ) -> Secret {
-    let data = data
-        .into_iter()
-        .map(|(key, value)| (key, ByteString(value.into_bytes())));
+    let data = data.into_iter().map(|(key, value)| (key, ByteString(value.into_bytes())));
     Secret {
         metadata: ObjectMeta {
             name: Some(name.to_owned()),
@@ -112,9 +110,7 @@ pub fn certificate(
 pub fn client_url(cluster: &QuorateCluster, tls: bool) -> String {
     let service = client_service_name(&cluster.name_any());
     let domain = cluster.spec.membership.domain.as_deref();
-    let domain = domain
-        .map(|domain| format!(".{domain}"))
-        .unwrap_or_default();
+    let domain = domain.map(|domain| format!(".{domain}")).unwrap_or_default();
     let name = in_namespace(cluster, &service);
     format!("{}://{name}{domain}:{CLIENT_PORT}", scheme(tls))
 }
@@ -156,12 +152,7 @@ pub fn server_names(cluster: &QuorateCluster) -> (Vec<String>, Vec<String>) {
         let (host, _) = address.rsplit_once(':')?;
         Some(host.trim_matches(['[', ']']).replace("{member}", "*"))
     });
-    let extra = cluster
-        .spec
-        .tls
-        .extra_names
-        .iter()
-        .map(|name| host_of(name));
+    let extra = cluster.spec.tls.extra_names.iter().map(|name| host_of(name));
     for extra in extra.chain(advertised) {
         if !required.contains(&extra) && !others.contains(&extra) {
             others.push(extra);

@@ -23,10 +23,7 @@ pub struct PodUser {
 
 impl Default for PodUser {
     fn default() -> Self {
-        Self {
-            user: USER,
-            group: USER,
-        }
+        Self { user: USER, group: USER }
     }
 }
 
@@ -69,12 +66,7 @@ pub(crate) fn container_security(overrides: &PodTemplate) -> SecurityContext {
         run_as_non_root: of_pod.and_then(|pod| pod.run_as_non_root).or(Some(true)),
         ..restricted()
     };
-    context.merge_from(
-        overrides
-            .container_security_context
-            .clone()
-            .unwrap_or_default(),
-    );
+    context.merge_from(overrides.container_security_context.clone().unwrap_or_default());
     context
 }
 
@@ -117,10 +109,7 @@ mod tests {
         ] {
             let annotations = [(USER_RANGE, users), (GROUP_RANGES, groups)];
             let annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            assert_eq!(
-                PodUser::of_namespace(&annotations.into()),
-                PodUser { user, group }
-            );
+            assert_eq!(PodUser::of_namespace(&annotations.into()), PodUser { user, group });
         }
     }
 }

@@ -22,10 +22,7 @@ const OPAQUE: &str = "tcp";
 /// The headless Service that gives each member its DNS name, ready or not: a starting member has to
 /// find the others before any of them is ready.
 pub fn peer_service(cluster: &QuorateCluster) -> Service {
-    let (name, spec) = (
-        peer_service_name(&cluster.name_any()),
-        &cluster.spec.peer_service,
-    );
+    let (name, spec) = (peer_service_name(&cluster.name_any()), &cluster.spec.peer_service);
     let mut service = service(cluster, &name, &spec.labels, &spec.annotations);
     service.spec = Some(ServiceSpec {
         cluster_ip: Some("None".to_owned()),
@@ -44,10 +41,7 @@ pub fn peer_service(cluster: &QuorateCluster) -> Service {
 /// The Service for clients. It selects ready voters; a member that is about to be removed loses the
 /// label first, so that no new connection goes to it.
 pub fn client_service(cluster: &QuorateCluster) -> Service {
-    let (name, spec) = (
-        client_service_name(&cluster.name_any()),
-        &cluster.spec.service,
-    );
+    let (name, spec) = (client_service_name(&cluster.name_any()), &cluster.spec.service);
     let mut service = service(cluster, &name, &spec.labels, &spec.annotations);
     let protocol = spec.app_protocol.as_deref().unwrap_or(OPAQUE);
     service.spec = Some(ServiceSpec {
@@ -62,10 +56,7 @@ pub fn client_service(cluster: &QuorateCluster) -> Service {
         external_traffic_policy: spec.external_traffic_policy.clone(),
         // Always set, because the API server keeps the last value of this field if it is left out.
         ip_family_policy: Some(
-            spec.ip_family_policy
-                .as_deref()
-                .unwrap_or("SingleStack")
-                .to_owned(),
+            spec.ip_family_policy.as_deref().unwrap_or("SingleStack").to_owned(),
         ),
         ip_families: some(spec.ip_families.clone()),
         ..ServiceSpec::default()

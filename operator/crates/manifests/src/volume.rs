@@ -21,10 +21,7 @@ use crate::names::{
 pub fn volume_claim(cluster: &QuorateCluster, member: &QuorateMember) -> PersistentVolumeClaim {
     let storage = &cluster.spec.storage;
     let mut annotations = volume_claim_annotations(storage);
-    annotations.insert(
-        CLUSTER_UID_ANNOTATION.to_owned(),
-        cluster.uid().unwrap_or_default(),
-    );
+    annotations.insert(CLUSTER_UID_ANNOTATION.to_owned(), cluster.uid().unwrap_or_default());
     if let Ok(bytes) = storage.size.as_bytes() {
         annotations.insert(SIZE_ANNOTATION.to_owned(), bytes.to_string());
     }

@@ -48,12 +48,8 @@ fn large() -> QuorateCluster {
 }
 
 fn member(cluster: &QuorateCluster, number: u64) -> QuorateMember {
-    let mut member = member_object(
-        cluster,
-        number,
-        number == 0,
-        template(cluster, Transport::Plain),
-    );
+    let mut member =
+        member_object(cluster, number, number == 0, template(cluster, Transport::Plain));
     member.metadata.uid = Some("22222222-2222-2222-2222-222222222222".to_owned());
     member
 }
@@ -70,18 +66,13 @@ fn settings(host: &str) -> Settings {
 
 fn compare(name: &str, object: &impl Serialize) {
     let text = serde_yaml::to_string(object).expect("an object has a YAML form");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("testdata")
-        .join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(name);
     if std::env::var("QUORATE_BLESS").is_ok_and(|value| value == "1") {
         fs::create_dir_all(path.parent().expect("a folder")).expect("the workspace can be written");
         fs::write(&path, &text).expect("the workspace can be written");
     }
     let expected = fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(
-        text, expected,
-        "{name}; `cargo xtask bless manifests` updates it"
-    );
+    assert_eq!(text, expected, "{name}; `cargo xtask bless manifests` updates it");
 }
 
 const DNS: &str = "{member}.{service}.{namespace}.svc";
@@ -91,10 +82,7 @@ fn the_first_member_bootstraps_the_cluster_alone() {
     let cluster = small();
     let member = member(&cluster, 0);
     compare("member-0.yaml", &member);
-    compare(
-        "pod-new.yaml",
-        &pod(&cluster, &member, &settings(DNS), &Begin::New, true),
-    );
+    compare("pod-new.yaml", &pod(&cluster, &member, &settings(DNS), &Begin::New, true));
     compare("volume-retain.yaml", &volume_claim(&cluster, &member));
 }
 
@@ -104,18 +92,12 @@ fn a_pod_follows_the_template_and_stays_restricted() {
     let member = member(&cluster, 7);
     let begin = Begin::Existing {
         members: vec![
-            (
-                "orders-3".to_owned(),
-                vec!["http://a:2380".to_owned(), "http://b:2380".to_owned()],
-            ),
+            ("orders-3".to_owned(), vec!["http://a:2380".to_owned(), "http://b:2380".to_owned()]),
             ("orders-7".to_owned(), vec!["http://c:2380".to_owned()]),
         ],
         membership: Some("cdd48d4524601b8a".to_owned()),
     };
-    compare(
-        "pod-existing.yaml",
-        &pod(&cluster, &member, &settings(DNS), &begin, false),
-    );
+    compare("pod-existing.yaml", &pod(&cluster, &member, &settings(DNS), &begin, false));
     compare("volume-delete.yaml", &volume_claim(&cluster, &member));
 }
 
@@ -132,37 +114,19 @@ fn options_and_additions_of_the_spec_reach_the_pod() {
     volumes: [{name: logs, emptyDir: {}}], volumeMounts: [{name: logs, mountPath: /logs}],
     initContainers: [{name: first, image: a, securityContext: {runAsUser: 7}}], sidecars: [{name: ship, image: b}]}}",
     );
-    let pod = pod(
-        &cluster,
-        &member(&cluster, 0),
-        &settings(DNS),
-        &Begin::New,
-        true,
-    );
+    let pod = pod(&cluster, &member(&cluster, 0), &settings(DNS), &Begin::New, true);
     compare("pod-additions.yaml", &pod);
     let (_, names) = server_names(&cluster);
-    assert_eq!(
-        names[names.len() - 2..],
-        ["*.orders.example", "2001:db8::1"]
-    );
+    assert_eq!(names[names.len() - 2..], ["*.orders.example", "2001:db8::1"]);
 }
 
 #[test]
 fn a_survivor_recovers_before_it_starts() {
     let cluster = small();
-    let begin = Begin::Recover {
-        member_id: 0xabc.into(),
-        cluster_id: 0xdef.into(),
-    };
+    let begin = Begin::Recover { member_id: 0xabc.into(), cluster_id: 0xdef.into() };
     compare(
         "pod-recover.yaml",
-        &pod(
-            &cluster,
-            &member(&cluster, 2),
-            &settings("{loopback}"),
-            &begin,
-            true,
-        ),
+        &pod(&cluster, &member(&cluster, 2), &settings("{loopback}"), &begin, true),
     );
 }
 
@@ -170,22 +134,15 @@ fn a_survivor_recovers_before_it_starts() {
 fn a_pod_with_tls_mounts_its_certificate() {
     let cluster = small();
     let mut member = member(&cluster, 1);
-    for (transport, file) in [
-        (Transport::Mixed, "pod-mixed.yaml"),
-        (Transport::Tls, "pod-tls.yaml"),
-    ] {
+    for (transport, file) in
+        [(Transport::Mixed, "pod-mixed.yaml"), (Transport::Tls, "pod-tls.yaml")]
+    {
         member.spec.template.transport = transport;
         // A member that was added before the change keeps its URL.
         let url = "http://orders-1.orders-peers.shop.svc:2380".to_owned();
-        let begin = Begin::Existing {
-            members: vec![("orders-1".to_owned(), vec![url])],
-            membership: None,
-        };
-        let begin = if transport == Transport::Tls {
-            Begin::New
-        } else {
-            begin
-        };
+        let begin =
+            Begin::Existing { members: vec![("orders-1".to_owned(), vec![url])], membership: None };
+        let begin = if transport == Transport::Tls { Begin::New } else { begin };
         compare(file, &pod(&cluster, &member, &settings(DNS), &begin, true));
     }
 }
@@ -197,14 +154,8 @@ fn a_certificate_has_the_names_of_services_and_pods() {
     cluster.spec.tls.extra_names = vec!["orders.example".to_owned(), "10.0.0.7".to_owned()];
     let (required, others) = server_names(&cluster);
     let names = [required, others].concat();
-    let certificate = certificate(
-        &cluster,
-        "orders-server",
-        "orders-issued",
-        "orders-server",
-        &names,
-        &issuer,
-    );
+    let certificate =
+        certificate(&cluster, "orders-server", "orders-issued", "orders-server", &names, &issuer);
     compare("certificate.yaml", &certificate);
     // With a domain of its own, the members use names that end in it.
     cluster.spec.membership.domain = Some("example.org".to_owned());
@@ -277,10 +228,7 @@ fn the_network_policy_allows_only_the_clients_of_the_spec() {
     let client = json!({"podSelector": {"matchLabels": {"app": "shop"}}});
     cluster.spec.network_policy.clients =
         serde_json::from_value(json!([client])).expect("a list of peers");
-    assert_eq!(
-        allowed(&cluster),
-        json!([members, operator, client, backups])
-    );
+    assert_eq!(allowed(&cluster), json!([members, operator, client, backups]));
 }
 
 #[test]
@@ -298,15 +246,9 @@ fn a_pod_has_the_label_of_its_revision() {
         let pod = pod(&cluster, &member(&cluster, 0), &settings(DNS), begin, true);
         pod.metadata.labels.expect("labels")[manifests::REVISION_LABEL].clone()
     };
-    let joins = Begin::Existing {
-        members: Vec::new(),
-        membership: None,
-    };
+    let joins = Begin::Existing { members: Vec::new(), membership: None };
     assert_eq!(label(&Begin::New), label(&joins));
-    assert_eq!(
-        label(&Begin::New),
-        manifests::revision(&template(&cluster, Transport::Plain))
-    );
+    assert_eq!(label(&Begin::New), manifests::revision(&template(&cluster, Transport::Plain)));
 }
 
 /// An owner reference that blocks the deletion of its owner requires a permission on
@@ -340,11 +282,7 @@ fn the_metrics_of_the_dashboard_exist() {
     let text = fs::read_to_string(workspace.join("charts/quorate-operator/files/dashboard.json"))
         .expect("a file of the workspace");
     let mut sources = String::new();
-    for folder in [
-        "node/crates/server/src",
-        "node/crates/rpc/src",
-        "operator/src",
-    ] {
+    for folder in ["node/crates/server/src", "node/crates/rpc/src", "operator/src"] {
         for entry in walkdir::WalkDir::new(workspace.join(folder)) {
             let entry = entry.expect("a folder of the workspace");
             let path = entry.path();
@@ -356,15 +294,11 @@ fn the_metrics_of_the_dashboard_exist() {
     let word = |c: char| !(c.is_ascii_alphanumeric() || c == '_');
     let prefixes = ["etcd_", "grpc_server_", "process_", "quorate_operator_"];
     let mut seen = 0;
-    for name in text
-        .split(word)
-        .filter(|word| prefixes.iter().any(|prefix| word.starts_with(prefix)))
+    for name in
+        text.split(word).filter(|word| prefixes.iter().any(|prefix| word.starts_with(prefix)))
     {
         let name = name.strip_suffix("_bucket").unwrap_or(name);
-        assert!(
-            sources.contains(&format!("\"{name}\"")),
-            "the metric {name} does not exist"
-        );
+        assert!(sources.contains(&format!("\"{name}\"")), "the metric {name} does not exist");
         seen += 1;
     }
     assert!(seen > 15, "only {seen} metrics were found");

@@ -229,10 +229,7 @@ impl Action {
 
     /// Whether it changes an object of the source of a migration.
     pub fn changes_source(&self) -> bool {
-        matches!(
-            self,
-            Action::RouteService { .. } | Action::ScaleStatefulSet { .. }
-        )
+        matches!(self, Action::RouteService { .. } | Action::ScaleStatefulSet { .. })
     }
 
     /// Whether it is a request to a member. The others change objects of Kubernetes.
@@ -278,12 +275,7 @@ impl Action {
             (Action::Compact { .. }, Action::Compact { .. }) => true,
             // The membership only affects the arguments of its container.
             (
-                Action::EnsurePod {
-                    name,
-                    revision,
-                    start,
-                    ..
-                },
+                Action::EnsurePod { name, revision, start, .. },
                 Action::EnsurePod {
                     name: earlier_name,
                     revision: earlier_revision,
@@ -517,12 +509,7 @@ impl Display for OperationKind {
                 write!(f, "stop {member} while its volume grows")
             }
             OperationKind::Wake => f.write_str("end the hibernation"),
-            OperationKind::RecoverQuorum {
-                survivor,
-                begun,
-                recovered,
-                ..
-            } => {
+            OperationKind::RecoverQuorum { survivor, begun, recovered, .. } => {
                 let rest = match (begun, recovered) {
                     (_, true) => ", recovered",
                     (true, false) => ", started",
@@ -598,28 +585,18 @@ impl Display for Action {
             Action::FinishOperation { id, outcome, .. } => {
                 write!(f, "finish operation {id}: {outcome}")
             }
-            Action::UpdateBudget {
-                min_available: Some(min),
-            } => write!(f, "set the disruption budget: minAvailable {min}"),
-            Action::UpdateBudget {
-                min_available: None,
-            } => f.write_str("delete the disruption budget"),
-            Action::EnsureMemberObject {
-                name,
-                seed,
-                revision,
-                ..
-            } => {
+            Action::UpdateBudget { min_available: Some(min) } => {
+                write!(f, "set the disruption budget: minAvailable {min}")
+            }
+            Action::UpdateBudget { min_available: None } => {
+                f.write_str("delete the disruption budget")
+            }
+            Action::EnsureMemberObject { name, seed, revision, .. } => {
                 let seed = if *seed { ", first member" } else { "" };
                 write!(f, "apply QuorateMember {name}, revision {revision}{seed}")
             }
             Action::EnsureVolume { name } => write!(f, "create the volume claim of {name}"),
-            Action::EnsurePod {
-                name,
-                revision,
-                start,
-                ..
-            } => {
+            Action::EnsurePod { name, revision, start, .. } => {
                 let start = match start {
                     Start::New => "new",
                     Start::Existing => "existing",

@@ -37,11 +37,7 @@ pub fn check(observed: &Observed, policy: &Policy, plan: &Plan) -> Result<(), Vi
     let Some(action) = &plan.action else {
         return Ok(());
     };
-    let safety = SafetyCheck {
-        observed,
-        policy,
-        membership: observed.membership.as_ref(),
-    };
+    let safety = SafetyCheck { observed, policy, membership: observed.membership.as_ref() };
     let checked = safety
         .allowed_now(action)
         .and_then(|()| safety.recorded_operation(action))
@@ -50,10 +46,7 @@ pub fn check(observed: &Observed, policy: &Policy, plan: &Plan) -> Result<(), Vi
         .and_then(|()| safety.pods(action))
         .and_then(|()| safety.data(action))
         .and_then(|()| safety.records(action));
-    checked.map_err(|invariant| Violation {
-        invariant,
-        action: action.to_string(),
-    })
+    checked.map_err(|invariant| Violation { invariant, action: action.to_string() })
 }
 
 /// The first violated invariant is the error.
@@ -78,10 +71,7 @@ impl SafetyCheck<'_> {
 
     fn member_of(&self, object: &MemberObject) -> Option<&ClusterMember> {
         let membership = self.membership?;
-        membership
-            .members
-            .iter()
-            .find(|m| m.peer_urls.contains(&object.peer_url))
+        membership.members.iter().find(|m| m.peer_urls.contains(&object.peer_url))
     }
 
     /// It serves, and its Pod is not being deleted.
@@ -105,10 +95,8 @@ impl SafetyCheck<'_> {
         let Some(membership) = self.membership else {
             return false;
         };
-        let corrupt = membership
-            .alarms
-            .iter()
-            .any(|a| a.member == member.id && a.kind == AlarmKind::Corrupt);
+        let corrupt =
+            membership.alarms.iter().any(|a| a.member == member.id && a.kind == AlarmKind::Corrupt);
         let answer = self.probe(member).and_then(|probe| match probe {
             Probe::Answered(answer) => Some(answer),
             _ => None,
@@ -123,9 +111,7 @@ impl SafetyCheck<'_> {
     }
 
     fn voters(&self) -> Vec<&ClusterMember> {
-        let members = self
-            .membership
-            .map_or(&[][..], |membership| &membership.members);
+        let members = self.membership.map_or(&[][..], |membership| &membership.members);
         members.iter().filter(|m| m.role == Role::Voter).collect()
     }
 
@@ -134,26 +120,20 @@ impl SafetyCheck<'_> {
     }
 
     fn is_healthy_voter(&self, object: &MemberObject) -> bool {
-        self.member_of(object)
-            .is_some_and(|m| m.role == Role::Voter && self.healthy(m))
+        self.member_of(object).is_some_and(|m| m.role == Role::Voter && self.healthy(m))
     }
 
     /// For longer than a short interruption.
     fn long_unhealthy(&self, member: &ClusterMember) -> bool {
         let since = match self.probe(member) {
             Some(Probe::Silent { .. }) if self.is_scaled_away(member) => return true,
-            Some(Probe::Silent {
-                failed_since_ms, ..
-            }) => Some(*failed_since_ms),
+            Some(Probe::Silent { failed_since_ms, .. }) => Some(*failed_since_ms),
             Some(Probe::Answered(answer)) => answer.bad_since_ms,
             Some(Probe::Unknown) | None => None,
         };
         let long = since.is_some_and(|t| self.observed.now_ms >= t + self.policy.min_healthy_ms);
         let corrupt = self.membership.is_some_and(|membership| {
-            membership
-                .alarms
-                .iter()
-                .any(|a| a.member == member.id && a.kind == AlarmKind::Corrupt)
+            membership.alarms.iter().any(|a| a.member == member.id && a.kind == AlarmKind::Corrupt)
         });
         long || corrupt
     }
@@ -175,10 +155,7 @@ impl SafetyCheck<'_> {
 
     /// Situations in which no action, or almost none, is allowed.
     fn allowed_now(&self, action: &Action) -> Checked {
-        require(
-            !self.observed.desired.paused,
-            "a paused cluster is not changed",
-        )?;
+        require(!self.observed.desired.paused, "a paused cluster is not changed")?;
         if self.is_deleted() {
             return Ok(());
         }
@@ -188,10 +165,7 @@ impl SafetyCheck<'_> {
                     || self.observed.members.iter().any(
                         |m| matches!(&m.probe, Probe::Answered(a) if a.cluster_id != recorded),
                     );
-            require(
-                !other,
-                "no action is taken while a member reports another cluster ID",
-            )?;
+            require(!other, "no action is taken while a member reports another cluster ID")?;
         }
         let harmless = matches!(
             action,
@@ -217,11 +191,7 @@ impl SafetyCheck<'_> {
             membership.members.iter().any(|member| {
                 member.number.is_none()
                     && !self.is_etcd(member)
-                    && !self
-                        .observed
-                        .members
-                        .iter()
-                        .any(|o| member.peer_urls.contains(&o.peer_url))
+                    && !self.observed.members.iter().any(|o| member.peer_urls.contains(&o.peer_url))
             })
         });
         require(
@@ -236,23 +206,14 @@ impl SafetyCheck<'_> {
             let allowed = harmless
                 || self.target_replicas() == 0
                 || self.recovers()
-                || matches!(
-                    action,
-                    Action::DeletePod {
-                        why: Why::VolumeGrows,
-                        ..
-                    }
-                )
+                || matches!(action, Action::DeletePod { why: Why::VolumeGrows, .. })
                 || self.observed.recorded.cluster_id.is_none()
                 || matches!(
                     action,
                     Action::RecordOperation { operation, .. }
                         if matches!(operation.kind, OperationKind::RecoverQuorum { .. })
                 );
-            require(
-                allowed,
-                "without a quorum, only members that have their volume are started",
-            )?;
+            require(allowed, "without a quorum, only members that have their volume are started")?;
         }
         Ok(())
     }
@@ -263,17 +224,13 @@ impl SafetyCheck<'_> {
 
     /// Membership changes belong to the recorded operation.
     fn recorded_operation(&self, action: &Action) -> Checked {
-        let joining = |name: &str| {
-            self.kind()
-                .is_some_and(|kind| kind.joining().contains(&name))
-        };
+        let joining = |name: &str| self.kind().is_some_and(|kind| kind.joining().contains(&name));
         let leaving = |name: &str| self.kind().and_then(OperationKind::leaving) == Some(name);
         match action {
             _ if self.changed_etcd(action).is_some() => Ok(()),
-            Action::MemberAddLearner { name, .. } | Action::MemberPromote { name, .. } => require(
-                joining(name),
-                "a joining member is part of the recorded operation",
-            ),
+            Action::MemberAddLearner { name, .. } | Action::MemberPromote { name, .. } => {
+                require(joining(name), "a joining member is part of the recorded operation")
+            }
             Action::MemberRemove { name, .. } => require(
                 leaving(name) || joining(name),
                 "a removed member is part of the recorded operation",
@@ -288,9 +245,9 @@ impl SafetyCheck<'_> {
             Action::MemberAddLearner { name, expected, .. } => (name, None, expected),
             Action::MemberPromote { name, id, expected }
             | Action::MemberRemove { name, id, expected } => (name, Some(*id), expected),
-            Action::MemberUpdate {
-                name, id, expected, ..
-            } => return self.peer_url(name, *id, expected),
+            Action::MemberUpdate { name, id, expected, .. } => {
+                return self.peer_url(name, *id, expected);
+            }
             Action::MoveLeader { from, to } => return self.leader(*from, *to),
             _ => return Ok(()),
         };
@@ -307,10 +264,7 @@ impl SafetyCheck<'_> {
             (None, Some(object)) => &object.peer_url,
             (None, None) => return Err("a member that joins or leaves has a member object"),
         };
-        let member = membership
-            .members
-            .iter()
-            .find(|m| m.peer_urls.contains(url));
+        let member = membership.members.iter().find(|m| m.peer_urls.contains(url));
         // The budget selects only Pods of the operator.
         let budget_covers = |voters| etcd.map_or_else(|| self.budget_covers(voters), |_| Ok(()));
         require(member.map(|m| m.id) == id, "the ID is that of the member")?;
@@ -319,10 +273,7 @@ impl SafetyCheck<'_> {
         match (action, member) {
             (Action::MemberAddLearner { .. }, None) => {
                 let learners = membership.members.len() - voters;
-                require(
-                    healthy * 2 > voters,
-                    "a learner is added only while a quorum is healthy",
-                )?;
+                require(healthy * 2 > voters, "a learner is added only while a quorum is healthy")?;
                 require(
                     learners == 0 || (voters == 1 && learners == 1),
                     "one learner at a time, two only with a single voter",
@@ -330,14 +281,8 @@ impl SafetyCheck<'_> {
             }
             (Action::MemberPromote { .. }, Some(learner)) => {
                 require(learner.role == Role::Learner, "only a learner is promoted")?;
-                require(
-                    self.healthy(learner),
-                    "a learner is healthy before its promotion",
-                )?;
-                require(
-                    (healthy + 1) * 2 > voters + 1,
-                    "a quorum is healthy after a promotion",
-                )?;
+                require(self.healthy(learner), "a learner is healthy before its promotion")?;
+                require((healthy + 1) * 2 > voters + 1, "a quorum is healthy after a promotion")?;
                 // The loss of the learner was harmless. Next to an unhealthy voter it has to stay
                 // so.
                 require(
@@ -346,10 +291,9 @@ impl SafetyCheck<'_> {
                 )?;
                 budget_covers(voters + 1)
             }
-            (Action::MemberRemove { .. }, Some(leaver)) if leaver.role == Role::Learner => require(
-                healthy * 2 > voters,
-                "a learner is removed only while a quorum is healthy",
-            ),
+            (Action::MemberRemove { .. }, Some(leaver)) if leaver.role == Role::Learner => {
+                require(healthy * 2 > voters, "a learner is removed only while a quorum is healthy")
+            }
             (Action::MemberRemove { .. }, Some(leaver)) => {
                 require(voters > 1, "the last voter is not removed")?;
                 budget_covers(voters)?;
@@ -368,16 +312,10 @@ impl SafetyCheck<'_> {
                         self.long_unhealthy(leaver),
                         "a voter is not removed after a short interruption",
                     )?;
-                    require(
-                        healthy * 2 > voters - 1,
-                        "a quorum is healthy after a removal",
-                    )?;
+                    require(healthy * 2 > voters - 1, "a quorum is healthy after a removal")?;
                     let tolerated = (healthy - 1) * 2 > voters;
                     let still = (healthy - 1) * 2 > voters - 1;
-                    require(
-                        !tolerated || still,
-                        "a removal makes no further crash fatal",
-                    )
+                    require(!tolerated || still, "a removal makes no further crash fatal")
                 }
             }
             _ => Err("only a non-member is added, and only a member is promoted or removed"),
@@ -392,10 +330,7 @@ impl SafetyCheck<'_> {
             "a membership change has the digest of the observed membership",
         )?;
         let member = self.object(name).and_then(|object| self.member_of(object));
-        require(
-            member.map(|member| member.id) == Some(id),
-            "the ID is that of the member",
-        )?;
+        require(member.map(|member| member.id) == Some(id), "the ID is that of the member")?;
         require(
             self.healthy_voters() == self.voters().len(),
             "a peer URL is changed only while all voters are healthy",
@@ -445,12 +380,7 @@ impl SafetyCheck<'_> {
                 require(pod.uid == *uid, "a deleted Pod has the observed UID")?;
                 self.stop(object, pod, *why)
             }
-            Action::EnsurePod {
-                name,
-                start,
-                revision,
-                ..
-            } => {
+            Action::EnsurePod { name, start, revision, .. } => {
                 let Some(object) = self.object(name) else {
                     return Err("a created Pod has a member object");
                 };
@@ -478,9 +408,7 @@ impl SafetyCheck<'_> {
         let ends =
             matches!(&object.volume, Volume::Present(v) if v.phase == VolumePhase::Terminating);
         let votes = match self.membership {
-            Some(_) => self
-                .member_of(object)
-                .is_some_and(|m| m.role == Role::Voter),
+            Some(_) => self.member_of(object).is_some_and(|m| m.role == Role::Voter),
             None => self.may_vote(object),
         };
         if ends && votes {
@@ -505,10 +433,8 @@ impl SafetyCheck<'_> {
                  needed",
             )?;
         }
-        let restarts = matches!(
-            why,
-            Why::Outdated | Why::OutdatedWithoutQuorum | Why::Begun | Why::Recovers
-        );
+        let restarts =
+            matches!(why, Why::Outdated | Why::OutdatedWithoutQuorum | Why::Begun | Why::Recovers);
         require(
             !(restarts && self.observed.desired.storage.ephemeral),
             "a member with an ephemeral volume is not restarted",
@@ -526,10 +452,8 @@ impl SafetyCheck<'_> {
                     PodPhase::CrashLooping { .. } | PodPhase::Pending(_) | PodPhase::Ended
                 );
                 let begun = pod.start == Start::Recover && self.membership.is_none();
-                let recorded = matches!(
-                    self.kind(),
-                    Some(OperationKind::RecoverQuorum { begun: true, .. })
-                );
+                let recorded =
+                    matches!(self.kind(), Some(OperationKind::RecoverQuorum { begun: true, .. }));
                 require(
                     !begun || recorded,
                     "a Pod that may have started a recovery is deleted only if that is recorded",
@@ -549,10 +473,7 @@ impl SafetyCheck<'_> {
                     "a healthy voter is restarted only for a new revision or a larger volume",
                 )?;
                 let recorded = matches!(self.kind(), Some(OperationKind::RollMember { member } | OperationKind::GrowOffline { member }) if *member == object.name);
-                require(
-                    recorded,
-                    "the restart of a healthy voter is the recorded operation",
-                )?;
+                require(recorded, "the restart of a healthy voter is the recorded operation")?;
                 let (voters, healthy) = (self.voters().len(), self.healthy_voters());
                 if voters <= 2 {
                     return require(
@@ -560,16 +481,10 @@ impl SafetyCheck<'_> {
                         "with one or two voters, a restart requires acceptOutage",
                     );
                 }
-                require(
-                    (healthy - 1) * 2 > voters,
-                    "a quorum is healthy during a restart",
-                )?;
+                require((healthy - 1) * 2 > voters, "a quorum is healthy during a restart")?;
                 let leads =
                     self.membership.map(|l| l.leader) == self.member_of(object).map(|m| m.id);
-                require(
-                    !leads,
-                    "a leader transfers its leadership before its restart",
-                )
+                require(!leads, "a leader transfers its leadership before its restart")
             }
             Why::OutdatedWithoutQuorum => {
                 let is_ready = |m: &MemberObject| matches!(&m.pod, Pod::Present(pod) if pod.phase == PodPhase::Running { ready: true });
@@ -668,12 +583,7 @@ impl SafetyCheck<'_> {
     }
 
     fn start(&self, object: &MemberObject, start: Start) -> Checked {
-        let others = || {
-            self.observed
-                .members
-                .iter()
-                .filter(|m| m.name != object.name)
-        };
+        let others = || self.observed.members.iter().filter(|m| m.name != object.name);
         match start {
             Start::New => {
                 let recorded = &self.observed.recorded;
@@ -693,9 +603,7 @@ impl SafetyCheck<'_> {
                 )?;
                 let kept = &self.observed.kept_volumes;
                 require(
-                    kept.iter()
-                        .flatten()
-                        .all(|volume| volume.number < object.number),
+                    kept.iter().flatten().all(|volume| volume.number < object.number),
                     "a cluster is not bootstrapped while newer volumes exist",
                 )
             }
@@ -727,9 +635,7 @@ impl SafetyCheck<'_> {
         let gone = |name: &str| {
             self.is_deleted()
                 || self.membership.is_some()
-                    && self
-                        .object(name)
-                        .is_some_and(|o| self.member_of(o).is_none())
+                    && self.object(name).is_some_and(|o| self.member_of(o).is_none())
         };
         let own = |name: &str| {
             let volume = self.object(name).map(|object| &object.volume);
@@ -737,22 +643,13 @@ impl SafetyCheck<'_> {
         };
         match action {
             Action::DeleteVolume { name, .. } => {
-                require(
-                    gone(name),
-                    "a volume is deleted only after its member was removed",
-                )?;
+                require(gone(name), "a volume is deleted only after its member was removed")?;
                 require(own(name), "a volume of another cluster is not deleted")?;
                 let deletes = self.observed.desired.retention == Retention::Delete;
-                require(
-                    deletes,
-                    "a volume is deleted only if its retention is Delete",
-                )
+                require(deletes, "a volume is deleted only if its retention is Delete")
             }
             Action::ReleaseVolume { name, .. } => {
-                require(
-                    gone(name),
-                    "a volume is released only after its member was removed",
-                )?;
+                require(gone(name), "a volume is released only after its member was removed")?;
                 require(own(name), "a volume of another cluster is not changed")
             }
             Action::DeleteMemberObject { name, .. } => {
@@ -760,9 +657,7 @@ impl SafetyCheck<'_> {
                     gone(name),
                     "a member object is deleted only after its member was removed",
                 )?;
-                let joins = self
-                    .kind()
-                    .is_some_and(|kind| kind.joining().contains(&name.as_str()));
+                let joins = self.kind().is_some_and(|kind| kind.joining().contains(&name.as_str()));
                 require(
                     !joins || self.is_deleted(),
                     "the object of a joining member is not deleted",
@@ -798,14 +693,9 @@ impl SafetyCheck<'_> {
                     "a new member never gets an old volume",
                 )
             }
-            Action::Disarm {
-                member,
-                kind: AlarmKind::Corrupt,
-            } => require(
+            Action::Disarm { member, kind: AlarmKind::Corrupt } => require(
                 member.0 != 0
-                    && self
-                        .membership
-                        .is_some_and(|l| l.members.iter().all(|m| m.id != *member)),
+                    && self.membership.is_some_and(|l| l.members.iter().all(|m| m.id != *member)),
                 "a corrupt member is replaced before its alarm is disarmed",
             ),
             _ => Ok(()),
@@ -816,10 +706,9 @@ impl SafetyCheck<'_> {
     fn records(&self, action: &Action) -> Checked {
         let recorded = &self.observed.recorded;
         match action {
-            Action::RecordClusterId(_) => require(
-                recorded.cluster_id.is_none(),
-                "the cluster ID is recorded once",
-            ),
+            Action::RecordClusterId(_) => {
+                require(recorded.cluster_id.is_none(), "the cluster ID is recorded once")
+            }
             Action::RecordTarget(target) => {
                 let ran = self.observed.members.iter().filter_map(|m| m.last_version);
                 require(
@@ -827,11 +716,7 @@ impl SafetyCheck<'_> {
                     "the target version is not older than one that has run",
                 )
             }
-            Action::RecordOperation {
-                operation,
-                member_number_next,
-                ..
-            } => {
+            Action::RecordOperation { operation, member_number_next, .. } => {
                 let begins = matches!(
                     operation.kind,
                     OperationKind::Bootstrap { .. } | OperationKind::Adopt { .. }
@@ -854,9 +739,7 @@ impl SafetyCheck<'_> {
                 };
                 require(follows, "one operation at a time")
             }
-            Action::UpdateBudget {
-                min_available: Some(min),
-            } => {
+            Action::UpdateBudget { min_available: Some(min) } => {
                 let voters = self.voters().len();
                 let lifted = self.policy.evict_with_outage && voters <= 2;
                 require(
@@ -864,9 +747,7 @@ impl SafetyCheck<'_> {
                     "the disruption budget protects a quorum",
                 )
             }
-            Action::UpdateBudget {
-                min_available: None,
-            } => require(
+            Action::UpdateBudget { min_available: None } => require(
                 !self.policy.budget || self.target_replicas() == 0,
                 "a running cluster has a disruption budget",
             ),

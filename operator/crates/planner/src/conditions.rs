@@ -89,12 +89,7 @@ fn condition(
     reason: &'static str,
     message: impl Into<String>,
 ) -> Condition {
-    Condition {
-        kind,
-        status: status.into(),
-        reason,
-        message: message.into(),
-    }
+    Condition { kind, status: status.into(), reason, message: message.into() }
 }
 
 /// All conditions. `summary` is complete except for them.
@@ -153,12 +148,7 @@ pub(crate) fn conditions(
         condition(Kind::Available, available.0, available.1, counted.as_str()),
         condition(Kind::Progressing, works, why_at_work, progress.as_str()),
         condition(Kind::Degraded, degraded.0, degraded.1, counted),
-        condition(
-            Kind::QuorumHealthy,
-            quorum_healthy.0,
-            quorum_healthy.1,
-            tolerated,
-        ),
+        condition(Kind::QuorumHealthy, quorum_healthy.0, quorum_healthy.1, tolerated),
         condition(Kind::Reconciling, works, why_at_work, progress),
         condition(
             Kind::Stalled,
@@ -281,11 +271,7 @@ fn without_quorum(facts: &Facts<'_>, state: Phase, waiting: &[WaitingOn]) -> Str
         let volumes = objects.filter(|object| facts::has_usable_volume(object));
         return format!(
             "{}: {}, {} kept",
-            if state == Phase::Hibernated {
-                "hibernated"
-            } else {
-                "hibernating"
-            },
+            if state == Phase::Hibernated { "hibernated" } else { "hibernating" },
             count(facts.objects.len(), "member"),
             count(volumes.count(), "volume")
         );
@@ -399,21 +385,17 @@ impl Evictions {
         let few = self.voters.max(self.replicas) <= 2;
         let (status, reason, message) = match self.budget {
             Budget::Absent => (Truth::True, "Disabled", "there is no PodDisruptionBudget"),
-            Budget::Unknown => (
-                Truth::Unknown,
-                "NoTolerance",
-                "the PodDisruptionBudget could not be read",
-            ),
+            Budget::Unknown => {
+                (Truth::Unknown, "NoTolerance", "the PodDisruptionBudget could not be read")
+            }
             Budget::Present(0) => (
                 Truth::True,
                 "EvictionAllowed",
                 "evictions are allowed, although each one is an outage until the pod runs again",
             ),
-            Budget::Present(min_available) if self.counted > min_available as usize => (
-                Truth::True,
-                "Tolerant",
-                "one voter may be evicted at a time",
-            ),
+            Budget::Present(min_available) if self.counted > min_available as usize => {
+                (Truth::True, "Tolerant", "one voter may be evicted at a time")
+            }
             Budget::Present(_) if few && !self.allowed_without_tolerance => (
                 Truth::False,
                 "NoTolerance",
@@ -438,13 +420,8 @@ mod tests {
     #[test]
     fn evictable_shows_what_the_disruption_budget_allows() {
         let evictable = |budget, allowed_without_tolerance, voters, replicas, counted| {
-            let evictions = Evictions {
-                budget,
-                allowed_without_tolerance,
-                voters,
-                replicas,
-                counted,
-            };
+            let evictions =
+                Evictions { budget, allowed_without_tolerance, voters, replicas, counted };
             let condition = evictions.condition();
             let names_field = condition.message.contains("withoutTolerance");
             (condition.status, names_field)

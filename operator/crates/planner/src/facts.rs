@@ -55,10 +55,7 @@ impl<'a> Facts<'a> {
             objects,
         };
         if let Some(membership) = membership {
-            let members = membership
-                .members
-                .iter()
-                .map(|member| facts.counted(member));
+            let members = membership.members.iter().map(|member| facts.counted(member));
             facts.view.members = members.collect();
         }
         facts
@@ -75,49 +72,33 @@ impl<'a> Facts<'a> {
             id: member.id,
             role: member.role,
             started: !member.name.is_empty(),
-            connected_for: answer
-                .and_then(|answer| answer.good_since_ms)
-                .map(|_| Duration::MAX),
+            connected_for: answer.and_then(|answer| answer.good_since_ms).map(|_| Duration::MAX),
             health: self.health(member, object),
             matched: answer.map(|answer| answer.raft_index),
         }
     }
 
     pub(crate) fn object(&self, name: &str) -> Option<&'a MemberObject> {
-        self.objects
-            .iter()
-            .copied()
-            .find(|object| object.name == name)
+        self.objects.iter().copied().find(|object| object.name == name)
     }
 
     /// The object of a member. The peer URL identifies it, because a new member has no name yet.
     pub(crate) fn object_of(&self, member: &ClusterMember) -> Option<&'a MemberObject> {
-        self.objects
-            .iter()
-            .copied()
-            .find(|object| member.peer_urls.contains(&object.peer_url))
+        self.objects.iter().copied().find(|object| member.peer_urls.contains(&object.peer_url))
     }
 
     pub(crate) fn member_of(&self, object: &MemberObject) -> Option<&'a ClusterMember> {
-        self.membership?
-            .members
-            .iter()
-            .find(|member| member.peer_urls.contains(&object.peer_url))
+        self.membership?.members.iter().find(|member| member.peer_urls.contains(&object.peer_url))
     }
 
     pub(crate) fn object_of_id(&self, id: MemberId) -> Option<&'a MemberObject> {
-        let member = self
-            .membership?
-            .members
-            .iter()
-            .find(|member| member.id == id)?;
+        let member = self.membership?.members.iter().find(|member| member.id == id)?;
         self.object_of(member)
     }
 
     /// The member's name, or its ID if it has no object.
     pub(crate) fn name_of(&self, id: MemberId) -> String {
-        self.object_of_id(id)
-            .map_or_else(|| id.to_string(), |object| object.name.clone())
+        self.object_of_id(id).map_or_else(|| id.to_string(), |object| object.name.clone())
     }
 
     pub(crate) fn role(&self, object: &MemberObject) -> Option<Role> {
@@ -150,9 +131,7 @@ impl<'a> Facts<'a> {
         let mut nodes: Vec<(Option<&str>, Vec<&MemberObject>)> = Vec::new();
         for voter in self.voter_objects().filter(|voter| self.healthy(voter)) {
             let node = pod(voter).and_then(|pod| pod.node.as_deref());
-            let shared = nodes
-                .iter_mut()
-                .find(|(other, _)| node.is_some() && *other == node);
+            let shared = nodes.iter_mut().find(|(other, _)| node.is_some() && *other == node);
             match shared {
                 Some((_, voters)) => voters.push(voter),
                 None => nodes.push((node, vec![voter])),
@@ -194,33 +173,22 @@ impl<'a> Facts<'a> {
             return Vec::new();
         }
         let shared = nodes.into_iter().filter(|(_, voters)| voters.len() > 1);
-        shared
-            .filter_map(|(node, voters)| Some((node?, voters)))
-            .collect()
+        shared.filter_map(|(node, voters)| Some((node?, voters))).collect()
     }
 
     /// Sorted by number.
     pub(crate) fn voter_objects(&self) -> impl Iterator<Item = &'a MemberObject> + '_ {
-        self.objects
-            .iter()
-            .copied()
-            .filter(|object| self.role(object) == Some(Role::Voter))
+        self.objects.iter().copied().filter(|object| self.role(object) == Some(Role::Voter))
     }
 
     /// Sorted by number.
     pub(crate) fn learner_objects(&self) -> impl Iterator<Item = &'a MemberObject> + '_ {
-        self.objects
-            .iter()
-            .copied()
-            .filter(|object| self.role(object) == Some(Role::Learner))
+        self.objects.iter().copied().filter(|object| self.role(object) == Some(Role::Learner))
     }
 
     /// The voters that were known last, for when the membership cannot be read.
     pub(crate) fn last_voters(&self) -> impl Iterator<Item = &'a MemberObject> + '_ {
-        self.objects
-            .iter()
-            .copied()
-            .filter(|object| object.last_role == Some(Role::Voter))
+        self.objects.iter().copied().filter(|object| object.last_role == Some(Role::Voter))
     }
 
     pub(crate) fn target(&self) -> Option<&'a Target> {
@@ -232,8 +200,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(crate) fn is_overdue(&self) -> bool {
-        self.operation()
-            .is_some_and(|operation| self.observed.now_ms > operation.deadline_ms)
+        self.operation().is_some_and(|operation| self.observed.now_ms > operation.deadline_ms)
     }
 
     /// There is no quorum because the operator has stopped members, and they are starting again:
@@ -260,10 +227,7 @@ impl<'a> Facts<'a> {
 
     /// A number that no member and no volume has ever had.
     pub(crate) fn next_number(&self) -> u64 {
-        let objects = self
-            .objects
-            .iter()
-            .map(|object| object.number.saturating_add(1));
+        let objects = self.objects.iter().map(|object| object.number.saturating_add(1));
         let kept = self.kept_volumes().iter();
         let numbers = objects.chain(kept.map(|volume| volume.number.saturating_add(1)));
         let recorded = self.observed.recorded.member_number_next;
@@ -299,10 +263,7 @@ impl<'a> Facts<'a> {
     /// needs.
     pub(crate) fn last_count(&self) -> (usize, usize, usize) {
         let voters = self.last_voters().count();
-        let answering = self
-            .last_voters()
-            .filter(|voter| answer(voter).is_some())
-            .count();
+        let answering = self.last_voters().filter(|voter| answer(voter).is_some()).count();
         (voters, answering, need(voters))
     }
 }

@@ -110,16 +110,10 @@ fn cannot_start(object: &MemberObject, how: Broken, observed: &Observed) -> Stri
         _ => format!("{name} cannot start: {how}"),
     };
     match pod(object) {
-        Some(PodFacts {
-            problem: Some(problem),
-            ..
-        }) => {
+        Some(PodFacts { problem: Some(problem), .. }) => {
             let _ = write!(text, ": {problem}");
         }
-        Some(PodFacts {
-            phase: PodPhase::CrashLooping { .. },
-            ..
-        }) => {
+        Some(PodFacts { phase: PodPhase::CrashLooping { .. }, .. }) => {
             let _ = write!(text, "; see `kubectl logs --previous {name}`");
         }
         _ => {}
@@ -152,20 +146,11 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
         }
         PodPhase::Running { .. } if silent && pod.problem.is_some() => {
             let (since, problem) = (Span(for_ms), pod.problem.as_ref()?);
-            Some(format!(
-                "{name} runs and has not answered for {since}: {problem}"
-            ))
+            Some(format!("{name} runs and has not answered for {since}: {problem}"))
         }
         PodPhase::Running { .. } if for_ms >= LONG_MS => {
-            let state = if silent {
-                "has not answered"
-            } else {
-                "answers, but has served no read"
-            };
-            Some(format!(
-                "{name} runs and {state} for {}; see `kubectl logs {name}`",
-                Span(for_ms)
-            ))
+            let state = if silent { "has not answered" } else { "answers, but has served no read" };
+            Some(format!("{name} runs and {state} for {}; see `kubectl logs {name}`", Span(for_ms)))
         }
         _ => None,
     }
@@ -180,11 +165,7 @@ fn others_may_decide(members: &[String], observed: &Observed) -> Option<String> 
             nodes.push(node);
         }
     }
-    let do_not = if nodes.len() == 1 {
-        "does not"
-    } else {
-        "do not"
-    };
+    let do_not = if nodes.len() == 1 { "does not" } else { "do not" };
     Some(format!(
         "{} may still run on {}, which {do_not} report, and could form a quorum without the \
          survivor; {}",
@@ -200,10 +181,7 @@ fn delete_nodes(nodes: &[&str]) -> String {
         [node] => (*node, "is"),
         _ => ("they", "are"),
     };
-    format!(
-        "if {it} {is} lost for good, run `kubectl delete node {}`",
-        nodes.join(" ")
-    )
+    format!("if {it} {is} lost for good, run `kubectl delete node {}`", nodes.join(" "))
 }
 
 /// Names the change of the spec that waits, and the operation that it waits for.
@@ -358,9 +336,7 @@ fn ended(kind: &OperationKind, outcome: Outcome, observed: &Observed) -> String 
 fn failing_ms(object: &MemberObject, observed: &Observed) -> Option<u64> {
     let since = match &object.probe {
         Probe::Unknown => None,
-        Probe::Silent {
-            failed_since_ms, ..
-        } => Some(*failed_since_ms),
+        Probe::Silent { failed_since_ms, .. } => Some(*failed_since_ms),
         Probe::Answered(answer) => answer.bad_since_ms,
     };
     since.map(|since| observed.now_ms.saturating_sub(since))

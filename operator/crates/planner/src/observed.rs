@@ -81,11 +81,7 @@ impl Version {
     pub fn parse(text: &str) -> Option<Version> {
         let mut parts = text.split('.').map(str::parse);
         let mut next = || parts.next()?.ok();
-        let version = Version {
-            major: next()?,
-            minor: next()?,
-            patch: next()?,
-        };
+        let version = Version { major: next()?, minor: next()?, patch: next()? };
         parts.next().is_none().then_some(version)
     }
 }

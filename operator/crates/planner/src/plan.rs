@@ -39,10 +39,7 @@ pub struct Plan {
 
 /// Plans the next action for a cluster. The result depends on the arguments only.
 pub fn plan(observed: &Observed, policy: &Policy) -> Plan {
-    let mut planner = Planner {
-        facts: Facts::of(observed, policy),
-        waiting: Vec::new(),
-    };
+    let mut planner = Planner { facts: Facts::of(observed, policy), waiting: Vec::new() };
     let action = planner.decide();
     planner.omit_passing_refusals();
     planner.report_deleted_claims();
@@ -50,11 +47,7 @@ pub fn plan(observed: &Observed, policy: &Policy) -> Plan {
     planner.report_shared_nodes();
     let Planner { facts, waiting } = planner;
     let summary = Summary::of(&facts, action.as_ref(), &waiting);
-    Plan {
-        action,
-        waiting,
-        summary,
-    }
+    Plan { action, waiting, summary }
 }
 
 /// The result of a stage.
@@ -158,22 +151,16 @@ impl<'a> Planner<'a> {
             }
             // The stage `alarms` has noted it.
             _ if action.remedy().is_some() => {}
-            _ => self.note(WaitingOn::ActionFailed {
-                action: Box::new(action.clone()),
-                why,
-                in_ms,
-            }),
+            _ => {
+                self.note(WaitingOn::ActionFailed { action: Box::new(action.clone()), why, in_ms })
+            }
         }
         in_ms > 0
     }
 
     /// Acts, unless the same action has failed and its delay has not passed.
     fn attempt(&mut self, action: Action) -> Next {
-        if self.is_delayed(&action) {
-            Next::Wait
-        } else {
-            Next::Act(action)
-        }
+        if self.is_delayed(&action) { Next::Wait } else { Next::Act(action) }
     }
 
     /// The first action for any of the members. A member that waits does not delay the others: the
@@ -197,10 +184,7 @@ impl<'a> Planner<'a> {
     /// act. The reasons of these voters remain.
     fn omit_passing_refusals(&mut self) {
         let refuses = |reason: &WaitingOn| {
-            matches!(
-                reason,
-                WaitingOn::QuorumUnsafe(_) | WaitingOn::UnhealthyVoter { .. }
-            )
+            matches!(reason, WaitingOn::QuorumUnsafe(_) | WaitingOn::UnhealthyVoter { .. })
         };
         if !self.waiting.iter().any(refuses) {
             return;
@@ -211,11 +195,7 @@ impl<'a> Planner<'a> {
         }
         let voters = self.facts.voter_objects();
         let unhealthy: Vec<_> = voters.filter(|voter| !self.facts.healthy(voter)).collect();
-        if !unhealthy.is_empty()
-            && unhealthy
-                .iter()
-                .all(|voter| self.facts.is_on_its_way(voter))
-        {
+        if !unhealthy.is_empty() && unhealthy.iter().all(|voter| self.facts.is_on_its_way(voter)) {
             self.waiting.retain(|reason| !refuses(reason));
             for voter in unhealthy {
                 self.wait_for(voter);
@@ -247,9 +227,7 @@ impl<'a> Planner<'a> {
     fn report_deleted_claims(&mut self) {
         for object in self.facts.objects.clone() {
             if claim_deleted(object) && self.facts.has_data(object) {
-                self.note(WaitingOn::VolumeClaimDeleted {
-                    member: object.name.clone(),
-                });
+                self.note(WaitingOn::VolumeClaimDeleted { member: object.name.clone() });
             }
         }
     }
@@ -279,10 +257,7 @@ impl<'a> Planner<'a> {
     }
 
     fn unreadable(&mut self, member: &str, what: Part) -> Next {
-        self.wait(WaitingOn::Unreadable {
-            member: member.to_owned(),
-            what,
-        })
+        self.wait(WaitingOn::Unreadable { member: member.to_owned(), what })
     }
 
     /// Records a new operation that takes this many new member numbers.
@@ -297,9 +272,7 @@ impl<'a> Planner<'a> {
                 id: observed.recorded.operation_id_next,
                 kind,
                 started_ms: observed.now_ms,
-                deadline_ms: observed
-                    .now_ms
-                    .saturating_add(self.facts.policy.operation_timeout_ms),
+                deadline_ms: observed.now_ms.saturating_add(self.facts.policy.operation_timeout_ms),
             },
             member_number_next: self.facts.next_number().saturating_add(numbers),
             counts_as_replacement: replacement,
@@ -314,11 +287,7 @@ impl<'a> Planner<'a> {
             OperationKind::RecoverQuorum { order, .. } => Some(order.clone()),
             _ => None,
         };
-        Next::Act(Action::FinishOperation {
-            id: operation.id,
-            outcome,
-            recovery_done,
-        })
+        Next::Act(Action::FinishOperation { id: operation.id, outcome, recovery_done })
     }
 
     fn revision(&self) -> String {
@@ -343,12 +312,7 @@ impl<'a> Planner<'a> {
             });
             revision = runs.to_owned();
         }
-        self.attempt(Action::EnsureMemberObject {
-            name: name.to_owned(),
-            number,
-            seed,
-            revision,
-        })
+        self.attempt(Action::EnsureMemberObject { name: name.to_owned(), number, seed, revision })
     }
 
     /// Sets the revision of a member object, provided that the API server accepts a Pod of it.
@@ -400,10 +364,7 @@ impl<'a> Planner<'a> {
             return Next::Act(action);
         }
         let membership = match start {
-            Start::Existing => self
-                .facts
-                .membership
-                .map(|membership| membership.digest.clone()),
+            Start::Existing => self.facts.membership.map(|membership| membership.digest.clone()),
             Start::New | Start::Recover => None,
         };
         self.attempt(Action::EnsurePod {
@@ -487,10 +448,7 @@ impl<'a> Planner<'a> {
                 (_, Some(how)) => self.wait(WaitingOn::MemberCannotStart { member, how }),
                 // The rejection is noted where the Pod is created.
                 (_, None) if self.facts.rejected(&member, &object.revision) => Next::Wait,
-                (_, None) => self.wait(WaitingOn::MemberStarting {
-                    member,
-                    pending: None,
-                }),
+                (_, None) => self.wait(WaitingOn::MemberStarting { member, pending: None }),
             };
         };
         if let Some(mut how) = broken(pod) {
@@ -505,10 +463,7 @@ impl<'a> Planner<'a> {
         }
         if pod.phase == PodPhase::Terminating {
             let node_silent = pod.node_silent;
-            return self.wait(WaitingOn::PodTerminating {
-                member,
-                node_silent,
-            });
+            return self.wait(WaitingOn::PodTerminating { member, node_silent });
         }
         if pod.node_silent && !self.facts.healthy(object) {
             return self.wait(WaitingOn::NodeSilent { member });
@@ -535,18 +490,12 @@ impl<'a> Planner<'a> {
             return self.wait(WaitingOn::MemberStarting { member, pending });
         };
         if self.facts.corrupt(object) {
-            return self.wait(WaitingOn::AlarmRaised {
-                member: Some(member),
-                kind: AlarmKind::Corrupt,
-            });
+            return self
+                .wait(WaitingOn::AlarmRaised { member: Some(member), kind: AlarmKind::Corrupt });
         }
         let allowed = self.facts.policy.lag_max;
         if let Some(behind) = self.facts.lag(object).filter(|behind| *behind > allowed) {
-            return self.wait(WaitingOn::LearnerCatchingUp {
-                member,
-                behind,
-                allowed,
-            });
+            return self.wait(WaitingOn::LearnerCatchingUp { member, behind, allowed });
         }
         let reason = WaitingOn::MemberSettling {
             member,
@@ -585,9 +534,7 @@ impl<'a> Planner<'a> {
 
     /// The member is in the membership and has started at least once.
     fn has_started(&self, object: &MemberObject) -> bool {
-        self.facts
-            .member_of(object)
-            .is_some_and(|member| !member.name.is_empty())
+        self.facts.member_of(object).is_some_and(|member| !member.name.is_empty())
     }
 
     fn is_voter(&self, object: &MemberObject) -> bool {

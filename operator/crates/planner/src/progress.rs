@@ -106,12 +106,7 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
     let removals = |members: &[&ClusterMember]| {
         let mut names: Vec<String> = members.iter().map(|it| facts.member_name(it)).collect();
         names.sort_by(|a, b| (b.len(), b).cmp(&(a.len(), a)));
-        let stops = |name: &str| {
-            migration
-                .stateful_set
-                .iter()
-                .any(|it| it.ordinal(name).is_some())
-        };
+        let stops = |name: &str| migration.stateful_set.iter().any(|it| it.ordinal(name).is_some());
         let steps = names.into_iter().map(|name| match stops(&name) {
             true => format!("stop and remove {name}"),
             false => format!("remove {name}"),
@@ -134,11 +129,7 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
     let mut serves_early = voters > 0;
     let is_replaced = migration.stage == Some(Stage::Replaced);
     for (name, learner) in joining(facts, migration, &new).filter(|_| !is_replaced) {
-        let steps = if after.is_empty() {
-            &mut before
-        } else {
-            &mut after
-        };
+        let steps = if after.is_empty() { &mut before } else { &mut after };
         match learner {
             None => steps.push(format!("add {name} as a learner")),
             Some(it) if !facts.is_healthy(it) => steps.push(format!("let {name} catch up")),
@@ -150,11 +141,7 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
         let steps = if is_early { &mut before } else { &mut after };
         steps.push(format!("promote {name}"));
     }
-    let steps = if serves_early {
-        &mut before
-    } else {
-        &mut after
-    };
+    let steps = if serves_early { &mut before } else { &mut after };
     steps.extend(routes(migration.to));
     let has_joined = before.is_empty();
     if !facts.is_approved(migration) {
@@ -175,18 +162,14 @@ fn joining<'a>(
     new: &[&'a ClusterMember],
 ) -> impl Iterator<Item = (String, Option<&'a ClusterMember>)> + use<'a> {
     let learners = new.iter().filter(|member| member.role == Role::Learner);
-    let mut all: Vec<_> = learners
-        .map(|it| (facts.member_name(it), Some(*it)))
-        .collect();
+    let mut all: Vec<_> = learners.map(|it| (facts.member_name(it), Some(*it))).collect();
     let wanted = facts.voters_wanted(migration);
     let missing = wanted.saturating_sub(new.len() - all.len());
     let others: Vec<String> = match migration.to {
         Side::Own => {
             let numbers = (0..wanted as u64).map(|more| facts.next_number().saturating_add(more));
             let added = facts.being_added().map(str::to_owned).into_iter();
-            added
-                .chain(numbers.map(|number| facts.name_for(number)))
-                .collect()
+            added.chain(numbers.map(|number| facts.name_for(number))).collect()
         }
         Side::Etcd => {
             let is_member = |url| new.iter().any(|member| member.peer_urls.contains(url));

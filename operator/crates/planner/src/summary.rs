@@ -93,14 +93,8 @@ impl Summary {
     pub(crate) fn of(facts: &Facts<'_>, action: Option<&Action>, waiting: &[WaitingOn]) -> Summary {
         let mut summary = Summary {
             phase: phase(facts, action, waiting),
-            quorum: facts
-                .membership
-                .map(|membership| arithmetic(facts, membership.leader)),
-            members: facts
-                .objects
-                .iter()
-                .map(|object| member(facts, object, waiting))
-                .collect(),
+            quorum: facts.membership.map(|membership| arithmetic(facts, membership.leader)),
+            members: facts.objects.iter().map(|object| member(facts, object, waiting)).collect(),
             operation: operation(facts, action),
             cancelled: action
                 .filter(|action| is_cancellation(action))
@@ -119,10 +113,7 @@ fn is_cancellation(action: &Action) -> bool {
     let Action::FinishOperation { outcome, .. } = action else {
         return false;
     };
-    matches!(
-        outcome,
-        Outcome::CameBack | Outcome::NotWanted | Outcome::CannotJoin
-    )
+    matches!(outcome, Outcome::CameBack | Outcome::NotWanted | Outcome::CannotJoin)
 }
 
 fn phase(facts: &Facts<'_>, action: Option<&Action>, waiting: &[WaitingOn]) -> Phase {
@@ -145,20 +136,12 @@ pub(crate) fn phase_unless_paused(
     }
     if action.is_none() && has(WaitingOn::is_stalled) {
         let lost = has(|reason| matches!(reason, WaitingOn::QuorumLost { .. }));
-        return if lost {
-            Phase::QuorumLost
-        } else {
-            Phase::Stalled
-        };
+        return if lost { Phase::QuorumLost } else { Phase::Stalled };
     }
     let hibernates = facts.target().is_some_and(|target| target.replicas == 0);
     if hibernates && desired.replicas == 0 {
         let down = facts.objects.iter().all(|object| object.pod == Pod::Absent);
-        return if down && action.is_none() {
-            Phase::Hibernated
-        } else {
-            Phase::Hibernating
-        };
+        return if down && action.is_none() { Phase::Hibernated } else { Phase::Hibernating };
     }
     if facts.observed.recorded.cluster_id.is_none() {
         return Phase::Bootstrapping;

@@ -91,11 +91,7 @@ pub enum WaitingOn {
     /// A member is healthy, but Kubernetes does not report its Pod as ready.
     PodNotReady { member: String },
     /// A member's probes succeed, but not for long enough to count as healthy.
-    MemberSettling {
-        member: String,
-        for_ms: u64,
-        needed_ms: u64,
-    },
+    MemberSettling { member: String, for_ms: u64, needed_ms: u64 },
     PodTerminating {
         member: String,
         /// Its node does not report. The Pod may stay so, and the member may return.
@@ -111,11 +107,7 @@ pub enum WaitingOn {
         allowed: u64,
     },
     /// A failed member will be replaced if it stays unhealthy.
-    ReplacementDue {
-        member: String,
-        why: Replace,
-        in_ms: u64,
-    },
+    ReplacementDue { member: String, why: Replace, in_ms: u64 },
     /// The limit of replacements per hour is reached.
     ReplacementsUsedUp {
         member: String,
@@ -138,11 +130,7 @@ pub enum WaitingOn {
         next: i64,
     },
     /// The version in the spec cannot follow the one that members run.
-    VersionRefused {
-        from: Version,
-        to: Version,
-        why: VersionRefused,
-    },
+    VersionRefused { from: Version, to: Version, why: VersionRefused },
     /// The spec has an even number of replicas, and the policy does not allow that.
     EvenReplicasRefused { replicas: u32 },
     /// With one or two voters a restart is an outage, and the policy does not accept it.

@@ -55,10 +55,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         ),
         several => {
             let names: Vec<&str> = several.iter().map(|one| name_of(&one.metadata)).collect();
-            bail!(
-                "{cluster} has the schedules {}; select one with --schedule",
-                names.join(", ")
-            )
+            bail!("{cluster} has the schedules {}; select one with --schedule", names.join(", "))
         }
     };
     if flags.keep_as.is_some() {
@@ -69,10 +66,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     follow(flags.wait_timeout, || {
         let backup: QuorateBackup = kubectl.get(&[BACKUPS, name])?;
         let message = backup.message();
-        ensure!(
-            backup.phase() != BackupPhase::Failed,
-            "{name} has failed: {message}"
-        );
+        ensure!(backup.phase() != BackupPhase::Failed, "{name} has failed: {message}");
         Ok(match backup.snapshot() {
             Some(snapshot) => ControlFlow::Break(format!("{message}: {}", snapshot.uri)),
             None => ControlFlow::Continue(message.to_owned()),
@@ -137,28 +131,19 @@ impl Overview {
             metadata.namespace.as_ref() == Some(&cluster.metadata.namespace)
                 && name == cluster.metadata.name
         };
-        let schedules = self
-            .schedules
-            .iter()
-            .filter(|one| is_own(&one.metadata, &one.spec.cluster_name));
-        let backups = self
-            .backups
-            .iter()
-            .filter(|one| is_own(&one.metadata, &one.spec.cluster_name));
-        Self {
-            schedules: schedules.cloned().collect(),
-            backups: backups.cloned().collect(),
-        }
+        let schedules =
+            self.schedules.iter().filter(|one| is_own(&one.metadata, &one.spec.cluster_name));
+        let backups =
+            self.backups.iter().filter(|one| is_own(&one.metadata, &one.spec.cluster_name));
+        Self { schedules: schedules.cloned().collect(), backups: backups.cloned().collect() }
     }
 
     pub(crate) fn add_to(&self, mut cluster: Value) -> Value {
         let (schedules, backups) = (self.schedules.iter(), self.backups.iter());
-        cluster["backupSchedules"] = schedules
-            .map(|one| json!({"name": one.metadata.name, "status": one.status}))
-            .collect();
-        cluster["backups"] = backups
-            .map(|one| json!({"name": one.metadata.name, "status": one.status}))
-            .collect();
+        cluster["backupSchedules"] =
+            schedules.map(|one| json!({"name": one.metadata.name, "status": one.status})).collect();
+        cluster["backups"] =
+            backups.map(|one| json!({"name": one.metadata.name, "status": one.status})).collect();
         cluster
     }
 
@@ -166,10 +151,8 @@ impl Overview {
         let mut text = String::new();
         for schedule in &self.schedules {
             let status = schedule.status.clone().unwrap_or_default();
-            let ready = status
-                .conditions
-                .iter()
-                .find(|one| one.type_ == ConditionType::Ready.as_str());
+            let ready =
+                status.conditions.iter().find(|one| one.type_ == ConditionType::Ready.as_str());
             let state = or_dash(ready.map(|ready| format!("{}: {}", ready.reason, ready.message)));
             text += &format!("\n  schedule {}: {state}\n", name_of(&schedule.metadata));
             if let Some(next) = &status.next_schedule_time {
@@ -194,13 +177,7 @@ impl Overview {
             [
                 name_of(&backup.metadata).to_owned(),
                 format!("{:?}", backup.phase()),
-                or_dash(
-                    backup
-                        .metadata
-                        .creation_timestamp
-                        .as_ref()
-                        .map(|time| age(time, now)),
-                ),
+                or_dash(backup.metadata.creation_timestamp.as_ref().map(|time| age(time, now))),
                 backup.message().to_owned(),
             ]
         }));

@@ -63,15 +63,10 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     let claims: Vec<PersistentVolumeClaim> =
         kubectl.select("persistentvolumeclaims", &selector, all)?;
     let (members, clusters) = (kubectl.list(MEMBERS, all)?, kubectl.list(CLUSTERS, all)?);
-    let unused = claims
-        .iter()
-        .filter_map(|claim| unused(claim, &clusters, &members));
+    let unused = claims.iter().filter_map(|claim| unused(claim, &clusters, &members));
     let unused: Vec<Unused> = unused.collect();
     if flags.output.is_json() {
-        return print(&format!(
-            "{:#}\n",
-            json!({"version": VERSION, "claims": unused})
-        ));
+        return print(&format!("{:#}\n", json!({"version": VERSION, "claims": unused})));
     }
     if unused.is_empty() {
         eprintln!("No unused volume claim found.");
@@ -86,10 +81,7 @@ fn unused(claim: &PersistentVolumeClaim, clusters: &[Value], members: &[Value]) 
     let meta = &claim.metadata;
     let (namespace, name) = (meta.namespace.clone()?, meta.name.clone()?);
     let label = |key: &str| meta.labels.as_ref()?.get(key).cloned();
-    let (cluster, member) = (
-        label(CLUSTER_LABEL)?,
-        manifests::member_of_volume_claim(&name)?,
-    );
+    let (cluster, member) = (label(CLUSTER_LABEL)?, manifests::member_of_volume_claim(&name)?);
     manifests::member_number(&cluster, member)?;
     let is = |object: &Value, name: &str| {
         object["metadata"]["namespace"] == namespace && object["metadata"]["name"] == name
@@ -124,15 +116,7 @@ fn unused(claim: &PersistentVolumeClaim, clusters: &[Value], members: &[Value]) 
 }
 
 fn table(unused: Vec<Unused>, now: Timestamp) -> String {
-    let titles = [
-        "NAMESPACE",
-        "CLAIM",
-        "CLUSTER",
-        "CLUSTER UID",
-        "SIZE",
-        "AGE",
-        "REASON",
-    ];
+    let titles = ["NAMESPACE", "CLAIM", "CLUSTER", "CLUSTER UID", "SIZE", "AGE", "REASON"];
     let mut rows = vec![titles.map(str::to_owned)];
     rows.extend(unused.into_iter().map(|one| {
         [

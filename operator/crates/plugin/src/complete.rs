@@ -42,11 +42,8 @@ pub(crate) fn candidates(words: &[String]) -> Result<()> {
         None => ("", words),
     };
     let (all, directive) = complete(current, before);
-    let mut text: String = all
-        .iter()
-        .filter(|one| one.starts_with(current))
-        .map(|one| format!("{one}\n"))
-        .collect();
+    let mut text: String =
+        all.iter().filter(|one| one.starts_with(current)).map(|one| format!("{one}\n")).collect();
     text.push_str(&format!(":{directive}\n"));
     print(&text)
 }
@@ -60,9 +57,7 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
         before.into_iter().partition(|word| word.starts_with('-'));
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     // Only the last flag can lack its value.
-    let open = flags
-        .pop_if(|last| cli::needs_value(&plugin, last))
-        .unwrap_or_default();
+    let open = flags.pop_if(|last| cli::needs_value(&plugin, last)).unwrap_or_default();
     flags.retain(|flag| KubectlFlags::contain(flag));
     let kubectl = Kubectl::with(flags);
     if let Some(flag) = open.strip_prefix("--") {
@@ -100,9 +95,7 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
 fn value_of(flag: &str, kubectl: &Kubectl, words: &[&str]) -> (Vec<String>, u8) {
     let lines = |words: &[&str], prefix: &str| -> Vec<String> {
         let text = kubectl.output(words).unwrap_or_default();
-        text.lines()
-            .map(|line| line.strip_prefix(prefix).unwrap_or(line).to_owned())
-            .collect()
+        text.lines().map(|line| line.strip_prefix(prefix).unwrap_or(line).to_owned()).collect()
     };
     let found = match flag {
         "namespace" => lines(&["get", "namespaces", "--output=name"], "namespace/"),
@@ -110,14 +103,10 @@ fn value_of(flag: &str, kubectl: &Kubectl, words: &[&str]) -> (Vec<String>, u8) 
         "cluster" => lines(&["config", "get-clusters"], ""),
         "user" => lines(&["config", "get-users"], ""),
         "from" => clusters(kubectl),
-        "backup" => lines(
-            &["get", BACKUPS, "--output=name"],
-            "quoratebackup.quorate.dev/",
-        ),
-        "schedule" => lines(
-            &["get", SCHEDULES, "--output=name"],
-            "quoratebackupschedule.quorate.dev/",
-        ),
+        "backup" => lines(&["get", BACKUPS, "--output=name"], "quoratebackup.quorate.dev/"),
+        "schedule" => {
+            lines(&["get", SCHEDULES, "--output=name"], "quoratebackupschedule.quorate.dev/")
+        }
         "output" => vec!["json".to_owned()],
         "survivor" => match words {
             [_, cluster] => members(kubectl, cluster, |role| role != Role::Learner),
@@ -139,14 +128,7 @@ fn members(kubectl: &Kubectl, cluster: &str, wanted: impl Fn(Role) -> bool) -> V
     members
         .into_iter()
         .filter(|one| one.spec.cluster_name == cluster)
-        .filter(|one| {
-            wanted(
-                one.status
-                    .as_ref()
-                    .map(|status| status.role)
-                    .unwrap_or_default(),
-            )
-        })
+        .filter(|one| wanted(one.status.as_ref().map(|status| status.role).unwrap_or_default()))
         .map(|one| one.metadata.name)
         .collect()
 }

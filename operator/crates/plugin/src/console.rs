@@ -44,15 +44,9 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     let kubectl = Kubectl::with(flags.kubectl.given());
     let cluster = kubectl.cluster(&flags.name)?;
     let members = cluster.own(&kubectl.members(false)?);
-    let first = query::healthiest_first(&cluster, &members)
-        .into_iter()
-        .next();
-    let pod = (flags.pod.clone().or(first)).with_context(|| {
-        format!(
-            "{} has no members; see `kubectl quorate status`",
-            flags.name
-        )
-    })?;
+    let first = query::healthiest_first(&cluster, &members).into_iter().next();
+    let pod = (flags.pod.clone().or(first))
+        .with_context(|| format!("{} has no members; see `kubectl quorate status`", flags.name))?;
     let connect = query::connect_flags(&cluster, &members);
     let mut words = vec!["exec", "-i", &pod, "-c", manifests::CONTAINER, "--"];
     words.extend(["quorate", "console", "--until-end-of-input"]);
@@ -71,9 +65,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     // The channel closes when kubectl exits.
     std::thread::spawn(move || {
         let lines = BufReader::new(output.take(ADDRESS_BYTES_MAX)).lines();
-        lines
-            .map_while(Result::ok)
-            .try_for_each(|it| sender.send(it))
+        lines.map_while(Result::ok).try_for_each(|it| sender.send(it))
     });
     let line = lines.recv_timeout(query::EXEC_TIMEOUT).unwrap_or_default();
     let (port, token) = parse(&line).with_context(|| {

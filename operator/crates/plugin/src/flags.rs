@@ -157,10 +157,7 @@ pub(crate) struct Login {
 impl Login {
     /// `NAME:PASSWORD`, if there is a user.
     pub(crate) fn with_password(&self) -> anyhow::Result<Option<String>> {
-        self.login
-            .as_deref()
-            .map(connect::with_password)
-            .transpose()
+        self.login.as_deref().map(connect::with_password).transpose()
     }
 }
 

@@ -141,11 +141,7 @@ impl Kubectl {
         labels: &str,
         all_namespaces: bool,
     ) -> Result<Vec<T>> {
-        let everywhere: &[&str] = if all_namespaces {
-            &["--all-namespaces"]
-        } else {
-            &[]
-        };
+        let everywhere: &[&str] = if all_namespaces { &["--all-namespaces"] } else { &[] };
         let selector = format!("--selector={labels}");
         let list: List<Value> = self.get(&[&[kind, &selector], everywhere].concat())?;
         let parse = |object: &Value| {
@@ -175,11 +171,8 @@ impl Kubectl {
 
 impl Forward {
     fn start(mut command: Command, pod: &str) -> Result<Forward> {
-        let mut child = command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .context(CANNOT_RUN)?;
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context(CANNOT_RUN)?;
         let Some(stdout) = child.stdout.take() else {
             bail!("cannot read the output of `kubectl port-forward`");
         };
@@ -192,10 +185,7 @@ impl Forward {
                 let _ = lines.send(line);
             }
         });
-        let mut forward = Forward {
-            child,
-            endpoint: String::new(),
-        };
+        let mut forward = Forward { child, endpoint: String::new() };
         match receiver.recv_timeout(FORWARD_TIMEOUT) {
             Ok(line) => {
                 let endpoint = endpoint_in(&line).with_context(|| {
@@ -269,9 +259,7 @@ fn text_of(output: &Output) -> Result<String> {
 }
 
 fn code_of(code: Option<i32>) -> u8 {
-    code.and_then(|code| u8::try_from(code).ok())
-        .filter(|code| *code > 0)
-        .unwrap_or(1)
+    code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0).unwrap_or(1)
 }
 
 /// `Forwarding from 127.0.0.1:40123 -> 2379`
@@ -365,9 +353,7 @@ impl Cluster {
     /// Returns the recovery request in the annotation.
     pub(crate) fn recovery_request(&self) -> Option<&str> {
         let annotations = &self.metadata.annotations;
-        annotations
-            .get(crd::RECOVER_FROM_ANNOTATION)
-            .map(String::as_str)
+        annotations.get(crd::RECOVER_FROM_ANNOTATION).map(String::as_str)
     }
 }
 

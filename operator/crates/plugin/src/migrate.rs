@@ -73,14 +73,8 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         if line != last && !flags.output.is_json() {
             print(&format!("{}\n", printable(&line)))?;
         }
-        if flags
-            .timeout
-            .is_some_and(|seconds| waited.as_secs() >= seconds)
-        {
-            bail!(
-                "the migration has not come to rest within the timeout: {}",
-                printable(&line)
-            );
+        if flags.timeout.is_some_and(|seconds| waited.as_secs() >= seconds) {
+            bail!("the migration has not come to rest within the timeout: {}", printable(&line));
         }
         std::thread::sleep(POLL);
         (last, waited) = (line, waited + POLL);
@@ -88,10 +82,9 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     }
     let status = cluster.status.clone().unwrap_or_default();
     match flags.output.is_json() {
-        true => print(&format!(
-            "{:#}\n",
-            json!({"version": VERSION, "migration": status.migration})
-        )),
+        true => {
+            print(&format!("{:#}\n", json!({"version": VERSION, "migration": status.migration})))
+        }
         false => print(&render(&cluster, &status)),
     }
 }
@@ -102,18 +95,11 @@ fn migration(cluster: &Cluster) -> Option<&MigrationStatus> {
 
 /// The merge patch for `spec.migration`.
 fn change(step: Step, cluster: &Cluster) -> Result<Value> {
-    let spec = cluster
-        .spec
-        .migration
-        .as_ref()
-        .context("there is no migration")?;
+    let spec = cluster.spec.migration.as_ref().context("there is no migration")?;
     let record = migration(cluster).and_then(|status| status.record.as_ref());
     let record = record.filter(|record| record.to_etcd == spec.get("to").is_some());
     let is_irreversible = record.is_some_and(|record| {
-        matches!(
-            record.stage,
-            MigrationStage::Irreversible | MigrationStage::Replaced
-        )
+        matches!(record.stage, MigrationStage::Irreversible | MigrationStage::Replaced)
     });
     Ok(match step {
         Step::Rollback | Step::Join if is_irreversible => bail!(
@@ -136,10 +122,7 @@ fn change(step: Step, cluster: &Cluster) -> Result<Value> {
 }
 
 fn is_current(cluster: &Cluster) -> bool {
-    let observed = cluster
-        .status
-        .as_ref()
-        .and_then(|it| it.observed_generation);
+    let observed = cluster.status.as_ref().and_then(|it| it.observed_generation);
     observed == Some(cluster.metadata.generation)
 }
 
@@ -159,10 +142,7 @@ fn progress(cluster: &Cluster) -> String {
     };
     let is_stalled = cluster.condition(crd::ConditionType::Stalled).is_some();
     let is_refused = cluster.status.iter().any(|status| status.blocked.is_some());
-    let problem = status
-        .waiting_for
-        .as_ref()
-        .filter(|_| is_stalled || is_refused);
+    let problem = status.waiting_for.as_ref().filter(|_| is_stalled || is_refused);
     match problem.or(status.steps.first()) {
         Some(text) => format!("{}: {text}", status.phase),
         None => status.phase.clone(),
@@ -181,18 +161,11 @@ fn render(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
         ("Held version:", migration.held_version.clone()),
         ("Backup:", migration.backup_name.clone()),
     ];
-    let facts = facts
-        .into_iter()
-        .filter_map(|(label, value)| Some([label.to_owned(), printable(&value?)]));
+    let facts =
+        facts.into_iter().filter_map(|(label, value)| Some([label.to_owned(), printable(&value?)]));
     let mut text = columns(&facts.collect::<Vec<_>>(), "");
-    let etcd = migration
-        .etcd_members
-        .iter()
-        .map(|it| (&it.name, "etcd", it.role, it.health));
-    let own = status
-        .members
-        .iter()
-        .map(|it| (&it.name, "operator", it.role, it.health));
+    let etcd = migration.etcd_members.iter().map(|it| (&it.name, "etcd", it.role, it.health));
+    let own = status.members.iter().map(|it| (&it.name, "operator", it.role, it.health));
     let rows = etcd.chain(own).map(|(name, runs, role, health)| {
         [name, runs, words::role(role), words::health(health)].map(printable)
     });
@@ -201,14 +174,9 @@ fn render(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
     if rows.len() > 1 {
         text = format!("{text}\n{}", columns(&rows, ""));
     }
-    let findings = migration
-        .findings
-        .iter()
-        .filter(|_| migration.phase.starts_with("Check"));
+    let findings = migration.findings.iter().filter(|_| migration.phase.starts_with("Check"));
     let findings = findings.map(|finding| format!("- {finding}")).collect();
-    let steps = (1..)
-        .zip(&migration.steps)
-        .map(|(number, step)| format!("{number}. {step}"));
+    let steps = (1..).zip(&migration.steps).map(|(number, step)| format!("{number}. {step}"));
     let lists: [(&str, Vec<String>); 2] = [("Findings", findings), ("Next steps", steps.collect())];
     for (title, lines) in lists.iter().filter(|(_, lines)| !lines.is_empty()) {
         let _ = write!(text, "\n{title}:\n");

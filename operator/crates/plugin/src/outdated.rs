@@ -68,10 +68,7 @@ fn is_known_as_unready(status: &QuorateClusterStatus, member: &MemberSummary) ->
 
 /// The Pod of a member that has just started is not ready until its first probe.
 fn has_become_unready(pod: &Pod, member: &MemberSummary) -> bool {
-    let mut conditions = pod
-        .status
-        .iter()
-        .flat_map(|one| one.conditions.iter().flatten());
+    let mut conditions = pod.status.iter().flat_map(|one| one.conditions.iter().flatten());
     conditions.any(|one| {
         one.type_ == "Ready" && one.status != "True" && one.last_transition_time >= member.since
     })

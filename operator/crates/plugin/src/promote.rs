@@ -45,9 +45,7 @@ pub(crate) fn command(flags: &Promote) -> Result<()> {
         let pods = healthiest_first(&cluster, &members);
         first_response(&pods, |pod| {
             // The member may not respond although the port is forwarded.
-            let forward = kubectl
-                .forward(pod, manifests::CLIENT_PORT)
-                .map_err(Failure::TryNext)?;
+            let forward = kubectl.forward(pod, manifests::CLIENT_PORT).map_err(Failure::TryNext)?;
             send(&target.security.endpoint(&forward.endpoint), &target)
         })
     } else {
@@ -202,16 +200,10 @@ fn learner(cluster: &Cluster, list: &pb::MemberListResponse, wanted: &str) -> Re
         .and_then(|status| status.members.iter().find(|one| one.name == wanted))
         .and_then(|one| one.member_id.as_ref()?.number().ok());
     let by_id = known.or(u64::from_str_radix(wanted, 16).ok());
-    let member = list
-        .members
-        .iter()
-        .find(|one| one.name == wanted || Some(one.id) == by_id);
+    let member = list.members.iter().find(|one| one.name == wanted || Some(one.id) == by_id);
     let Some(member) = member else {
-        let all: Vec<String> = list
-            .members
-            .iter()
-            .map(|one| format!("{} ({:x})", one.name, one.id))
-            .collect();
+        let all: Vec<String> =
+            list.members.iter().map(|one| format!("{} ({:x})", one.name, one.id)).collect();
         bail!(
             "{name} has no member {wanted:?}, expected one of {}; nothing was changed",
             all.join(", ")
@@ -245,10 +237,7 @@ mod tests {
             ..pb::Member::default()
         };
         pb::MemberListResponse {
-            header: Some(pb::ResponseHeader {
-                cluster_id: 0xc1,
-                ..pb::ResponseHeader::default()
-            }),
+            header: Some(pb::ResponseHeader { cluster_id: 0xc1, ..pb::ResponseHeader::default() }),
             members: vec![
                 member(0xa0, "orders-0", false),
                 member(0xa3, "", true),

@@ -32,9 +32,7 @@ pub(crate) fn explain(flags: &Explain) -> Result<()> {
     }
     let members = cluster.own(&kubectl.members(false)?);
     let login = &flags.endpoints.login;
-    print(&run_in_pod(
-        &kubectl, &cluster, &members, login, timeout, json,
-    )?)
+    print(&run_in_pod(&kubectl, &cluster, &members, login, timeout, json)?)
 }
 
 fn run_here(endpoints: &Endpoints, timeout_ms: u64, json: bool) -> Result<String> {
@@ -94,11 +92,7 @@ pub(crate) fn connect_flags(cluster: &Cluster, members: &[Member]) -> Vec<String
     }
     // The Pod has the members' certificate, which is also valid for clients.
     if endpoints.contains("https://") {
-        let files = [
-            ("cacert", "ca.crt"),
-            ("cert", "tls.crt"),
-            ("key", "tls.key"),
-        ];
+        let files = [("cacert", "ca.crt"), ("cert", "tls.crt"), ("key", "tls.key")];
         flags.extend(files.map(|(flag, file)| format!("--{flag}={}/{file}", manifests::TLS_PATH)));
     }
     flags
@@ -193,23 +187,14 @@ pub(crate) fn cluster_report(
     endpoints: &Endpoints,
 ) -> Result<Option<ClusterReport>> {
     let text = if endpoints.list().is_empty() {
-        run_in_pod(
-            kubectl,
-            cluster,
-            members,
-            &endpoints.login,
-            TIMEOUT_MS,
-            true,
-        )?
+        run_in_pod(kubectl, cluster, members, &endpoints.login, TIMEOUT_MS, true)?
     } else {
         run_here(endpoints, TIMEOUT_MS, true)?
     };
     let report: Report = serde_json::from_str(&text)
         .context("cannot parse the output of `quorate explain --json`")?;
-    let recorded = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.cluster_id.as_ref()?.number().ok());
+    let recorded =
+        cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref()?.number().ok());
     Ok(report
         .clusters
         .into_iter()

@@ -69,25 +69,15 @@ pub(crate) fn command(flags: &Recover) -> Result<()> {
     );
     let request = annotation_value(&recorded, &survivor, flags.others_are_gone);
     let before = annotate(&kubectl, name, &survivor, &request)?;
-    print(&format!(
-        "{CLUSTERS}/{name} annotated: {RECOVER_FROM_ANNOTATION}={request}\n"
-    ))?;
+    print(&format!("{CLUSTERS}/{name} annotated: {RECOVER_FROM_ANNOTATION}={request}\n"))?;
     if flags.wait_timeout == 0 {
         return Ok(());
     }
-    wait(
-        &kubectl,
-        &before,
-        &request,
-        Duration::from_secs(flags.wait_timeout),
-    )
+    wait(&kubectl, &before, &request, Duration::from_secs(flags.wait_timeout))
 }
 
 fn cluster_id(cluster: &Cluster) -> Result<String> {
-    let id = cluster
-        .status
-        .as_ref()
-        .and_then(|status| status.cluster_id.as_ref());
+    let id = cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref());
     let name = &cluster.metadata.name;
     let id = id.with_context(|| {
         format!(
@@ -99,11 +89,7 @@ fn cluster_id(cluster: &Cluster) -> Result<String> {
 
 /// The value of the annotation, in the form that the operator expects.
 pub(crate) fn annotation_value(cluster_id: &str, survivor: &str, others_are_gone: bool) -> String {
-    let gone = if others_are_gone {
-        "/others-are-gone"
-    } else {
-        ""
-    };
+    let gone = if others_are_gone { "/others-are-gone" } else { "" };
     format!("{cluster_id}/{survivor}{gone}")
 }
 
@@ -170,10 +156,7 @@ pub(crate) fn check_members_have_no_quorum(name: &str, report: &ClusterReport) -
 }
 
 fn check_is_member(cluster: &Cluster, members: &[Member], survivor: &str) -> Result<()> {
-    let names: Vec<&str> = members
-        .iter()
-        .map(|member| member.metadata.name.as_str())
-        .collect();
+    let names: Vec<&str> = members.iter().map(|member| member.metadata.name.as_str()).collect();
     ensure!(
         names.contains(&survivor),
         "{} has no member {survivor:?}, expected one of {}; nothing was changed",
@@ -190,22 +173,13 @@ pub(crate) fn overview(
     report: Option<&ClusterReport>,
 ) -> String {
     let name = &cluster.metadata.name;
-    let mut text = format!(
-        "{name}, namespace {}: the quorum is lost\n",
-        cluster.metadata.namespace
-    );
-    if let Some(id) = cluster
-        .status
-        .as_ref()
-        .and_then(|one| one.cluster_id.as_ref())
-    {
+    let mut text =
+        format!("{name}, namespace {}: the quorum is lost\n", cluster.metadata.namespace);
+    if let Some(id) = cluster.status.as_ref().and_then(|one| one.cluster_id.as_ref()) {
         text.push_str(&format!("  cluster    {id}\n"));
     }
     if let Some(available) = cluster.condition(ConditionType::Available) {
-        text.push_str(&format!(
-            "  operator   {}\n",
-            quorum_message(cluster, &available.message)
-        ));
+        text.push_str(&format!("  operator   {}\n", quorum_message(cluster, &available.message)));
     }
     text.push('\n');
     text.push_str(&table(cluster, members, report));
@@ -229,8 +203,7 @@ pub(crate) fn overview(
 fn quorum_message(cluster: &Cluster, short: &str) -> String {
     let waiting = cluster.status.iter().flat_map(|status| &status.waiting);
     let mut lost = waiting.filter(|one| one.reason == Reason::QuorumLost.as_str());
-    lost.next()
-        .map_or_else(|| short.to_owned(), |one| one.message.clone())
+    lost.next().map_or_else(|| short.to_owned(), |one| one.message.clone())
 }
 
 fn answer_of<'a>(report: Option<&'a ClusterReport>, name: &str) -> Option<&'a Answer> {
@@ -256,10 +229,9 @@ fn data_loss(report: Option<&ClusterReport>, name: &str) -> String {
             let fewer = most.committed.saturating_sub(answer.committed);
             format!("{fewer} entries that {best} has, and entries that only other members have")
         }
-        (Some(answer), _) => format!(
-            "entries after index {} that only other members have",
-            answer.committed
-        ),
+        (Some(answer), _) => {
+            format!("entries after index {} that only other members have", answer.committed)
+        }
     }
 }
 
@@ -272,11 +244,7 @@ fn confirmation(
 ) -> String {
     let names = members.iter().map(|member| member.metadata.name.as_str());
     let others: Vec<&str> = names.filter(|name| *name != survivor).collect();
-    let removed = if others.is_empty() {
-        "none".to_owned()
-    } else {
-        others.join(", ")
-    };
+    let removed = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
     format!(
         "\nRecovery from {survivor}\n  data that is lost             {}\n  members permanently removed   {removed}\n\
          To confirm, type the cluster ID {cluster_id}: ",
@@ -307,9 +275,7 @@ fn table(cluster: &Cluster, members: &[Member], report: Option<&ClusterReport>) 
         rows.push([
             name.clone(),
             summary.map_or("unknown", |one| role(one.role)).to_owned(),
-            summary
-                .map_or("unknown", |one| health(one.health))
-                .to_owned(),
+            summary.map_or("unknown", |one| health(one.health)).to_owned(),
             number(|answer| answer.term),
             number(|answer| answer.committed),
             number(|answer| answer.applied),
@@ -346,14 +312,7 @@ fn annotate(kubectl: &Kubectl, name: &str, survivor: &str, request: &str) -> Res
         check_quorum_is_lost(&cluster, Some(survivor))?;
         let annotation = format!("{RECOVER_FROM_ANNOTATION}={request}");
         let version = format!("--resource-version={}", cluster.metadata.resource_version);
-        let words = [
-            "annotate",
-            CLUSTERS,
-            name,
-            &annotation,
-            "--overwrite",
-            &version,
-        ];
+        let words = ["annotate", CLUSTERS, name, &annotation, "--overwrite", &version];
         match kubectl.output(&words) {
             Ok(_) => return Ok(cluster),
             // The object shows whether the resource version was the reason; kubectl's message is not parsed.
@@ -400,10 +359,8 @@ pub(crate) fn progress(before: &Cluster, now: &Cluster, request: &str) -> Progre
     });
     if let Some(operation) = ours {
         let survivor = operation.member.as_deref().unwrap_or("the survivor");
-        let waits = status
-            .waiting
-            .iter()
-            .find(|one| one.reason == Reason::OthersMayDecide.as_str());
+        let waits =
+            status.waiting.iter().find(|one| one.reason == Reason::OthersMayDecide.as_str());
         return Progress::Running(match (operation.recovered, waits) {
             (true, _) => {
                 format!("{survivor} is a cluster of one now, and restarts as a regular member")
@@ -418,9 +375,7 @@ pub(crate) fn progress(before: &Cluster, now: &Cluster, request: &str) -> Progre
         });
     }
     if count(now) > count(before) {
-        let ready = now
-            .condition(ConditionType::Ready)
-            .is_some_and(|one| one.status == "True");
+        let ready = now.condition(ConditionType::Ready).is_some_and(|one| one.status == "True");
         let numbers = status.quorum.as_ref().map(quorum).unwrap_or_default();
         if ready && operation.is_none() {
             return Progress::Done(numbers);

@@ -94,22 +94,13 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         if crd::is_true(&status.conditions, ConditionType::Ready) {
             let numbers = or_dash(status.quorum.as_ref().map(quorum));
             let restored = status.restored.as_ref().map(describe).unwrap_or_default();
-            if let Some(warning) = status
-                .auth
-                .as_ref()
-                .and_then(AuthStatus::restored_users_warning)
+            if let Some(warning) = status.auth.as_ref().and_then(AuthStatus::restored_users_warning)
             {
                 eprintln!("Warning: {warning}");
             }
-            return Ok(ControlFlow::Break(format!(
-                "{restored}{name} is ready: {numbers}"
-            )));
+            return Ok(ControlFlow::Break(format!("{restored}{name} is ready: {numbers}")));
         }
-        let messages: Vec<&str> = status
-            .waiting
-            .iter()
-            .map(|one| one.message.as_str())
-            .collect();
+        let messages: Vec<&str> = status.waiting.iter().map(|one| one.message.as_str()).collect();
         let state = messages.join("; ");
         // The archiver of an idle cluster may extend its archive only after minutes.
         if state.contains(ARCHIVE_ENDS) && !state.contains("idle time") {
@@ -137,26 +128,14 @@ fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
     let point = (flags.revision.map(RestorePoint::Revision))
         .or(flags.time.map(RestorePoint::Time))
         .or(flags.latest.then_some(RestorePoint::Latest));
-    let request = Request {
-        backup: flags.backup.as_deref(),
-        point,
-        time: Timestamp::now(),
-    };
+    let request = Request { backup: flags.backup.as_deref(), point, time: Timestamp::now() };
     let cluster = match request.backup {
-        Some(name) => {
-            kubectl
-                .get::<QuorateBackup>(&[BACKUPS, name])?
-                .spec
-                .cluster_name
-        }
+        Some(name) => kubectl.get::<QuorateBackup>(&[BACKUPS, name])?.spec.cluster_name,
         None => flags.from.clone().unwrap_or_default(),
     };
     let since = Instant::now();
     loop {
-        let (backups, schedules) = (
-            kubectl.list(BACKUPS, false)?,
-            kubectl.list(SCHEDULES, false)?,
-        );
+        let (backups, schedules) = (kubectl.list(BACKUPS, false)?, kubectl.list(SCHEDULES, false)?);
         let all = Restorable::all(&cluster, &backups, &schedules, Timestamp::now());
         match select(&request, &all)? {
             (_, Reach::Pending) if since.elapsed() < ARCHIVE_DELAY_MAX => {

@@ -35,9 +35,7 @@ pub(crate) fn command(flags: &Status) -> Result<()> {
     };
     let members = kubectl.members(all_namespaces)?;
     match kubectl.select("pods", manifests::MEMBER_LABEL, all_namespaces) {
-        Ok(pods) => clusters
-            .iter_mut()
-            .for_each(|one| outdated::correct(one, &pods)),
+        Ok(pods) => clusters.iter_mut().for_each(|one| outdated::correct(one, &pods)),
         Err(error) => eprintln!(
             "warning: cannot check against the Pods that the status is current: {}",
             error.to_string().trim()
@@ -47,16 +45,9 @@ pub(crate) fn command(flags: &Status) -> Result<()> {
     if flags.output.is_json() {
         let all: Vec<Value> = clusters
             .iter()
-            .map(|cluster| {
-                backups
-                    .of(cluster)
-                    .add_to(as_json(cluster, &cluster.own(&members)))
-            })
+            .map(|cluster| backups.of(cluster).add_to(as_json(cluster, &cluster.own(&members))))
             .collect();
-        return print(&format!(
-            "{:#}\n",
-            json!({"version": VERSION, "clusters": all})
-        ));
+        return print(&format!("{:#}\n", json!({"version": VERSION, "clusters": all})));
     }
     if clusters.is_empty() {
         eprintln!("No QuorateCluster found.");
@@ -94,12 +85,7 @@ fn rows<'a>(cluster: &'a Cluster, members: &'a [Member]) -> Vec<Row<'a>> {
     for member in members {
         let name = member.metadata.name.as_str();
         if rows.iter().all(|row| row.name != name) {
-            rows.push(Row {
-                name,
-                summary: None,
-                own: None,
-                deleting: false,
-            });
+            rows.push(Row { name, summary: None, own: None, deleting: false });
         }
         for row in rows.iter_mut().filter(|row| row.name == name) {
             row.own = member.status.as_ref();
@@ -117,9 +103,7 @@ impl Row<'_> {
 
     fn health(&self) -> crd::Health {
         let summary = self.summary.map(|summary| summary.health);
-        summary
-            .or(self.own.map(|own| own.health))
-            .unwrap_or_default()
+        summary.or(self.own.map(|own| own.health)).unwrap_or_default()
     }
 
     fn id(&self) -> Option<String> {
@@ -167,17 +151,11 @@ pub(crate) fn as_text(cluster: &Cluster, members: &[Member], now: Timestamp) -> 
     line("leader", status.leader.as_deref().unwrap_or("none"));
     line(
         "operation",
-        &status
-            .operation
-            .as_ref()
-            .map_or_else(|| "none".to_owned(), |one| operation(one, now)),
+        &status.operation.as_ref().map_or_else(|| "none".to_owned(), |one| operation(one, now)),
     );
     line("alarms", &alarms(&rows));
     if let Some(request) = cluster.recovery_request() {
-        line(
-            "recovery",
-            &format!("requested by {RECOVER_FROM_ANNOTATION}={request}"),
-        );
+        line("recovery", &format!("requested by {RECOVER_FROM_ANNOTATION}={request}"));
     }
     if let Some(note) = stale(cluster) {
         line("note", &note);
@@ -230,10 +208,7 @@ fn desired(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
             if (target.replicas, &target.version)
                 != (cluster.spec.replicas, &cluster.spec.version) =>
         {
-            format!(
-                "{wanted}; currently applying {}",
-                size(target.replicas, &target.version)
-            )
+            format!("{wanted}; currently applying {}", size(target.replicas, &target.version))
         }
         _ => wanted,
     }
@@ -273,11 +248,7 @@ fn alarms(rows: &[Row]) -> String {
             row.alarms().iter().map(of)
         })
         .collect();
-    if raised.is_empty() {
-        "none".to_owned()
-    } else {
-        raised.join(", ")
-    }
+    if raised.is_empty() { "none".to_owned() } else { raised.join(", ") }
 }
 
 /// Why the status may be out of date.
@@ -296,9 +267,7 @@ fn stale(cluster: &Cluster) -> Option<String> {
         ),
         Some(_) => return None,
     };
-    Some(format!(
-        "{seen}; if this persists, check that the operator is running"
-    ))
+    Some(format!("{seen}; if this persists, check that the operator is running"))
 }
 
 fn table(rows: &[Row], now: Timestamp) -> String {
@@ -306,10 +275,7 @@ fn table(rows: &[Row], now: Timestamp) -> String {
         return "  no members\n".to_owned();
     }
     let mut cells = vec![
-        [
-            "MEMBER", "ID", "ROLE", "HEALTH", "SINCE", "LAG", "VERSION", "WAITING",
-        ]
-        .map(str::to_owned),
+        ["MEMBER", "ID", "ROLE", "HEALTH", "SINCE", "LAG", "VERSION", "WAITING"].map(str::to_owned),
     ];
     for row in rows {
         let waiting = match (row.deleting, row.waiting()) {
@@ -377,21 +343,13 @@ fn reasons(status: &QuorateClusterStatus, rows: &[Row], now: Timestamp) -> Strin
     if !lines.is_empty() {
         let _ = write!(text, "  waiting and notes\n{lines}");
     }
-    if text.is_empty() {
-        "  nothing is blocked or waiting\n".to_owned()
-    } else {
-        text
-    }
+    if text.is_empty() { "  nothing is blocked or waiting\n".to_owned() } else { text }
 }
 
 fn about(member: Option<&str>, since: Option<&crd::Time>, now: Timestamp) -> String {
     let since = since.map(|since| format!("for {}", age(since, now)));
     let words: Vec<String> = member.map(str::to_owned).into_iter().chain(since).collect();
-    if words.is_empty() {
-        String::new()
-    } else {
-        format!(" ({})", words.join(", "))
-    }
+    if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
 }
 
 /// The output as JSON; docs/plugin.md describes it.

@@ -44,17 +44,8 @@ fn the_output_for_each_situation_matches_the_recorded_text() {
         if path.extension().is_none_or(|kind| kind != "json") {
             continue;
         }
-        let name = path
-            .file_stem()
-            .expect("a file")
-            .to_string_lossy()
-            .into_owned();
-        let Situation {
-            now,
-            cluster,
-            members,
-            explain,
-        } = situation(&name);
+        let name = path.file_stem().expect("a file").to_string_lossy().into_owned();
+        let Situation { now, cluster, members, explain } = situation(&name);
         let mut text = format!(
             "$ kubectl quorate status {}\n{}",
             cluster.metadata.name,
@@ -85,9 +76,7 @@ fn the_output_for_each_situation_matches_the_recorded_text() {
 
 #[test]
 fn json_contains_everything_that_the_text_contains() {
-    let Situation {
-        cluster, members, ..
-    } = situation("blocked");
+    let Situation { cluster, members, .. } = situation("blocked");
     let output = status::as_json(&cluster, &members);
     assert_eq!(output["ready"], false);
     assert_eq!(output["blocked"]["reason"], "QuorumUnsafe");
@@ -105,17 +94,9 @@ fn json_contains_everything_that_the_text_contains() {
 
 #[test]
 fn a_status_that_the_pods_contradict_is_shown_as_outdated() {
-    let Situation {
-        now,
-        cluster,
-        members,
-        ..
-    } = situation("healthy");
+    let Situation { now, cluster, members, .. } = situation("healthy");
     let text = |ready: [&str; 3], since: &str| {
-        let pods = members
-            .iter()
-            .zip(ready)
-            .filter(|(_, ready)| !ready.is_empty());
+        let pods = members.iter().zip(ready).filter(|(_, ready)| !ready.is_empty());
         let pods = pods.map(|(member, ready)| {
             let meta = &member.metadata;
             json!({"metadata": {"name": meta.name, "namespace": meta.namespace},
@@ -131,11 +112,7 @@ fn a_status_that_the_pods_contradict_is_shown_as_outdated() {
     // The member has served since, and its first probe is still to come.
     assert_eq!(text(["False"; 3], "2000-01-01T00:00:00Z"), unchanged);
     let lost = text(["True", "False", ""], &later);
-    for part in [
-        "not ready, StatusOutdated",
-        "3 voters, 1 healthy",
-        "the operator is running",
-    ] {
+    for part in ["not ready, StatusOutdated", "3 voters, 1 healthy", "the operator is running"] {
         assert!(lost.contains(part), "{lost}");
     }
 }
@@ -164,19 +141,14 @@ fn objects_of_another_version_are_shown() {
 }
 
 fn rejection(cluster: &Cluster) -> String {
-    recover::check_quorum_is_lost(cluster, None)
-        .expect_err("the recovery is rejected")
-        .to_string()
+    recover::check_quorum_is_lost(cluster, None).expect_err("the recovery is rejected").to_string()
 }
 
 #[test]
 fn no_recovery_is_requested_while_there_is_a_quorum() {
     for name in ["healthy", "blocked", "joining"] {
         let error = rejection(&situation(name).cluster);
-        assert!(
-            error.contains("is not reported as lost; nothing was changed"),
-            "{error}"
-        );
+        assert!(error.contains("is not reported as lost; nothing was changed"), "{error}");
     }
     assert!(rejection(&situation("new").cluster).contains("never had a quorum"));
     let mut lost = situation("quorum_lost");
@@ -190,10 +162,7 @@ fn no_recovery_is_requested_while_there_is_a_quorum() {
     recover::check_quorum_is_lost(&recovering, Some("q-0")).expect("the same survivor");
     let other = recover::check_quorum_is_lost(&recovering, Some("q-1"));
     let other = other.expect_err("another survivor");
-    assert!(
-        other.to_string().contains("from q-0 is in progress"),
-        "{other}"
-    );
+    assert!(other.to_string().contains("from q-0 is in progress"), "{other}");
     lost.cluster.spec.paused = true;
     assert!(rejection(&lost.cluster).contains("is paused"));
 }
@@ -246,17 +215,11 @@ fn the_progress_of_a_recovery_is_reported_until_it_is_complete() {
         other => panic!("{other:?}"),
     };
     let count = |count: i32| json!({"count": count});
-    in_progress(
-        "waiting for the operator",
-        progress(Some(REQUEST), json!({"recovery": count(1)})),
-    );
+    in_progress("waiting for the operator", progress(Some(REQUEST), json!({"recovery": count(1)})));
     let operation = |recovered: bool| json!({"type": "RecoverQuorum", "member": "orders-0", "order": REQUEST, "recovered": recovered});
     in_progress(
         "stopping the other members",
-        progress(
-            Some(REQUEST),
-            json!({"recovery": count(1), "operation": operation(false)}),
-        ),
+        progress(Some(REQUEST), json!({"recovery": count(1), "operation": operation(false)})),
     );
     let waiting =
         json!([{"reason": "OthersMayDecide", "message": "orders-1, orders-2 may come back"}]);
@@ -269,10 +232,7 @@ fn the_progress_of_a_recovery_is_reported_until_it_is_complete() {
     );
     in_progress(
         "cluster of one",
-        progress(
-            Some(REQUEST),
-            json!({"recovery": count(1), "operation": operation(true)}),
-        ),
+        progress(Some(REQUEST), json!({"recovery": count(1), "operation": operation(true)})),
     );
     let adding = json!({"type": "AddMembers", "joining": ["orders-3", "orders-4"]});
     in_progress(
@@ -283,36 +243,21 @@ fn the_progress_of_a_recovery_is_reported_until_it_is_complete() {
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
     let quorum = json!({"voters": 3, "healthyVoters": 3, "needed": 2, "tolerance": 1});
     assert_eq!(
-        progress(
-            None,
-            json!({"recovery": count(2), "conditions": ready, "quorum": quorum})
-        ),
+        progress(None, json!({"recovery": count(2), "conditions": ready, "quorum": quorum})),
         Progress::Done("3 voters, 3 healthy, 2 needed: tolerates 1 failure".to_owned())
     );
     let rejected = json!([{"reason": "RecoveryRefused", "message": "orders-0 has no volume"}]);
     assert_eq!(
-        progress(
-            Some(REQUEST),
-            json!({"recovery": count(1), "waiting": rejected})
-        ),
+        progress(Some(REQUEST), json!({"recovery": count(1), "waiting": rejected})),
         Progress::Rejected("orders-0 has no volume".to_owned())
     );
-    assert!(matches!(
-        progress(None, json!({"recovery": count(1)})),
-        Progress::Rejected(_)
-    ));
+    assert!(matches!(progress(None, json!({"recovery": count(1)})), Progress::Rejected(_)));
 }
 
 #[test]
 fn the_operator_can_parse_the_recovery_request() {
-    assert_eq!(
-        recover::annotation_value("c1", "orders-0", false),
-        "c1/orders-0"
-    );
-    assert_eq!(
-        recover::annotation_value("c1", "orders-0", true),
-        "c1/orders-0/others-are-gone"
-    );
+    assert_eq!(recover::annotation_value("c1", "orders-0", false), "c1/orders-0");
+    assert_eq!(recover::annotation_value("c1", "orders-0", true), "c1/orders-0/others-are-gone");
 }
 
 #[test]

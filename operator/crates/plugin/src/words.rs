@@ -41,11 +41,7 @@ pub(crate) fn quorum(numbers: &QuorumNumbers) -> String {
     format!(
         "{} {}{learners}, {} healthy, {} needed: {tolerance}",
         numbers.voters,
-        if numbers.voters == 1 {
-            "voter"
-        } else {
-            "voters"
-        },
+        if numbers.voters == 1 { "voter" } else { "voters" },
         numbers.healthy_voters,
         numbers.needed
     )

@@ -8,8 +8,7 @@ const MINUTE: SignedDuration = SignedDuration::from_mins(1);
 
 fn next(expression: &str, zone: &str, after: &str) -> Option<String> {
     let cron = Cron::parse(expression, Some(zone)).unwrap();
-    cron.next(after.parse().unwrap())
-        .map(|time| time.to_string())
+    cron.next(after.parse().unwrap()).map(|time| time.to_string())
 }
 
 #[test]
@@ -51,11 +50,7 @@ fn the_search_ends_at_the_limits_of_time() {
 #[test]
 fn an_error_is_one_line_that_names_the_field() {
     for (expression, zone, part) in [
-        (
-            "61 * * * *",
-            "UTC",
-            "the minute \"61\" in spec.schedule: value",
-        ),
+        ("61 * * * *", "UTC", "the minute \"61\" in spec.schedule: value"),
         ("0 0 * * 5-1", "UTC", "the weekday \"5-1\""),
         ("0 0 0 * * *", "UTC", "five fields"),
         ("@daily", "Mars/Olympus", "spec.timeZone: Mars/Olympus"),
@@ -89,10 +84,7 @@ fn field(random: &mut Random, at: usize, near: DateTime) -> Field {
         3 => (1, 12, DateTime::month),
         _ => (0, 6, |time| time.weekday().to_sunday_zero_offset()),
     };
-    let (value, other) = (
-        read(near),
-        low + random.below((high - low + 1) as usize) as i8,
-    );
+    let (value, other) = (read(near), low + random.below((high - low + 1) as usize) as i8);
     let (from, to) = (value.min(other), value.max(other));
     let (step, week) = (1 + random.below(5) as i8, (near.day() - 1) / 7 + 1);
     let of = |text: String, has: Box<dyn Fn(i8, DateTime) -> bool>| -> Field {
@@ -100,22 +92,13 @@ fn field(random: &mut Random, at: usize, near: DateTime) -> Field {
     };
     match (random.below(if at < 2 { 6 } else { 12 }), at) {
         (0 | 1, _) => of(format!("{value}"), Box::new(move |x, _| x == value)),
-        (2, _) => of(
-            format!("{from},{to}"),
-            Box::new(move |x, _| x == from || x == to),
-        ),
-        (3, _) => of(
-            format!("*/{step}"),
-            Box::new(move |x, _| (x - low) % step == 0),
-        ),
+        (2, _) => of(format!("{from},{to}"), Box::new(move |x, _| x == from || x == to)),
+        (3, _) => of(format!("*/{step}"), Box::new(move |x, _| (x - low) % step == 0)),
         (4, _) => of(
             format!("{from}-{to}/{step}"),
             Box::new(move |x, _| (from..=to).contains(&x) && (x - from) % step == 0),
         ),
-        (6 | 7, 2) => of(
-            "L".to_owned(),
-            Box::new(|x, time| x == time.days_in_month()),
-        ),
+        (6 | 7, 2) => of("L".to_owned(), Box::new(|x, time| x == time.days_in_month())),
         (6, 4) => of(
             format!("{value}L"),
             Box::new(move |x, time| x == value && time.day() + 7 > time.days_in_month()),
@@ -152,9 +135,7 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
             let year = jiff::civil::date(1980 + random.below(70) as i16, 12, 31);
             let year = Offset::UTC.to_timestamp(year.into()).unwrap();
             let jump = zone.following(year).nth(random.below(2));
-            let center = jump
-                .filter(|_| random.below(5) > 0)
-                .map_or(year, |jump| jump.timestamp());
+            let center = jump.filter(|_| random.below(5) > 0).map_or(year, |jump| jump.timestamp());
             let center = center.round(jiff::Unit::Minute).unwrap();
             let start = center - MINUTE * random.below(600) as i32;
             // By the clock before the change, so it may be skipped.
@@ -196,14 +177,7 @@ fn the_times_are_those_of_cronexpr_except_for_the_end_of_december() {
         &["*", "1W", "31W", "15W,L", "*/10", "29", "1,*/9"],
         &["*", "feb", "JAN-NOV/5", "2/3", "dec"],
         &["*", "7", "0-7/2", "mon-fri", "5L", "SUN#2", "*/3", "6/1"],
-        &[
-            "UTC",
-            "asia/kathmandu",
-            "+0530",
-            "-03",
-            "EST5",
-            "Etc/GMT+12",
-        ],
+        &["UTC", "asia/kathmandu", "+0530", "-03", "EST5", "Etc/GMT+12"],
     ];
     let (random, mut compared) = (&mut Random(1), 0);
     for _ in 0..1000 {

@@ -12,10 +12,7 @@ fn at(time: &str) -> Timestamp {
 fn hourly(mut spec: Value) -> QuorateBackupSchedule {
     spec["clusterName"] = json!("a");
     spec["store"] = json!({"s3": {"bucket": "b"}});
-    spec.as_object_mut()
-        .unwrap()
-        .entry("schedule")
-        .or_insert(json!("@hourly"));
+    spec.as_object_mut().unwrap().entry("schedule").or_insert(json!("@hourly"));
     let mut schedule = QuorateBackupSchedule::new("s", serde_json::from_value(spec).unwrap());
     schedule.metadata.creation_timestamp = Some(crd::Time(at("00:00")));
     schedule.metadata.generation = Some(1);
@@ -57,19 +54,15 @@ fn plan_of(
     now: &str,
 ) -> String {
     let completed = backups.iter().filter(|one| one.snapshot().is_some());
-    let newest = completed
-        .map(|one| one.name_any())
-        .max()
-        .unwrap_or_default();
+    let newest = completed.map(|one| one.name_any()).max().unwrap_or_default();
     let checked = json!({"lastCheck": {"time": at(now), "backup": newest, "generation": 1}});
     let schedule = match schedule.status {
         Some(_) => schedule.clone(),
         None => with_status(schedule.clone(), checked),
     };
     let is_hibernated = archiver == "hibernated";
-    let archiver: Option<Progress> = archiver
-        .is_object()
-        .then(|| serde_json::from_value(archiver).unwrap());
+    let archiver: Option<Progress> =
+        archiver.is_object().then(|| serde_json::from_value(archiver).unwrap());
     let plan = plan(Observed {
         schedule: &schedule,
         backups: backups.iter().collect(),
@@ -81,11 +74,7 @@ fn plan_of(
     let mut words = vec![plan.state.reason.as_str().to_owned()];
     words.extend(plan.creates.then(|| "create".to_owned()));
     words.extend((!plan.checks.is_empty()).then(|| "check".to_owned()));
-    words.extend(
-        plan.expired
-            .iter()
-            .map(|one| format!("-{}", one.name_any())),
-    );
+    words.extend(plan.expired.iter().map(|one| format!("-{}", one.name_any())));
     words.join(" ")
 }
 
@@ -105,37 +94,13 @@ fn backups_are_due_once_and_never_overlap() {
         (&[][..], "00:00", "BackupPending create"),
         (&["00:00 Completed"], "00:59", "BackupCompleted"),
         (&["00:00 Completed"], "01:00", "BackupCompleted create"),
-        (
-            &["00:00 Completed", "01:00 Running"],
-            "02:00",
-            "BackupCompleted",
-        ),
-        (
-            &["00:00 Completed", "01:00 Running"],
-            "02:01",
-            "BackupOverdue",
-        ),
+        (&["00:00 Completed", "01:00 Running"], "02:00", "BackupCompleted"),
+        (&["00:00 Completed", "01:00 Running"], "02:01", "BackupOverdue"),
         (&["00:00 Completed"], "09:30", "BackupOverdue create"),
-        (
-            &["00:00 Completed", "09:30 Completed"],
-            "09:31",
-            "BackupCompleted",
-        ),
-        (
-            &["00:00 Completed", "01:00 Failed"],
-            "01:14",
-            "BackupFailed",
-        ),
-        (
-            &["00:00 Completed", "01:00 Failed"],
-            "01:15",
-            "BackupFailed create",
-        ),
-        (
-            &["01:00 Failed", "01:15 Completed"],
-            "01:40",
-            "BackupCompleted",
-        ),
+        (&["00:00 Completed", "09:30 Completed"], "09:31", "BackupCompleted"),
+        (&["00:00 Completed", "01:00 Failed"], "01:14", "BackupFailed"),
+        (&["00:00 Completed", "01:00 Failed"], "01:15", "BackupFailed create"),
+        (&["01:00 Failed", "01:15 Completed"], "01:40", "BackupCompleted"),
     ] {
         let found = planned(&hourly(json!({})), backups, Value::Null, now);
         assert_eq!(found, expected, "{backups:?} at {now}");
@@ -146,22 +111,14 @@ fn backups_are_due_once_and_never_overlap() {
 fn the_spec_selects_the_times() {
     for (spec, expected) in [
         (json!({"schedule": "0 3 * * sun"}), "BackupCompleted"),
-        (
-            json!({"schedule": "0 3 * * sun", "timeZone": "Europe/Berlin"}),
-            "BackupCompleted create",
-        ),
+        (json!({"schedule": "0 3 * * sun", "timeZone": "Europe/Berlin"}), "BackupCompleted create"),
         (json!({"suspend": true}), "Suspended"),
         (json!({"schedule": "61 * * * *"}), "InvalidSchedule"),
         (json!({"schedule": "*/0 * * * *"}), "InvalidSchedule"),
         (json!({"schedule": "0 0 30 2 *"}), "InvalidSchedule"),
         (json!({"timeZone": "Mars/Olympus"}), "InvalidSchedule"),
     ] {
-        let found = planned(
-            &hourly(spec.clone()),
-            &["00:00 Completed"],
-            Value::Null,
-            "02:00",
-        );
+        let found = planned(&hourly(spec.clone()), &["00:00 Completed"], Value::Null, "02:00");
         assert_eq!(found, expected, "{spec}");
     }
 }
@@ -180,10 +137,7 @@ fn retention_keeps_the_newest_completed_backup() {
     for (retention, expected) in [
         (json!({}), "BackupFailed -03:00"),
         (json!({"count": 2}), "BackupFailed -03:00 -00:00"),
-        (
-            json!({"count": 9, "maxAge": "5h30m"}),
-            "BackupFailed -03:00 -00:00",
-        ),
+        (json!({"count": 9, "maxAge": "5h30m"}), "BackupFailed -03:00 -00:00"),
         (json!({"maxAge": "1s"}), "BackupFailed -03:00 -00:00 -01:00"),
     ] {
         let schedule = hourly(json!({"retention": retention}));
@@ -194,30 +148,16 @@ fn retention_keeps_the_newest_completed_backup() {
 #[test]
 fn retention_keeps_a_lost_cluster_and_the_base_of_the_archive() {
     let schedule = hourly(json!({"retention": {"maxAge": "30m"}}));
-    let backups = [
-        "00:00 Completed old",
-        "01:00 Completed old",
-        "02:00 Completed",
-        "03:00 Completed",
-    ];
-    assert_eq!(
-        planned(&schedule, &backups, Value::Null, "03:01"),
-        "BackupCompleted -00:00 -02:00"
-    );
+    let backups =
+        ["00:00 Completed old", "01:00 Completed old", "02:00 Completed", "03:00 Completed"];
+    assert_eq!(planned(&schedule, &backups, Value::Null, "03:01"), "BackupCompleted -00:00 -02:00");
     assert_eq!(
         planned(&schedule, &backups, json!({"message": ""}), "03:01"),
         "ArchiveBehind -00:00"
     );
     let schedule = hourly(json!({"retention": {"count": 1}}));
-    let backups = [
-        "01:00 Completed",
-        "02:00 Completed",
-        "03:00 Completed recovered",
-    ];
-    assert_eq!(
-        planned(&schedule, &backups, Value::Null, "03:01"),
-        "BackupCompleted -01:00"
-    );
+    let backups = ["01:00 Completed", "02:00 Completed", "03:00 Completed recovered"];
+    assert_eq!(planned(&schedule, &backups, Value::Null, "03:01"), "BackupCompleted -01:00");
 }
 
 #[test]
@@ -242,26 +182,15 @@ fn a_lost_snapshot_is_reported_and_replaced() {
 fn the_archive_gets_a_snapshot_that_it_continues() {
     let schedule = hourly(json!({}));
     let silent = json!({"message": ""});
-    assert_eq!(
-        planned(&schedule, &[], silent.clone(), "00:01"),
-        "BackupPending"
-    );
-    assert_eq!(
-        planned(&schedule, &[], silent, "00:02"),
-        "ArchiveBehind create"
-    );
-    for (start, lag, expected) in [
-        (5, 10, "BackupCompleted"),
-        (6, 11, "ArchiveBehind"),
-        (6, 0, "ArchiveGap create"),
-    ] {
+    assert_eq!(planned(&schedule, &[], silent.clone(), "00:01"), "BackupPending");
+    assert_eq!(planned(&schedule, &[], silent, "00:02"), "ArchiveBehind create");
+    for (start, lag, expected) in
+        [(5, 10, "BackupCompleted"), (6, 11, "ArchiveBehind"), (6, 0, "ArchiveGap create")]
+    {
         let archiver = json!({"message": "", "lagSeconds": lag, "archive": {
             "startRevision": start, "revision": 9, "time": at("00:30"),
             "lastGap": {"firstRevision": 2, "lastRevision": start}}});
-        assert_eq!(
-            planned(&schedule, &["00:00 Completed"], archiver, "00:30"),
-            expected
-        );
+        assert_eq!(planned(&schedule, &["00:00 Completed"], archiver, "00:30"), expected);
     }
 }
 
@@ -269,10 +198,7 @@ fn the_archive_gets_a_snapshot_that_it_continues() {
 fn a_time_that_was_never_due_before_is_overdue() {
     for (spec, last) in [
         (json!({"schedule": "0 3 L * *"}), "2026-12-01T00:00:00Z"),
-        (
-            json!({"schedule": "30 2 29 3 *", "timeZone": "Europe/Berlin"}),
-            "2026-01-01T00:00:00Z",
-        ),
+        (json!({"schedule": "30 2 29 3 *", "timeZone": "Europe/Berlin"}), "2026-01-01T00:00:00Z"),
     ] {
         let mut old = backup(&"00:00 Completed");
         old.metadata.creation_timestamp = Some(crd::Time(last.parse().unwrap()));
@@ -297,10 +223,7 @@ fn a_wrong_annotation_neither_stops_the_backups_nor_changes_their_order() {
             let annotations = backups[position].annotations_mut();
             annotations.insert(SCHEDULED_AT.to_owned(), time.to_owned());
             let found = plan_of(&schedule, &backups, Value::Null, "02:00");
-            assert!(
-                found.ends_with(" create -00:00"),
-                "{time} on {position}: {found}"
-            );
+            assert!(found.ends_with(" create -00:00"), "{time} on {position}: {found}");
         }
     }
 }
@@ -322,10 +245,7 @@ fn extreme_limits_are_computed_without_overflow() {
         ("0s", "BackupOverdue create -00:00"),
     ] {
         let spec = json!({"timeout": duration, "retention": {"maxAge": duration, "count": 10_000}});
-        assert_eq!(
-            planned(&hourly(spec), &backups, Value::Null, "02:01"),
-            expected
-        );
+        assert_eq!(planned(&hourly(spec), &backups, Value::Null, "02:01"), expected);
     }
 }
 
@@ -347,12 +267,7 @@ fn the_retention_does_not_count_a_lost_backup() {
         "archive": {"startRevision": 1, "revision": 9, "time": at("01:30")},
         "audit": {"ageSeconds": 1, "snapshotTime": at("00:00")}});
     let schedule = hourly(json!({"retention": {"count": 1}}));
-    let found = planned(
-        &schedule,
-        &["00:00 Completed", "01:00 Completed"],
-        archiver,
-        "01:30",
-    );
+    let found = planned(&schedule, &["00:00 Completed", "01:00 Completed"], archiver, "01:30");
     assert_eq!(found, "SnapshotLost create");
 }
 
@@ -363,24 +278,15 @@ fn the_retention_keeps_the_newest_good_backups() {
     for combination in 0..3_usize.pow(5) {
         let kind =
             |at| ["Completed", "Completed lost", "Failed"][combination / 3_usize.pow(at) % 3];
-        let texts: Vec<String> = (0..)
-            .zip(times)
-            .map(|(at, time)| format!("{time} {}", kind(at)))
-            .collect();
+        let texts: Vec<String> =
+            (0..).zip(times).map(|(at, time)| format!("{time} {}", kind(at))).collect();
         let backups: Vec<_> = texts.iter().map(|text| backup(&text.as_str())).collect();
-        let good = texts
-            .iter()
-            .rev()
-            .filter_map(|text| text.strip_suffix(" Completed"));
+        let good = texts.iter().rev().filter_map(|text| text.strip_suffix(" Completed"));
         for (retention, kept) in [(json!({"count": 2}), 2), (json!({"maxAge": "1s"}), 1)] {
             let schedule = hourly(json!({"retention": retention}));
             let found = plan_of(&schedule, &backups, Value::Null, "04:30");
             for (newer, name) in good.clone().enumerate() {
-                assert_eq!(
-                    found.contains(name),
-                    newer >= kept,
-                    "{texts:?} {retention}: {found}"
-                );
+                assert_eq!(found.contains(name), newer >= kept, "{texts:?} {retention}: {found}");
             }
         }
     }
@@ -392,26 +298,10 @@ fn the_retention_waits_for_a_check_that_began_after_the_expiry() {
     for (check, now, expected) in [
         (json!(null), "01:01", "BackupCompleted check"),
         (json!({"time": at("01:01")}), "01:30", "BackupCompleted"),
-        (
-            json!({"time": at("01:29")}),
-            "01:31",
-            "BackupCompleted check",
-        ),
-        (
-            json!({"time": at("01:31")}),
-            "01:32",
-            "BackupCompleted -00:00",
-        ),
-        (
-            json!({"time": at("01:31")}),
-            "01:50",
-            "BackupCompleted check",
-        ),
-        (
-            json!({"time": at("09:00")}),
-            "01:32",
-            "BackupCompleted check",
-        ),
+        (json!({"time": at("01:29")}), "01:31", "BackupCompleted check"),
+        (json!({"time": at("01:31")}), "01:32", "BackupCompleted -00:00"),
+        (json!({"time": at("01:31")}), "01:50", "BackupCompleted check"),
+        (json!({"time": at("09:00")}), "01:32", "BackupCompleted check"),
         (json!({"backup": "00:00"}), "01:32", "BackupCompleted check"),
         (json!({"generation": 0}), "01:32", "BackupCompleted check"),
         (json!({"error": "denied"}), "01:32", "CheckFailed"),
@@ -424,11 +314,7 @@ fn the_retention_waits_for_a_check_that_began_after_the_expiry() {
         }
         let schedule = hourly(json!({"retention": {"maxAge": "90m"}}));
         let schedule = with_status(schedule, json!({"lastCheck": last}));
-        assert_eq!(
-            planned(&schedule, &backups, Value::Null, now),
-            expected,
-            "{check} at {now}"
-        );
+        assert_eq!(planned(&schedule, &backups, Value::Null, now), expected, "{check} at {now}");
     }
 }
 
@@ -454,35 +340,23 @@ fn the_store_is_checked_every_hour() {
     let check = json!({"lastCheck": {"time": at("00:01"), "backup": "00:00", "generation": 1}});
     let schedule = with_status(hourly(json!({"schedule": "@daily"})), check);
     let at = |now| planned(&schedule, &["00:00 Completed"], Value::Null, now);
-    assert_eq!(
-        [at("01:00"), at("01:01")],
-        ["BackupCompleted", "BackupCompleted check"]
-    );
+    assert_eq!([at("01:00"), at("01:01")], ["BackupCompleted", "BackupCompleted check"]);
 }
 
 #[test]
 fn a_store_that_loses_every_snapshot_gets_no_backup_after_the_other() {
     let backups = ["00:00 Completed lost", "00:10 Completed lost"];
     let at = |now| planned(&hourly(json!({})), &backups, Value::Null, now);
-    assert_eq!(
-        [at("00:24"), at("00:25")],
-        ["SnapshotLost", "SnapshotLost create"]
-    );
+    assert_eq!([at("00:24"), at("00:25")], ["SnapshotLost", "SnapshotLost create"]);
 }
 
 #[test]
 fn a_hibernation_stops_the_schedule_and_its_end_causes_no_warning() {
     let schedule = hourly(json!({"retention": {"maxAge": "1s"}}));
     let backups = ["00:00 Completed", "01:00 Completed"];
-    assert_eq!(
-        planned(&schedule, &backups, json!("hibernated"), "09:00"),
-        "Hibernated"
-    );
+    assert_eq!(planned(&schedule, &backups, json!("hibernated"), "09:00"), "Hibernated");
     let lost = ["00:00 Completed", "01:00 Completed lost"];
-    assert_eq!(
-        planned(&schedule, &lost, json!("hibernated"), "09:00"),
-        "SnapshotLost"
-    );
+    assert_eq!(planned(&schedule, &lost, json!("hibernated"), "09:00"), "SnapshotLost");
 
     let behind = json!({"message": "", "lagSeconds": 28_000,
         "archive": {"startRevision": 1, "revision": 9, "time": at("01:10")}});
@@ -499,11 +373,7 @@ fn a_hibernation_stops_the_schedule_and_its_end_causes_no_warning() {
         (resumed, "10:01", "BackupOverdue create"),
     ] {
         let schedule = with_status(schedule.clone(), status);
-        assert_eq!(
-            planned(&schedule, &backups, behind.clone(), now),
-            expected,
-            "{now}"
-        );
+        assert_eq!(planned(&schedule, &backups, behind.clone(), now), expected, "{now}");
     }
 }
 
@@ -521,10 +391,7 @@ fn retention_keeps_the_last_backup_before_a_rollback_or_a_lost_status() {
     for later in [
         vec![saved_as("02:00", "d/history-1/snapshots/a", 9)],
         vec![saved_as("02:00", "d/snapshots/a", 4)],
-        vec![
-            backup(&"01:30 Completed recovered"),
-            backup(&"02:00 Completed"),
-        ],
+        vec![backup(&"01:30 Completed recovered"), backup(&"02:00 Completed")],
     ] {
         let earlier = ["00:00 Completed", "01:00 Completed"];
         let backups: Vec<_> = earlier.iter().map(backup).chain(later).collect();

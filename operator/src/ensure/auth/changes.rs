@@ -28,10 +28,7 @@ pub(super) enum Change {
 /// The users and roles that a spec asks for. `client` is the common name of the certificate for
 /// applications.
 pub(super) fn desired(spec: &Auth, client: &str) -> Accounts {
-    let mut accounts = Accounts {
-        enabled: spec.enabled,
-        ..Accounts::default()
-    };
+    let mut accounts = Accounts { enabled: spec.enabled, ..Accounts::default() };
     if !spec.is_used() {
         return accounts;
     }
@@ -154,17 +151,12 @@ pub(super) fn changes(desired: &Accounts, actual: &Accounts, recorded: &AuthStat
                 first.push(Change::RevokePermission(role.clone(), range.clone()));
             }
             if differs || same_range().next().is_none() {
-                first.push(Change::GrantPermission(
-                    role.clone(),
-                    range.clone(),
-                    *access,
-                ));
+                first.push(Change::GrantPermission(role.clone(), range.clone(), *access));
             }
         }
         let ranges = present.iter().map(|(range, _)| range);
-        let surplus: BTreeSet<&Range> = ranges
-            .filter(|range| wanted.iter().all(|(other, _)| other != *range))
-            .collect();
+        let surplus: BTreeSet<&Range> =
+            ranges.filter(|range| wanted.iter().all(|(other, _)| other != *range)).collect();
         for range in surplus {
             last.push(Change::RevokePermission(role.clone(), range.clone()));
         }
@@ -209,10 +201,7 @@ pub(super) fn split_former_clients(
 ) -> (AuthStatus, BTreeMap<String, Time>) {
     let former = recorded.former_client_users.clone().into_iter();
     let (due, kept) = former.partition(|(_, until)| ms(until) <= now_ms);
-    let deletable = AuthStatus {
-        former_client_users: due,
-        ..recorded.clone()
-    };
+    let deletable = AuthStatus { former_client_users: due, ..recorded.clone() };
     (deletable, kept)
 }
 
@@ -242,9 +231,7 @@ pub(super) fn record_before(
     }
     let former = std::mem::replace(&mut recorded.client_user, client.to_owned());
     if !["", ROOT, OPERATOR_USER].contains(&former.as_str()) {
-        recorded
-            .former_client_users
-            .insert(former, time(former_until_ms));
+        recorded.former_client_users.insert(former, time(former_until_ms));
     }
     recorded.former_client_users.remove(client);
     recorded
@@ -252,10 +239,7 @@ pub(super) fn record_before(
 
 /// The record after a spec was applied.
 pub(super) fn record_after(recorded: &AuthStatus, spec: &Auth) -> AuthStatus {
-    let with_password = spec
-        .users
-        .iter()
-        .filter(|user| user.password_secret_name.is_some());
+    let with_password = spec.users.iter().filter(|user| user.password_secret_name.is_some());
     AuthStatus {
         enabled_by_spec: spec.enabled,
         users: spec.users.iter().map(|user| user.name.clone()).collect(),
@@ -288,10 +272,7 @@ mod tests {
 
     #[test]
     fn a_user_from_the_data_keeps_its_roles_if_the_client_certificate_has_its_name() {
-        let spec = Auth {
-            enabled: true,
-            ..Auth::default()
-        };
+        let spec = Auth { enabled: true, ..Auth::default() };
         for (present, expected) in [(&["orders"][..], "orders"), (&[], CLIENT_ROLE)] {
             let (mut wanted, mut actual) = (desired(&spec, "app"), Accounts::default());
             let roles = present.iter().map(|role| (*role).to_owned()).collect();
@@ -311,10 +292,7 @@ mod tests {
             assert!(enable.contains(&Change::GrantRole { user, role }));
         }
         assert_eq!(between(on.clone(), on.clone()), []);
-        assert_eq!(
-            between(on, json!({})),
-            [Change::Disable, Change::DeleteUser("u".to_owned())]
-        );
+        assert_eq!(between(on, json!({})), [Change::Disable, Change::DeleteUser("u".to_owned())]);
     }
 
     #[test]
@@ -329,10 +307,7 @@ mod tests {
     fn listing_a_user_does_not_disable_what_etcdctl_has_enabled() {
         let spec = spec(json!({"users": [{"name": "u"}]}));
         let wanted = desired(&spec, "app");
-        let actual = Accounts {
-            enabled: true,
-            ..wanted.clone()
-        };
+        let actual = Accounts { enabled: true, ..wanted.clone() };
         let recorded = record_before(AuthStatus::default(), &spec, "app", 0);
         assert_eq!(changes(&wanted, &actual, &recorded), []);
     }
@@ -342,10 +317,7 @@ mod tests {
         let spec = spec(json!({"enabled": true}));
         let recorded = record_before(AuthStatus::default(), &spec, "old", 0);
         let recorded = record_before(recorded, &spec, "new", 5000);
-        assert_eq!(
-            record_before(recorded.clone(), &spec, "new", 9000),
-            recorded
-        );
+        assert_eq!(record_before(recorded.clone(), &spec, "new", 9000), recorded);
         let deletes = |now_ms| {
             let (deletable, _) = split_former_clients(&recorded, now_ms);
             changes(&desired(&spec, "new"), &desired(&spec, "old"), &deletable)
@@ -375,14 +347,8 @@ mod tests {
         let both = json!([range("Read"), range("Write")]);
         assert_eq!(between(role(both), role(json!([range("Read")]))), [grant()]);
         assert_eq!(
-            between(
-                role(json!([key, range("ReadWrite")])),
-                role(json!([key, range("Read")]))
-            ),
-            [
-                Change::RevokePermission("r".to_owned(), prefix("a")),
-                grant()
-            ]
+            between(role(json!([key, range("ReadWrite")])), role(json!([key, range("Read")]))),
+            [Change::RevokePermission("r".to_owned(), prefix("a")), grant()]
         );
     }
 

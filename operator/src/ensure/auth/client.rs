@@ -42,15 +42,10 @@ impl Client {
 
     /// Returns a client for this user.
     pub(super) async fn log_in(&self, user: &str, password: &str) -> Result<Self, Error> {
-        let request = pb::AuthenticateRequest {
-            name: user.to_owned(),
-            password: password.to_owned(),
-        };
+        let request =
+            pb::AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
         let response = call!(self, "authenticate", authenticate, request)?;
-        Ok(Self {
-            service: self.service.clone(),
-            token: response.token.parse().ok(),
-        })
+        Ok(Self { service: self.service.clone(), token: response.token.parse().ok() })
     }
 
     /// Whether authentication is enabled, and the revision that each change of a user or role raises.
@@ -166,10 +161,7 @@ impl Client {
 }
 
 fn from_wire(permission: &Permission) -> (Range, Access) {
-    let range = Range {
-        key: permission.key.to_vec(),
-        end: permission.range_end.to_vec(),
-    };
+    let range = Range { key: permission.key.to_vec(), end: permission.range_end.to_vec() };
     let access = match permission.perm_type() {
         permission::Type::Read => Access::Read,
         permission::Type::Write => Access::Write,
@@ -184,9 +176,5 @@ fn to_wire(range: Range, access: Access) -> Permission {
         Access::Write => permission::Type::Write,
         Access::ReadWrite => permission::Type::Readwrite,
     };
-    Permission {
-        perm_type: kind.into(),
-        key: range.key.into(),
-        range_end: range.end.into(),
-    }
+    Permission { perm_type: kind.into(), key: range.key.into(), range_end: range.end.into() }
 }

@@ -59,9 +59,7 @@ async fn ensure_root_secret(scope: &Scope<'_>, cluster: &QuorateCluster) -> Resu
     let name = manifests::root_secret_name(&cluster.name_any());
     if read_secret(scope, cluster, &name).await?.is_none() {
         let secret = manifests::password_secret(cluster, &name, ROOT, &random_password()?);
-        apply(&scope.api::<Secret>(), &secret)
-            .await
-            .map_err(api_error("write a Secret"))?;
+        apply(&scope.api::<Secret>(), &secret).await.map_err(api_error("write a Secret"))?;
     }
     Ok(name)
 }

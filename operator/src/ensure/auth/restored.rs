@@ -77,9 +77,7 @@ pub(super) fn unlisted(
             && !recorded.former_client_users.contains_key(*user)
     };
     let users = actual.users.keys().filter(is_unlisted);
-    users
-        .map(|user| user.chars().take(NAME_CHARS_MAX).collect())
-        .collect()
+    users.map(|user| user.chars().take(NAME_CHARS_MAX).collect()).collect()
 }
 
 /// The new `status.auth.restoredUsers`: at first all unlisted users, later those of them that remain.

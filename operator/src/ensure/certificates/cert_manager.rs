@@ -103,10 +103,8 @@ where
         annotated.or(controller(one).map(|owner| &owner.uid)) == cluster.metadata.uid.as_ref()
     };
     if let Some(object) = api.get_opt(name).await?.filter(is_owned) {
-        let params = DeleteParams::default().preconditions(Preconditions {
-            uid: object.uid(),
-            resource_version: None,
-        });
+        let params = DeleteParams::default()
+            .preconditions(Preconditions { uid: object.uid(), resource_version: None });
         api.delete(name, &params).await?;
     }
     Ok(())

@@ -20,10 +20,7 @@ pub(super) fn desired_secrets(cluster: &QuorateCluster) -> (DesiredSecret, Vec<D
     let (name, tls) = (cluster.name_any(), &cluster.spec.tls);
     let one = |secret: &str, common_name: &str, given: Option<&String>| DesiredSecret {
         name: secret.to_owned(),
-        subject: Subject {
-            common_name: common_name.to_owned(),
-            names: Vec::new(),
-        },
+        subject: Subject { common_name: common_name.to_owned(), names: Vec::new() },
         origin: match tls.issuer_ref {
             Some(_) => Some(issued_secret_name(secret)),
             None => given.cloned(),

@@ -95,10 +95,7 @@ pub(super) async fn store(
         (ENDPOINTS, endpoints.unwrap_or_default()),
     ];
     let others = others.into_iter().filter(|(_, value)| !value.is_empty());
-    let times = [
-        (EXTENDED, content.extended_s),
-        (TRUSTED_UNTIL, content.trusted_until_s),
-    ];
+    let times = [(EXTENDED, content.extended_s), (TRUSTED_UNTIL, content.trusted_until_s)];
     let times = times.into_iter().filter(|(_, time_s)| *time_s > 0);
     let times = times.map(|(key, time_s)| (key.to_owned(), time_s.to_string()));
     let data = others.chain(data_of(&content.pair));
@@ -145,17 +142,11 @@ pub(crate) fn text(secret: Option<&Secret>, key: &str) -> Option<String> {
 }
 
 pub(super) fn pair(secret: Option<&Secret>) -> Option<KeyPair> {
-    Some(KeyPair {
-        certificate: text(secret, CERTIFICATE)?,
-        key: text(secret, KEY)?,
-    })
+    Some(KeyPair { certificate: text(secret, CERTIFICATE)?, key: text(secret, KEY)? })
 }
 
 fn data_of(pair: &KeyPair) -> [(&'static str, String); 2] {
-    [
-        (CERTIFICATE, pair.certificate.clone()),
-        (KEY, pair.key.clone()),
-    ]
+    [(CERTIFICATE, pair.certificate.clone()), (KEY, pair.key.clone())]
 }
 
 /// The error for an invalid certificate or key in a Secret.

@@ -36,9 +36,7 @@ pub(super) fn rollover_status(cluster: &QuorateCluster, rollover: &Rollover) -> 
         ));
     }
     if let Some(Time(until)) = &trusted_until {
-        parts.push(format!(
-            "certificates of the old authority are accepted until {until}"
-        ));
+        parts.push(format!("certificates of the old authority are accepted until {until}"));
     }
     let annotation = CLIENTS_RESTARTED_ANNOTATION;
     let is_set = cluster.annotations().contains_key(annotation);

@@ -70,10 +70,7 @@ fn base64(text: &str) -> Value {
 }
 
 fn an_hour() -> Period {
-    Period {
-        now_s: now_ms() / 1000,
-        lifetime_s: 3600,
-    }
+    Period { now_s: now_ms() / 1000, lifetime_s: 3600 }
 }
 
 const MEMBER_NAMES: [&str; 3] = ["a.n.svc", "a-peers.n.svc", "*.a-peers.n.svc"];
@@ -110,9 +107,7 @@ fn value(secrets: &Secrets, name: &str, key: &str) -> String {
 #[tokio::test]
 async fn a_cluster_with_tls_gets_its_certificates_once() {
     let (context, requests, secrets, fixture) = start(json!({"enabled": true}));
-    ensure(&context, &fixture)
-        .await
-        .expect("the Secrets are written");
+    ensure(&context, &fixture).await.expect("the Secrets are written");
     let written = |requests: &Requests| -> Vec<String> {
         let lines = requests.take_lines().into_iter();
         lines.filter(|line| !line.starts_with("GET")).collect()
@@ -127,10 +122,7 @@ async fn a_cluster_with_tls_gets_its_certificates_once() {
             "PATCH secrets/a-client"
         ]
     );
-    assert_eq!(
-        value(&secrets, "a-client", ENDPOINTS),
-        "https://a.n.svc:2379"
-    );
+    assert_eq!(value(&secrets, "a-client", ENDPOINTS), "https://a.n.svc:2379");
     let authority = value(&secrets, "a-ca", CERTIFICATE);
     for name in ["a-client", "a-server"] {
         assert_eq!(value(&secrets, name, AUTHORITIES), authority);
@@ -168,26 +160,19 @@ async fn certificates_of_a_user_are_checked_and_copied() {
     let tls = json!({"enabled": true, "serverSecretName": "mine", "clientSecretName": "app"});
     let (context, _, secrets, mut fixture) = start(tls);
     let error = ensure(&context, &fixture).await.expect_err("no Secret");
-    assert!(
-        error.contains("there is no Secret mine with the keys ca.crt"),
-        "{error}"
-    );
+    assert!(error.contains("there is no Secret mine with the keys ca.crt"), "{error}");
     let period = an_hour();
     let authority = new_authority("of the user", period).expect("an authority");
     let store = |name: &str, names: &[&str]| give(&secrets, &authority, name, names);
     let app = store("app", &[]);
     store("mine", &["a.n.svc", "a-peers.n.svc"]);
-    let error = ensure(&context, &fixture)
-        .await
-        .expect_err("a name is missing");
+    let error = ensure(&context, &fixture).await.expect_err("a name is missing");
     assert!(
         error.contains("Secret mine: the certificate lacks the names *.a-peers.n.svc"),
         "{error}"
     );
     let mine = store("mine", &MEMBER_NAMES);
-    ensure(&context, &fixture)
-        .await
-        .expect("valid certificates");
+    ensure(&context, &fixture).await.expect("valid certificates");
     assert_eq!(value(&secrets, "a-client", CERTIFICATE), app.certificate);
     assert_eq!(value(&secrets, "a-server", KEY), mine.key);
     assert!(!secrets.lock().contains_key("a-ca"));
@@ -196,18 +181,14 @@ async fn certificates_of_a_user_are_checked_and_copied() {
     // A renewal that the members would reject does not reach them.
     let valid = secrets.lock()["mine"].clone();
     store("mine", &[]);
-    let error = ensure(&context, &fixture)
-        .await
-        .expect_err("only for clients");
+    let error = ensure(&context, &fixture).await.expect_err("only for clients");
     assert!(error.contains("lacks the extended key usage"), "{error}");
     for name in ["of the user", "another one"] {
         let other = new_authority(name, period).expect("an authority");
         let mut object = valid.clone();
         object["data"][AUTHORITIES] = json!(ByteString(other.certificate.into_bytes()));
         secrets.lock().insert("mine".to_owned(), object);
-        let error = ensure(&context, &fixture)
-            .await
-            .expect_err("another authority");
+        let error = ensure(&context, &fixture).await.expect_err("another authority");
         assert!(error.contains("was not issued by an authority"), "{error}");
     }
     assert_eq!(value(&secrets, "a-server", KEY), mine.key);
@@ -215,10 +196,7 @@ async fn certificates_of_a_user_are_checked_and_copied() {
 
     // Nor does a client get one. Its authority may be in the Secret of the members.
     let other = new_authority("another one", period).expect("an authority");
-    let subject = Subject {
-        common_name: "app".to_owned(),
-        names: Vec::new(),
-    };
+    let subject = Subject { common_name: "app".to_owned(), names: Vec::new() };
     let foreign = issue(&other, &subject, period).expect("a certificate");
     let set = |name: &str, key: &str, text: &str| {
         let mut secrets = secrets.lock();
@@ -228,10 +206,7 @@ async fn certificates_of_a_user_are_checked_and_copied() {
     set("app", CERTIFICATE, &foreign.certificate);
     set("app", KEY, &foreign.key);
     let error = ensure(&context, &fixture).await.expect_err("no chain");
-    assert!(
-        error.contains("Secret app: the certificate was not issued by"),
-        "{error}"
-    );
+    assert!(error.contains("Secret app: the certificate was not issued by"), "{error}");
     for name in ["a-client", "a-operator"] {
         assert_eq!(value(&secrets, name, KEY), app.key);
     }
@@ -240,14 +215,8 @@ async fn certificates_of_a_user_are_checked_and_copied() {
     let damaged = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
     set("app", AUTHORITIES, damaged);
     let error = ensure(&context, &fixture).await.expect_err("no authority");
-    assert!(
-        error.contains("Secret app, ca.crt: members cannot"),
-        "{error}"
-    );
-    assert_eq!(
-        value(&secrets, "a-server", AUTHORITIES),
-        authority.certificate
-    );
+    assert!(error.contains("Secret app, ca.crt: members cannot"), "{error}");
+    assert_eq!(value(&secrets, "a-server", AUTHORITIES), authority.certificate);
     set("app", AUTHORITIES, "");
     ensure(&context, &fixture).await.expect("a known authority");
 
@@ -256,9 +225,7 @@ async fn certificates_of_a_user_are_checked_and_copied() {
     let spec = &mut Arc::make_mut(&mut fixture.objects.cluster).spec;
     spec.auth.enabled = true;
     spec.tls.operator_secret_name = Some(OPERATOR_USER.to_owned());
-    ensure(&context, &fixture)
-        .await
-        .expect("valid certificates");
+    ensure(&context, &fixture).await.expect("valid certificates");
     let spec = &mut Arc::make_mut(&mut fixture.objects.cluster).spec;
     spec.tls.operator_secret_name = Some("app".to_owned());
     let renewed = store("app", &[]);
@@ -312,13 +279,8 @@ async fn a_running_cluster_does_not_change_while_its_certificates_are_missing() 
 async fn certificates_are_requested_from_cert_manager() {
     let tls = json!({"enabled": true, "issuerRef": {"name": "shop-ca"}, "duration": "30m"});
     let (context, requests, secrets, fixture) = start(tls);
-    let error = ensure(&context, &fixture)
-        .await
-        .expect_err("nothing is issued");
-    assert!(
-        error.contains("has not issued the certificate a-server yet"),
-        "{error}"
-    );
+    let error = ensure(&context, &fixture).await.expect_err("nothing is issued");
+    assert!(error.contains("has not issued the certificate a-server yet"), "{error}");
     let applied = || {
         let mut all = requests.take();
         all.retain(|one| one.line().starts_with("PATCH certificates/"));
@@ -326,10 +288,7 @@ async fn certificates_are_requested_from_cert_manager() {
     };
     let first = applied();
     let names = first.iter().map(|one| &one.body["metadata"]["name"]);
-    assert_eq!(
-        names.collect::<Vec<_>>(),
-        ["a-server", "a-operator", "a-client"]
-    );
+    assert_eq!(names.collect::<Vec<_>>(), ["a-server", "a-operator", "a-client"]);
     let spec = &first[0].body["spec"];
     assert_eq!(spec["issuerRef"]["kind"], "Issuer");
     assert_eq!(spec["secretName"], "a-server-issued");
@@ -413,10 +372,7 @@ async fn extreme_durations_and_dates_are_handled() {
             for object in secrets.lock().values_mut() {
                 object["metadata"]["annotations"] = annotations.clone();
             }
-            let restarted = (
-                crd::CLIENTS_RESTARTED_ANNOTATION.to_owned(),
-                date.to_owned(),
-            );
+            let restarted = (crd::CLIENTS_RESTARTED_ANNOTATION.to_owned(), date.to_owned());
             let cluster = Arc::make_mut(&mut fixture.objects.cluster);
             cluster.metadata.annotations = Some([restarted].into());
             ensure(&context, &fixture).await.expect(duration);

@@ -107,15 +107,7 @@ pub(super) async fn update_secrets(
             let origin = of_members.origin.as_ref().unwrap_or(&own_name);
             let next = next_content(current.as_ref(), source, now_s);
             let next = next.map_err(invalid(origin))?;
-            store(
-                scope,
-                cluster,
-                &of_members.name,
-                &server,
-                &next.content,
-                None,
-            )
-            .await?;
+            store(scope, cluster, &of_members.name, &server, &next.content, None).await?;
             updated.status = next.rollover.map(|one| rollover_status(cluster, &one));
             next.content
         }

@@ -27,12 +27,7 @@ pub(crate) async fn read_migration(
     });
     let stateful_set = async {
         let name = cluster.migration_source()?.stateful_set_name.as_ref()?;
-        let scale = read(
-            "StatefulSet",
-            name,
-            scope.api::<StatefulSet>().get_scale(name),
-        )
-        .await;
+        let scale = read("StatefulSet", name, scope.api::<StatefulSet>().get_scale(name)).await;
         Some(scale.map(|scale| {
             let scale = scale?;
             let replicas = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0);
@@ -47,14 +42,7 @@ pub(crate) async fn read_migration(
     let backup = async {
         let is_awaited = cluster.migration_stage() == Some(MigrationStage::Reversible);
         let name = backup_name(cluster).filter(|_| is_awaited)?;
-        Some(
-            read(
-                "QuorateBackup",
-                &name,
-                scope.api::<QuorateBackup>().get(&name),
-            )
-            .await,
-        )
+        Some(read("QuorateBackup", &name, scope.api::<QuorateBackup>().get(&name)).await)
     };
     let (services, stateful_set, backup) =
         futures::join!(futures::future::join_all(services), stateful_set, backup);
@@ -92,10 +80,7 @@ async fn read<T>(
 /// some. Of two that have none yet, the older one goes ahead.
 fn has_rival(scope: &Scope<'_>, objects: &ClusterObjects) -> bool {
     let own = &objects.cluster;
-    let Some(id) = objects
-        .etcd_cluster_id()
-        .filter(|_| objects.members.is_empty())
-    else {
+    let Some(id) = objects.etcd_cluster_id().filter(|_| objects.members.is_empty()) else {
         return false;
     };
     let age = |cluster: &QuorateCluster| (cluster.creation_timestamp(), cluster.uid());

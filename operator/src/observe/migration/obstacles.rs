@@ -29,11 +29,7 @@ pub(super) fn of_source(
     });
     add(members.iter().any(is_of_an_operator), RIVAL);
 
-    let sets_token = spec
-        .options
-        .extra_args
-        .iter()
-        .any(|it| it.0.starts_with("--auth-token=jwt"));
+    let sets_token = spec.options.extra_args.iter().any(|it| it.0.starts_with("--auth-token=jwt"));
     let has_jwt = spec.auth.jwt.is_some() || sets_token;
     add(
         report.has_auth && !spec.auth.enabled,
@@ -54,13 +50,8 @@ pub(super) fn of_source(
     );
 
     let quota = spec.options.quota_backend_bytes.as_ref();
-    let quota = quota
-        .and_then(|it| it.as_bytes().ok())
-        .unwrap_or(QUOTA_BYTES_DEFAULT);
-    let (size, needed) = (
-        report.database_bytes.unwrap_or(0),
-        report.quota_bytes.unwrap_or(0),
-    );
+    let quota = quota.and_then(|it| it.as_bytes().ok()).unwrap_or(QUOTA_BYTES_DEFAULT);
+    let (size, needed) = (report.database_bytes.unwrap_or(0), report.quota_bytes.unwrap_or(0));
     add(
         quota < needed.max(size),
         &format!(
@@ -71,29 +62,19 @@ pub(super) fn of_source(
     );
     let needed = size.saturating_add(LOG_BYTES);
     add(
-        spec.storage
-            .size
-            .as_bytes()
-            .is_ok_and(|bytes| bytes < needed),
+        spec.storage.size.as_bytes().is_ok_and(|bytes| bytes < needed),
         &format!("the database and the log need {needed} bytes; raise spec.storage.size"),
     );
 
-    let set = cluster
-        .migration_source()
-        .and_then(|it| it.stateful_set_name.as_ref());
+    let set = cluster.migration_source().and_then(|it| it.stateful_set_name.as_ref());
     match (set, &objects.migration.stateful_set) {
         (_, Some(Err(why))) => add(true, why),
         (Some(set), Some(Ok(scale))) => {
             let is_its_pod = |it: &pb::Member| {
-                it.peer_urls
-                    .iter()
-                    .all(|url| is_pod(objects, set, &it.name, url))
+                it.peer_urls.iter().all(|url| is_pod(objects, set, &it.name, url))
             };
             let has_all = scale.iter().any(|it| it.replicas as usize == members.len());
-            add(
-                !has_all || !members.iter().all(is_its_pod),
-                &other_stateful_set(set),
-            );
+            add(!has_all || !members.iter().all(is_its_pod), &other_stateful_set(set));
         }
         _ => {}
     }
@@ -105,10 +86,7 @@ pub(super) fn of_source(
         "the source runs in another namespace, so no Service of this one selects it; correct \
          spec.migration.from.endpoints, or remove spec.migration.services",
     );
-    let services = spec
-        .migration
-        .iter()
-        .flat_map(|migration| &migration.services);
+    let services = spec.migration.iter().flat_map(|migration| &migration.services);
     for service in services.filter(|_| spec.tls.enabled) {
         let mut names = spec.tls.extra_names.iter();
         add(
@@ -145,9 +123,7 @@ pub(super) fn of_service(objects: &ClusterObjects, service: &Service) -> Result<
         return Ok(());
     };
     let selector = manifests::migration::former_selector(service);
-    let shared = selector
-        .iter()
-        .filter(|(key, _)| set.labels.contains_key(*key));
+    let shared = selector.iter().filter(|(key, _)| set.labels.contains_key(*key));
     let agreement: Vec<bool> = shared.map(|(key, it)| set.labels[key] == *it).collect();
     if !agreement.contains(&false) {
         return Ok(());
@@ -193,9 +169,7 @@ pub(super) fn of_destination(objects: &ClusterObjects, migration: &Migration) ->
         "two members in spec.migration.to have the same name or peer URL; correct one".to_owned()
     }));
     let tls = &cluster.spec.tls;
-    let is_plain = members
-        .iter()
-        .any(|member| member.peer_url.starts_with("http:"));
+    let is_plain = members.iter().any(|member| member.peer_url.starts_with("http:"));
     found.extend((tls.enabled && is_plain).then(|| {
         "the members use TLS between them; give the members in spec.migration.to peer URLs with https"
             .to_owned()
@@ -237,10 +211,7 @@ fn is_of_an_operator(member: &pb::Member) -> bool {
         return false;
     };
     let start = format!("{}.{}.", member.name, manifests::peer_service_name(cluster));
-    member
-        .peer_urls
-        .iter()
-        .any(|url| url_host(url).starts_with(&start))
+    member.peer_urls.iter().any(|url| url_host(url).starts_with(&start))
 }
 
 #[cfg(test)]
@@ -255,9 +226,7 @@ mod tests {
     fn obstacles(change: &Value, report: &CheckReport, name: &str, url: &str) -> Vec<String> {
         let mut spec = json!({"version": "0.1.0", "storage": {"size": "1Gi"},
             "migration": {"from": {"endpoints": ["http://etcd:2379"]}, "services": ["etcd"]}});
-        spec.as_object_mut()
-            .unwrap()
-            .extend(change.as_object().unwrap().clone());
+        spec.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
         let mut objects = Fixture::settled().objects;
         Arc::make_mut(&mut objects.cluster).spec = serde_json::from_value(spec).unwrap();
         let member = pb::Member {
@@ -278,10 +247,7 @@ mod tests {
         assert!(!is_pod(&objects, "etcd", "etcd-0", &url("other".into())));
 
         let labels = [("app".to_owned(), "etcd".to_owned())].into();
-        let scale = crate::cluster::migration::Scale {
-            replicas: 1,
-            labels,
-        };
+        let scale = crate::cluster::migration::Scale { replicas: 1, labels };
         objects.migration.stateful_set = Some(Ok(Some(scale)));
         let service =
             |app| serde_json::from_value(json!({"spec": {"selector": {"app": app}}})).unwrap();
@@ -297,10 +263,7 @@ mod tests {
         let tls = json!({"tls": {"enabled": true, "extraNames": ["etcd.n.svc"]}});
         assert_eq!(obstacles(&tls, &fits(), "etcd-0", secure), [""; 0]);
         let jwt = json!({"auth": {"jwt": {"secretName": "a", "secretKey": "b"}}});
-        let tokens = |has_jwt| CheckReport {
-            has_jwt: Some(has_jwt),
-            ..fits()
-        };
+        let tokens = |has_jwt| CheckReport { has_jwt: Some(has_jwt), ..fits() };
         let none = json!({});
         #[rustfmt::skip]
         let cases = [
@@ -318,10 +281,7 @@ mod tests {
         ];
         for (change, report, name, url, text) in cases {
             let found = obstacles(change, &report, name, url);
-            assert!(
-                found.len() == 1 && found[0].contains(text),
-                "{text}: {found:?}"
-            );
+            assert!(found.len() == 1 && found[0].contains(text), "{text}: {found:?}");
         }
     }
 }

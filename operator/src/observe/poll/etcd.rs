@@ -25,9 +25,7 @@ pub(super) struct Etcd {
 /// `own`: the client URLs of the operator's members.
 pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[String]) -> Etcd {
     let cluster = &objects.cluster;
-    let cluster_id = objects
-        .etcd_cluster_id()
-        .filter(|_| !objects.migration.has_rival);
+    let cluster_id = objects.etcd_cluster_id().filter(|_| !objects.migration.has_rival);
     // After the migration, only a member that has added itself again is polled.
     let is_listed = cluster.is_mixed() || objects.awaits_source();
     let endpoints = cluster.migration_source().filter(|_| is_listed);
@@ -55,24 +53,16 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
         let ids = record.iter().flat_map(|record| &record.members);
         return Etcd {
             cluster_id,
-            ids: ids
-                .filter_map(|it| it.member_id.as_ref()?.number().ok())
-                .collect(),
+            ids: ids.filter_map(|it| it.member_id.as_ref()?.number().ok()).collect(),
             urls: known,
         };
     };
     let template = &scope.context.settings.member_host;
     let rest = |url: &str| url.split_once("://").map(|(_, rest)| rest.to_owned());
     let own_peers = objects.members.iter();
-    let own_peers: Vec<_> = own_peers
-        .map(|it| rest(&peer_url(template, cluster, it, None)))
-        .collect();
-    listed.retain(|member| {
-        !member
-            .peer_urls
-            .iter()
-            .any(|url| own_peers.contains(&rest(url)))
-    });
+    let own_peers: Vec<_> =
+        own_peers.map(|it| rest(&peer_url(template, cluster, it, None))).collect();
+    listed.retain(|member| !member.peer_urls.iter().any(|url| own_peers.contains(&rest(url))));
     let client_urls: Vec<&[String]> = listed.iter().map(|it| &it.client_urls[..]).collect();
     Etcd {
         cluster_id,
@@ -103,18 +93,11 @@ fn urls(of_members: &[&[String]], endpoints: &[String]) -> Vec<String> {
     let needs_tls = !endpoints.is_empty() && endpoints.iter().all(is_tls);
     let is_own = |url: &&String| of_members.iter().filter(|it| it.contains(url)).count() == 1;
     let own = of_members.iter().flat_map(|urls| {
-        let usable = urls
-            .iter()
-            .filter(is_own)
-            .filter(|url| is_tls(url) || !needs_tls);
+        let usable = urls.iter().filter(is_own).filter(|url| is_tls(url) || !needs_tls);
         usable.take(URLS_OF_MEMBER_MAX)
     });
     let mut urls: Vec<String> = own.cloned().collect();
-    let others: Vec<String> = endpoints
-        .iter()
-        .filter(|it| !urls.contains(it))
-        .cloned()
-        .collect();
+    let others: Vec<String> = endpoints.iter().filter(|it| !urls.contains(it)).cloned().collect();
     urls.extend(others);
     urls
 }
@@ -134,9 +117,6 @@ mod tests {
             found(&["https://service:1"]),
             ["https://a:1", "https://b:1", "https://service:1"]
         );
-        assert_eq!(
-            found(&["http://a:2"]),
-            ["https://a:1", "http://a:2", "https://b:1"]
-        );
+        assert_eq!(found(&["http://a:2"]), ["https://a:1", "http://a:2", "https://b:1"]);
     }
 }

@@ -103,8 +103,7 @@ impl Exceptions {
 
 /// Whether `name` is `test` or one of its subtests.
 pub(crate) fn is_in(name: &str, test: &str) -> bool {
-    name.strip_prefix(test)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    name.strip_prefix(test).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 #[test]
@@ -119,12 +118,7 @@ fn a_case_must_end_as_listed() {
         ("TestA/b", Fail, "no leader", None),
         ("TestA/b", Skip, "no go_info", None),
         ("TestA/b", Pass, "no go_info", None),
-        (
-            "TestA/b",
-            Skip,
-            NO_FAILPOINTS,
-            Some(Verdict::NeedsFailpoints),
-        ),
+        ("TestA/b", Skip, NO_FAILPOINTS, Some(Verdict::NeedsFailpoints)),
         ("TestA/bc", Pass, "", Some(Verdict::Passed)),
         ("TestA/bc", Fail, "no go_info", None),
         ("TestA", Fail, "no go_info", None),

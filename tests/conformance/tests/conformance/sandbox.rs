@@ -115,9 +115,6 @@ fn isolated() -> Command {
 
 /// Go's pattern for exactly this test. It matches each part of a name separately.
 fn pattern(test: &str) -> String {
-    let parts: Vec<String> = test
-        .split('/')
-        .map(|part| format!(r"^\Q{part}\E$"))
-        .collect();
+    let parts: Vec<String> = test.split('/').map(|part| format!(r"^\Q{part}\E$")).collect();
     parts.join("/")
 }

@@ -68,10 +68,7 @@ impl Suite {
         );
 
         let functions: Vec<Verdict> = reports.iter().map(Report::verdict).collect();
-        let cases: Vec<Verdict> = reports
-            .iter()
-            .flat_map(|one| one.verdicts.clone())
-            .collect();
+        let cases: Vec<Verdict> = reports.iter().flat_map(|one| one.verdicts.clone()).collect();
         publish(&format!(
             "{name}: {} functions in {:.0} s: {}\n{name}: {} cases: {}",
             functions.len(),
@@ -120,10 +117,7 @@ impl Suite {
     fn run_one(&self, test: &str, sandbox: &Sandbox, exceptions: &Exceptions) -> Report {
         if exceptions.excludes(test) {
             publish(&format!("{}: {test}: listed, not run", self.name));
-            return Report {
-                verdicts: vec![Verdict::Listed],
-                problems: Vec::new(),
-            };
+            return Report { verdicts: vec![Verdict::Listed], problems: Vec::new() };
         }
         let name = format!("{}-{}.log", self.name, function_of(test));
         let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
@@ -152,10 +146,7 @@ impl Report {
     /// Judges the output of a function. Its exit status is not used: that is also 1 if the function
     /// has passed, but has stopped a member without waiting for the end of its output.
     fn new(test: &str, output: &str, exceptions: &Exceptions) -> Report {
-        let mut report = Report {
-            verdicts: Vec::new(),
-            problems: Vec::new(),
-        };
+        let mut report = Report { verdicts: Vec::new(), problems: Vec::new() };
         let cases = Case::all(output);
         for case in &cases {
             match exceptions.judge(case) {
@@ -195,17 +186,11 @@ fn in_parallel(
 ) -> Vec<Report> {
     let queue = Mutex::new(tests.iter());
     let next = || queue.lock().expect("no thread panics with the lock").next();
-    let work = || {
-        std::iter::from_fn(next)
-            .map(|test| run(test))
-            .collect::<Vec<_>>()
-    };
+    let work = || std::iter::from_fn(next).map(|test| run(test)).collect::<Vec<_>>();
     thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         let threads = threads.into_iter();
-        threads
-            .flat_map(|thread| thread.join().expect("the functions can be started"))
-            .collect()
+        threads.flat_map(|thread| thread.join().expect("the functions can be started")).collect()
     })
 }
 
@@ -271,10 +256,7 @@ fn a_function_fails_if_it_crashes_or_an_expected_subtest_does_not_run() {
     let passed = "--- PASS: TestA (1.00s)\nPASS\n";
     assert_eq!(verdict("TestA", passed), Verdict::Passed);
     for (test, output) in [
-        (
-            "TestA",
-            "=== RUN   TestA\npanic: test timed out after 6m0s\n",
-        ),
+        ("TestA", "=== RUN   TestA\npanic: test timed out after 6m0s\n"),
         ("TestA", "--- PASS: TestA (1.00s)\npanic: in a goroutine\n"),
         ("TestA", "testing: warning: no tests to run\nPASS\n"),
         ("TestA/renamed", passed),

@@ -29,32 +29,21 @@ fn every_failpoint_runs() {
         .filter_map(|line| line.split_once('='))
         .map(|(name, _)| name.to_owned())
         .collect();
-    assert!(
-        !names.is_empty(),
-        "`quorate` was built without the feature failpoints"
-    );
+    assert!(!names.is_empty(), "`quorate` was built without the feature failpoints");
     // `off` does nothing and is counted.
     let all_off: Vec<String> = names.iter().map(|name| format!("{name}=off")).collect();
     let all_off = all_off.join(";");
     for (member, address) in cluster.members.iter_mut().zip(&addresses) {
-        member
-            .env
-            .push(("GOFAIL_FAILPOINTS".to_owned(), all_off.clone().into()));
+        member.env.push(("GOFAIL_FAILPOINTS".to_owned(), all_off.clone().into()));
         assert!(request("PUT", address, "failpoints", &all_off).starts_with("HTTP/1.1 204"));
     }
 
     // The follower starts again with the variable, and receives a snapshot at the second attempt.
     let follower = (cluster.leader() + 1) % 3;
     cluster.members[follower].kill();
-    let (_, terms) = cluster.members[follower]
-        .env
-        .last_mut()
-        .expect("the variable");
+    let (_, terms) = cluster.members[follower].env.last_mut().expect("the variable");
     *terms = all_off
-        .replace(
-            "snapDBDirSyncError=off",
-            "snapDBDirSyncError=1*return(\"no sync\")->off",
-        )
+        .replace("snapDBDirSyncError=off", "snapDBDirSyncError=1*return(\"no sync\")->off")
         .into();
     let leader = cluster.leader();
     let etcdctl = cluster.members[leader].etcdctl();
@@ -71,22 +60,13 @@ fn every_failpoint_runs() {
         .spawn();
     let _watch = KillOnDrop(watch.expect("etcdctl starts"));
     let lease = etcdctl.ok(&["lease", "grant", "60"]);
-    let lease = lease
-        .split(' ')
-        .nth(1)
-        .expect("`lease ID granted with TTL(60s)`");
+    let lease = lease.split(' ').nth(1).expect("`lease ID granted with TTL(60s)`");
     etcdctl.ok(&["lease", "keep-alive", "--once", lease]);
     etcdctl.ok(&["compact", &(4 * SNAPSHOT_ENTRIES).to_string()]);
     etcdctl.ok(&["defrag"]);
     eventually("a membership change", Duration::from_secs(30), || {
         // Rejected until the follower has been connected for some seconds.
-        let add = [
-            "member",
-            "add",
-            "learner",
-            "--learner",
-            "--peer-urls=http://127.0.0.1:1",
-        ];
+        let add = ["member", "add", "learner", "--learner", "--peer-urls=http://127.0.0.1:1"];
         let output = etcdctl.run(&add);
         match output.status.success() {
             true => Ok(()),
@@ -96,9 +76,8 @@ fn every_failpoint_runs() {
 
     eventually("the last failpoint", Duration::from_secs(30), || {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        for (name, address) in names
-            .iter()
-            .flat_map(|name| addresses.iter().map(move |one| (name, one)))
+        for (name, address) in
+            names.iter().flat_map(|name| addresses.iter().map(move |one| (name, one)))
         {
             let count = get(address, &format!("{name}/count")).parse::<u64>();
             *counts.entry(name).or_default() +=
@@ -123,9 +102,7 @@ fn every_failpoint_runs() {
     let crashed = &mut cluster.members[leader];
     let _ = crashed.etcdctl().run(&["put", "after", "x"]);
     let status = eventually("the crash", Duration::from_secs(30), || {
-        crashed
-            .exited()
-            .ok_or_else(|| "the member is running".to_owned())
+        crashed.exited().ok_or_else(|| "the member is running".to_owned())
     });
     assert_eq!(status.code(), Some(2), "{}", crashed.log_text());
     crashed.start();

@@ -44,11 +44,7 @@ pub(crate) fn run(function: &str) {
         .arg(folder.path())
         // For each failed case, its history and the data directories.
         .env("RESULTS_DIR", &results)
-        .stdout(
-            output
-                .try_clone()
-                .expect("the descriptor can be duplicated"),
-        )
+        .stdout(output.try_clone().expect("the descriptor can be duplicated"))
         .stderr(output)
         .status()
         .expect("the suite starts");

@@ -66,10 +66,7 @@ pub(crate) fn start_both(flags: &[&str]) -> Option<(Cluster, Cluster)> {
     let (etcd, quorate) = std::thread::scope(|scope| {
         let etcd = scope.spawn(|| start(Kind::Etcd, flags));
         let quorate = scope.spawn(|| start(Kind::Quorate, flags));
-        (
-            etcd.join().expect("etcd starts"),
-            quorate.join().expect("quorate starts"),
-        )
+        (etcd.join().expect("etcd starts"), quorate.join().expect("quorate starts"))
     });
     Some((etcd?, quorate?))
 }
@@ -106,16 +103,11 @@ pub(crate) fn assert_running(clusters: [&mut Cluster; 2], differences: &[String]
         // A member that is crashing refuses connections.
         if std::net::TcpStream::connect(member.endpoint()).is_err() {
             let ended = std::time::Duration::from_secs(10);
-            let status = eventually("exit of the member", ended, || {
-                member.exited().ok_or_else(String::new)
-            });
+            let status =
+                eventually("exit of the member", ended, || member.exited().ok_or_else(String::new));
             let log = member.log_text();
             let log = log.find("panic").map_or("", |at| &log[at..]);
-            panic!(
-                "{:?} ended with {status}:\n{log}\n{}",
-                member.kind,
-                differences.join("\n\n")
-            );
+            panic!("{:?} ended with {status}:\n{log}\n{}", member.kind, differences.join("\n\n"));
         }
     }
 }
@@ -135,25 +127,16 @@ pub(crate) fn run_calls(etcd: &str, quorate: &str, calls: &[Call]) -> Vec<String
                 call.run(&to_etcd, &mut etcd_tokens),
                 call.run(&to_ours, &mut quorate_tokens)
             );
-            if etcd
-                .headers
-                .iter()
-                .any(|header| header.starts_with("failed: "))
-            {
-                differences.push(format!(
-                    "{}: {:?}, {:?}",
-                    call.name, etcd.headers, quorate.headers
-                ));
+            if etcd.headers.iter().any(|header| header.starts_with("failed: ")) {
+                differences
+                    .push(format!("{}: {:?}, {:?}", call.name, etcd.headers, quorate.headers));
                 return;
             }
             let as_sent = quorate.messages.clone();
             call.mask(&mut etcd);
             call.mask(&mut quorate);
             if call.path == calls::ALARM && quorate.messages != as_sent {
-                differences.push(format!(
-                    "{}: the alarms of quorate are not sorted",
-                    call.name
-                ));
+                differences.push(format!("{}: the alarms of quorate are not sorted", call.name));
             }
             let differs = call.differs.filter(|_| !reference);
             if (etcd == quorate) == differs.is_some() {
@@ -214,11 +197,7 @@ fn run_quorate_only(quorate: &str) -> Vec<String> {
 fn show(response: &Response) -> String {
     let mut text = format!("HTTP {} {:?}\n", response.http_status, response.headers);
     for (flag, payload) in &response.messages {
-        text.push_str(&format!(
-            "  {flag} {} bytes: {}\n",
-            payload.len(),
-            payload.escape_ascii()
-        ));
+        text.push_str(&format!("  {flag} {} bytes: {}\n", payload.len(), payload.escape_ascii()));
     }
     text.push_str(&format!("  trailers {:?}\n", response.trailers));
     text
@@ -256,13 +235,7 @@ fn compare_http(etcd: &str, quorate: &str) -> Vec<String> {
     ];
     let mut requests: Vec<(&str, &str)> = targets.iter().map(|target| ("GET", *target)).collect();
     for method in ["POST", "PUT", "DELETE", "HEAD"] {
-        for target in [
-            "/version",
-            "/health",
-            "/livez",
-            "/readyz",
-            "/readyz/non_learner",
-        ] {
+        for target in ["/version", "/health", "/livez", "/readyz", "/readyz/non_learner"] {
             requests.push((method, target));
         }
     }
@@ -270,9 +243,8 @@ fn compare_http(etcd: &str, quorate: &str) -> Vec<String> {
     for (method, target) in requests {
         let (etcd, quorate) = (http1(etcd, method, target), http1(quorate, method, target));
         if etcd != quorate {
-            differences.push(format!(
-                "{method} {target}\n--- etcd\n{etcd}\n--- quorate\n{quorate}"
-            ));
+            differences
+                .push(format!("{method} {target}\n--- etcd\n{etcd}\n--- quorate\n{quorate}"));
         }
     }
     // The order of the checks in a verbose /readyz is random.
@@ -283,11 +255,7 @@ fn compare_http(etcd: &str, quorate: &str) -> Vec<String> {
         lines
     };
     if sorted(etcd) != sorted(quorate) {
-        differences.push(format!(
-            "/readyz?verbose\n{:?}\n{:?}",
-            sorted(etcd),
-            sorted(quorate)
-        ));
+        differences.push(format!("/readyz?verbose\n{:?}\n{:?}", sorted(etcd), sorted(quorate)));
     }
     differences
 }
@@ -306,10 +274,7 @@ fn compare_metrics(etcd: &str, quorate: &str) -> Vec<String> {
     let (etcd, quorate) = (types(etcd), types(quorate));
     let of_go = |name: &String| name.starts_with("go_");
     assert!(etcd.keys().any(of_go), "etcd has metrics of the Go runtime");
-    assert!(
-        !quorate.keys().any(of_go),
-        "quorate has metrics of the Go runtime"
-    );
+    assert!(!quorate.keys().any(of_go), "quorate has metrics of the Go runtime");
     let missing: BTreeSet<String> = etcd
         .iter()
         .filter(|(name, _)| !of_go(name))
@@ -319,8 +284,5 @@ fn compare_metrics(etcd: &str, quorate: &str) -> Vec<String> {
     if missing.is_empty() {
         return Vec::new();
     }
-    vec![format!(
-        "metrics:\n  {}",
-        missing.into_iter().collect::<Vec<_>>().join("\n  ")
-    )]
+    vec![format!("metrics:\n  {}", missing.into_iter().collect::<Vec<_>>().join("\n  "))]
 }

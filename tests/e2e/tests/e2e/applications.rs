@@ -141,10 +141,8 @@ impl Store {
             let mut store = Self::prepare(&[])?;
             let authority = Authority::new(store.cluster.dir(), "ca");
             let files = authority.issue(&Request::default());
-            let flags = [
-                format!("--cert-file={}", files.cert()),
-                format!("--key-file={}", files.key()),
-            ];
+            let flags =
+                [format!("--cert-file={}", files.cert()), format!("--key-file={}", files.key())];
             secure(&mut store.cluster, true, &flags);
             store.tls = Some((authority, files));
             store.cluster.start_all();
@@ -161,11 +159,7 @@ impl Store {
         let mut store = Self::prepare(&["--bcrypt-cost=4"])?;
         let authority = Authority::new(store.cluster.dir(), "ca");
         let issue = |file, common_name| {
-            authority.issue(&Request {
-                file,
-                common_name,
-                ..Request::default()
-            })
+            authority.issue(&Request { file, common_name, ..Request::default() })
         };
         let (member, client) = (issue("member", "member"), issue("client", common_name));
         let flags = ["", "peer-"].map(|port| {
@@ -236,9 +230,7 @@ impl Store {
     /// etcdctl for one member, as root.
     fn etcdctl(&self, index: usize) -> Etcdctl {
         let etcdctl = self.cluster.members[index].etcdctl();
-        let etcdctl = etcdctl
-            .flag("--dial-timeout", "30s")
-            .flag("--command-timeout", "30s");
+        let etcdctl = etcdctl.flag("--dial-timeout", "30s").flag("--command-timeout", "30s");
         match &self.tls {
             None => etcdctl,
             Some((authority, client)) => etcdctl
@@ -261,9 +253,7 @@ fn installed(name: &str) -> Option<PathBuf> {
 }
 
 fn source(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../tools")
-        .join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools").join(path)
 }
 
 fn script(name: &str) -> Option<Command> {
@@ -287,9 +277,7 @@ fn python(launcher: &[String], program: &str) -> Option<Command> {
 /// A command for nginx, HAProxy or h2load.
 fn http2_program(name: &str) -> Option<Command> {
     let root = installed("http2-programs")?;
-    let mut files = ["usr/sbin", "usr/bin"]
-        .map(|dir| root.join(dir).join(name))
-        .into_iter();
+    let mut files = ["usr/sbin", "usr/bin"].map(|dir| root.join(dir).join(name)).into_iter();
     let mut command = Command::new(files.find(|file| file.exists()).unwrap_or(name.into()));
     let libraries = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     command.env("LD_LIBRARY_PATH", root.join(libraries));
@@ -316,12 +304,7 @@ struct Process {
 impl Process {
     fn start(command: &mut Command) -> Self {
         let output = NamedTempFile::new().expect("a temporary file can be created");
-        let append = || {
-            File::options()
-                .append(true)
-                .open(&output)
-                .expect("it exists")
-        };
+        let append = || File::options().append(true).open(&output).expect("it exists");
         let child = command
             .stdin(Stdio::null())
             .stdout(append())
@@ -345,11 +328,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {
-            eprintln!(
-                "--- output of process {}\n{}",
-                self.child.id(),
-                self.output()
-            );
+            eprintln!("--- output of process {}\n{}", self.child.id(), self.output());
         }
     }
 }

@@ -31,10 +31,7 @@ fn responses_with_json_web_tokens_are_identical_to_those_of_etcd() {
     let key = dir.path().join("key");
     // The tokens in `testdata/jwt.txt` are signed with this key.
     std::fs::write(&key, "quorate").expect("the temporary directory is writable");
-    let tokens = format!(
-        "--auth-token=jwt,sign-method=HS256,ttl=10m,priv-key={}",
-        key.display()
-    );
+    let tokens = format!("--auth-token=jwt,sign-method=HS256,ttl=10m,priv-key={}", key.display());
     let flags = [BCRYPT_COST, &tokens];
     compare("auth_with_jwt", &flags, &calls::with_json_web_tokens());
 }
@@ -83,32 +80,22 @@ fn assert_no_password(mut cluster: Cluster) {
     let failed = etcdctl.run(&[&with(wrong), "put", "k", "v"]);
     assert!(!failed.status.success(), "a wrong password is accepted");
     let endpoint = member.endpoint();
-    let pages: Vec<String> = [
-        "/debug/requests",
-        "/debug/events",
-        "/debug/vars",
-        "/metrics",
-    ]
-    .iter()
-    .map(|page| http1(&endpoint, "GET", page))
-    .collect();
+    let pages: Vec<String> = ["/debug/requests", "/debug/events", "/debug/vars", "/metrics"]
+        .iter()
+        .map(|page| http1(&endpoint, "GET", page))
+        .collect();
     let (kind, data_dir) = (member.kind, member.data_dir.clone());
     member.terminate();
 
     let mut searched = vec![("a debug page".to_owned(), pages.concat().into_bytes())];
-    for file in files(&data_dir)
-        .into_iter()
-        .chain([member.log_path().into()])
-    {
+    for file in files(&data_dir).into_iter().chain([member.log_path().into()]) {
         let content = std::fs::read(&file).expect("the member has written the file");
         searched.push((file.display().to_string(), content));
     }
     assert!(searched.len() > 3, "no raft log and no database");
     for secret in SECRETS {
         for (place, content) in &searched {
-            let found = content
-                .windows(secret.len())
-                .any(|window| window == secret.as_bytes());
+            let found = content.windows(secret.len()).any(|window| window == secret.as_bytes());
             assert!(!found, "{kind:?}: the password {secret:?} is in {place}");
         }
     }

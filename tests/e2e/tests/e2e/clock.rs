@@ -30,9 +30,7 @@ impl WallClock {
     }
 
     fn set(&self, seconds: i64) {
-        self.0
-            .write_all_at(&seconds.to_ne_bytes(), 0)
-            .expect("the file is writable");
+        self.0.write_all_at(&seconds.to_ne_bytes(), 0).expect("the file is writable");
     }
 }
 
@@ -51,13 +49,8 @@ fn shim(dir: &Path) -> PathBuf {
 
 fn terms(cluster: &Cluster) -> Vec<i64> {
     let status = cluster.etcdctl().json(&["endpoint", "status"]);
-    let terms = status
-        .as_array()
-        .expect("the member list is returned")
-        .iter();
-    terms
-        .map(|member| member["Status"]["raftTerm"].as_i64().expect("a term"))
-        .collect()
+    let terms = status.as_array().expect("the member list is returned").iter();
+    terms.map(|member| member["Status"]["raftTerm"].as_i64().expect("a term")).collect()
 }
 
 #[test]
@@ -67,11 +60,8 @@ fn a_jump_of_the_wall_clock_expires_no_lease_and_causes_no_election() {
     };
     let dir = cluster.dir().to_owned();
     let shim = shim(&dir);
-    let clocks: Vec<WallClock> = cluster
-        .members
-        .iter_mut()
-        .map(|member| WallClock::of(member, &shim, &dir))
-        .collect();
+    let clocks: Vec<WallClock> =
+        cluster.members.iter_mut().map(|member| WallClock::of(member, &shim, &dir)).collect();
     cluster.start_all();
     let etcdctl = cluster.etcdctl();
     let granted = etcdctl.json(&["lease", "grant", "60"]);
@@ -85,18 +75,13 @@ fn a_jump_of_the_wall_clock_expires_no_lease_and_causes_no_election() {
         for member in [leader, (leader + 1) % 3] {
             clocks[member].set(jump);
             let count = load.count();
-            eventually("further writes", Duration::from_secs(30), || {
-                match load.count() - count {
-                    done if done >= WRITES => Ok(()),
-                    done => Err(format!("{done} writes after a jump by {jump} s")),
-                }
+            eventually("further writes", Duration::from_secs(30), || match load.count() - count {
+                done if done >= WRITES => Ok(()),
+                done => Err(format!("{done} writes after a jump by {jump} s")),
             });
         }
         assert_eq!(terms(&cluster), before, "after a jump by {jump} s");
-        assert_eq!(
-            etcdctl.ok(&["get", "leased", "--print-value-only"]),
-            "kept\n"
-        );
+        assert_eq!(etcdctl.ok(&["get", "leased", "--print-value-only"]), "kept\n");
         let left = etcdctl.json(&["lease", "timetolive", &lease]);
         let left = left["ttl"].as_i64().expect("seconds");
         assert!((1..=60).contains(&left), "{left} s left of the lease");
@@ -112,10 +97,7 @@ fn a_jump_of_the_wall_clock_expires_no_lease_and_causes_no_election() {
         let value = etcdctl.ok(&["get", "short"]);
         value.is_empty().then_some(()).ok_or(value)
     });
-    assert!(
-        began.elapsed() > Duration::from_secs(4),
-        "the lease expired early"
-    );
+    assert!(began.elapsed() > Duration::from_secs(4), "the lease expired early");
 
     // A member whose clock is a day behind recovers too.
     let acknowledged = load.finish();

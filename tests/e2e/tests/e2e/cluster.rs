@@ -16,10 +16,7 @@ fn a_cluster_survives_the_kill_of_each_member() {
 
 #[test]
 fn a_mixed_cluster_survives_the_kill_of_each_member() {
-    survive(
-        "one_quorate_member_of_three",
-        &[Kind::Etcd, Kind::Quorate, Kind::Etcd],
-    );
+    survive("one_quorate_member_of_three", &[Kind::Etcd, Kind::Quorate, Kind::Etcd]);
 }
 
 #[test]
@@ -37,13 +34,10 @@ fn etcd_installs_a_snapshot_from_quorate() {
 
 /// A member that needs entries which the log no longer has receives a snapshot, and logs that.
 fn snapshot(name: &str, kinds: &[Kind], behind: usize, text: &str) {
-    let spec = Spec {
-        kinds: kinds.to_vec(),
-        flags: Vec::new(),
-    }
-    .flag("--snapshot-count=100")
-    .flag("--snapshot-catchup-entries=50")
-    .flag("--max-wals=1");
+    let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() }
+        .flag("--snapshot-count=100")
+        .flag("--snapshot-catchup-entries=50")
+        .flag("--max-wals=1");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test(name, MISSING);
     };
@@ -69,12 +63,9 @@ fn snapshot(name: &str, kinds: &[Kind], behind: usize, text: &str) {
 /// Kills and restarts each member under a load of puts, deletes and txns. Afterwards all members
 /// must have the same data.
 fn survive(name: &str, kinds: &[Kind]) {
-    let spec = Spec {
-        kinds: kinds.to_vec(),
-        flags: Vec::new(),
-    }
-    .flag("--snapshot-count=500")
-    .flag("--snapshot-catchup-entries=200");
+    let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() }
+        .flag("--snapshot-count=500")
+        .flag("--snapshot-catchup-entries=200");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test(name, MISSING);
     };
@@ -94,30 +85,23 @@ fn survive(name: &str, kinds: &[Kind]) {
     let acknowledged = load.finish();
 
     for endpoint in &endpoints {
-        assert_holds(
-            &read_all(std::slice::from_ref(endpoint), "k"),
-            &acknowledged,
-        );
+        assert_holds(&read_all(std::slice::from_ref(endpoint), "k"), &acknowledged);
     }
     assert_same_hash(&cluster, &[]);
 }
 
 fn wait_for_writes(load: &Load, by: u64) {
     let goal = load.count() + by;
-    eventually("more writes", Duration::from_secs(60), || {
-        match load.count() {
-            count if count >= goal => Ok(()),
-            count => Err(format!("{count} of {goal} acknowledged")),
-        }
+    eventually("more writes", Duration::from_secs(60), || match load.count() {
+        count if count >= goal => Ok(()),
+        count => Err(format!("{count} of {goal} acknowledged")),
     });
 }
 
 /// Compares the HashKV of all members at the same revision. `flags` are those of etcdctl.
 pub(crate) fn assert_same_hash(cluster: &Cluster, flags: &[&str]) {
     eventually("equal hashes", Duration::from_secs(20), || {
-        let json = cluster
-            .etcdctl()
-            .json(&[flags, &["endpoint", "hashkv"]].concat());
+        let json = cluster.etcdctl().json(&[flags, &["endpoint", "hashkv"]].concat());
         let hashes: Vec<(u64, i64)> = json
             .as_array()
             .into_iter()
@@ -155,9 +139,7 @@ fn promise_10_the_log_names_the_loaded_cluster() {
     let joiner = cluster.add_member(Kind::Quorate, &[]);
     let urls = format!("--peer-urls={}", joiner.peer_url);
     let name = joiner.name.clone();
-    cluster.members[0]
-        .etcdctl()
-        .ok(&["member", "add", &name, "--learner", &urls]);
+    cluster.members[0].etcdctl().ok(&["member", "add", &name, "--learner", &urls]);
     cluster.members[3].start();
     for index in [1, 2] {
         cluster.members[index].terminate();
@@ -207,16 +189,8 @@ fn assert_loaded_cluster_is_logged(cluster: &Cluster, source: impl Fn(usize) -> 
             assert!(line.contains(id), "{id} is not in: {line}");
         }
         for other in &cluster.members {
-            assert!(
-                line.contains(&other.name),
-                "{} is not in: {line}",
-                other.name
-            );
-            assert!(
-                line.contains(&other.peer_url),
-                "{} is not in: {line}",
-                other.peer_url
-            );
+            assert!(line.contains(&other.name), "{} is not in: {line}", other.name);
+            assert!(line.contains(&other.peer_url), "{} is not in: {line}", other.peer_url);
         }
     }
 }
@@ -238,10 +212,7 @@ fn a_graceful_stop_under_load_is_quick_and_loses_no_write() {
         let began = Instant::now();
         assert_eq!(cluster.members[index].terminate(), Some(0));
         let took = began.elapsed();
-        assert!(
-            took < Duration::from_secs(4),
-            "member {index} took {took:?} to stop"
-        );
+        assert!(took < Duration::from_secs(4), "member {index} took {took:?} to stop");
         acknowledged.extend(load.finish());
         cluster.members[index].start();
     }
@@ -269,13 +240,7 @@ fn a_joining_member_answers_only_with_the_data_of_the_cluster() {
     let etcdctl = joiner.etcdctl();
     let first = eventually("a status", Duration::from_secs(30), || {
         // Shorter than the time after which a member without data answers nevertheless.
-        let status = [
-            "endpoint",
-            "status",
-            "-w",
-            "json",
-            "--command-timeout=500ms",
-        ];
+        let status = ["endpoint", "status", "-w", "json", "--command-timeout=500ms"];
         let output = etcdctl.run(&status);
         let json: serde_json::Value =
             serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;

@@ -26,10 +26,7 @@ fn settings(cluster: &Cluster) -> Vec<(String, String)> {
         ("grpc-keepalive-interval", "1h30m0s"),
         ("warning-apply-duration", "250ms"),
         ("auto-compaction-retention", "90m"),
-        (
-            "feature-gates",
-            "LeaseCheckpoint=true,CompactHashCheck=true",
-        ),
+        ("feature-gates", "LeaseCheckpoint=true,CompactHashCheck=true"),
     ] {
         settings.push((name.to_owned(), value.to_owned()));
     }
@@ -80,10 +77,8 @@ fn flags_environment_and_file_configure_the_same_member() {
         .iter()
         .map(|(name, value)| format!("{name}: {}\n", in_file(name, value)))
         .collect();
-    let json: serde_json::Map<String, serde_json::Value> = settings
-        .iter()
-        .map(|(name, value)| (name.clone(), in_file(name, value)))
-        .collect();
+    let json: serde_json::Map<String, serde_json::Value> =
+        settings.iter().map(|(name, value)| (name.clone(), in_file(name, value))).collect();
     let json = serde_json::Value::Object(json).to_string();
     let ways: [(&str, Vec<String>); 6] = [
         ("one dash", flags("-", "=")),
@@ -126,10 +121,7 @@ fn flags_environment_and_file_configure_the_same_member() {
     }
     // etcd starts from the same file.
     member.kind = Kind::Etcd;
-    member.flags = vec![format!(
-        "--config-file={}",
-        dir.join("member.yaml").display()
-    )];
+    member.flags = vec![format!("--config-file={}", dir.join("member.yaml").display())];
     member.env = Vec::new();
     member.start();
     let versions = member.etcdctl().json(&["get", "k"]);
@@ -172,39 +164,19 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         (&["member"], &[], &["\"member\"", "begin with -"]),
         (&["--name"], &[], &["flag needs an argument: -name"]),
         // Invalid values.
-        (
-            &["--max-wals=many"],
-            &[],
-            &["--max-wals", "\"many\"", "expected a whole number"],
-        ),
-        (
-            &["--max-wals=-1"],
-            &[],
-            &["--max-wals", "\"-1\"", "expected 0 or more"],
-        ),
+        (&["--max-wals=many"], &[], &["--max-wals", "\"many\"", "expected a whole number"]),
+        (&["--max-wals=-1"], &[], &["--max-wals", "\"-1\"", "expected 0 or more"]),
         (
             &["-warning-apply-duration", "5"],
             &[],
             &["--warning-apply-duration", "\"5\"", "such as 100ms"],
         ),
-        (
-            &["--pre-vote=maybe"],
-            &[],
-            &["--pre-vote", "\"maybe\"", "expected true or false"],
-        ),
-        (
-            &["--metrics=all"],
-            &[],
-            &["--metrics", "\"all\"", "expected basic or extensive"],
-        ),
+        (&["--pre-vote=maybe"], &[], &["--pre-vote", "\"maybe\"", "expected true or false"]),
+        (&["--metrics=all"], &[], &["--metrics", "\"all\"", "expected basic or extensive"]),
         (
             &["--initial-cluster-state=old"],
             &[],
-            &[
-                "--initial-cluster-state",
-                "\"old\"",
-                "expected new or existing",
-            ],
+            &["--initial-cluster-state", "\"old\"", "expected new or existing"],
         ),
         (
             &["--listen-peer-urls=http://host:1"],
@@ -216,11 +188,7 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
             &[],
             &["--auto-compaction-retention", "\"1d\"", "30m"],
         ),
-        (
-            &["--feature-gates=NoSuchGate=true"],
-            &[],
-            &["--feature-gates", "NoSuchGate"],
-        ),
+        (&["--feature-gates=NoSuchGate=true"], &[], &["--feature-gates", "NoSuchGate"]),
         (
             &["--log-outputs=made.log,none/at.log"],
             &[],
@@ -246,19 +214,12 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         (
             &["--log-outputs=made.log", "--election-timeout=100"],
             &[],
-            &[
-                "--election-timeout[100ms]",
-                "--heartbeat-interval[100ms]",
-                "5 times",
-            ],
+            &["--election-timeout[100ms]", "--heartbeat-interval[100ms]", "5 times"],
         ),
         (
             &["--listen-client-urls=http://127.0.0.1:1"],
             &[],
-            &[
-                "--advertise-client-urls is required",
-                "--listen-client-urls",
-            ],
+            &["--advertise-client-urls is required", "--listen-client-urls"],
         ),
         (
             &["--listen-client-http-urls=http://localhost:2379"],
@@ -275,24 +236,13 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
             &["LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint"],
         ),
         (
-            &[
-                "--auto-compaction-mode=revision",
-                "--auto-compaction-retention=-1",
-            ],
+            &["--auto-compaction-mode=revision", "--auto-compaction-retention=-1"],
             &[],
             &["--auto-compaction-retention", "\"-1\"", "of revisions"],
         ),
+        (&["--enable-log-rotation"], &[], &["--log-outputs requires a single file path"]),
         (
-            &["--enable-log-rotation"],
-            &[],
-            &["--log-outputs requires a single file path"],
-        ),
-        (
-            &[
-                "--enable-log-rotation",
-                "--log-outputs=made/a.log",
-                "--log-rotation-config-json={",
-            ],
+            &["--enable-log-rotation", "--log-outputs=made/a.log", "--log-rotation-config-json={"],
             &[],
             &["--log-rotation-config-json", "improperly formatted"],
         ),
@@ -302,52 +252,20 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
             &[("ETCD_MAX_WALS", "many")],
             &["ETCD_MAX_WALS", "--max-wals", "\"many\"", "whole number"],
         ),
-        (
-            &[],
-            &[("ETCD_MEMORY_MLOCK", "maybe")],
-            &["ETCD_MEMORY_MLOCK", "expected true or false"],
-        ),
+        (&[], &[("ETCD_MEMORY_MLOCK", "maybe")], &["ETCD_MEMORY_MLOCK", "expected true or false"]),
         // Files.
-        (
-            &[&bad_value],
-            &[],
-            &["value.yaml", "--max-wals", "\"many\""],
-        ),
+        (&[&bad_value], &[], &["value.yaml", "--max-wals", "\"many\""]),
         (&[&no_mapping], &[], &["list.yaml", "mapping"]),
         (&[&no_yaml], &[], &["broken.json", "mapping"]),
         (&[&missing], &[], &["none", "cannot be read"]),
         // Subcommands.
-        (
-            &["grpc-proxy", "start"],
-            &[],
-            &["`etcd grpc-proxy start` with etcd's own program"],
-        ),
-        (
-            &["gateway", "start"],
-            &[],
-            &["`etcd gateway start` with etcd's own program"],
-        ),
-        (
-            &["local", "--no-such-flag"],
-            &[],
-            &["--no-such-flag", "--help"],
-        ),
-        (
-            &["local", "--members=none"],
-            &[],
-            &["'none' for '--members <N>'", "from 1 to"],
-        ),
-        (
-            &["bench", "put", "--no-such-flag"],
-            &[],
-            &["--no-such-flag", "--help"],
-        ),
+        (&["grpc-proxy", "start"], &[], &["`etcd grpc-proxy start` with etcd's own program"]),
+        (&["gateway", "start"], &[], &["`etcd gateway start` with etcd's own program"]),
+        (&["local", "--no-such-flag"], &[], &["--no-such-flag", "--help"]),
+        (&["local", "--members=none"], &[], &["'none' for '--members <N>'", "from 1 to"]),
+        (&["bench", "put", "--no-such-flag"], &[], &["--no-such-flag", "--help"]),
         (&["bench", "putt"], &[], &["'putt'", "'put'"]),
-        (
-            &["bench", "compare", "--only=putt"],
-            &[],
-            &["'putt' for '--only <ROW>'", "--help"],
-        ),
+        (&["bench", "compare", "--only=putt"], &[], &["'putt' for '--only <ROW>'", "--help"]),
     ];
     for (words, env, expected) in cases {
         let dir = tempfile::tempdir().expect("the directory can be created");
@@ -358,9 +276,7 @@ fn invalid_configuration_exits_with_code_2_and_touches_no_disk() {
         for part in *expected {
             assert!(stderr.contains(part), "{part:?} is not in {case}");
         }
-        let left = std::fs::read_dir(dir.path())
-            .expect("the directory exists")
-            .count();
+        let left = std::fs::read_dir(dir.path()).expect("the directory exists").count();
         assert_eq!(left, 0, "{case}");
     }
 }
@@ -391,9 +307,7 @@ fn unknown_variables_are_logged_to_a_file() {
     let member = &mut cluster.members[0];
     let outputs = format!("--log-outputs=stderr,{}", path.display());
     member.flags.push(outputs);
-    member
-        .env
-        .push(("ETCD_NO_SUCH_FLAG".to_owned(), "1".into()));
+    member.env.push(("ETCD_NO_SUCH_FLAG".to_owned(), "1".into()));
     member.start();
     let log = std::fs::read_to_string(&path).expect("the file exists");
     let text = "unrecognized environment variable ETCD_NO_SUCH_FLAG";

@@ -49,9 +49,7 @@ fn explain(line: &str) -> Value {
 
 fn codes(report: &Value) -> Vec<&str> {
     let findings = report["findings"].as_array().into_iter().flatten();
-    findings
-        .filter_map(|finding| finding["code"].as_str())
-        .collect()
+    findings.filter_map(|finding| finding["code"].as_str()).collect()
 }
 
 /// Starts the cluster with the users `root`, `reader` without a role, and `a:b`.
@@ -87,10 +85,7 @@ fn every_command_logs_in_by_flags_and_by_variables() {
     let logins = [
         format!("--endpoints={endpoint} --user=root:SECRET"),
         format!("ENDPOINTS={endpoint} USER=root PASSWORD=SECRET"),
-        format!(
-            "ENDPOINTS={endpoint} USER=root --password-file={}",
-            file.display()
-        ),
+        format!("ENDPOINTS={endpoint} USER=root --password-file={}", file.display()),
     ];
     let backup = quorate().with_file_name("quorate-backup");
     for (number, login) in logins.iter().enumerate() {
@@ -103,30 +98,19 @@ fn every_command_logs_in_by_flags_and_by_variables() {
             (&quorate(), "explain", "nothing looks wrong"),
             (&quorate(), "top --json", "\"load\""),
             (&quorate(), "bench put --total=3 --json", "\"errors\": {}"),
-            (
-                &quorate(),
-                "bench put --total=3 --json --gateway",
-                "\"errors\": {}",
-            ),
+            (&quorate(), "bench put --total=3 --json --gateway", "\"errors\": {}"),
             (&quorate(), "migrate check --json", "\"root\": true"),
             (&quorate(), mirror.as_str(), "switched at revision"),
             (&backup, save.as_str(), "sha256"),
         ] {
             let (succeeds, text) = run(program, &format!("{words} {PATIENT} {login}"));
-            assert!(
-                succeeds && text.contains(expected),
-                "{words} {login}: {text}"
-            );
+            assert!(succeeds && text.contains(expected), "{words} {login}: {text}");
         }
         let line = format!("console {PATIENT} {login}");
-        let (variables, flags): (Vec<&str>, Vec<&str>) = line
-            .split(' ')
-            .skip(1)
-            .partition(|word| !word.starts_with('-'));
+        let (variables, flags): (Vec<&str>, Vec<&str>) =
+            line.split(' ').skip(1).partition(|word| !word.starts_with('-'));
         let console = Console::start_with(command(&quorate(), &variables.join(" ")), &flags);
-        console.until("/api/cluster", |value| {
-            value["report"]["clusters"][0]["can_commit"] == true
-        });
+        console.until("/api/cluster", |value| value["report"]["clusters"][0]["can_commit"] == true);
     }
 }
 
@@ -136,10 +120,7 @@ fn every_command_names_the_reason_of_a_denial() {
         return report_skipped_test("commands_connect", MISSING);
     };
     let endpoint = cluster.members[0].endpoint();
-    let mirror = format!(
-        "migrate mirror --data-dir={}/mirror",
-        cluster.dir().display()
-    );
+    let mirror = format!("migrate mirror --data-dir={}/mirror", cluster.dir().display());
     let closed = format!("--endpoints=127.0.0.1:{}", ports::free());
     for words in ["top", "bench lock --total=1", &mirror] {
         for (login, expected) in [
@@ -154,10 +135,7 @@ fn every_command_names_the_reason_of_a_denial() {
             let (_, text) = run(&quorate(), &line);
             assert!(text.contains(expected), "{line}: {text}");
         }
-        run(
-            &quorate(),
-            &format!("{words} --help USER=root:SECRET PASSWORD=SECRET"),
-        );
+        run(&quorate(), &format!("{words} --help USER=root:SECRET PASSWORD=SECRET"));
     }
 }
 
@@ -270,11 +248,9 @@ fn users_and_passwords_are_read_as_by_etcdctl() {
 fn tls_is_chosen_as_by_etcdctl_and_a_mismatch_is_explained() {
     for kind in [Kind::Quorate, Kind::Etcd] {
         let spec = Spec::of(kind, 1);
-        let (Some(mut cluster), Some(plain), Some(etcdctl)) = (
-            Cluster::prepare(&spec),
-            Cluster::start(&spec),
-            tool("etcdctl"),
-        ) else {
+        let (Some(mut cluster), Some(plain), Some(etcdctl)) =
+            (Cluster::prepare(&spec), Cluster::start(&spec), tool("etcdctl"))
+        else {
             return report_skipped_test("commands_connect", MISSING);
         };
         let authority = Authority::new(cluster.dir(), "ca");
@@ -305,22 +281,10 @@ fn tls_is_chosen_as_by_etcdctl_and_a_mismatch_is_explained() {
         let mut failing = Vec::new();
         for (line, expected) in [
             (format!("ENDPOINTS={with_tls}"), "expects TLS"),
-            (
-                format!("ENDPOINTS=http://{with_tls} CACERT={ca} {own}"),
-                "expects TLS",
-            ),
-            (
-                format!("ENDPOINTS={without} CACERT={ca}"),
-                "write http://host:port",
-            ),
-            (
-                format!("ENDPOINTS={with_tls} CACERT={} {own}", foreign.cert()),
-                "set --cacert or",
-            ),
-            (
-                format!("ENDPOINTS={with_tls} CACERT={ca}"),
-                "set --cert and --key",
-            ),
+            (format!("ENDPOINTS=http://{with_tls} CACERT={ca} {own}"), "expects TLS"),
+            (format!("ENDPOINTS={without} CACERT={ca}"), "write http://host:port"),
+            (format!("ENDPOINTS={with_tls} CACERT={} {own}", foreign.cert()), "set --cacert or"),
+            (format!("ENDPOINTS={with_tls} CACERT={ca}"), "set --cert and --key"),
         ] {
             // The member's alert can be lost if it closes the connection with unread data.
             eventually(&line, DEADLINE, || {
@@ -329,9 +293,7 @@ fn tls_is_chosen_as_by_etcdctl_and_a_mismatch_is_explained() {
                 let is_explained = codes(&report) == ["tls_mismatch"]
                     && report.to_string().contains(expected)
                     && text.contains(expected);
-                is_explained
-                    .then_some(())
-                    .ok_or(format!("{report}\n{text}"))
+                is_explained.then_some(()).ok_or(format!("{report}\n{text}"))
             });
             let line = format!("endpoint status DIAL_TIMEOUT=500ms COMMAND_TIMEOUT=500ms {line}");
             let theirs = command(&etcdctl, &line).stderr(Stdio::null()).spawn();
@@ -363,10 +325,7 @@ fn endpoints_come_from_srv_records() {
         format!("{:?}", command.output().expect("quorate starts"))
     };
     let text = top("--insecure-discovery");
-    assert!(
-        text.contains(&format!("m.a.test:{port}")) && text.contains("load"),
-        "{text}"
-    );
+    assert!(text.contains(&format!("m.a.test:{port}")) && text.contains("load"), "{text}");
     let text = top("--insecure-discovery=false");
     assert!(text.contains("finds no endpoint"), "{text}");
 }

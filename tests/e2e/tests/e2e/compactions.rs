@@ -16,10 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const FINISHED: &str = "finished scheduled compaction";
 
 /// Flags with which a compaction deletes one record and then waits.
-const PAUSING: [&str; 2] = [
-    "--compaction-batch-limit=1",
-    "--compaction-sleep-interval=1h",
-];
+const PAUSING: [&str; 2] = ["--compaction-batch-limit=1", "--compaction-sleep-interval=1h"];
 
 /// Puts one key many times, and returns the last revision.
 fn overwrite(member: &Member, key: &str, value_bytes: usize, count: usize) -> i64 {

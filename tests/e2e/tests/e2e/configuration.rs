@@ -23,18 +23,12 @@ const SAMPLE: usize = 10;
 
 #[test]
 fn zero_empty_negative_and_huge_values_have_the_effect_of_etcd() {
-    compare(
-        "zero_empty_negative_and_huge_values_have_the_effect_of_etcd",
-        cases::values,
-    );
+    compare("zero_empty_negative_and_huge_values_have_the_effect_of_etcd", cases::values);
 }
 
 #[test]
 fn files_and_command_lines_are_read_as_by_etcd() {
-    compare(
-        "files_and_command_lines_are_read_as_by_etcd",
-        cases::written,
-    );
+    compare("files_and_command_lines_are_read_as_by_etcd", cases::written);
 }
 
 fn compare(test: &str, cases: fn() -> Vec<Case>) {
@@ -126,10 +120,7 @@ fn isolate(test: &str) -> bool {
         .expect("unshare starts");
     let text = String::from_utf8_lossy(&output.stdout);
     eprintln!("{text}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(
-        text.contains("1 passed"),
-        "the test has failed in its namespace"
-    );
+    assert!(text.contains("1 passed"), "the test has failed in its namespace");
     false
 }
 

@@ -109,8 +109,7 @@ impl Burst {
 
     /// A unary call.
     fn unary(self, stream: u32, path: &str, message: &impl Message) -> Self {
-        self.call(stream, path)
-            .frame(DATA, END_STREAM, stream, &framed(message))
+        self.call(stream, path).frame(DATA, END_STREAM, stream, &framed(message))
     }
 }
 
@@ -127,14 +126,9 @@ impl Connection {
     /// `stream_window` is the flow-control window of each stream for data from the server.
     fn open(endpoint: &str, stream_window: u32) -> Self {
         let socket = TcpStream::connect(endpoint).expect("the member listens");
-        socket
-            .set_read_timeout(Some(Duration::from_secs(20)))
-            .expect("the timeout is valid");
+        socket.set_read_timeout(Some(Duration::from_secs(20))).expect("the timeout is valid");
         let mut connection = Self(socket);
-        connection
-            .0
-            .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-            .expect("the preface is sent");
+        connection.0.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("the preface is sent");
         let window = [&[0, 4][..], &stream_window.to_be_bytes()].concat();
         let more = (1u32 << 30).to_be_bytes();
         connection.send(Burst::default().frame(SETTINGS, 0, 0, &window).frame(
@@ -158,9 +152,7 @@ impl Connection {
         self.0.read_exact(&mut head).expect("a frame arrives");
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
         let mut payload = vec![0; length as usize];
-        self.0
-            .read_exact(&mut payload)
-            .expect("the frame has a payload");
+        self.0.read_exact(&mut payload).expect("the frame has a payload");
         Frame {
             kind: head[3],
             flags: head[4],
@@ -207,13 +199,8 @@ impl Connection {
 }
 
 fn watch_of(key: &str) -> pb::WatchRequest {
-    let create = pb::WatchCreateRequest {
-        key: key.to_owned().into(),
-        ..Default::default()
-    };
-    pb::WatchRequest {
-        request_union: Some(RequestUnion::CreateRequest(create)),
-    }
+    let create = pb::WatchCreateRequest { key: key.to_owned().into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
 /// Grants leases in many concurrent calls.
@@ -229,10 +216,7 @@ fn grant(endpoint: &str, count: i64) {
             callers.spawn(async move {
                 for id in (1 + caller..=count).step_by(CALLERS as usize) {
                     let request = pb::LeaseGrantRequest { id, ttl: TTL };
-                    client
-                        .lease_grant(request)
-                        .await
-                        .expect("the lease is granted");
+                    client.lease_grant(request).await.expect("the lease is granted");
                 }
             });
         }
@@ -255,11 +239,7 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     let endpoint = member.endpoint();
     let mut connection = Connection::open(&endpoint, i32::MAX as u32);
     let watch = 1;
-    connection.send(
-        Burst::default()
-            .call(watch, WATCH)
-            .message(watch, &watch_of("watched")),
-    );
+    connection.send(Burst::default().call(watch, WATCH).message(watch, &watch_of("watched")));
     connection.messages::<pb::WatchResponse>(watch, 1);
 
     // A client renews all its leases at the same moment.
@@ -271,10 +251,7 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     }
     connection.send(burst);
     let renewed: Vec<pb::LeaseKeepAliveResponse> = connection.messages(renewals, LEASES as usize);
-    let lost = renewed
-        .iter()
-        .filter(|response| response.ttl != TTL)
-        .count();
+    let lost = renewed.iter().filter(|response| response.ttl != TTL).count();
     assert_eq!(lost, 0, "leases were not renewed");
 
     // A client creates many watches at once.
@@ -292,9 +269,7 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     let mut burst = Burst::default();
     for call in 0..TIMED_OUT {
         let stream = 7 + 2 * call;
-        burst = burst
-            .call(stream, RANGE)
-            .frame(RST_STREAM, 0, stream, &CANCEL);
+        burst = burst.call(stream, RANGE).frame(RST_STREAM, 0, stream, &CANCEL);
     }
     connection.send(burst);
     member.signal(SIGCONT);
@@ -321,10 +296,7 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     connection.send(burst);
 
     runtime().block_on(async {
-        let put = pb::PutRequest {
-            key: "watched".into(),
-            ..Default::default()
-        };
+        let put = pb::PutRequest { key: "watched".into(), ..Default::default() };
         let mut client = client(std::slice::from_ref(&endpoint));
         client.put(put).await.expect("the put succeeds");
     });

@@ -45,9 +45,7 @@ fn a_grant_replaces_the_type_of_its_range() {
     member.start();
     eventually("the warning", Duration::from_secs(30), || {
         let log = member.log_text();
-        log.contains("a role has several permissions for one range")
-            .then_some(())
-            .ok_or(log)
+        log.contains("a role has several permissions for one range").then_some(()).ok_or(log)
     });
     client = Client::connect(&member.endpoint());
     client.enable_auth();
@@ -69,11 +67,7 @@ fn concurrent_grants_do_not_grow_a_role_beyond_its_limit() {
     let grants = (0..6).map(|number| {
         let request = pb::AuthRoleGrantPermissionRequest {
             name: ROLE.to_owned(),
-            perm: Some(permission(
-                Type::Read,
-                &number.to_string().repeat(3_900_000),
-                "",
-            )),
+            perm: Some(permission(Type::Read, &number.to_string().repeat(3_900_000), "")),
         };
         let mut auth = AuthClient::new(client.channel.clone());
         async move { auth.role_grant_permission(request).await }
@@ -81,10 +75,7 @@ fn concurrent_grants_do_not_grow_a_role_beyond_its_limit() {
     let results = runtime().block_on(futures::future::join_all(grants));
     let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
     assert_eq!(errors.len(), 2, "{errors:?}");
-    assert!(
-        errors[0].message().contains("at most 16777216"),
-        "{errors:?}"
-    );
+    assert!(errors[0].message().contains("at most 16777216"), "{errors:?}");
 }
 
 #[test]
@@ -101,10 +92,7 @@ fn a_range_stream_and_a_snapshot_end_when_their_user_loses_the_permission() {
 
     for target in [SortTarget::Key, SortTarget::Mod] {
         set_root("grant-role");
-        let request = pb::RangeRequest {
-            sort_target: target.into(),
-            ..range("k", "l")
-        };
+        let request = pb::RangeRequest { sort_target: target.into(), ..range("k", "l") };
         let mut kv = KvClient::new(slow.clone());
         let stream = runtime().block_on(kv.range_stream(client.by(Caller::User, request)));
         set_root("revoke-role");
@@ -135,20 +123,12 @@ fn a_sort_target_without_an_order_ascends_over_the_whole_range() {
     };
     fill(&client);
     for limit in [0, 1, 50] {
-        let request = pb::RangeRequest {
-            sort_target: SortTarget::Mod.into(),
-            limit,
-            ..range("k", "l")
-        };
+        let request =
+            pb::RangeRequest { sort_target: SortTarget::Mod.into(), limit, ..range("k", "l") };
         let streamed = pairs_of(&client, &Request::RangeStream(request));
         let count = if limit == 0 { PAIRS } else { limit as usize };
         let expected = (0..PAIRS).rev().take(count).map(key_of);
-        assert!(
-            streamed
-                .iter()
-                .map(|kv| &kv.key[..])
-                .eq(expected.map(String::into_bytes))
-        );
+        assert!(streamed.iter().map(|kv| &kv.key[..]).eq(expected.map(String::into_bytes)));
     }
     let body =
         br#"{"key":"aw==","range_end":"bA==","sort_target":"MOD","limit":1,"keys_only":true}"#;
@@ -162,31 +142,20 @@ fn revision_0_makes_no_leader_and_a_negative_revision_is_the_current_one() {
     let Some((_cluster, client)) = start(Kind::Quorate) else {
         return;
     };
-    client
-        .call(Caller::Root, &Request::LeaseGrant(1))
-        .expect("a new lease");
+    client.call(Caller::Root, &Request::LeaseGrant(1)).expect("a new lease");
     let mut election = ElectionClient::new(client.channel.clone());
     for rev in [0, -1] {
         let proclaim = election.proclaim(ProclaimRequest {
-            leader: Some(LeaderKey {
-                name: "e".into(),
-                key: "e/1".into(),
-                rev,
-                lease: 1,
-            }),
+            leader: Some(LeaderKey { name: "e".into(), key: "e/1".into(), rev, lease: 1 }),
             value: "never elected".into(),
         });
-        let error = runtime()
-            .block_on(proclaim)
-            .expect_err("it has not campaigned");
+        let error = runtime().block_on(proclaim).expect_err("it has not campaigned");
         assert_eq!(error.message(), "election: not leader");
     }
     let leader = runtime().block_on(election.leader(LeaderRequest { name: "e".into() }));
     assert_eq!(leader.expect_err("no key").message(), "election: no leader");
 
-    client
-        .call(Caller::Root, &Request::Put(put("a", "1")))
-        .expect("a put");
+    client.call(Caller::Root, &Request::Put(put("a", "1"))).expect("a put");
     assert_eq!(client.hash(-1), client.hash(0));
 }
 
@@ -200,20 +169,9 @@ fn quorate_keeps_three_defects_of_etcd() {
 
         // A range of keys shows no lease.
         call(Request::LeaseGrant(1)).expect("a new lease");
-        call(Request::Put(pb::PutRequest {
-            lease: 1,
-            ..put("a", "1")
-        }))
-        .expect("a put");
-        let keys = pb::RangeRequest {
-            keys_only: true,
-            ..range("a", "")
-        };
-        assert_eq!(
-            pairs_of(&client, &Request::Range(keys))[0].lease,
-            0,
-            "{kind:?}"
-        );
+        call(Request::Put(pb::PutRequest { lease: 1, ..put("a", "1") })).expect("a put");
+        let keys = pb::RangeRequest { keys_only: true, ..range("a", "") };
+        assert_eq!(pairs_of(&client, &Request::Range(keys))[0].lease, 0, "{kind:?}");
 
         // Nested transactions may put and delete one key, in this order.
         let putting = txn_op(vec![put_op("b", "1")], vec![]);
@@ -227,9 +185,7 @@ fn quorate_keeps_three_defects_of_etcd() {
         let longest = format!("long:{}", "p".repeat(72));
         cluster.members[0].etcdctl().ok(&["user", "add", &longest]);
         client.enable_auth();
-        let with_suffix = cluster.members[0]
-            .etcdctl()
-            .flag("--user", &format!("{longest}x"));
+        let with_suffix = cluster.members[0].etcdctl().flag("--user", &format!("{longest}x"));
         with_suffix.ok(&["user", "get", "long"]);
     }
 }
@@ -270,9 +226,7 @@ fn types_of(client: &Client, end: &str) -> Vec<Type> {
         panic!("the role exists");
     };
     let same_end = all.into_iter().filter(|(_, other, _)| other == end);
-    same_end
-        .map(|(.., kind)| Type::try_from(kind).expect("a type"))
-        .collect()
+    same_end.map(|(.., kind)| Type::try_from(kind).expect("a type")).collect()
 }
 
 fn key_of(number: usize) -> String {

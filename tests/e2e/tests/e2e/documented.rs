@@ -7,9 +7,7 @@ pub(crate) type Row = Vec<String>;
 
 /// The rows of the first table after a heading of a document in `docs/`.
 pub(crate) fn table(document: &str, heading: &str) -> Vec<Row> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs")
-        .join(document);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(document);
     let text = std::fs::read_to_string(&path)
         .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let below = text.split(&format!("\n{heading}\n")).nth(1);

@@ -93,11 +93,7 @@ fn etcdctl_prints_the_same_output_for_etcd_and_quorate() {
                 "line {}: {}\n{}--- etcd {:?}\n{}{}\n--- quorate {:?}\n{}{}",
                 case.line,
                 case.text,
-                if case.differs {
-                    "  the results should differ but are equal\n"
-                } else {
-                    ""
-                },
+                if case.differs { "  the results should differ but are equal\n" } else { "" },
                 etcd.code,
                 etcd.stdout,
                 etcd.stderr,
@@ -169,12 +165,7 @@ fn run_table(kind: Kind, table: &[Case]) -> Option<Vec<CallResult>> {
     let mut mask = Mask::new(&cluster);
     make_first_member_leader(&cluster);
     wait_for_cluster_version(&cluster);
-    Some(
-        table
-            .iter()
-            .map(|case| run_case(&mut cluster, case, &mut mask))
-            .collect(),
-    )
+    Some(table.iter().map(|case| run_case(&mut cluster, case, &mut mask)).collect())
 }
 
 fn etcdctl_of_all(cluster: &Cluster) -> Etcdctl {
@@ -190,27 +181,15 @@ fn make_first_member_leader(cluster: &Cluster) {
             ["member_id"]
             .as_u64()
             .expect("a member's ID");
-        cluster.members[leader]
-            .etcdctl()
-            .ok(&["move-leader", &format!("{first:x}")]);
+        cluster.members[leader].etcdctl().ok(&["move-leader", &format!("{first:x}")]);
     }
-    eventually(
-        "the leadership of the first member",
-        Duration::from_secs(20),
-        || {
-            let statuses = etcdctl_of_all(cluster).json(&["endpoint", "status"]);
-            let statuses = statuses.as_array().cloned().unwrap_or_default();
-            let first = &statuses[0]["Status"]["header"]["member_id"];
-            let agreed = statuses
-                .iter()
-                .all(|status| &status["Status"]["leader"] == first);
-            if agreed {
-                Ok(())
-            } else {
-                Err(format!("{statuses:?}"))
-            }
-        },
-    );
+    eventually("the leadership of the first member", Duration::from_secs(20), || {
+        let statuses = etcdctl_of_all(cluster).json(&["endpoint", "status"]);
+        let statuses = statuses.as_array().cloned().unwrap_or_default();
+        let first = &statuses[0]["Status"]["header"]["member_id"];
+        let agreed = statuses.iter().all(|status| &status["Status"]["leader"] == first);
+        if agreed { Ok(()) } else { Err(format!("{statuses:?}")) }
+    });
 }
 
 /// Waits for the cluster version and the storage version, which are set some time after the start.
@@ -218,14 +197,8 @@ fn wait_for_cluster_version(cluster: &Cluster) {
     eventually("the cluster's version", Duration::from_secs(30), || {
         let statuses = etcdctl_of_all(cluster).json(&["endpoint", "status"]);
         let statuses = statuses.as_array().cloned().unwrap_or_default();
-        let known = statuses
-            .iter()
-            .all(|status| status["Status"]["storageVersion"] == "3.7.0");
-        if known {
-            Ok(())
-        } else {
-            Err(format!("{statuses:?}"))
-        }
+        let known = statuses.iter().all(|status| status["Status"]["storageVersion"] == "3.7.0");
+        if known { Ok(()) } else { Err(format!("{statuses:?}")) }
     });
 }
 
@@ -236,19 +209,11 @@ fn run_case(cluster: &mut Cluster, case: &Case, mask: &mut Mask) -> CallResult {
         let member = &mut cluster.members[index.parse::<usize>().expect("a member's index")];
         member.start();
         let etcdctl = member.etcdctl();
-        eventually(
-            "the learner's storage version",
-            Duration::from_secs(20),
-            || {
-                let statuses = etcdctl.json(&["endpoint", "status"]);
-                let version = &statuses[0]["Status"]["storageVersion"];
-                if version == "3.7.0" {
-                    Ok(())
-                } else {
-                    Err(statuses.to_string())
-                }
-            },
-        );
+        eventually("the learner's storage version", Duration::from_secs(20), || {
+            let statuses = etcdctl.json(&["endpoint", "status"]);
+            let version = &statuses[0]["Status"]["storageVersion"];
+            if version == "3.7.0" { Ok(()) } else { Err(statuses.to_string()) }
+        });
         return CallResult {
             code: Some(0),
             stdout: String::new(),
@@ -258,33 +223,20 @@ fn run_case(cluster: &mut Cluster, case: &Case, mask: &mut Mask) -> CallResult {
     }
     let endpoints = cluster.endpoints();
     let endpoints = match &case.endpoints {
-        Some(chosen) => chosen
-            .iter()
-            .map(|index| endpoints[*index].clone())
-            .collect(),
+        Some(chosen) => chosen.iter().map(|index| endpoints[*index].clone()).collect(),
         None => endpoints[..MEMBERS].to_vec(),
     };
-    let arguments: Vec<String> = case
-        .arguments
-        .iter()
-        .map(|argument| mask.expand(argument))
-        .collect();
+    let arguments: Vec<String> =
+        case.arguments.iter().map(|argument| mask.expand(argument)).collect();
     let mut command =
         Command::new(tool("etcdctl").expect("etcdctl was found before the cluster was created"));
     // etcdctl rejects a flag that is also set in the environment.
-    if !arguments
-        .iter()
-        .any(|argument| argument.starts_with("--endpoints"))
-    {
+    if !arguments.iter().any(|argument| argument.starts_with("--endpoints")) {
         command.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
     }
     let mut child = command
         .args(&arguments)
-        .stdin(if case.input.is_some() {
-            Stdio::piped()
-        } else {
-            Stdio::null()
-        })
+        .stdin(if case.input.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

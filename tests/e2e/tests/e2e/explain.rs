@@ -17,11 +17,8 @@ const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 const SIGSTOP: i32 = 19;
 
 fn run(arguments: &[&str]) -> String {
-    let output = Command::new(quorate())
-        .arg("explain")
-        .args(arguments)
-        .output()
-        .expect("quorate starts");
+    let output =
+        Command::new(quorate()).arg("explain").args(arguments).output().expect("quorate starts");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
         output.status.success(),
@@ -38,10 +35,7 @@ pub(crate) fn json(arguments: &[&str]) -> Value {
 
 fn codes(report: &Value) -> Vec<&str> {
     let findings = report["findings"].as_array().expect("findings");
-    findings
-        .iter()
-        .filter_map(|finding| finding["code"].as_str())
-        .collect()
+    findings.iter().filter_map(|finding| finding["code"].as_str()).collect()
 }
 
 /// Repeats `explain` until the findings are as expected, because members notice changes with a
@@ -49,19 +43,13 @@ fn codes(report: &Value) -> Vec<&str> {
 fn until(arguments: &[&str], expected: &[&str]) -> Value {
     eventually(&format!("{expected:?}"), Duration::from_secs(15), || {
         let report = json(arguments);
-        if codes(&report) == expected {
-            Ok(report)
-        } else {
-            Err(report["findings"].to_string())
-        }
+        if codes(&report) == expected { Ok(report) } else { Err(report["findings"].to_string()) }
     })
 }
 
 fn step<'a>(report: &'a Value, step: &str, member: &Value) -> &'a Value {
     let steps = report["clusters"][0]["steps"].as_array().expect("steps");
-    let found = steps
-        .iter()
-        .find(|found| found["step"] == step && found["member"] == *member);
+    let found = steps.iter().find(|found| found["step"] == step && found["member"] == *member);
     found.unwrap_or_else(|| panic!("no {step} of {member} in {steps:?}"))
 }
 
@@ -75,10 +63,7 @@ fn checksums(dir: &str) -> Vec<u8> {
 /// A cluster of two Quorate members and one etcd member, from healthy to the loss of its quorum.
 #[test]
 fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
-    let spec = Spec {
-        kinds: vec![Kind::Quorate, Kind::Quorate, Kind::Etcd],
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Quorate, Kind::Etcd], flags: Vec::new() };
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("explain", MISSING);
     };
@@ -125,11 +110,7 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
     let endpoints = format!("127.0.0.1:2,{one}");
     let report = until(
         &["--endpoints", &endpoints],
-        &[
-            "alarm_nospace",
-            "member_not_started",
-            "endpoint_unreachable",
-        ],
+        &["alarm_nospace", "member_not_started", "endpoint_unreachable"],
     );
     let learner = report["findings"][1]["member"].clone();
     assert_eq!(step(&report, "promote", &learner)["answer"], "refuse");
@@ -145,53 +126,32 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
     let leader_endpoint = cluster.members[leader].endpoint();
     let began = Instant::now();
     let report = json(&["--endpoints", &leader_endpoint, "--timeout", "700"]);
-    assert!(
-        began.elapsed() < Duration::from_secs(4),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
     assert!(codes(&report).contains(&"member_unreachable"), "{report}");
     let dir = cluster.members[failed].data_dir.display().to_string();
     assert_eq!(json(&["--data-dir", &dir])["disks"][0]["state"], "in_use");
 
     // The data directory of a dead member is read and not changed.
     cluster.members[failed].kill();
-    let report = until(
-        &["--endpoints", &leader_endpoint],
-        &["no_margin", "member_unreachable"],
-    );
+    let report = until(&["--endpoints", &leader_endpoint], &["no_margin", "member_unreachable"]);
     let dead = report["findings"][1]["member"].clone();
     assert_eq!(step(&report, "remove", &dead)["answer"], "allow");
-    assert_eq!(
-        step(&report, "add_learner", &Value::Null)["answer"],
-        "refuse"
-    );
+    assert_eq!(step(&report, "add_learner", &Value::Null)["answer"], "refuse");
     let before = checksums(&dir);
     let disk = json(&["--data-dir", &dir]);
     assert_eq!(disk["disks"][0]["state"], "stopped");
     assert_eq!(disk["disks"][0]["member"], dead);
-    assert_eq!(
-        disk["disks"][0]["members"].as_array().map(Vec::len),
-        Some(3)
-    );
-    assert_eq!(
-        checksums(&dir),
-        before,
-        "explain must not change the data directory"
-    );
+    assert_eq!(disk["disks"][0]["members"].as_array().map(Vec::len), Some(3));
+    assert_eq!(checksums(&dir), before, "explain must not change the data directory");
 
     // Without a quorum.
     cluster.members[leader].kill();
     let last = cluster.members[other].endpoint();
-    let report = until(
-        &["--endpoints", &last],
-        &["no_quorum", "member_unreachable", "member_unreachable"],
-    );
+    let report =
+        until(&["--endpoints", &last], &["no_quorum", "member_unreachable", "member_unreachable"]);
     assert_eq!(report["clusters"][0]["can_commit"], false);
     assert_eq!(
-        report["clusters"][0]["memberships"][0]["members"]
-            .as_array()
-            .map(Vec::len),
+        report["clusters"][0]["memberships"][0]["members"].as_array().map(Vec::len),
         Some(3)
     );
 }
@@ -206,10 +166,7 @@ fn finds_the_disk_of_a_removed_member_and_endpoints_of_two_clusters() {
     };
     let etcdctl = cluster.members[0].etcdctl();
     let learner = cluster.add_member(Kind::Quorate, &[]);
-    let (name, url) = (
-        learner.name.clone(),
-        format!("--peer-urls={}", learner.peer_url),
-    );
+    let (name, url) = (learner.name.clone(), format!("--peer-urls={}", learner.peer_url));
     let added = etcdctl.json(&["member", "add", &name, "--learner", &url]);
     let id = format!("{:x}", added["member"]["ID"].as_u64().expect("an ID"));
     cluster.members[1].start();
@@ -224,12 +181,7 @@ fn finds_the_disk_of_a_removed_member_and_endpoints_of_two_clusters() {
     let report = json(&["--endpoints", &both]);
     assert_eq!(codes(&report), ["clusters_differ"]);
     assert_eq!(report["clusters"].as_array().map(Vec::len), Some(2));
-    let report = json(&[
-        "--endpoints",
-        &other.members[0].endpoint(),
-        "--data-dir",
-        &dir,
-    ]);
+    let report = json(&["--endpoints", &other.members[0].endpoint(), "--data-dir", &dir]);
     assert_eq!(codes(&report), ["disk_of_another_cluster"]);
 }
 

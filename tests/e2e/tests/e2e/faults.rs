@@ -14,19 +14,15 @@ const MISSING: &str = "etcdctl is missing; run `make tools`";
 
 /// A member that has accepted some writes and was killed.
 fn killed(name: &str, flags: &[&str]) -> Option<(Cluster, Acknowledged)> {
-    let spec = flags
-        .iter()
-        .fold(Spec::of(Kind::Quorate, 1), |spec, flag| spec.flag(flag));
+    let spec = flags.iter().fold(Spec::of(Kind::Quorate, 1), |spec, flag| spec.flag(flag));
     let Some(mut cluster) = Cluster::start(&spec) else {
         report_skipped_test(name, MISSING);
         return None;
     };
     let load = Load::start(&cluster.endpoints(), "k", 10);
-    eventually("enough writes", Duration::from_secs(60), || {
-        match load.count() {
-            count if count >= 1000 => Ok(()),
-            count => Err(format!("{count} puts")),
-        }
+    eventually("enough writes", Duration::from_secs(60), || match load.count() {
+        count if count >= 1000 => Ok(()),
+        count => Err(format!("{count} puts")),
     });
     cluster.members[0].kill();
     let acknowledged = load.finish();
@@ -47,25 +43,16 @@ fn segments(member: &Member) -> Vec<PathBuf> {
 fn log_of_failed_start(member: &mut Member) -> String {
     member.spawn();
     let code = eventually("exit of the member", Duration::from_secs(20), || {
-        member
-            .exited()
-            .ok_or_else(|| "it is still running".to_owned())
+        member.exited().ok_or_else(|| "it is still running".to_owned())
     });
-    assert!(
-        !code.success(),
-        "the member started:\n{}",
-        member.log_text()
-    );
+    assert!(!code.success(), "the member started:\n{}", member.log_text());
     member.log_text()
 }
 
 /// The end of the WAL records, where the preallocated zeros begin.
 fn end_of_records(path: &PathBuf) -> u64 {
     let bytes = std::fs::read(path).expect("the WAL segment exists");
-    bytes
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .map_or(0, |last| last as u64 + 1)
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
 }
 
 #[test]
@@ -73,19 +60,12 @@ fn a_torn_record_at_the_end_of_the_wal_is_truncated() {
     let Some((mut cluster, acknowledged)) = killed("torn_tail", &[]) else {
         return;
     };
-    let last = segments(&cluster.members[0])
-        .pop()
-        .expect("the WAL has a segment");
+    let last = segments(&cluster.members[0]).pop().expect("the WAL has a segment");
     // A record with a length of 4000 bytes, of which only a few were written.
-    let file = std::fs::OpenOptions::new()
-        .write(true)
-        .open(&last)
-        .expect("the WAL segment exists");
+    let file = std::fs::OpenOptions::new().write(true).open(&last).expect("the WAL segment exists");
     let end = end_of_records(&last).next_multiple_of(8);
-    file.write_all_at(&4000u64.to_le_bytes(), end)
-        .expect("the file is writable");
-    file.write_all_at(b"half a record", end + 8)
-        .expect("the file is writable");
+    file.write_all_at(&4000u64.to_le_bytes(), end).expect("the file is writable");
+    file.write_all_at(b"half a record", end + 8).expect("the file is writable");
     cluster.members[0].start();
     assert_holds(&read_all(&cluster.endpoints(), "k"), &acknowledged);
 }
@@ -98,15 +78,8 @@ fn a_damaged_wal_record_is_reported_with_file_and_offset() {
     let first = segments(&cluster.members[0]).remove(0);
     flip(&first, last_byte_of_middle_record(&first));
     let log = log_of_failed_start(&mut cluster.members[0]);
-    let name = first
-        .file_name()
-        .expect("the path has a file name")
-        .to_string_lossy()
-        .into_owned();
-    assert!(
-        log.contains(&name) && log.contains("damaged at offset"),
-        "{log}"
-    );
+    let name = first.file_name().expect("the path has a file name").to_string_lossy().into_owned();
+    assert!(log.contains(&name) && log.contains("damaged at offset"), "{log}");
 }
 
 /// The checksum covers this byte, but not the length before a record or the padding after it.
@@ -122,16 +95,11 @@ fn last_byte_of_middle_record(path: &PathBuf) -> u64 {
 }
 
 fn flip(path: &PathBuf, offset: u64) {
-    let file = std::fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(path)
-        .expect("the file exists");
+    let file =
+        std::fs::OpenOptions::new().read(true).write(true).open(path).expect("the file exists");
     let mut byte = [0];
-    file.read_exact_at(&mut byte, offset)
-        .expect("the file is readable");
-    file.write_all_at(&[byte[0] ^ 0x55], offset)
-        .expect("the file is writable");
+    file.read_exact_at(&mut byte, offset).expect("the file is readable");
+    file.write_all_at(&[byte[0] ^ 0x55], offset).expect("the file is writable");
 }
 
 #[test]
@@ -151,14 +119,10 @@ fn damaged_database_pages_are_reported_with_the_page() {
     // Overwrite the header (flags and counts) of every page except the two meta pages.
     let pages = file.metadata().expect("metadata").len() / 4096;
     for page in 2..pages {
-        file.write_all_at(&[0xff; 16], page * 4096)
-            .expect("the file is writable");
+        file.write_all_at(&[0xff; 16], page * 4096).expect("the file is writable");
     }
     let log = log_of_failed_start(&mut cluster.members[0]);
-    assert!(
-        log.contains("member/snap/db") && log.contains("page"),
-        "{log}"
-    );
+    assert!(log.contains("member/snap/db") && log.contains("page"), "{log}");
 }
 
 /// With a single damaged page, the error must name exactly that page.
@@ -173,13 +137,10 @@ fn a_damaged_leaf_page_is_reported_by_its_number() {
     let bytes = std::fs::read(&database).expect("the database file exists");
     let page = first_leaf(&bytes, b"key");
     // Set an element count that no page can hold.
-    let file = std::fs::OpenOptions::new()
-        .write(true)
-        .open(&database)
-        .expect("the database file exists");
+    let file =
+        std::fs::OpenOptions::new().write(true).open(&database).expect("the database file exists");
     let count = page * PAGE_BYTES as u64 + 10;
-    file.write_all_at(&[0xff; 2], count)
-        .expect("the file is writable");
+    file.write_all_at(&[0xff; 2], count).expect("the file is writable");
     let log = log_of_failed_start(&mut cluster.members[0]);
     assert!(
         log.contains("member/snap/db") && log.contains(&format!("page {page} ")),
@@ -187,8 +148,7 @@ fn a_damaged_leaf_page_is_reported_by_its_number() {
     );
     // After the repair of that page the member starts.
     let whole = &bytes[count as usize..][..2];
-    file.write_all_at(whole, count)
-        .expect("the file is writable");
+    file.write_all_at(whole, count).expect("the file is writable");
     cluster.members[0].start();
 }
 
@@ -241,16 +201,10 @@ fn a_data_directory_in_use_is_rejected() {
             _ => flag.clone(),
         })
         .collect();
-    let output = Command::new(quorate())
-        .args(&flags)
-        .output()
-        .expect("the program starts");
+    let output = Command::new(quorate()).args(&flags).output().expect("the program starts");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
-    assert!(
-        stderr.contains("lock") && stderr.contains("another"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("lock") && stderr.contains("another"), "{stderr}");
     cluster.etcdctl().ok(&["put", "still", "alive"]);
 }
 
@@ -263,18 +217,9 @@ fn a_port_in_use_is_reported_before_anything_is_written() {
     let elsewhere = cluster.dir().join("elsewhere");
     let output = Command::new(quorate())
         .arg(format!("--data-dir={}", elsewhere.display()))
-        .arg(format!(
-            "--listen-client-urls={}",
-            cluster.members[0].client_url
-        ))
-        .arg(format!(
-            "--advertise-client-urls={}",
-            cluster.members[0].client_url
-        ))
-        .arg(format!(
-            "--listen-peer-urls=http://127.0.0.1:{}",
-            testkit::ports::free()
-        ))
+        .arg(format!("--listen-client-urls={}", cluster.members[0].client_url))
+        .arg(format!("--advertise-client-urls={}", cluster.members[0].client_url))
+        .arg(format!("--listen-peer-urls=http://127.0.0.1:{}", testkit::ports::free()))
         .output()
         .expect("the program starts");
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -283,11 +228,7 @@ fn a_port_in_use_is_reported_before_anything_is_written() {
         stderr.contains("--listen-client-urls") && stderr.contains("cannot listen"),
         "{stderr}"
     );
-    assert!(
-        !elsewhere.exists(),
-        "the failed start created {}",
-        elsewhere.display()
-    );
+    assert!(!elsewhere.exists(), "the failed start created {}", elsewhere.display());
 }
 
 /// Promises 1 and 12: a start that cannot succeed reports the reason and leaves the disk unchanged.
@@ -317,17 +258,10 @@ fn promise_01_a_failed_start_leaves_the_disk_unchanged() {
         ),
         (
             "no peer reachable",
-            &[
-                "--initial-cluster-state=existing",
-                "--initial-cluster=a=PEER,b=http://127.0.0.1:1",
-            ],
+            &["--initial-cluster-state=existing", "--initial-cluster=a=PEER,b=http://127.0.0.1:1"],
             "cannot fetch cluster info from peer urls",
         ),
-        (
-            "election too short",
-            &["--election-timeout=100"],
-            "--election-timeout",
-        ),
+        ("election too short", &["--election-timeout=100"], "--election-timeout"),
         ("no such flag", &["--no-such-flag"], "no-such-flag"),
         ("TLS", &["--listen-metrics-urls=https://127.0.0.1:1"], "TLS"),
     ];
@@ -342,10 +276,7 @@ fn promise_01_a_failed_start_leaves_the_disk_unchanged() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{case}: the member started");
         assert!(stderr.contains(text), "{case}: {stderr}");
-        assert!(
-            !data.exists(),
-            "{case}: the failed start created the data directory"
-        );
+        assert!(!data.exists(), "{case}: the failed start created the data directory");
     }
 }
 
@@ -378,33 +309,23 @@ fn a_full_disk_loses_no_acknowledged_write() {
     member.start();
     let endpoints = cluster.endpoints();
     let load = Load::start(&endpoints, "k", 10);
-    eventually("some writes", Duration::from_secs(30), || {
-        match load.count() {
-            count if count >= 500 => Ok(()),
-            count => Err(format!("{count} puts")),
-        }
+    eventually("some writes", Duration::from_secs(30), || match load.count() {
+        count if count >= 500 => Ok(()),
+        count => Err(format!("{count} puts")),
     });
     // Fill the rest of the disk.
     let filler = mount.path().join("filler");
     let _ = Command::new("dd")
-        .args([
-            "if=/dev/zero",
-            &format!("of={}", filler.display()),
-            "bs=64k",
-        ])
+        .args(["if=/dev/zero", &format!("of={}", filler.display()), "bs=64k"])
         .output();
     let before = load.count();
-    eventually(
-        "failed writes, or writes into preallocated space",
-        Duration::from_secs(30),
-        || {
-            if cluster.members[0].exited().is_some() || load.count() > before + 5000 {
-                Ok(())
-            } else {
-                Err("the member runs and accepts no writes".to_owned())
-            }
-        },
-    );
+    eventually("failed writes, or writes into preallocated space", Duration::from_secs(30), || {
+        if cluster.members[0].exited().is_some() || load.count() > before + 5000 {
+            Ok(())
+        } else {
+            Err("the member runs and accepts no writes".to_owned())
+        }
+    });
     let acknowledged = load.finish();
     std::fs::remove_file(&filler).expect("the file exists");
     cluster.members[0].kill();
@@ -438,11 +359,7 @@ fn clients_that_do_not_read_their_snapshot_block_no_other_call() {
         // More data than fits into the windows and queues of each stream.
         for number in 0..8u8 {
             let value = vec![number; 1 << 20].into();
-            let put = PutRequest {
-                key: vec![number].into(),
-                value,
-                ..Default::default()
-            };
+            let put = PutRequest { key: vec![number].into(), value, ..Default::default() };
             kv.put(put).await.expect("the put succeeds");
         }
         let endpoint =
@@ -450,20 +367,14 @@ fn clients_that_do_not_read_their_snapshot_block_no_other_call() {
                 .expect("the endpoint is valid");
         let connect = async || {
             MaintenanceClient::new(
-                endpoint
-                    .connect()
-                    .await
-                    .expect("the member accepts connections"),
+                endpoint.connect().await.expect("the member accepts connections"),
             )
         };
         let mut stuck = Vec::new();
         for _ in 0..CLIENTS {
             let mut client = connect().await;
-            let mut stream = client
-                .snapshot(SnapshotRequest {})
-                .await
-                .expect("the stream opens")
-                .into_inner();
+            let mut stream =
+                client.snapshot(SnapshotRequest {}).await.expect("the stream opens").into_inner();
             stream.message().await.expect("the first message arrives");
             stuck.push((client, stream));
         }
@@ -474,11 +385,8 @@ fn clients_that_do_not_read_their_snapshot_block_no_other_call() {
             .expect("a response although other clients do not read")
             .expect("the hash is returned");
         // A client that reads receives the whole snapshot.
-        let mut stream = client
-            .snapshot(SnapshotRequest {})
-            .await
-            .expect("the stream opens")
-            .into_inner();
+        let mut stream =
+            client.snapshot(SnapshotRequest {}).await.expect("the stream opens").into_inner();
         let mut bytes = 0;
         while let Some(part) = stream.message().await.expect("a valid message") {
             bytes += part.blob.len() as u64;

@@ -23,9 +23,8 @@ fn help(program: &Path) -> Vec<(String, String)> {
     let text = String::from_utf8(output.expect("the program starts").stdout).expect("text");
     let lines = text.lines().filter_map(|line| line.strip_prefix("  --"));
     let flags = lines.map(|line| line.split_once(' ').unwrap_or((line, "")));
-    let flags: Vec<_> = flags
-        .map(|(name, rest)| (name.to_owned(), rest.trim().to_owned()))
-        .collect();
+    let flags: Vec<_> =
+        flags.map(|(name, rest)| (name.to_owned(), rest.trim().to_owned())).collect();
     assert!(flags.len() > 80, "{text}");
     flags
 }

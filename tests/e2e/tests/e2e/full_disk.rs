@@ -19,9 +19,7 @@ const DISK_MIB: u32 = 14;
 pub(crate) fn mount(at: &Path, mib: u32, again: bool) -> bool {
     let options = format!("{}size={mib}m", if again { "remount," } else { "" });
     let mut command = Command::new("mount");
-    command
-        .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
-        .arg(at);
+    command.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(at);
     command.status().is_ok_and(|status| status.success())
 }
 
@@ -75,14 +73,10 @@ fn a_leader_with_a_full_database_disk_hands_over_and_catches_up() {
         health.contains("no space left on the disk") && log.contains("no space left on the disk")
     };
     fill(others, || is_full(&cluster));
-    eventually(
-        "another leader",
-        Duration::from_secs(10),
-        || match cluster.leader() {
-            0 => Err("the member with the full disk still leads".to_owned()),
-            _ => Ok(()),
-        },
-    );
+    eventually("another leader", Duration::from_secs(10), || match cluster.leader() {
+        0 => Err("the member with the full disk still leads".to_owned()),
+        _ => Ok(()),
+    });
 
     // The other members serve writes, reads and leases without delay.
     let began = Instant::now();
@@ -104,22 +98,14 @@ fn a_leader_with_a_full_database_disk_hands_over_and_catches_up() {
         let output = etcdctl.run(&["member", "remove", &healthy]);
         assert!(!output.status.success(), "a healthy voter was removed");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        if error.contains("has a disk that hangs or is full") {
-            Ok(())
-        } else {
-            Err(error)
-        }
+        if error.contains("has a disk that hangs or is full") { Ok(()) } else { Err(error) }
     });
 
     // With free space it catches up by itself.
     assert!(mount(disk.path(), 3 * DISK_MIB, true));
     eventually("a healthy member", Duration::from_secs(20), || {
         let health = crate::api::wire::http1(&endpoints[0], "GET", "/health");
-        if health.contains("\"true\"") {
-            Ok(())
-        } else {
-            Err(health)
-        }
+        if health.contains("\"true\"") { Ok(()) } else { Err(health) }
     });
     assert_eq!(read_all(&endpoints[..1], "big/"), read_all(others, "big/"));
 

@@ -32,17 +32,10 @@ fn a_changed_request_gets_a_status_and_the_member_goes_on() {
         let pieces = body.chunks(1 + below(rng, 4 * body.len()));
         let steps = pieces.map(|piece| Step::Send(Bytes::copy_from_slice(piece)));
         let steps: Vec<Step> = steps.chain([Step::Close]).collect();
-        let headers: &[(&str, &[u8])] = if gzip {
-            &[("grpc-encoding", b"gzip")]
-        } else {
-            &[]
-        };
+        let headers: &[(&str, &[u8])] = if gzip { &[("grpc-encoding", b"gzip")] } else { &[] };
         let path = format!("/etcdserverpb.{method}");
         let response = runtime.block_on(wire.call(&path, headers, &steps, Duration::ZERO));
-        let mut all = response
-            .headers
-            .iter()
-            .chain(response.trailers.iter().flatten());
+        let mut all = response.headers.iter().chain(response.trailers.iter().flatten());
         let status = all.find(|header| header.starts_with("grpc-status"));
         assert!(status.is_some(), "{path} {body:x?}: {response:?}");
         !response.messages.is_empty()
@@ -91,11 +84,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
         prev_kv: true,
         ..Default::default()
     };
-    let delete = pb::DeleteRangeRequest {
-        key: "c".into(),
-        range_end: "z".into(),
-        prev_kv: true,
-    };
+    let delete = pb::DeleteRangeRequest { key: "c".into(), range_end: "z".into(), prev_kv: true };
     let txn = |requests: Vec<pb::request_op::Request>| pb::TxnRequest {
         compare: vec![pb::Compare {
             result: 3,
@@ -104,37 +93,19 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
             target_union: Some(pb::compare::TargetUnion::ModRevision(1)),
             range_end: "c".into(),
         }],
-        success: requests
-            .into_iter()
-            .map(|one| pb::RequestOp { request: Some(one) })
-            .collect(),
+        success: requests.into_iter().map(|one| pb::RequestOp { request: Some(one) }).collect(),
         failure: Vec::new(),
     };
-    let inner = txn(vec![
-        RequestRange(range.clone()),
-        RequestDeleteRange(delete.clone()),
-    ]);
+    let inner = txn(vec![RequestRange(range.clone()), RequestDeleteRange(delete.clone())]);
     let outer = txn(vec![RequestPut(put.clone()), RequestTxn(inner)]);
     vec![
         ("KV/Range", range.encode_to_vec()),
         ("KV/Put", put.encode_to_vec()),
         ("KV/DeleteRange", delete.encode_to_vec()),
         ("KV/Txn", outer.encode_to_vec()),
-        (
-            "Lease/LeaseGrant",
-            pb::LeaseGrantRequest { ttl: 5, id: 7 }.encode_to_vec(),
-        ),
-        (
-            "Lease/LeaseKeepAlive",
-            pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec(),
-        ),
-        (
-            "Lease/LeaseTimeToLive",
-            pb::LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec(),
-        ),
-        (
-            "Lease/LeaseRevoke",
-            pb::LeaseRevokeRequest { id: 7 }.encode_to_vec(),
-        ),
+        ("Lease/LeaseGrant", pb::LeaseGrantRequest { ttl: 5, id: 7 }.encode_to_vec()),
+        ("Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec()),
+        ("Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id: 7, keys: true }.encode_to_vec()),
+        ("Lease/LeaseRevoke", pb::LeaseRevokeRequest { id: 7 }.encode_to_vec()),
     ]
 }

@@ -25,10 +25,7 @@ fn generated_json_gets_the_responses_of_etcd() {
 #[test]
 fn generated_methods_paths_and_headers_get_the_responses_of_etcd() {
     walk(Subject::Http, 400, |seed| match seed % 2 {
-        0 => &[
-            "--host-whitelist=127.0.0.1,listed.test",
-            "--cors=http://listed.test:8080",
-        ],
+        0 => &["--host-whitelist=127.0.0.1,listed.test", "--cors=http://listed.test:8080"],
         _ => &["--cors=*"],
     });
 }

@@ -43,9 +43,7 @@ fn base64(bytes: impl AsRef<[u8]>) -> String {
 
 /// The status and the body of a POST with these further header lines.
 fn post(endpoint: &str, path: &str, headers: &[&str], body: &str) -> (u16, String) {
-    let headers = [&[format!("Host: {endpoint}").as_str()], headers]
-        .concat()
-        .join("\r\n");
+    let headers = [&[format!("Host: {endpoint}").as_str()], headers].concat().join("\r\n");
     let response = http1_with(endpoint, "POST", path, &headers, body.as_bytes());
     let status = response.split(' ').nth(1).expect("a response");
     let (_, body) = response.split_once("\n\n").unwrap();
@@ -65,10 +63,7 @@ fn put(endpoint: &str, key: &str, value: impl AsRef<[u8]>) {
 
 #[track_caller]
 fn assert_response((status, body): (u16, String), expected: u16, text: &str) {
-    assert!(
-        status == expected && body.contains(text),
-        "{status} {body:.500}"
-    );
+    assert!(status == expected && body.contains(text), "{status} {body:.500}");
 }
 
 /// Sends the headers of a POST whose body has this length, and the beginning of the body.
@@ -124,16 +119,8 @@ fn deep_huge_and_endless_json_is_rejected_before_its_end() {
     };
     for (limit, status, start) in [
         ("json_depth", 400, r#"{"a":"#.repeat(121)),
-        (
-            "json_values",
-            400,
-            format!(r#"{{"a":[{}"#, "{},".repeat(40_000)),
-        ),
-        (
-            "json_size",
-            429,
-            format!(r#"{{"key":"{}"#, "A".repeat(6 * MIB)),
-        ),
+        ("json_values", 400, format!(r#"{{"a":[{}"#, "{},".repeat(40_000))),
+        ("json_size", 429, format!(r#"{{"key":"{}"#, "A".repeat(6 * MIB))),
     ] {
         for (path, count) in [("/v3/kv/txn", 1.0), ("/v3/watch", 2.0)] {
             let socket = begin(&endpoint, path, 1 << 40, &start);
@@ -142,11 +129,7 @@ fn deep_huge_and_endless_json_is_rejected_before_its_end() {
         }
     }
     let after_the_end = format!("{{}}{}", " ".repeat(7 * MIB));
-    assert_response(
-        post(&endpoint, "/v3/kv/put", &[], &after_the_end),
-        429,
-        "--max-request-bytes",
-    );
+    assert_response(post(&endpoint, "/v3/kv/put", &[], &after_the_end), 429, "--max-request-bytes");
     for path in ["/v3/kv/put", "/v3/watch"] {
         let invalid = r#"{"key":"!","create_request":{"key":"!"}}"#;
         assert_response(post(&endpoint, path, &[], invalid), 400, "invalid base64");
@@ -161,15 +144,8 @@ fn the_gateway_has_the_limits_of_grpc_for_valid_requests() {
     };
     // The longest text for the largest value: only slashes, each escaped.
     let value = base64(vec![0xff; 3 * MIB / 2 - 100]);
-    let largest = format!(
-        r#"{{"key":"YQ==","value":"{}"}}"#,
-        value.replace('/', "\\/")
-    );
-    assert_response(
-        post(&endpoint, "/v3/kv/put", &[], &largest),
-        200,
-        "revision",
-    );
+    let largest = format!(r#"{{"key":"YQ==","value":"{}"}}"#, value.replace('/', "\\/"));
+    assert_response(post(&endpoint, "/v3/kv/put", &[], &largest), 200, "revision");
     let range = succeed(&endpoint, "/v3/kv/range", &json!({"key": "YQ=="}));
     assert!(range["kvs"][0]["value"] == value);
 
@@ -188,11 +164,7 @@ fn the_gateway_has_the_limits_of_grpc_for_valid_requests() {
         assert_response(response, 400, "too many operations");
     }
     let too_large = json!({"key": "YQ==", "value": "AAAA".repeat(MIB / 4 * 3)}).to_string();
-    assert_response(
-        post(&endpoint, "/v3/kv/put", &[], &too_large),
-        429,
-        "larger than max",
-    );
+    assert_response(post(&endpoint, "/v3/kv/put", &[], &too_large), 429, "larger than max");
 }
 
 #[test]
@@ -202,9 +174,7 @@ fn slow_bodies_are_ended_when_they_hold_much_memory() {
     };
     let start = format!(r#"{{"key":"{}"#, "A".repeat(3 * MIB));
     let slow = ["/v3/kv/put", "/v3/watch"].repeat(3).into_iter();
-    let slow: Vec<_> = slow
-        .map(|path| begin(&endpoint, path, 4 * MIB, &start))
-        .collect();
+    let slow: Vec<_> = slow.map(|path| begin(&endpoint, path, 4 * MIB, &start)).collect();
     put(&endpoint, "other", vec![0; MIB / 4]);
     // Only as many are ended as are needed to fall below half of the limit.
     let ended = eventually("a response", TIMEOUT, || {
@@ -251,9 +221,7 @@ fn a_client_that_disconnects_cancels_its_call() {
         let all = json!({"key": base64("lock/"), "range_end": base64("lock0")});
         eventually("the keys of the lock", TIMEOUT, || {
             let range = succeed(&endpoint, "/v3/kv/range", &all);
-            (range["count"] == count)
-                .then_some(())
-                .ok_or(range.to_string())
+            (range["count"] == count).then_some(()).ok_or(range.to_string())
         });
     };
     for after_body in ["", "\r\n", "GET /version HTTP/1.1\r\n\r\n"] {
@@ -308,23 +276,12 @@ fn web_pages_use_the_gateway_only_if_their_origin_is_listed() {
     );
     assert!(!preflight.contains("access-control-allow"), "{preflight}");
     assert_eq!(over_limit(&endpoint, "web_page"), 13.0);
-    assert_eq!(
-        succeed(&endpoint, "/v3/kv/range", &json!({"key": "YQ=="}))["kvs"],
-        Value::Null
-    );
+    assert_eq!(succeed(&endpoint, "/v3/kv/range", &json!({"key": "YQ=="}))["kvs"], Value::Null);
 
     for (flag, other) in [("--cors=https://ui.example", 403), ("--cors=*", 200)] {
         let (_cluster, endpoint) = small_member(&[flag]).unwrap();
-        assert_eq!(
-            post(&endpoint, "/v3/kv/put", &[LISTED], write).0,
-            200,
-            "{flag}"
-        );
-        assert_eq!(
-            post(&endpoint, "/v3/kv/put", &[OTHER], write).0,
-            other,
-            "{flag}"
-        );
+        assert_eq!(post(&endpoint, "/v3/kv/put", &[LISTED], write).0, 200, "{flag}");
+        assert_eq!(post(&endpoint, "/v3/kv/put", &[OTHER], write).0, other, "{flag}");
     }
 }
 
@@ -338,16 +295,9 @@ fn a_learner_serves_only_serializable_reads_through_the_gateway() {
     succeed(&endpoint, "/v3/cluster/member/add", &add);
     learner.start();
     let endpoint = learner.endpoint();
-    succeed(
-        &endpoint,
-        "/v3/kv/range",
-        &json!({"key": "YQ==", "serializable": true}),
-    );
+    succeed(&endpoint, "/v3/kv/range", &json!({"key": "YQ==", "serializable": true}));
     for path in ["/v3/kv/range", "/v3/kv/put", "/v3/watch"] {
         let (_, body) = post(&endpoint, path, &[], r#"{"key":"YQ=="}"#);
-        assert!(
-            body.contains("rpc not supported for learner"),
-            "{path}: {body}"
-        );
+        assert!(body.contains("rpc not supported for learner"), "{path}: {body}");
     }
 }

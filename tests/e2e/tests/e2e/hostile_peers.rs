@@ -25,10 +25,7 @@ struct Target {
 
 impl Target {
     fn start(test: &str, kinds: &[Kind]) -> Option<Target> {
-        let spec = Spec {
-            kinds: kinds.to_vec(),
-            flags: Vec::new(),
-        };
+        let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() };
         let Some(cluster) = Cluster::start(&spec) else {
             report_skipped_test(test, MISSING);
             return None;
@@ -51,8 +48,7 @@ impl Target {
     fn post(&self, to: usize, path: &str, from: u64, headers: &str, body: &[u8]) -> (u16, String) {
         let address = self.cluster.members[to].peer_url.replace("http://", "");
         let mut tcp = TcpStream::connect(&address).expect("the peer port is open");
-        tcp.set_read_timeout(Some(Duration::from_secs(20)))
-            .expect("a valid timeout");
+        tcp.set_read_timeout(Some(Duration::from_secs(20))).expect("a valid timeout");
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
              X-Server-From: {from:x}\r\nX-Server-Version: 3.7.3\r\nX-Min-Cluster-Version: 3.0.0\r\n\
@@ -66,17 +62,12 @@ impl Target {
         let mut response = Vec::new();
         let _ = tcp.read_to_end(&mut response);
         let response = String::from_utf8_lossy(&response).into_owned();
-        let status = response
-            .split(' ')
-            .nth(1)
-            .and_then(|code| code.parse().ok());
+        let status = response.split(' ').nth(1).and_then(|code| code.parse().ok());
         (status.unwrap_or(0), response)
     }
 
     fn term(&self, member: usize) -> u64 {
-        let status = self.cluster.members[member]
-            .etcdctl()
-            .json(&["endpoint", "status"]);
+        let status = self.cluster.members[member].etcdctl().json(&["endpoint", "status"]);
         status[0]["Status"]["raftTerm"].as_u64().expect("a term")
     }
 
@@ -97,10 +88,7 @@ fn snapshot_post(target: &Target, from: u64, to: u64, database: &[u8]) -> Vec<u8
         term,
         snapshot: Some(Snapshot {
             metadata: Some(SnapshotMetadata {
-                conf_state: Some(ConfState {
-                    voters: target.ids.clone(),
-                    ..ConfState::default()
-                }),
+                conf_state: Some(ConfState { voters: target.ids.clone(), ..ConfState::default() }),
                 index: 1_000_000,
                 term,
             }),
@@ -123,9 +111,8 @@ fn a_snapshot_that_cannot_be_used_leaves_the_database_unchanged() {
     target.put_and_get("before");
     let leader = target.cluster.leader();
     let victim = (leader + 1) % 3;
-    let random: Vec<u8> = (0..1_000_000_u32)
-        .map(|n| (n.wrapping_mul(0x9e37_79b9) >> 13) as u8)
-        .collect();
+    let random: Vec<u8> =
+        (0..1_000_000_u32).map(|n| (n.wrapping_mul(0x9e37_79b9) >> 13) as u8).collect();
     for (from, reason) in [
         (UNKNOWN_MEMBER, "not a member of this cluster"),
         // A leader whose file is damaged.
@@ -155,11 +142,7 @@ fn a_snapshot_that_cannot_be_used_leaves_the_database_unchanged() {
 impl Target {
     /// Posts a raft message that claims to come from `from`.
     fn post_message(&self, to: usize, from: u64, message: Message) {
-        let message = Message {
-            from,
-            to: self.ids[to],
-            ..message
-        };
+        let message = Message { from, to: self.ids[to], ..message };
         self.post(to, "/raft", from, "", &message.encode_to_vec());
     }
 
@@ -167,8 +150,7 @@ impl Target {
     fn dial(&self, to: usize, from: u64, process: u64) {
         let address = self.cluster.members[to].peer_url.replace("http://", "");
         let mut tcp = TcpStream::connect(&address).expect("the peer port is open");
-        tcp.set_read_timeout(Some(Duration::from_millis(200)))
-            .expect("a valid timeout");
+        tcp.set_read_timeout(Some(Duration::from_millis(200))).expect("a valid timeout");
         let head = format!(
             "GET /raft/stream/msgapp/{from:x} HTTP/1.1\r\nHost: {address}\r\n\
              X-Server-From: {from:x}\r\nX-Server-Version: 3.7.3\r\nX-Min-Cluster-Version: 3.0.0\r\n\
@@ -187,15 +169,9 @@ fn a_proposal_that_cannot_be_applied_does_not_reach_the_log() {
         return;
     };
     let leader = target.cluster.leader();
-    let request = |id| pb::InternalRaftRequest {
-        id,
-        ..pb::InternalRaftRequest::default()
-    };
+    let request = |id| pb::InternalRaftRequest { id, ..pb::InternalRaftRequest::default() };
     let put = pb::InternalRaftRequest {
-        put: Some(pb::PutRequest {
-            key: "forged".into(),
-            ..pb::PutRequest::default()
-        }),
+        put: Some(pb::PutRequest { key: "forged".into(), ..pb::PutRequest::default() }),
         ..request(1)
     };
     let auth_enable = pb::InternalRaftRequest {
@@ -229,10 +205,7 @@ fn a_proposal_that_cannot_be_applied_does_not_reach_the_log() {
 /// Proposals that end every etcd member when they are applied, with a name for each. The cluster must
 /// have the key `key`.
 fn fatal_to_etcd(member: u64) -> Vec<(&'static str, Vec<u8>)> {
-    let request = pb::InternalRaftRequest {
-        id: 7,
-        ..pb::InternalRaftRequest::default()
-    };
+    let request = pb::InternalRaftRequest { id: 7, ..pb::InternalRaftRequest::default() };
     let attributes = |member_id, member_attributes| pb::InternalRaftRequest {
         cluster_member_attr_set: Some(api::membershippb::ClusterMemberAttrSetRequest {
             member_id,
@@ -242,23 +215,14 @@ fn fatal_to_etcd(member: u64) -> Vec<(&'static str, Vec<u8>)> {
     };
     let txn = |success: Vec<Option<Request>>| pb::InternalRaftRequest {
         txn: Some(pb::TxnRequest {
-            success: success
-                .into_iter()
-                .map(|request| pb::RequestOp { request })
-                .collect(),
+            success: success.into_iter().map(|request| pb::RequestOp { request }).collect(),
             ..pb::TxnRequest::default()
         }),
         ..request.clone()
     };
-    let delete = pb::DeleteRangeRequest {
-        key: "key".into(),
-        ..pb::DeleteRangeRequest::default()
-    };
-    let keep = pb::PutRequest {
-        key: "key".into(),
-        ignore_value: true,
-        ..pb::PutRequest::default()
-    };
+    let delete = pb::DeleteRangeRequest { key: "key".into(), ..pb::DeleteRangeRequest::default() };
+    let keep =
+        pb::PutRequest { key: "key".into(), ignore_value: true, ..pb::PutRequest::default() };
     let v2 = pb::RequestV2 {
         id: 7,
         method: "PUT".to_owned(),
@@ -284,24 +248,15 @@ fn fatal_to_etcd(member: u64) -> Vec<(&'static str, Vec<u8>)> {
         ("no attributes", attributes(member, None)),
         (
             "attributes of no member",
-            attributes(
-                UNKNOWN_MEMBER,
-                Some(api::membershippb::Attributes::default()),
-            ),
+            attributes(UNKNOWN_MEMBER, Some(api::membershippb::Attributes::default())),
         ),
         (
             "v2 request in a request",
-            pb::InternalRaftRequest {
-                v2: Some(v2.clone()),
-                ..request.clone()
-            },
+            pb::InternalRaftRequest { v2: Some(v2.clone()), ..request.clone() },
         ),
         (
             "long name of a user",
-            pb::InternalRaftRequest {
-                auth_user_add: Some(user),
-                ..request.clone()
-            },
+            pb::InternalRaftRequest { auth_user_add: Some(user), ..request.clone() },
         ),
         (
             "long name of a role",
@@ -313,10 +268,7 @@ fn fatal_to_etcd(member: u64) -> Vec<(&'static str, Vec<u8>)> {
         ("operation without a request", txn(vec![None])),
         (
             "deleted key that keeps its value",
-            txn(vec![
-                Some(Request::RequestDeleteRange(delete)),
-                Some(Request::RequestPut(keep)),
-            ]),
+            txn(vec![Some(Request::RequestDeleteRange(delete)), Some(Request::RequestPut(keep))]),
         ),
     ];
     let cases = cases.map(|(name, request)| (name, request.encode_to_vec()));
@@ -328,10 +280,7 @@ fn fatal_to_etcd(member: u64) -> Vec<(&'static str, Vec<u8>)> {
 fn proposal(data: Vec<u8>) -> Message {
     Message {
         msg_type: MessageType::MsgProp.into(),
-        entries: vec![Entry {
-            data: data.into(),
-            ..Entry::default()
-        }],
+        entries: vec![Entry { data: data.into(), ..Entry::default() }],
         ..Message::default()
     }
 }
@@ -394,7 +343,5 @@ fn forged_requests_do_not_stop_a_member() {
     }
     assert!(target.cluster.members[victim].exited().is_none());
     target.put_and_get("after");
-    target.cluster.members[victim]
-        .etcdctl()
-        .ok(&["put", "still", "alive"]);
+    target.cluster.members[victim].etcdctl().ok(&["put", "still", "alive"]);
 }

@@ -27,10 +27,7 @@ fn two_quorate_members_with_one_of_etcd_serve_leases_under_any_leader() {
 /// revoked at every other member.
 fn served_by_every_member(name: &str, kinds: &[Kind]) {
     const GRANTED: i64 = 300;
-    let spec = Spec {
-        kinds: kinds.to_vec(),
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() };
     let Some(cluster) = Cluster::start(&spec) else {
         return report_skipped_test(name, MISSING);
     };
@@ -50,16 +47,9 @@ fn served_by_every_member(name: &str, kinds: &[Kind]) {
                 let expected = format!("lease {id} keepalived with TTL({GRANTED})\n");
                 assert_eq!(renewed, expected, "{context}");
                 let lease = etcdctl.json(&["lease", "timetolive", &id, "--keys"]);
-                assert_eq!(
-                    lease["granted-ttl"].as_i64(),
-                    Some(GRANTED),
-                    "{context}: {lease}"
-                );
+                assert_eq!(lease["granted-ttl"].as_i64(), Some(GRANTED), "{context}: {lease}");
                 let left = lease["ttl"].as_i64().unwrap_or_default();
-                assert!(
-                    (GRANTED - 60..=GRANTED).contains(&left),
-                    "{context}: {lease}"
-                );
+                assert!((GRANTED - 60..=GRANTED).contains(&left), "{context}: {lease}");
                 // JSON encodes the keys in base64.
                 let keys = lease["keys"].as_array().map_or(0, Vec::len);
                 assert_eq!(keys, 1, "{context}: {lease}");
@@ -128,22 +118,16 @@ fn a_lease_checkpoint_survives_a_restart_with_its_feature_gate() {
         };
         let before = applied();
         clock.set(JUMP);
-        eventually("the shorter TTL", Duration::from_secs(10), || {
-            match left() {
-                seconds if seconds <= GRANTED - JUMP => Ok(()),
-                seconds => Err(format!("{seconds} s")),
-            }
+        eventually("the shorter TTL", Duration::from_secs(10), || match left() {
+            seconds if seconds <= GRANTED - JUMP => Ok(()),
+            seconds => Err(format!("{seconds} s")),
         });
         if gate {
             // The checkpoint is a log entry without a client request.
-            eventually(
-                "the checkpoint",
-                Duration::from_secs(10),
-                || match applied() {
-                    index if index > before => Ok(()),
-                    index => Err(format!("index {index}, as before")),
-                },
-            );
+            eventually("the checkpoint", Duration::from_secs(10), || match applied() {
+                index if index > before => Ok(()),
+                index => Err(format!("index {index}, as before")),
+            });
         }
         cluster.members[0].kill();
         cluster.members[0].start();
@@ -174,9 +158,7 @@ impl MonotonicClock {
     }
 
     fn set(&self, seconds: i64) {
-        self.0
-            .write_all_at(&seconds.to_ne_bytes(), 0)
-            .expect("the file is writable");
+        self.0.write_all_at(&seconds.to_ne_bytes(), 0).expect("the file is writable");
     }
 }
 

@@ -39,14 +39,7 @@ fn split(kind: Kind) -> Option<(Cluster, Ports)> {
         }
     });
     let grpc = cluster.members[0].endpoint();
-    Some((
-        cluster,
-        Ports {
-            grpc,
-            http,
-            metrics,
-        },
-    ))
+    Some((cluster, Ports { grpc, http, metrics }))
 }
 
 #[test]
@@ -74,10 +67,9 @@ fn each_listener_serves_only_its_part_of_the_api() {
         "/etcdserverpb.KV/Put",
     ] {
         for method in ["GET", "POST", "HEAD", "OPTIONS"] {
-            for (name, etcd, quorate) in [
-                ("metrics", &etcd.metrics, &quorate.metrics),
-                ("http", &etcd.http, &quorate.http),
-            ] {
+            for (name, etcd, quorate) in
+                [("metrics", &etcd.metrics, &quorate.metrics), ("http", &etcd.http, &quorate.http)]
+            {
                 let call = format!("{method} {target} on the {name} listener");
                 let response = |endpoint: &str| {
                     let response = http1(endpoint, method, target);
@@ -143,9 +135,7 @@ fn each_listener_serves_only_its_part_of_the_api() {
     }
     // The calls above included one more put to Quorate.
     runtime().block_on(async {
-        let _ = crate::load::client(std::slice::from_ref(&etcd.grpc))
-            .put(a_put())
-            .await;
+        let _ = crate::load::client(std::slice::from_ref(&etcd.grpc)).put(a_put()).await;
     });
     compare(
         "durations".to_owned(),
@@ -166,11 +156,7 @@ fn serves_http(endpoint: &str) -> bool {
 }
 
 fn a_put() -> pb::PutRequest {
-    pb::PutRequest {
-        key: "k".into(),
-        value: "v".into(),
-        ..Default::default()
-    }
+    pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() }
 }
 
 /// The status of a put; `None` if the connection is closed because the listener does not serve
@@ -201,9 +187,7 @@ fn flags_without_effect_are_logged_and_pings_are_limited() {
         "--key-file=a.key",
     ];
     let start = |kind| {
-        let spec = flags
-            .iter()
-            .fold(Spec::of(kind, 1), |spec, flag| spec.flag(flag));
+        let spec = flags.iter().fold(Spec::of(kind, 1), |spec, flag| spec.flag(flag));
         Cluster::start(&spec)
     };
     let (Some(etcd), Some(quorate)) = (start(Kind::Etcd), start(Kind::Quorate)) else {
@@ -215,10 +199,7 @@ fn flags_without_effect_are_logged_and_pings_are_limited() {
         "scheme is http or unix while key and cert files are present; ignoring key and cert files",
     ] {
         let is_logged = |line: &&str| line.contains("\"level\":\"warn\"") && line.contains(words);
-        assert!(
-            log.lines().any(|line| is_logged(&line)),
-            "{words:?} is not in:\n{log}"
-        );
+        assert!(log.lines().any(|line| is_logged(&line)), "{words:?} is not in:\n{log}");
     }
     for cluster in [&etcd, &quorate] {
         let too_many = Pinged::GoAway("too_many_pings".to_owned());
@@ -245,9 +226,7 @@ fn pings(member: &Member) -> Pinged {
     const GOAWAY: u8 = 7;
     const ACK: u8 = 1;
     let mut socket = std::net::TcpStream::connect(member.endpoint()).expect("the member listens");
-    socket
-        .set_read_timeout(Some(Duration::from_secs(10)))
-        .expect("the timeout is valid");
+    socket.set_read_timeout(Some(Duration::from_secs(10))).expect("the timeout is valid");
     let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     // An empty SETTINGS frame, then pings, each with length, type, flags, stream and eight
     // arbitrary bytes.
@@ -263,9 +242,7 @@ fn pings(member: &Member) -> Pinged {
         socket.read_exact(&mut head).expect("a frame arrives");
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
         let mut payload = vec![0; length as usize];
-        socket
-            .read_exact(&mut payload)
-            .expect("the frame has a payload");
+        socket.read_exact(&mut payload).expect("the frame has a payload");
         match (head[3], head[4]) {
             (PING, ACK) => answered += 1,
             // The text follows the last stream ID and an error code.
@@ -306,14 +283,10 @@ fn a_start_defragments_the_database_above_the_configured_threshold() {
         status[0]["Status"]["dbSize"].as_u64().expect("a size")
     };
     // Values that are compacted before they are written would never use disk space.
-    let full = eventually(
-        "the values on disk",
-        Duration::from_secs(10),
-        || match size(member) {
-            bytes if bytes > 12 << 20 => Ok(bytes),
-            bytes => Err(format!("{bytes} bytes")),
-        },
-    );
+    let full = eventually("the values on disk", Duration::from_secs(10), || match size(member) {
+        bytes if bytes > 12 << 20 => Ok(bytes),
+        bytes => Err(format!("{bytes} bytes")),
+    });
     let revision = revision.to_string();
     member.etcdctl().ok(&["compact", "--physical", &revision]);
 
@@ -324,11 +297,7 @@ fn a_start_defragments_the_database_above_the_configured_threshold() {
         member.flags.push(flag);
         member.start();
         let now = size(member);
-        assert_eq!(
-            now < 3 << 20,
-            shrinks,
-            "{now} of {full} bytes at {megabytes} MB"
-        );
+        assert_eq!(now < 3 << 20, shrinks, "{now} of {full} bytes at {megabytes} MB");
     }
     let value = member.etcdctl().json(&["get", "k"]);
     assert_eq!(value["kvs"][0]["version"], 12, "{}", value["header"]);

@@ -59,12 +59,7 @@ impl Load {
                 runtime().spawn(write(client, prefix, stop, acknowledged, count))
             })
             .collect();
-        Self {
-            stop,
-            acknowledged,
-            count,
-            tasks,
-        }
+        Self { stop, acknowledged, count, tasks }
     }
 
     /// Number of acknowledged writes so far.
@@ -107,39 +102,22 @@ async fn write(
         };
         // Most operations are puts; some are txns, and some delete an older key of the same writer.
         let result = match number % 10 {
-            3 => client
-                .txn(put_if_absent(put))
-                .await
-                .map(|response| response.into_inner().header),
+            3 => client.txn(put_if_absent(put)).await.map(|response| response.into_inner().header),
             7 => {
                 let old = key_of(number - 4);
-                let was_put = acknowledged
-                    .lock()
-                    .expect("no writer panicked")
-                    .remove(&old);
-                let delete = pb::DeleteRangeRequest {
-                    key: old.clone().into(),
-                    ..Default::default()
-                };
+                let was_put = acknowledged.lock().expect("no writer panicked").remove(&old);
+                let delete =
+                    pb::DeleteRangeRequest { key: old.clone().into(), ..Default::default() };
                 if client.delete_range(delete).await.is_ok() {
                     count.fetch_add(1, Ordering::Relaxed);
                     // A put without a response may still be applied after the deletion.
                     if was_put.is_some() {
-                        acknowledged
-                            .lock()
-                            .expect("no writer panicked")
-                            .insert(old, None);
+                        acknowledged.lock().expect("no writer panicked").insert(old, None);
                     }
                 }
-                client
-                    .put(put)
-                    .await
-                    .map(|response| response.into_inner().header)
+                client.put(put).await.map(|response| response.into_inner().header)
             }
-            _ => client
-                .put(put)
-                .await
-                .map(|response| response.into_inner().header),
+            _ => client.put(put).await.map(|response| response.into_inner().header),
         };
         number += 1;
         match result {
@@ -167,9 +145,7 @@ fn put_if_absent(put: pb::PutRequest) -> pb::TxnRequest {
     };
     pb::TxnRequest {
         compare: vec![absent],
-        success: vec![pb::RequestOp {
-            request: Some(pb::request_op::Request::RequestPut(put)),
-        }],
+        success: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }],
         failure: vec![],
     }
 }
@@ -184,10 +160,8 @@ pub(crate) fn read_all(endpoints: &[String], prefix: &str) -> Acknowledged {
         range_end: end.into(),
         ..Default::default()
     };
-    let response = runtime()
-        .block_on(client.range(request))
-        .expect("the range succeeds")
-        .into_inner();
+    let response =
+        runtime().block_on(client.range(request)).expect("the range succeeds").into_inner();
     assert_eq!(response.count as usize, response.kvs.len());
     response
         .kvs

@@ -94,18 +94,11 @@ impl Client {
     fn of(member: &Member) -> Self {
         let _inside = runtime().enter();
         let endpoint = Endpoint::from_shared(member.client_url.clone()).expect("a valid URL");
-        Self {
-            channel: endpoint.connect_lazy(),
-            token: None,
-            timeout: None,
-        }
+        Self { channel: endpoint.connect_lazy(), token: None, timeout: None }
     }
 
     fn within(&self, timeout: Duration) -> Self {
-        Self {
-            timeout: Some(timeout),
-            ..self.clone()
-        }
+        Self { timeout: Some(timeout), ..self.clone() }
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -137,18 +130,11 @@ impl Client {
     }
 
     fn revoke(&self, id: i64) -> Pending<pb::LeaseRevokeResponse> {
-        call!(
-            self,
-            LeaseClient::lease_revoke,
-            pb::LeaseRevokeRequest { id }
-        )
+        call!(self, LeaseClient::lease_revoke, pb::LeaseRevokeRequest { id })
     }
 
     fn put(&self, key: &str) -> Pending<pb::PutResponse> {
-        let request = pb::PutRequest {
-            key: bytes(key),
-            ..Default::default()
-        };
+        let request = pb::PutRequest { key: bytes(key), ..Default::default() };
         call!(self, KvClient::put, request)
     }
 

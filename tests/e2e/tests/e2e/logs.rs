@@ -33,9 +33,7 @@ type Line = Map<String, Value>;
 /// The lines with this message, without the fields that differ in every line.
 fn lines(member: &Member, text: &str) -> Vec<Line> {
     let log = member.log_text();
-    let all = log
-        .lines()
-        .filter_map(|line| serde_json::from_str::<Line>(line).ok());
+    let all = log.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
     all.filter(|line| line.get("msg").is_some_and(|msg| msg == text))
         .map(|mut line| {
             line.retain(|name, _| name != "ts" && name != "caller");
@@ -51,9 +49,7 @@ fn through_shell(member: &mut Member, prefix: &str, redirection: &str) {
 }
 
 fn exit_of(member: &mut Member) -> std::process::ExitStatus {
-    eventually("the exit", PATIENCE, || {
-        member.exited().ok_or_else(|| "it runs".to_owned())
-    })
+    eventually("the exit", PATIENCE, || member.exited().ok_or_else(|| "it runs".to_owned()))
 }
 
 /// Runs a scenario on etcd and on Quorate at the same time. `None` if a program is missing.
@@ -61,9 +57,7 @@ fn on_both<T: Send>(scenario: impl Fn(Kind) -> Option<T> + Sync) -> Option<(T, T
     std::thread::scope(|scope| {
         let etcd = scope.spawn(|| scenario(Kind::Etcd));
         let quorate = scenario(Kind::Quorate);
-        etcd.join()
-            .expect("the scenario works with etcd")
-            .zip(quorate)
+        etcd.join().expect("the scenario works with etcd").zip(quorate)
     })
 }
 
@@ -80,11 +74,7 @@ fn slow_requests_are_logged_like_in_etcd_and_without_values() {
         let count = runtime().block_on(requests(&cluster.members[0].endpoint()));
         let lines = eventually("all lines", Duration::from_secs(10), || {
             let lines = lines(&cluster.members[0], "request stats");
-            if lines.len() == count {
-                Ok(lines)
-            } else {
-                Err(format!("{lines:?}"))
-            }
+            if lines.len() == count { Ok(lines) } else { Err(format!("{lines:?}")) }
         });
         let log = cluster.members[0].log_text();
         assert!(!log.contains(SECRET), "{log}");
@@ -134,21 +124,13 @@ async fn requests(endpoint: &str) -> usize {
         serializable: true,
         ..Default::default()
     };
-    let delete = pb::DeleteRangeRequest {
-        key: "b".into(),
-        range_end: "c".into(),
-        prev_kv: true,
-    };
+    let delete = pb::DeleteRangeRequest { key: "b".into(), range_end: "c".into(), prev_kv: true };
     for key in ["a", "b", "a \"quoted\" key\n"] {
         kv.put(put(key)).await.expect("the put succeeds");
     }
     kv.range(range.clone()).await.expect("the range succeeds");
-    kv.delete_range(delete.clone())
-        .await
-        .expect("the deletion succeeds");
-    let op = |request| pb::RequestOp {
-        request: Some(request),
-    };
+    kv.delete_range(delete.clone()).await.expect("the deletion succeeds");
+    let op = |request| pb::RequestOp { request: Some(request) };
     let compare = |target: CompareTarget, union| pb::Compare {
         target: target as i32,
         key: "a".into(),
@@ -160,10 +142,7 @@ async fn requests(endpoint: &str) -> usize {
             compare(CompareTarget::Value, TargetUnion::Value(SECRET.into())),
             compare(CompareTarget::Version, TargetUnion::Version(1)),
         ],
-        success: vec![
-            op(Request::RequestPut(put("d"))),
-            op(Request::RequestRange(range)),
-        ],
+        success: vec![op(Request::RequestPut(put("d"))), op(Request::RequestRange(range))],
         failure: vec![op(Request::RequestDeleteRange(delete))],
     };
     kv.txn(txn).await.expect("the transaction succeeds");
@@ -186,9 +165,7 @@ fn unknown_files_and_an_open_mode_of_the_data_directory_are_logged_like_in_etcd(
         member.start();
         let mut files = lines(member, "found invalid file under data directory");
         for line in &mut files {
-            let data_dir = line
-                .remove("data-dir")
-                .expect("the line has a data directory");
+            let data_dir = line.remove("data-dir").expect("the line has a data directory");
             assert_eq!(data_dir, member.data_dir.display().to_string());
         }
         files.sort_by_key(|line| text(line, "filename").to_owned());

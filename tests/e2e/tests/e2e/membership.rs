@@ -44,11 +44,7 @@ pub(crate) fn wait_connected(cluster: &Cluster) {
                 .filter(|line| line.starts_with("etcd_network_active_peers{"))
                 .filter(|line| !line.ends_with(" 0"))
                 .count();
-            if active + 1 >= running.len() {
-                Ok(())
-            } else {
-                Err(format!("{active} peers"))
-            }
+            if active + 1 >= running.len() { Ok(()) } else { Err(format!("{active} peers")) }
         });
     }
     if running.len() > 1 {
@@ -76,9 +72,7 @@ fn reason(refusal: &tonic::Status) -> &str {
 }
 
 fn check_documented(error: &str, situation: &str) -> Result<(), String> {
-    let error = error
-        .rsplit_once(" desc = ")
-        .map_or(error, |(_, text)| text);
+    let error = error.rsplit_once(" desc = ").map_or(error, |(_, text)| text);
     check_documented_below(REFUSALS, error, situation)
 }
 
@@ -89,10 +83,7 @@ fn check_documented_below(heading: &str, error: &str, situation: &str) -> Result
     if crate::documented::matches(error, &row[1]) {
         return Ok(());
     }
-    Err(format!(
-        "{situation}: expected\n  {}\ngot\n  {error}",
-        row[1]
-    ))
+    Err(format!("{situation}: expected\n  {}\ngot\n  {error}", row[1]))
 }
 
 pub(crate) fn http_get(endpoint: &str, path: &str) -> String {
@@ -137,19 +128,14 @@ fn refused_promotion(cluster: &Cluster, id: &str, expected: &str) -> tonic::Stat
 fn ids(etcdctl: &Etcdctl) -> Vec<(String, String)> {
     // A serializable read, because this must work without a quorum too.
     let json = etcdctl.json(&["member", "list", "--consistency=s"]);
-    let members = json["members"]
-        .as_array()
-        .expect("the member list is returned");
+    let members = json["members"].as_array().expect("the member list is returned");
     members
         .iter()
         .map(|member| {
             let id = member["ID"].as_u64().expect("the member has an ID");
             (
                 format!("{id:x}"),
-                member["peerURLs"][0]
-                    .as_str()
-                    .expect("the URL is valid")
-                    .to_owned(),
+                member["peerURLs"][0].as_str().expect("the URL is valid").to_owned(),
             )
         })
         .collect()
@@ -158,10 +144,7 @@ fn ids(etcdctl: &Etcdctl) -> Vec<(String, String)> {
 pub(crate) fn id_of(etcdctl: &Etcdctl, peer_url: &str) -> String {
     let ids = ids(etcdctl);
     let found = ids.iter().find(|(_, url)| url == peer_url);
-    found
-        .unwrap_or_else(|| panic!("{peer_url} is not listed: {ids:?}"))
-        .0
-        .clone()
+    found.unwrap_or_else(|| panic!("{peer_url} is not listed: {ids:?}")).0.clone()
 }
 
 /// Adds a learner with a call to the member `contacted` and starts it. Returns its index.
@@ -170,13 +153,7 @@ fn add_learner(cluster: &mut Cluster, kind: Kind, flags: &[String], contacted: u
     let member = cluster.add_member(kind, flags);
     let url = member.peer_url.clone();
     let name = member.name.clone();
-    etcdctl.ok(&[
-        "member",
-        "add",
-        &name,
-        "--learner",
-        &format!("--peer-urls={url}"),
-    ]);
+    etcdctl.ok(&["member", "add", &name, "--learner", &format!("--peer-urls={url}")]);
     member.start();
     cluster.members.len() - 1
 }
@@ -192,17 +169,9 @@ fn promise_13_a_started_member_is_not_removed_if_only_unstarted_ones_would_remai
     };
     let started = &cluster.members[0];
     let etcdctl = started.etcdctl();
-    etcdctl.ok(&[
-        "member",
-        "add",
-        "wrong",
-        &format!("--peer-urls={UNUSED_URL}"),
-    ]);
+    etcdctl.ok(&["member", "add", "wrong", &format!("--peer-urls={UNUSED_URL}")]);
     let id = id_of(&etcdctl, &started.peer_url);
-    assert_eq!(
-        member_command(&etcdctl, &["remove", &id]),
-        NOT_ENOUGH_STARTED
-    );
+    assert_eq!(member_command(&etcdctl, &["remove", &id]), NOT_ENOUGH_STARTED);
     // Adding another member is rejected too, because only one of three voters would have started.
     let more = member_command(&etcdctl, &["add", "more", "--peer-urls=http://127.0.0.1:2"]);
     assert_eq!(more, NOT_ENOUGH_STARTED);
@@ -236,14 +205,8 @@ fn promise_13_a_change_that_could_cost_the_quorum_is_rejected() {
     assert_eq!(ids(&etcdctl).len(), 2);
     // The leader logs the rejected changes with the numbers.
     let log = cluster.members[leader].log_text();
-    for text in [
-        "too few voters are connected",
-        "3 voters, 2 healthy, 2 needed",
-    ] {
-        assert!(
-            log.contains(text),
-            "{text:?} is not in the leader's log:\n{log}"
-        );
+    for text in ["too few voters are connected", "3 voters, 2 healthy, 2 needed"] {
+        assert!(log.contains(text), "{text:?} is not in the leader's log:\n{log}");
     }
 }
 
@@ -256,10 +219,7 @@ fn a_cluster_of_one_can_grow_as_soon_as_it_serves_clients() {
     };
     cluster.members[0].spawn();
     let second = cluster.add_member(Kind::Quorate, &[]);
-    let (name, url) = (
-        second.name.clone(),
-        format!("--peer-urls={}", second.peer_url),
-    );
+    let (name, url) = (second.name.clone(), format!("--peer-urls={}", second.peer_url));
     let etcdctl = cluster.members[0].etcdctl();
     eventually("an addition", Duration::from_secs(30), || {
         let output = etcdctl.run(&["member", "add", &name, &url]);

@@ -62,9 +62,7 @@ fn shape(texts: &[String]) -> BTreeMap<String, (String, BTreeSet<String>)> {
 /// Runs three members, of which one receives a snapshot, and returns the metrics of all members
 /// once they include those of the snapshot.
 fn metrics_after_snapshot(kind: Kind) -> Option<Vec<String>> {
-    let spec = Spec::of(kind, 3)
-        .flag("--snapshot-count=100")
-        .flag("--snapshot-catchup-entries=50");
+    let spec = Spec::of(kind, 3).flag("--snapshot-count=100").flag("--snapshot-catchup-entries=50");
     let mut cluster = Cluster::start(&spec)?;
     let leader = cluster.leader();
     let behind = (leader + 1) % 3;
@@ -78,35 +76,27 @@ fn metrics_after_snapshot(kind: Kind) -> Option<Vec<String>> {
     cluster.members[behind].start();
     let etcdctl = cluster.members[behind].etcdctl();
     etcdctl.ok(&["get", "k", "--prefix", "--limit=1"]);
-    let texts = eventually(
-        "the metrics of the snapshot",
-        Duration::from_secs(20),
-        || {
-            let texts: Vec<String> = cluster.endpoints().iter().map(|one| of(one)).collect();
-            let sum = |name: &str| texts.iter().map(|text| total(text, name)).sum::<f64>();
-            let missing: Vec<&str> = [
-                "etcd_network_snapshot_send_success",
-                "etcd_network_snapshot_send_total_duration_seconds_count",
-                "etcd_network_snapshot_receive_success",
-                "etcd_network_snapshot_receive_total_duration_seconds_count",
-                "etcd_network_peer_round_trip_time_seconds_count",
-                "etcd_network_disconnected_peers_total",
-                "etcd_network_peer_sent_failures_total",
-                "etcd_disk_wal_write_bytes_total",
-                "etcd_snap_db_fsync_duration_seconds_count",
-                "etcd_snap_db_save_total_duration_seconds_count",
-                "etcd_snap_fsync_duration_seconds_count",
-            ]
-            .into_iter()
-            .filter(|name| sum(name) < 1.0)
-            .collect();
-            if missing.is_empty() {
-                Ok(texts)
-            } else {
-                Err(format!("{missing:?} are 0"))
-            }
-        },
-    );
+    let texts = eventually("the metrics of the snapshot", Duration::from_secs(20), || {
+        let texts: Vec<String> = cluster.endpoints().iter().map(|one| of(one)).collect();
+        let sum = |name: &str| texts.iter().map(|text| total(text, name)).sum::<f64>();
+        let missing: Vec<&str> = [
+            "etcd_network_snapshot_send_success",
+            "etcd_network_snapshot_send_total_duration_seconds_count",
+            "etcd_network_snapshot_receive_success",
+            "etcd_network_snapshot_receive_total_duration_seconds_count",
+            "etcd_network_peer_round_trip_time_seconds_count",
+            "etcd_network_disconnected_peers_total",
+            "etcd_network_peer_sent_failures_total",
+            "etcd_disk_wal_write_bytes_total",
+            "etcd_snap_db_fsync_duration_seconds_count",
+            "etcd_snap_db_save_total_duration_seconds_count",
+            "etcd_snap_fsync_duration_seconds_count",
+        ]
+        .into_iter()
+        .filter(|name| sum(name) < 1.0)
+        .collect();
+        if missing.is_empty() { Ok(texts) } else { Err(format!("{missing:?} are 0")) }
+    });
     elections(&mut cluster);
     Some(texts)
 }
@@ -169,10 +159,8 @@ fn elections(cluster: &mut Cluster) {
     let endpoint = cluster.members[survivor].endpoint();
     let put = |within: Duration| {
         let mut client = client(std::slice::from_ref(&endpoint));
-        let mut request = tonic::Request::new(pb::PutRequest {
-            key: "k".into(),
-            ..Default::default()
-        });
+        let mut request =
+            tonic::Request::new(pb::PutRequest { key: "k".into(), ..Default::default() });
         request.set_timeout(within);
         runtime().spawn(async move { client.put(request).await })
     };
@@ -185,15 +173,11 @@ fn elections(cluster: &mut Cluster) {
     let waiting = put(Duration::from_secs(4));
     wait_for_values("a pending proposal", [1.0, 1.0, 1.0, failed]);
     wait_for_values("the end of the leadership", [0.0, 0.0, 1.0, failed]);
-    let result = runtime()
-        .block_on(waiting)
-        .expect("the task does not panic");
+    let result = runtime().block_on(waiting).expect("the task does not panic");
     result.expect_err("a put without a quorum fails");
     wait_for_values("a failed proposal", [0.0, 0.0, 0.0, failed + 1.0]);
     let result = runtime().block_on(put(Duration::from_millis(200)));
-    result
-        .expect("the task does not panic")
-        .expect_err("a put without a leader fails");
+    result.expect("the task does not panic").expect_err("a put without a leader fails");
     wait_for_values("another failed proposal", [0.0, 0.0, 0.0, failed + 2.0]);
 }
 

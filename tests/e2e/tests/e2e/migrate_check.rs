@@ -18,13 +18,8 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const TIMEOUT: &str = "--timeout=30000";
 
 /// Findings that depend on the machine's load and disk, or that all members on loopback have.
-const IGNORED: [&str; 5] = [
-    "round_trip_high",
-    "disk_small",
-    "disk_unchecked",
-    "peer_url_local",
-    "variables_unseen",
-];
+const IGNORED: [&str; 5] =
+    ["round_trip_high", "disk_small", "disk_unchecked", "peer_url_local", "variables_unseen"];
 
 /// The same on all supported Linux platforms.
 const SIGSTOP: i32 = 19;
@@ -56,9 +51,7 @@ fn start(program: &str, members: usize, flags: &[&str]) -> Option<Cluster> {
 
 fn etcdctl(cluster: &Cluster) -> Etcdctl {
     let etcdctl = cluster.members[0].etcdctl();
-    etcdctl
-        .flag("--command-timeout", "60s")
-        .flag("--dial-timeout", "60s")
+    etcdctl.flag("--command-timeout", "60s").flag("--dial-timeout", "60s")
 }
 
 /// Checks the cluster through its first member.
@@ -89,11 +82,7 @@ fn until(cluster: &Cluster, arguments: &[&str], expected: &str) -> Value {
         let mut codes: Vec<&str> = codes.filter(|code| !IGNORED.contains(code)).collect();
         codes.dedup();
         let exit_code = output.status.code().expect("no signal");
-        let found = format!(
-            "{exit_code} {}: {}",
-            string(&report["verdict"]),
-            codes.join(" ")
-        );
+        let found = format!("{exit_code} {}: {}", string(&report["verdict"]), codes.join(" "));
         match found.trim_end() == expected {
             true => Ok(report),
             false => Err(format!("{found}\n{report:#}")),
@@ -102,16 +91,12 @@ fn until(cluster: &Cluster, arguments: &[&str], expected: &str) -> Value {
 }
 
 fn string(value: &Value) -> &str {
-    value
-        .as_str()
-        .unwrap_or_else(|| panic!("{value} is no string"))
+    value.as_str().unwrap_or_else(|| panic!("{value} is no string"))
 }
 
 fn finding<'a>(report: &'a Value, code: &str) -> &'a Value {
     let mut findings = report["findings"].as_array().expect("findings").iter();
-    findings
-        .find(|finding| finding["code"] == code)
-        .expect(code)
+    findings.find(|finding| finding["code"] == code).expect(code)
 }
 
 /// Called by the suite that installs this version.
@@ -127,11 +112,7 @@ pub(crate) fn expect_too_old(etcd_3_4: &Path) {
 #[test]
 fn each_version_can_move_and_is_not_changed_by_the_check() {
     for (program, series, codes) in [
-        (
-            "etcd-3.5.16",
-            "3.5",
-            "version_lacks_fixes restart_costs_quorum v2_unchecked",
-        ),
+        ("etcd-3.5.16", "3.5", "version_lacks_fixes restart_costs_quorum v2_unchecked"),
         ("etcd-3.5.35", "3.5", "restart_costs_quorum v2_unchecked"),
         ("etcd-last-release", "3.6", "restart_costs_quorum"),
         ("etcd", "3.7", "restart_costs_quorum"),
@@ -143,9 +124,7 @@ fn each_version_can_move_and_is_not_changed_by_the_check() {
         // The last entry that a member appends by itself is the cluster version.
         eventually("the cluster version", DEADLINE, || {
             let log = cluster.members[0].log_text();
-            log.contains("set initial cluster version")
-                .then_some(())
-                .ok_or(log)
+            log.contains("set initial cluster version").then_some(()).ok_or(log)
         });
         etcdctl.ok(&["put", "key", "value"]);
         let state = || {
@@ -164,10 +143,7 @@ fn each_version_can_move_and_is_not_changed_by_the_check() {
         assert_eq!(member["quota_bytes"], 50_000_000);
         assert!(member["round_trip_us"].is_u64(), "{member}");
         let hold = format!("--hold-cluster-version={series}");
-        assert!(
-            report["procedure"].to_string().contains(&hold),
-            "{report:#}"
-        );
+        assert!(report["procedure"].to_string().contains(&hold), "{report:#}");
     }
 }
 
@@ -190,21 +166,11 @@ fn a_learner_a_moved_member_and_a_dead_one_are_found_through_one_endpoint() {
     });
     until(&cluster, &[], "3 not_yet: member_not_started");
     cluster.members[3].start();
-    until(
-        &cluster,
-        &[],
-        "0 ready: learner_present hold_missing partly_moved",
-    );
+    until(&cluster, &[], "0 ready: learner_present hold_missing partly_moved");
     cluster.members[3].kill();
-    cluster.members[3]
-        .flags
-        .push("--hold-cluster-version=3.6".to_owned());
+    cluster.members[3].flags.push("--hold-cluster-version=3.6".to_owned());
     cluster.members[3].start();
-    until(
-        &cluster,
-        &["--method=join"],
-        "3 not_yet: learner_present partly_moved",
-    );
+    until(&cluster, &["--method=join"], "3 not_yet: learner_present partly_moved");
 
     cluster.members[2].kill();
     let expected = "3 not_yet: member_unreachable partly_moved";
@@ -218,10 +184,7 @@ fn a_learner_a_moved_member_and_a_dead_one_are_found_through_one_endpoint() {
         "message": null, "next_step": null,
     });
     assert_eq!(found, expected);
-    assert_eq!(
-        dead["methods"],
-        json!([{"method": "in-place", "possible": false}])
-    );
+    assert_eq!(dead["methods"], json!([{"method": "in-place", "possible": false}]));
 
     // The kernel still accepts the connections of a stopped process.
     cluster.members[0].signal(SIGSTOP);
@@ -263,24 +226,13 @@ fn a_downgrade_and_an_alarm_are_blockers() {
     until(&cluster, &join, "0 ready: settings_to_copy");
     eventually("the downgrade", DEADLINE, || {
         let output = etcdctl.run(&["downgrade", "enable", "3.6"]);
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or_else(|| text(&output))
+        output.status.success().then_some(()).ok_or_else(|| text(&output))
     });
-    until(
-        &cluster,
-        &join,
-        "3 not_yet: downgrade_enabled settings_to_copy",
-    );
+    until(&cluster, &join, "3 not_yet: downgrade_enabled settings_to_copy");
     let value = "v".repeat(100_000);
     eventually("the alarm", DEADLINE, || {
         let output = text(&etcdctl.run(&["put", "key", &value]));
-        output
-            .contains("database space exceeded")
-            .then_some(())
-            .ok_or(output)
+        output.contains("database space exceeded").then_some(()).ok_or(output)
     });
     let expected = "3 not_yet: downgrade_enabled alarm_nospace space_low settings_to_copy";
     until(&cluster, &join, expected);
@@ -304,11 +256,7 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
     cluster.start_all();
     let codes = "flag_rejected settings_to_copy flag_warning";
     let dir = format!("--data-dir={}", cluster.dir().display());
-    let report = until(
-        &cluster,
-        &["--method=join"],
-        &format!("0 ready: v2_served {codes}"),
-    );
+    let report = until(&cluster, &["--method=join"], &format!("0 ready: v2_served {codes}"));
     assert_eq!(report["cluster"]["members"][0]["name"], name);
     assert_eq!(
         finding(&report, "settings_to_copy")["next_step"],
@@ -316,57 +264,31 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
     );
     assert!(!text(&run(&cluster, &["--json"], &[])).contains('\u{9b}'));
     let output = text(&run(&cluster, &[&dir], &[]));
-    assert!(
-        output.contains("--enable-v2: etcd has removed the v2 API"),
-        "{output}"
-    );
+    assert!(output.contains("--enable-v2: etcd has removed the v2 API"), "{output}");
     assert!(output.contains(r"a\u{1b}[2J\nverdict"), "{output}");
     for hidden in ["SECRET", "\u{1b}", "disk_unchecked"] {
         assert!(!output.contains(hidden), "{output}");
     }
 
     let url = format!("{}/v2/keys/key", cluster.members[0].client_url);
-    let put = [
-        "--silent",
-        "--fail",
-        "--noproxy",
-        "*",
-        "-XPUT",
-        "-dvalue=v",
-        &url,
-    ];
-    assert!(
-        Command::new("curl")
-            .args(put)
-            .output()
-            .expect("curl")
-            .status
-            .success()
-    );
-    until(
-        &cluster,
-        &["--method=join"],
-        &format!("3 not_yet: v2_keys {codes}"),
-    );
+    let put = ["--silent", "--fail", "--noproxy", "*", "-XPUT", "-dvalue=v", &url];
+    assert!(Command::new("curl").args(put).output().expect("curl").status.success());
+    until(&cluster, &["--method=join"], &format!("3 not_yet: v2_keys {codes}"));
 }
 
 #[test]
 fn auth_needs_the_password_of_root_and_shows_its_tokens() {
     // etcd 3.5.16 returns its status to everyone.
-    for (program, token, of_version) in [
-        ("etcd-3.5.16", "simple", "version_lacks_fixes "),
-        ("etcd", "jwt", ""),
-    ] {
+    for (program, token, of_version) in
+        [("etcd-3.5.16", "simple", "version_lacks_fixes "), ("etcd", "jwt", "")]
+    {
         let Some(mut cluster) = prepare(program, 1, &["--bcrypt-cost=4"]) else {
             return;
         };
         if token == "jwt" {
             let key = cluster.dir().join("SECRET.key");
             std::fs::write(&key, "key").expect("the directory is writable");
-            let flag = format!(
-                "--auth-token=jwt,sign-method=HS256,priv-key={}",
-                key.display()
-            );
+            let flag = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.display());
             cluster.members[0].flags.push(flag);
         }
         cluster.start_all();
@@ -380,11 +302,7 @@ fn auth_needs_the_password_of_root_and_shows_its_tokens() {
         let before = state();
 
         until(&cluster, &[], "1 unknown: credentials_required");
-        until(
-            &cluster,
-            &["--user=root:wrong"],
-            "1 unknown: credentials_rejected",
-        );
+        until(&cluster, &["--user=root:wrong"], "1 unknown: credentials_rejected");
         let notes = match token {
             "jwt" => "tokens_jwt",
             _ => "v2_unchecked tokens_simple",
@@ -393,23 +311,13 @@ fn auth_needs_the_password_of_root_and_shows_its_tokens() {
         let expected = format!("3 not_yet: root_required {of_version}{notes} settings_to_copy");
         until(&cluster, &reader, &expected);
         let expected = format!("0 ready: {of_version}{notes} root_role_missing settings_to_copy");
-        let report = until(
-            &cluster,
-            &["--method=join", "--user=root:SECRET"],
-            &expected,
-        );
-        assert_eq!(
-            report["auth"],
-            json!({"enabled": true, "root": true, "token": token})
-        );
+        let report = until(&cluster, &["--method=join", "--user=root:SECRET"], &expected);
+        assert_eq!(report["auth"], json!({"enabled": true, "root": true, "token": token}));
 
         let variables = [("ETCDCTL_USER", "root"), ("ETCDCTL_PASSWORD", "SECRET")];
         let output = run(&cluster, &[], &variables);
         assert!(output.status.success(), "{}", text(&output));
-        assert!(
-            !format!("{}{report}", text(&output)).contains("SECRET"),
-            "{report:#}"
-        );
+        assert!(!format!("{}{report}", text(&output)).contains("SECRET"), "{report:#}");
         assert!(before.is_u64() && state() == before);
     }
 }
@@ -444,25 +352,11 @@ fn peer_tls_is_checked_in_both_directions() {
     std::fs::write(&both, [read(own.cert()), read(foreign.cert())].concat()).expect("writable");
     let both = both.to_str().expect("a path in UTF-8");
 
-    let client = [
-        "--method=join",
-        "--cacert",
-        own.cert(),
-        "--cert",
-        old.cert(),
-        "--key",
-        old.key(),
-    ];
+    let client =
+        ["--method=join", "--cacert", own.cert(), "--cert", old.cert(), "--key", old.key()];
     until(&cluster, &client, "0 ready: peer_tls_unchecked");
-    let distrustful = until(
-        &cluster,
-        &["--cacert", foreign.cert()],
-        "1 unknown: no_answer",
-    );
-    assert!(
-        distrustful.to_string().contains("unknown authority"),
-        "{distrustful:#}"
-    );
+    let distrustful = until(&cluster, &["--cacert", foreign.cert()], "1 unknown: no_answer");
+    assert!(distrustful.to_string().contains("unknown authority"), "{distrustful:#}");
 
     let expect = |new: &Files, trusted: &str, expected: &str| {
         let member = [
@@ -480,26 +374,14 @@ fn peer_tls_is_checked_in_both_directions() {
     let good = issue(&own, "good", "127.0.0.1", 365);
     let strange = issue(&foreign, "strange", "127.0.0.1", 365);
     expect(&good, own.cert(), "0 ready:");
-    expect(
-        &strange,
-        foreign.cert(),
-        "3 not_yet: peer_untrusted peer_rejects_certificate",
-    );
+    expect(&strange, foreign.cert(), "3 not_yet: peer_untrusted peer_rejects_certificate");
     expect(&strange, both, "3 not_yet: peer_rejects_certificate");
-    expect(
-        &good,
-        foreign.cert(),
-        "3 not_yet: peer_untrusted new_certificate_unfit",
-    );
+    expect(&good, foreign.cert(), "3 not_yet: peer_untrusted new_certificate_unfit");
     let short = issue(&own, "short", "127.0.0.1", 2);
     expect(&short, own.cert(), "0 ready: certificate_expires");
     // etcd compares the certificate with the source address of the connection.
     let elsewhere = issue(&own, "elsewhere", "127.0.0.2", 365);
-    expect(
-        &elsewhere,
-        own.cert(),
-        "3 not_yet: peer_rejects_certificate new_certificate_unfit",
-    );
+    expect(&elsewhere, own.cert(), "3 not_yet: peer_rejects_certificate new_certificate_unfit");
 }
 
 #[test]
@@ -512,20 +394,13 @@ fn invalid_flags_and_files_end_the_command_before_a_request() {
         ("--user=root", 2, "ETCDCTL_PASSWORD"),
         ("--endpoints=root:SECRET@127.0.0.1:1", 2, "contains no user"),
         ("--peer-cert-file=a", 2, "--peer-key-file"),
-        (
-            "--initial-advertise-peer-urls=a:1",
-            2,
-            "expected http://host:port",
-        ),
+        ("--initial-advertise-peer-urls=a:1", 2, "expected http://host:port"),
         ("--peer-trusted-ca-file=/missing", 1, "/missing"),
         ("--data-dir=/missing", 1, "name an existing directory"),
     ] {
         let output = run(&cluster, &[argument], &[]);
         let printed = text(&output);
         assert_eq!(output.status.code(), Some(exit_code), "{printed}");
-        assert!(
-            printed.contains(part) && !printed.contains("SECRET"),
-            "{printed}"
-        );
+        assert!(printed.contains(part) && !printed.contains("SECRET"), "{printed}");
     }
 }

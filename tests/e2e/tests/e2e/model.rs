@@ -53,10 +53,7 @@ fn an_etcd_member_stores_what_quorate_has_answered() {
 
 /// For each seed, starts a cluster and sends all requests to its first member.
 fn judge(kinds: &[Kind], steps: usize) {
-    let spec = Spec {
-        kinds: kinds.to_vec(),
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() };
     let spec = spec.flag("--unsafe-no-fsync").flag("--bcrypt-cost=4");
     // A proposal that an election loses would have no certain result.
     let spec = match kinds {

@@ -69,11 +69,7 @@ fn a_member_that_has_missed_a_revocation_permits_no_more_than_etcd() {
 
 #[test]
 fn every_method_is_called() {
-    let targets = Targets {
-        member: 1,
-        peer_url: String::new(),
-        revision: 1,
-    };
+    let targets = Targets { member: 1, peer_url: String::new(), revision: 1 };
     let called: BTreeSet<&str> = methods(&targets).iter().map(|method| method.name).collect();
     let definitions = include_str!("../../../../node/crates/api/proto/rpc.proto").lines();
     let defined =
@@ -97,20 +93,13 @@ fn compare(change: Change) {
         (etcd.join().expect("etcd behaves as expected"), quorate)
     });
     let (Some(etcd), Some(quorate)) = (etcd, quorate) else {
-        return report_skipped_test(
-            "permissions",
-            "etcd or etcdctl is missing; run `make tools`",
-        );
+        return report_skipped_test("permissions", "etcd or etcdctl is missing; run `make tools`");
     };
     let mut faults: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let (starting, own_state) = (documented(STARTING), documented(OWN_STATE));
     for (call @ (method, caller), current) in &etcd.healthy {
-        let mut fault = |text: String| {
-            faults
-                .entry(format!("{method}: {text}"))
-                .or_default()
-                .push(caller)
-        };
+        let mut fault =
+            |text: String| faults.entry(format!("{method}: {text}")).or_default().push(caller);
         for (situation, etcd, quorate) in [
             ("healthy", current, quorate.healthy[call]),
             ("learner", &etcd.learner[call], quorate.learner[call]),
@@ -138,12 +127,7 @@ fn compare(change: Change) {
                 quorate.restarted[call],
                 starting.contains(*method),
             ),
-            (
-                "joining",
-                etcd.joining[call],
-                quorate.joining[call],
-                *method == "Status",
-            ),
+            ("joining", etcd.joining[call], quorate.joining[call], *method == "Status"),
         ] {
             assert_ne!(etcd, Verdict::Succeeded, "etcd, {situation}: {call:?}");
             if matches!(quorate, Verdict::Succeeded | Verdict::Failed) && !is_listed {
@@ -151,9 +135,7 @@ fn compare(change: Change) {
             }
         }
     }
-    let lines = faults
-        .iter()
-        .map(|(fault, callers)| format!("{fault}, for {callers:?}\n"));
+    let lines = faults.iter().map(|(fault, callers)| format!("{fault}, for {callers:?}\n"));
     assert!(faults.is_empty(), "{}", lines.collect::<String>());
     // The members did have the old permissions, and can be examined.
     let old = ("Range, serializable", "certificate of former");
@@ -207,13 +189,7 @@ fn observe(kind: Kind, change: Change) -> Option<Situations> {
     world.network.cut_off(&world.cluster.members[joiner], id);
     world.spawn(joiner);
     let joining = world.across_healing(joiner, &ours(["Status".to_owned()].into()));
-    Some(Situations {
-        healthy,
-        learner,
-        cut_off,
-        restarted,
-        joining,
-    })
+    Some(Situations { healthy, learner, cut_off, restarted, joining })
 }
 
 struct World {
@@ -232,9 +208,7 @@ struct World {
 
 impl World {
     fn start(kind: Kind, change: Change) -> Option<World> {
-        let spec = FLAGS
-            .iter()
-            .fold(Spec::of(kind, 3), |spec, flag| spec.flag(flag));
+        let spec = FLAGS.iter().fold(Spec::of(kind, 3), |spec, flag| spec.flag(flag));
         let cluster = Cluster::prepare(&spec)?;
         let authority = Authority::new(cluster.dir(), "ca");
         let issue = |common_name: &str| {
@@ -263,10 +237,7 @@ impl World {
                 "--client-cert-auth".to_owned(),
             ],
             callers: vec![
-                Caller {
-                    name: "no login",
-                    ..Caller::default()
-                },
+                Caller { name: "no login", ..Caller::default() },
                 Caller {
                     name: "invalid token",
                     certificate: None,
@@ -305,10 +276,7 @@ impl World {
             world.run(command);
         }
         let mut client = LeaseClient::new(channel(&world.cluster.members[0].endpoint()));
-        let grant = client.lease_grant(pb::LeaseGrantRequest {
-            id: LEASE,
-            ttl: 3600,
-        });
+        let grant = client.lease_grant(pb::LeaseGrantRequest { id: LEASE, ttl: 3600 });
         runtime().block_on(grant).expect("the lease is granted");
         world.targets.member = world.id_of(0);
         Some(world)
@@ -333,9 +301,8 @@ impl World {
         eventually(command, TIMEOUT, || {
             let output = self.etcdctl.run(&arguments);
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
-            let was_done = ["already exists", "is not granted"]
-                .iter()
-                .any(|text| error.contains(text));
+            let was_done =
+                ["already exists", "is not granted"].iter().any(|text| error.contains(text));
             match output.status.success() || was_done {
                 true => Ok(serde_json::from_slice(&output.stdout).unwrap_or_default()),
                 false => Err(error),
@@ -351,9 +318,7 @@ impl World {
     /// Adds a member without starting it. Returns its index and ID.
     fn add(&mut self, flags: &[&str]) -> (usize, u64) {
         let index = self.cluster.members.len();
-        let member = self
-            .cluster
-            .add_member(self.kind, &FLAGS.map(str::to_owned));
+        let member = self.cluster.add_member(self.kind, &FLAGS.map(str::to_owned));
         let add = format!("member add {} --peer-urls={}", member.name, member.peer_url);
         self.configure(index);
         self.run(&[&[add.as_str()], flags].concat().join(" "));
@@ -369,11 +334,7 @@ impl World {
         let etcdctl = member.etcdctl().flag("--user", "root:root");
         eventually("a read", TIMEOUT, || {
             let output = etcdctl.run(&["get", "public"]);
-            output
-                .status
-                .success()
-                .then_some(())
-                .ok_or(format!("{output:?}"))
+            output.status.success().then_some(()).ok_or(format!("{output:?}"))
         });
     }
 
@@ -399,11 +360,7 @@ impl World {
             ("GET", "/v3/kv/range", "501"),
         ] {
             let response = http1(&member.endpoint(), method, path);
-            assert_eq!(
-                response.split(' ').nth(1),
-                Some(status),
-                "{path}: {response}"
-            );
+            assert_eq!(response.split(' ').nth(1), Some(status), "{path}: {response}");
             assert!(!response.contains(SECRET), "{path}: {response}");
         }
     }
@@ -460,23 +417,14 @@ impl World {
             ("token of reader", "reader", "authorization"),
         ] {
             let mut client = AuthClient::new(channel(&self.cluster.members[0].endpoint()));
-            let login = pb::AuthenticateRequest {
-                name: user.to_owned(),
-                password: user.to_owned(),
-            };
+            let login =
+                pb::AuthenticateRequest { name: user.to_owned(), password: user.to_owned() };
             let token = eventually("a login", TIMEOUT, || {
                 let response = runtime().block_on(client.authenticate(login.clone()));
-                Ok(response
-                    .map_err(|status| status.to_string())?
-                    .into_inner()
-                    .token)
+                Ok(response.map_err(|status| status.to_string())?.into_inner().token)
             });
             self.callers.retain(|caller| caller.name != name);
-            self.callers.push(Caller {
-                name,
-                certificate: None,
-                metadata: vec![(header, token)],
-            });
+            self.callers.push(Caller { name, certificate: None, metadata: vec![(header, token)] });
         }
     }
 
@@ -489,10 +437,7 @@ impl World {
         changes_max: usize,
     ) -> (watch::Receiver<Verdicts>, JoinSet<()>) {
         let (verdicts, receiver) = watch::channel(known);
-        let endpoints = [
-            self.cluster.members[index].endpoint(),
-            self.secure[index].clone(),
-        ];
+        let endpoints = [self.cluster.members[index].endpoint(), self.secure[index].clone()];
         let mut tasks = JoinSet::new();
         let changes = Arc::new(Semaphore::new(changes_max));
         for caller in &self.callers {

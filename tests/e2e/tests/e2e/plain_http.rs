@@ -18,13 +18,8 @@ const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The headers that are compared, in Go's spelling.
-const COMPARED: [&str; 5] = [
-    "Allow: ",
-    "Content-Encoding: ",
-    "Content-Type: ",
-    "Location: ",
-    "X-Content-Type-Options: ",
-];
+const COMPARED: [&str; 5] =
+    ["Allow: ", "Content-Encoding: ", "Content-Type: ", "Location: ", "X-Content-Type-Options: "];
 
 /// A member with all kinds of ports, as `127.0.0.1:port`.
 struct Ports {
@@ -183,10 +178,8 @@ fn http2_with_tls(ports: &Ports) {
             .header("content-type", "application/grpc");
         let request = request.body(Full::<Bytes>::default()).unwrap();
         runtime().block_on(async {
-            let settings = tls::Settings {
-                skip_server_verification: true,
-                ..tls::Settings::default()
-            };
+            let settings =
+                tls::Settings { skip_server_verification: true, ..tls::Settings::default() };
             let connector = tls::Connector::new(settings, tls::Protocols::Http2);
             let socket = tokio::net::TcpStream::connect(address).await.unwrap();
             let stream = connector.connect("127.0.0.1", socket).await.unwrap();

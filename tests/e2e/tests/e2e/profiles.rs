@@ -28,14 +28,7 @@ fn go_tool_pprof_reads_a_profile_of_a_member_under_load() {
     // A busy machine may leave the member too little time for these samples.
     eventually("a profile with names", TIMEOUT, || {
         let output = Command::new("go")
-            .args([
-                "tool",
-                "pprof",
-                "-top",
-                "-nodefraction=0",
-                "-seconds=1",
-                &url,
-            ])
+            .args(["tool", "pprof", "-top", "-nodefraction=0", "-seconds=1", &url])
             .env("PPROF_TMPDIR", cluster.dir())
             .output()
             .expect("go starts");
@@ -133,11 +126,9 @@ fn without_flags_only_the_variables_are_served_as_by_etcd() {
         return report_skipped_test("profiles", "etcd is missing; run `make tools`");
     };
     let [etcd, quorate] = [&etcd.members[0], &quorate.members[0]];
-    for (method, path) in [
-        ("GET", "/debug/pprof/"),
-        ("GET", "/debug/pprof/profile"),
-        ("POST", "/debug/vars"),
-    ] {
+    for (method, path) in
+        [("GET", "/debug/pprof/"), ("GET", "/debug/pprof/profile"), ("POST", "/debug/vars")]
+    {
         let response = |member: &Member| http1(&member.endpoint(), method, path);
         assert_eq!(response(quorate), response(etcd), "{path}");
     }

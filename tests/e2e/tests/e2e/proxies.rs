@@ -51,15 +51,9 @@ async fn use_leased_key(address: &str, key: &'static str) -> Result<(), Error> {
         ..pb::PutRequest::default()
     };
     let put: pb::PutResponse = connection.unary("/etcdserverpb.KV/Put", &put).await?;
-    let range = pb::RangeRequest {
-        key: key.into(),
-        ..pb::RangeRequest::default()
-    };
+    let range = pb::RangeRequest { key: key.into(), ..pb::RangeRequest::default() };
     let range: pb::RangeResponse = connection.unary("/etcdserverpb.KV/Range", &range).await?;
-    assert_eq!(
-        (&range.kvs[0].value[..], range.kvs[0].lease),
-        (&b"v"[..], id)
-    );
+    assert_eq!((&range.kvs[0].value[..], range.kvs[0].lease), (&b"v"[..], id));
 
     let mut watch = connection.exchange("/etcdserverpb.Watch/Watch").await?;
     let create = pb::WatchCreateRequest {
@@ -71,27 +65,19 @@ async fn use_leased_key(address: &str, key: &'static str) -> Result<(), Error> {
         request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
     })?;
 
-    let mut renewals = connection
-        .exchange("/etcdserverpb.Lease/LeaseKeepAlive")
-        .await?;
+    let mut renewals = connection.exchange("/etcdserverpb.Lease/LeaseKeepAlive").await?;
     renewals.send(&pb::LeaseKeepAliveRequest { id })?;
     let renewed = renewals.next::<pb::LeaseKeepAliveResponse>().await?;
     assert_eq!(renewed.map(|renewed| renewed.ttl), Some(600));
     let revoke = pb::LeaseRevokeRequest { id };
-    let _: pb::LeaseRevokeResponse = connection
-        .unary("/etcdserverpb.Lease/LeaseRevoke", &revoke)
-        .await?;
+    let _: pb::LeaseRevokeResponse =
+        connection.unary("/etcdserverpb.Lease/LeaseRevoke", &revoke).await?;
 
     let mut events = Vec::new();
     while events.len() < 2 {
         let response = watch.next::<pb::WatchResponse>().await?;
         let response = response.expect("the watch is open");
-        events.extend(
-            response
-                .events
-                .iter()
-                .map(|event| event.r#type().as_str_name()),
-        );
+        events.extend(response.events.iter().map(|event| event.r#type().as_str_name()));
     }
     assert_eq!(events, ["PUT", "DELETE"]);
     Ok(())

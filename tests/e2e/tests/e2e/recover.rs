@@ -24,11 +24,7 @@ fn move_to(member: &mut Member, dir: &Path) {
 }
 
 fn copy_dir(from: &Path, to: &Path) {
-    let output = Command::new("cp")
-        .arg("-a")
-        .args([from, to])
-        .output()
-        .expect("cp starts");
+    let output = Command::new("cp").arg("-a").args([from, to]).output().expect("cp starts");
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -55,10 +51,6 @@ fn facts(member: &Member) -> (serde_json::Value, serde_json::Value) {
     // This linearizable read also waits until the member serves clients.
     let members = etcdctl.json(&["member", "list"])["members"].clone();
     let hash = etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"].clone();
-    let hash = serde_json::json!([
-        hash["hash"],
-        hash["hash_revision"],
-        hash["compact_revision"]
-    ]);
+    let hash = serde_json::json!([hash["hash"], hash["hash_revision"], hash["compact_revision"]]);
     (members, hash)
 }

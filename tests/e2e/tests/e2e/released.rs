@@ -20,11 +20,7 @@ fn write_history(etcdctl: &Etcdctl, prefix: &str) -> i64 {
     let lease = format!("--lease={:x}", lease.expect("a lease has an ID"));
     etcdctl.ok(&["put", &format!("{prefix}/leased"), "value", &lease]);
     for number in 0..12 {
-        etcdctl.ok(&[
-            "put",
-            &format!("{prefix}/{}", number % 5),
-            &number.to_string(),
-        ]);
+        etcdctl.ok(&["put", &format!("{prefix}/{}", number % 5), &number.to_string()]);
     }
     etcdctl.ok(&["del", &format!("{prefix}/1"), &format!("{prefix}/3")]);
     let last = etcdctl.json(&["put", &format!("{prefix}/1"), "again"]);

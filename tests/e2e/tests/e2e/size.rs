@@ -126,9 +126,8 @@ fn a_replaced_file_can_be_copied_but_not_used_by_a_tool_that_waits_for_its_lock(
 
 #[test]
 fn a_file_near_its_quota_does_not_grow_after_a_start_from_the_cache() {
-    let spec = Spec::of(Kind::Quorate, 1)
-        .flag("--index-cache-min-bytes=0")
-        .flag("--auto-defrag=false");
+    let spec =
+        Spec::of(Kind::Quorate, 1).flag("--index-cache-min-bytes=0").flag("--auto-defrag=false");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("near_quota", MISSING);
     };
@@ -155,9 +154,7 @@ fn history_that_nothing_compacts_is_reported_before_the_quota_is_reached() {
     let member = &cluster.members[0];
     let explain = || {
         let endpoints = format!("--endpoints={}", member.endpoint());
-        let output = Command::new(quorate())
-            .args(["explain", &endpoints])
-            .output();
+        let output = Command::new(quorate()).args(["explain", &endpoints]).output();
         String::from_utf8_lossy(&output.expect("quorate starts").stdout).into_owned()
     };
     overwrite(member, 90);
@@ -233,10 +230,8 @@ fn the_index_cache_is_used_only_if_nothing_else_has_touched_the_directory() {
     }
 
     member.terminate();
-    let defragmented = Command::new(etcdutl)
-        .args(["defrag", "--data-dir"])
-        .arg(&member.data_dir)
-        .output();
+    let defragmented =
+        Command::new(etcdutl).args(["defrag", "--data-dir"]).arg(&member.data_dir).output();
     assert!(defragmented.expect("etcdutl starts").status.success());
     assert_starts(member, CHANGED, "k2\nc\n");
 
@@ -275,10 +270,7 @@ fn one_snapshot_is_enough_for_a_new_member_under_load() {
     assert!(!acknowledged.is_empty());
     let log = learner.log_text();
     assert_eq!(log.matches("applied snapshot").count(), 1, "{log}");
-    assert!(
-        log.contains("read-leaves") && !log.contains(r#""read-leaves":0"#),
-        "{log}"
-    );
+    assert!(log.contains("read-leaves") && !log.contains(r#""read-leaves":0"#), "{log}");
     let all = ["get", "load/", "--prefix", "--consistency=s"];
     eventually("the keys of the leader", PATIENCE, || {
         let is_equal = learner.etcdctl().ok(&all) == etcdctl.ok(&all);
@@ -295,36 +287,19 @@ fn rounds_of_churn(kind: Kind, rounds_max: usize) -> Option<usize> {
     let mut round = async |round: usize| -> Result<(), tonic::Status> {
         let (size, mut revision) = (60_000 + round % 20 * 8192, 0);
         for object in 0..1_500_000 / size {
-            for (key, size) in [
-                (format!("big/{object}"), size),
-                (format!("small/{}/{object}", round % 20), 900),
-            ] {
+            for (key, size) in
+                [(format!("big/{object}"), size), (format!("small/{}/{object}", round % 20), 900)]
+            {
                 let (key, value) = (key.into(), vec![0; size].into());
-                let put = client
-                    .put(pb::PutRequest {
-                        key,
-                        value,
-                        ..Default::default()
-                    })
-                    .await?;
+                let put = client.put(pb::PutRequest { key, value, ..Default::default() }).await?;
                 revision = put.into_inner().header.expect("a header").revision;
             }
         }
-        client
-            .compact(pb::CompactionRequest {
-                revision,
-                physical: true,
-            })
-            .await
-            .map(drop)
+        client.compact(pb::CompactionRequest { revision, physical: true }).await.map(drop)
     };
     let failed = (0..rounds_max).find(|number| runtime().block_on(round(*number)).is_err());
     let alarms = cluster.etcdctl().ok(&["alarm", "list"]);
-    assert_eq!(
-        alarms.contains("NOSPACE"),
-        failed.is_some(),
-        "{kind:?} {failed:?}"
-    );
+    assert_eq!(alarms.contains("NOSPACE"), failed.is_some(), "{kind:?} {failed:?}");
     Some(failed.unwrap_or(rounds_max))
 }
 
@@ -351,20 +326,14 @@ fn without_room_for_a_copy_or_a_cache_the_log_names_the_disk_and_nothing_is_lost
     let member = &mut cluster.members[0];
     member.data_dir = disk.path().join("data");
     member.flags.retain(|flag| !flag.starts_with("--data-dir="));
-    member
-        .flags
-        .push(format!("--data-dir={}", member.data_dir.display()));
+    member.flags.push(format!("--data-dir={}", member.data_dir.display()));
     member.start();
     member.etcdctl().ok(&["put", "k", "v"]);
     overwrite(member, 100);
     compact(member);
     let quota = file_bytes(member) as u64 - 100_000;
     member.terminate();
-    assert!(
-        member
-            .log_text()
-            .contains("the cache of the key index is not updated")
-    );
+    assert!(member.log_text().contains("the cache of the key index is not updated"));
     member.flags.push(format!("--quota-backend-bytes={quota}"));
     assert_starts(member, "the cache of the key index is not used", "k\nv\n");
     until_logged(member, "for the copy and the log; enlarge it");
@@ -391,9 +360,7 @@ fn a_long_start_shows_its_progress_on_the_metrics_port() {
     cluster.members[0].terminate();
     cluster.members[2].signal(SIGSTOP);
     let member = &mut cluster.members[0];
-    member
-        .flags
-        .push(format!("--listen-metrics-urls=http://{metrics}"));
+    member.flags.push(format!("--listen-metrics-urls=http://{metrics}"));
     member.spawn();
     until_logged(member, "comparing the hash");
     let page = http1(&metrics, "GET", "/livez");
@@ -410,28 +377,17 @@ fn a_large_list_equals_that_of_etcd() {
         let cluster = Cluster::start(&Spec::of(kind, 1))?;
         let mut client = client(&cluster.endpoints());
         for number in 0..50 {
-            let (key, value) = (
-                format!("k{}", number * 7 % 40).into(),
-                vec![number as u8; number * 3000].into(),
-            );
-            let put = pb::PutRequest {
-                key,
-                value,
-                ..Default::default()
-            };
+            let (key, value) =
+                (format!("k{}", number * 7 % 40).into(), vec![number as u8; number * 3000].into());
+            let put = pb::PutRequest { key, value, ..Default::default() };
             runtime().block_on(client.put(put)).expect("a put");
         }
         cluster.etcdctl().ok(&["del", "k7"]);
         cluster.etcdctl().ok(&["compact", "35"]);
         let mut lists = Vec::new();
-        for (revision, sort_order, sort_target) in [
-            (0, 0, 0),
-            (45, 1, 0),
-            (34, 0, 0),
-            (99, 0, 0),
-            (0, 2, 0),
-            (0, 0, 3),
-        ] {
+        for (revision, sort_order, sort_target) in
+            [(0, 0, 0), (45, 1, 0), (34, 0, 0), (99, 0, 0), (0, 2, 0), (0, 0, 3)]
+        {
             let (key, range_end) = ("k".into(), "l".into());
             let range = pb::RangeRequest {
                 key,
@@ -441,9 +397,7 @@ fn a_large_list_equals_that_of_etcd() {
                 sort_target,
                 ..Default::default()
             };
-            let list = runtime()
-                .block_on(client.range(range))
-                .map(tonic::Response::into_inner);
+            let list = runtime().block_on(client.range(range)).map(tonic::Response::into_inner);
             let list = list.map(|it| (it.header.map(|it| it.revision), it.count, it.more, it.kvs));
             lists.push(list.map_err(|status| status.message().to_owned()));
         }
@@ -476,10 +430,7 @@ fn the_benchmark_measures_every_figure() {
         .expect("quorate starts");
     let [text, progress] =
         [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
-    assert!(
-        output.status.success() && !text.contains("failed"),
-        "{text}{progress}"
-    );
+    assert!(output.status.success() && !text.contains("failed"), "{text}{progress}");
     assert_eq!(text.matches(": slowest").count(), 12, "{text}");
     assert!(text.contains("start after kill -9"), "{text}");
 }

@@ -72,10 +72,7 @@ fn slow_fsyncs_are_logged_like_by_etcd() {
         assert!(line.contains("\"level\":\"warn\""), "{line}");
         assert_eq!(value(&line, "expected-duration"), Some("1s"), "{line}");
         let took = value(&line, "took").unwrap_or_default();
-        assert!(
-            took.starts_with(['1', '2']) && took.ends_with('s'),
-            "{line}"
-        );
+        assert!(took.starts_with(['1', '2']) && took.ends_with('s'), "{line}");
     }
 }
 
@@ -110,9 +107,8 @@ fn a_leader_with_a_slow_log_disk_knows_the_leases_that_a_follower_has_acknowledg
 #[test]
 fn a_leader_with_a_hanging_database_disk_hands_over_and_stops() {
     const HANGS: Duration = Duration::from_secs(3600);
-    let spec = Spec::of(Kind::Quorate, 3)
-        .flag("--heartbeat-interval=20")
-        .flag("--election-timeout=200");
+    let spec =
+        Spec::of(Kind::Quorate, 3).flag("--heartbeat-interval=20").flag("--election-timeout=200");
     let Some(mut cluster) = Cluster::prepare(&spec) else {
         return report_skipped_test("hanging_database", MISSING);
     };
@@ -132,14 +128,10 @@ fn a_leader_with_a_hanging_database_disk_hands_over_and_stops() {
         };
         let _ = runtime().block_on(others.put(put));
     }
-    eventually(
-        "another leader",
-        Duration::from_secs(20),
-        || match cluster.leader() {
-            0 => Err("the member with the hanging disk still leads".to_owned()),
-            _ => Ok(()),
-        },
-    );
+    eventually("another leader", Duration::from_secs(20), || match cluster.leader() {
+        0 => Err("the member with the hanging disk still leads".to_owned()),
+        _ => Ok(()),
+    });
     let began = Instant::now();
     cluster.members[1].etcdctl().ok(&["put", "k", "v"]);
     assert!(began.elapsed() < Duration::from_secs(2));
@@ -149,8 +141,5 @@ fn a_leader_with_a_hanging_database_disk_hands_over_and_stops() {
     assert!(took < Duration::from_secs(18), "the stop took {took:?}");
     delay.set(Duration::ZERO);
     cluster.members[0].start();
-    assert_eq!(
-        read_all(&endpoints[..1], "k"),
-        read_all(&endpoints[1..], "k")
-    );
+    assert_eq!(read_all(&endpoints[..1], "k"), read_all(&endpoints[1..], "k"));
 }

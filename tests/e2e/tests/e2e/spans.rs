@@ -103,9 +103,7 @@ fn a_collector_that_hangs_delays_neither_calls_nor_the_stop() {
     // Each write has two spans, so this is more than the queue and one batch.
     eventually("the writes", TIMEOUT, || {
         let count = load.count();
-        (count > 1500)
-            .then_some(())
-            .ok_or(format!("{count} writes"))
+        (count > 1500).then_some(()).ok_or(format!("{count} writes"))
     });
     load.finish();
     assert!(metric(member, "quorate_tracing_spans_dropped_total") > 0);
@@ -123,9 +121,7 @@ fn start(kind: Kind, collector: &str, samples_per_million: u32) -> Option<Cluste
         .flag(&format!("--distributed-tracing-address={collector}"))
         .flag("--distributed-tracing-service-name=store")
         .flag("--distributed-tracing-instance-id=first")
-        .flag(&format!(
-            "--distributed-tracing-sampling-rate={samples_per_million}"
-        ))
+        .flag(&format!("--distributed-tracing-sampling-rate={samples_per_million}"))
         .flag("--bcrypt-cost=4");
     let mut cluster = Cluster::prepare(&spec)?;
     for (name, value) in [
@@ -151,10 +147,7 @@ fn traces(kind: Kind) -> Option<BTreeMap<u8, Vec<String>>> {
     let channel = Channel::from_shared(member.client_url.clone()).expect("a URL");
     let channel = runtime().block_on(channel.connect()).expect("a connection");
     runtime().block_on(call(&channel)).expect("a valid call");
-    for (header, trace) in [
-        ("Grpc-Metadata-Traceparent", CALLS),
-        ("Traceparent", BARE_HEADER),
-    ] {
+    for (header, trace) in [("Grpc-Metadata-Traceparent", CALLS), ("Traceparent", BARE_HEADER)] {
         let headers = format!("Host: {endpoint}\r\n{header}: {}", traceparent(trace));
         let body = br#"{"key":"aw=="}"#;
         let response = http1_with(&endpoint, "POST", "/v3/kv/range", &headers, body);
@@ -164,15 +157,8 @@ fn traces(kind: Kind) -> Option<BTreeMap<u8, Vec<String>>> {
     // A stream that is still open at the stop would end with another code.
     eventually("the spans of all calls", TIMEOUT, || {
         let traces = collector.traces(port);
-        let has_ended = |trace| {
-            traces
-                .get(&trace)
-                .is_some_and(|spans| spans[0].contains("rpc."))
-        };
-        (1..=CALLS)
-            .all(has_ended)
-            .then_some(())
-            .ok_or(format!("{traces:#?}"))
+        let has_ended = |trace| traces.get(&trace).is_some_and(|spans| spans[0].contains("rpc."));
+        (1..=CALLS).all(has_ended).then_some(()).ok_or(format!("{traces:#?}"))
     });
     let mut kv = KvClient::new(channel);
     let last = kv.put(traced(BEFORE_STOP, put(b"last")));
@@ -209,15 +195,9 @@ async fn call(channel: &Channel) -> Result<(), tonic::Status> {
     let grant = pb::LeaseGrantRequest { id, ttl };
     leases.lease_grant(traced(5, grant)).await?;
     let op = |op| pb::RequestOp { request: Some(op) };
-    let leased = pb::PutRequest {
-        lease: id,
-        ..put(b"leased")
-    };
+    let leased = pb::PutRequest { lease: id, ..put(b"leased") };
     let txn = pb::TxnRequest {
-        compare: vec![pb::Compare {
-            key: "compared".into(),
-            ..Default::default()
-        }],
+        compare: vec![pb::Compare { key: "compared".into(), ..Default::default() }],
         success: vec![op(Op::RequestRange(range(0))), op(Op::RequestPut(leased))],
         failure: Vec::new(),
     };
@@ -228,11 +208,8 @@ async fn call(channel: &Channel) -> Result<(), tonic::Status> {
     while renewed.message().await?.is_some() {}
     let revoke = pb::LeaseRevokeRequest { id };
     leases.lease_revoke(traced(8, revoke)).await?;
-    let delete = pb::DeleteRangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        ..Default::default()
-    };
+    let delete =
+        pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     kv.delete_range(traced(9, delete)).await?;
     let (revision, physical) = (2, true);
     let compaction = pb::CompactionRequest { revision, physical };
@@ -248,36 +225,21 @@ async fn call(channel: &Channel) -> Result<(), tonic::Status> {
     let mut watches = WatchClient::new(channel.clone());
     let watch = watches.watch(traced(11, tokio_stream::iter([create])));
     watch.await?.into_inner().message().await?;
-    let user = pb::AuthUserAddRequest {
-        name: "u".into(),
-        password: SECRET.into(),
-        ..Default::default()
-    };
+    let user =
+        pb::AuthUserAddRequest { name: "u".into(), password: SECRET.into(), ..Default::default() };
     let mut auth = AuthClient::new(channel.clone());
     auth.user_add(traced(12, user)).await?;
     // This code makes the span an error.
-    let filtered = pb::RangeRequest {
-        min_mod_revision: 1,
-        ..range(0)
-    };
-    let unsupported = async {
-        kv.range_stream(traced(INVALID, filtered))
-            .await?
-            .into_inner()
-            .message()
-            .await
-    };
+    let filtered = pb::RangeRequest { min_mod_revision: 1, ..range(0) };
+    let unsupported =
+        async { kv.range_stream(traced(INVALID, filtered)).await?.into_inner().message().await };
     let status = unsupported.await.expect_err("a stream has no filters");
     assert_eq!(status.code(), tonic::Code::Unimplemented);
     Ok(())
 }
 
 fn put(key: &[u8]) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_vec().into(),
-        value: SECRET.into(),
-        ..Default::default()
-    }
+    pb::PutRequest { key: key.to_vec().into(), value: SECRET.into(), ..Default::default() }
 }
 
 fn traceparent(trace: u8) -> String {

@@ -25,12 +25,8 @@ const MISSING: &str = "etcdctl is missing; run `make tools`";
 
 const PAGE: &str = "start-errors.md";
 const DISKS: &str = "## Directories and disks";
-const HEADINGS: &[&str] = &[
-    "## Names and URLs",
-    DISKS,
-    "## Joining a cluster",
-    "## A member that has run before",
-];
+const HEADINGS: &[&str] =
+    &["## Names and URLs", DISKS, "## Joining a cluster", "## A member that has run before"];
 
 /// The user `nobody`.
 const NOBODY: u32 = 65_534;
@@ -70,10 +66,7 @@ fn compare_with_document(headings: &[&str], mut outputs: Outputs) {
             None => problems.push(format!("{situation}: no case produces it")),
             Some(Err(reason)) => problems.push(format!("{situation}: {reason}")),
             Some(Ok(messages)) => {
-                if !messages
-                    .iter()
-                    .any(|line| documented::matches(line, pattern))
-                {
+                if !messages.iter().any(|line| documented::matches(line, pattern)) {
                     let messages = messages.join("\n    ");
                     problems.push(format!(
                         "{situation}: expected\n    {pattern}\n  found\n    {messages}"
@@ -82,11 +75,7 @@ fn compare_with_document(headings: &[&str], mut outputs: Outputs) {
             }
         }
     }
-    problems.extend(
-        outputs
-            .keys()
-            .map(|case| format!("{case}: not in the document")),
-    );
+    problems.extend(outputs.keys().map(|case| format!("{case}: not in the document")));
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
@@ -157,10 +146,7 @@ impl Attempt {
             .arg(format!("--data-dir={}", self.data.display()))
             .arg(format!("--listen-client-urls={client}"))
             .arg(format!("--advertise-client-urls={client}"))
-            .arg(format!(
-                "--listen-peer-urls={}",
-                self.listen.as_ref().unwrap_or(&self.peer)
-            ))
+            .arg(format!("--listen-peer-urls={}", self.listen.as_ref().unwrap_or(&self.peer)))
             .arg(format!("--initial-advertise-peer-urls={}", self.peer))
             .args(&self.flags)
             .stdin(Stdio::null())
@@ -190,9 +176,7 @@ impl Attempt {
         }
         let after = listing(&self.data);
         if before != after {
-            return Err(format!(
-                "it changed its directory: {before:?} became {after:?}\n{text}"
-            ));
+            return Err(format!("it changed its directory: {before:?} became {after:?}\n{text}"));
         }
         Ok(lines(&text))
     }
@@ -218,11 +202,7 @@ fn lines(text: &str) -> Vec<String> {
         if let Some(last) = line.strip_prefix("quorate: ") {
             messages.push(last.to_owned());
         } else if let Ok(serde_json::Value::Object(fields)) = serde_json::from_str(line) {
-            messages.extend(
-                fields
-                    .values()
-                    .filter_map(|value| Some(value.as_str()?.to_owned())),
-            );
+            messages.extend(fields.values().filter_map(|value| Some(value.as_str()?.to_owned())));
         }
     }
     messages
@@ -248,16 +228,11 @@ fn flags(outputs: &mut Outputs) {
     let own = two.peer.clone();
     case(
         "two members with one name in `--initial-cluster`",
-        two.flag(format!(
-            "--initial-cluster=joiner={own},joiner=http://127.0.0.1:1"
-        )),
+        two.flag(format!("--initial-cluster=joiner={own},joiner=http://127.0.0.1:1")),
     );
     let more = attempt();
     let flag = format!("--initial-cluster=joiner={}", more.peer);
-    let both = format!(
-        "--initial-advertise-peer-urls={},http://127.0.0.1:1",
-        more.peer
-    );
+    let both = format!("--initial-advertise-peer-urls={},http://127.0.0.1:1", more.peer);
     case(
         "this member advertises a URL that `--initial-cluster` has not",
         more.flag(flag).flag(both),
@@ -268,10 +243,7 @@ fn flags(outputs: &mut Outputs) {
     );
     let twice = attempt();
     let url = twice.peer.clone();
-    case(
-        "two members with one URL in `--initial-cluster`",
-        twice.with_members(&[("b", &url)]),
-    );
+    case("two members with one URL in `--initial-cluster`", twice.with_members(&[("b", &url)]));
     case(
         "`existing`, and no other member in `--initial-cluster`",
         attempt().with_members(&[]).existing(),
@@ -311,9 +283,7 @@ fn directories(outputs: &mut Outputs) {
     std::fs::create_dir(&attempt.data).expect("the directory can be created");
     let mode = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(&attempt.data, mode).expect("the test's own directory");
-    let attempt = attempt
-        .with_members(&[("b", "http://127.0.0.1:1")])
-        .existing();
+    let attempt = attempt.with_members(&[("b", "http://127.0.0.1:1")]).existing();
     outputs.insert("a directory that other users can access", attempt.run());
 
     // A database without a WAL.
@@ -345,16 +315,10 @@ fn directories(outputs: &mut Outputs) {
     let (full, other_user) = ("the disk is full", "a directory of another user");
     let read_only = "the file system is read-only";
     if !mounted {
-        report_skipped_test(
-            "failed_starts_disk",
-            "a tmpfs cannot be mounted here; run as root",
-        );
+        report_skipped_test("failed_starts_disk", "a tmpfs cannot be mounted here; run as root");
         for case in [full, other_user, read_only] {
             let row = documented::cases(PAGE, DISKS);
-            let row = row
-                .into_iter()
-                .find(|row| row[0] == case)
-                .expect("the document has the row");
+            let row = row.into_iter().find(|row| row[0] == case).expect("the document has the row");
             outputs.insert(case, Ok(vec![row[1].clone()]));
         }
         return;
@@ -363,10 +327,7 @@ fn directories(outputs: &mut Outputs) {
     let wal = small.path().join("wal");
     let result = attempt.flag(format!("--wal-dir={}", wal.display())).run();
     let leftovers = listing(&wal);
-    let remounted = Command::new("mount")
-        .args(["-o", "remount,ro"])
-        .arg(small.path())
-        .status();
+    let remounted = Command::new("mount").args(["-o", "remount,ro"]).arg(small.path()).status();
     assert!(remounted.is_ok_and(|status| status.success()));
     let mut attempt = Attempt::new(dir.path());
     attempt.data = small.path().join("data");
@@ -405,13 +366,7 @@ fn joiners(outputs: &mut Outputs) {
         Cluster::start(&Spec::of(Kind::Quorate, 1)).expect("the programs were found before");
     let other = two.members[0].peer_url.clone();
     let added = format!("http://127.0.0.1:{}", ports::free());
-    one.etcdctl().ok(&[
-        "member",
-        "add",
-        "joiner",
-        "--learner",
-        &format!("--peer-urls={added}"),
-    ]);
+    one.etcdctl().ok(&["member", "add", "joiner", "--learner", &format!("--peer-urls={added}")]);
     let joiner = || {
         let mut attempt = Attempt::new(dir.path()).existing();
         attempt.peer.clone_from(&added);
@@ -423,9 +378,7 @@ fn joiners(outputs: &mut Outputs) {
     };
     case(
         "this member was not added",
-        Attempt::new(dir.path())
-            .with_members(&[("m0", &url)])
-            .existing(),
+        Attempt::new(dir.path()).with_members(&[("m0", &url)]).existing(),
     );
     case(
         "`--initial-cluster` has too many members",
@@ -435,44 +388,24 @@ fn joiners(outputs: &mut Outputs) {
         "`--initial-cluster` has another URL for a member",
         joiner().with_members(&[("m0", &other_url)]),
     );
-    case(
-        "peers of two clusters",
-        joiner().with_members(&[("m0", &url), ("b", &other)]),
-    );
+    case("peers of two clusters", joiner().with_members(&[("m0", &url), ("b", &other)]));
     case(
         "`--max-learners` is lower than the number of learners",
-        joiner()
-            .with_members(&[("m0", &url)])
-            .flag("--max-learners=0"),
+        joiner().with_members(&[("m0", &url)]).flag("--max-learners=0"),
     );
     let mut namesake = joiner();
     "m0".clone_into(&mut namesake.name);
-    case(
-        "another member has this name",
-        namesake.with_members(&[("x", &url)]),
-    );
+    case("another member has this name", namesake.with_members(&[("x", &url)]));
     let mut same_url = Attempt::new(dir.path());
     same_url.listen = Some(same_url.peer.clone());
     same_url.peer.clone_from(&other_url);
-    case(
-        "another process serves this member's URL",
-        same_url.with_members(&[]),
-    );
+    case("another process serves this member's URL", same_url.with_members(&[]));
     case(
         "a cluster runs, and the state is `new`",
         Attempt::new(dir.path()).with_members(&[("m0", &url)]),
     );
-    one.etcdctl().ok(&[
-        "member",
-        "add",
-        "third",
-        "--learner",
-        "--peer-urls=http://127.0.0.1:1",
-    ]);
-    case(
-        "`--initial-cluster` has too few members",
-        joiner().with_members(&[("m0", &url)]),
-    );
+    one.etcdctl().ok(&["member", "add", "third", "--learner", "--peer-urls=http://127.0.0.1:1"]);
+    case("`--initial-cluster` has too few members", joiner().with_members(&[("m0", &url)]));
 
     // The data of one cluster, used for a member of another one.
     let copied = two.dir().join("copy");
@@ -482,15 +415,9 @@ fn joiners(outputs: &mut Outputs) {
         attempt.data.clone_from(&copied);
         attempt
     };
-    case(
-        "a copy of the directory of a member that runs",
-        elsewhere().with_members(&[]),
-    );
+    case("a copy of the directory of a member that runs", elsewhere().with_members(&[]));
     two.members[0].kill();
-    case(
-        "the data of another cluster",
-        elsewhere().with_members(&[("m0", &url)]),
-    );
+    case("the data of another cluster", elsewhere().with_members(&[("m0", &url)]));
 
     // Peers with implausible responses.
     let members = |id: u64| {
@@ -507,11 +434,7 @@ fn joiners(outputs: &mut Outputs) {
     for case in ["a cluster of another version", "a clock that is far off"] {
         outputs.insert(case, result.clone());
     }
-    let older = Fake::start(
-        &members(8),
-        r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#,
-        "",
-    );
+    let older = Fake::start(&members(8), r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#, "");
     let result = joiner().with_members(&[("old", &older.url)]).run();
     outputs.insert("a cluster of etcd 3.4", result);
     let strange = Fake::start("rubbish", "{}", "");
@@ -528,11 +451,7 @@ fn undecided(outputs: &mut Outputs) {
         r#"[{{"id":8,"peerURLs":["FAKE"],"name":"old"}},{{"id":9,"peerURLs":["{}"]}}]"#,
         attempt.peer
     );
-    let fake = Fake::start(
-        &members,
-        r#"{"etcdserver":"3.7.3","etcdcluster":"not_decided"}"#,
-        "",
-    );
+    let fake = Fake::start(&members, r#"{"etcdserver":"3.7.3","etcdcluster":"not_decided"}"#, "");
     let result = attempt.with_members(&[("old", &fake.url)]).existing().run();
     outputs.insert("no member knows the cluster's version", result);
 
@@ -541,26 +460,19 @@ fn undecided(outputs: &mut Outputs) {
     let mut cluster = Cluster::prepare(&spec).expect("the programs were found before");
     cluster.members[0].spawn();
     let first = &cluster.members[0];
-    eventually("the first member", Duration::from_secs(20), || match first
-        .log_text()
-        .contains("loaded cluster")
-    {
-        true => Ok(()),
-        false => Err("it is starting".to_owned()),
+    eventually("the first member", Duration::from_secs(20), || {
+        match first.log_text().contains("loaded cluster") {
+            true => Ok(()),
+            false => Err("it is starting".to_owned()),
+        }
     });
     let second = &mut cluster.members[1];
-    second
-        .flags
-        .retain(|flag| !flag.starts_with("--initial-cluster-token="));
+    second.flags.retain(|flag| !flag.starts_with("--initial-cluster-token="));
     let messages = messages_of_failed_start(second);
     let created = second.data_dir.exists();
     outputs.insert(
         "no `--initial-cluster-token`, and the others have one",
-        if created {
-            Err("it created its data directory".to_owned())
-        } else {
-            Ok(messages)
-        },
+        if created { Err("it created its data directory".to_owned()) } else { Ok(messages) },
     );
 }
 
@@ -587,30 +499,18 @@ fn restarts(outputs: &mut Outputs) {
     let kept = member.data_dir.with_extension("kept");
     std::fs::rename(&member.data_dir, &kept).expect("the directory is writable");
     let new = member.flags.clone();
-    let existing: Vec<String> = new
-        .iter()
-        .map(|flag| flag.replace("state=new", "state=existing"))
-        .collect();
+    let existing: Vec<String> =
+        new.iter().map(|flag| flag.replace("state=new", "state=existing")).collect();
     for (case, flags) in [
-        (
-            "an empty directory of a member that has run, with `new`",
-            &new,
-        ),
-        (
-            "an empty directory of a member that has run, with `existing`",
-            &existing,
-        ),
+        ("an empty directory of a member that has run, with `new`", &new),
+        ("an empty directory of a member that has run, with `existing`", &existing),
     ] {
         member.flags.clone_from(flags);
         let messages = messages_of_failed_start(member);
         let created = member.data_dir.exists();
         outputs.insert(
             case,
-            if created {
-                Err("it created its data directory".to_owned())
-            } else {
-                Ok(messages)
-            },
+            if created { Err("it created its data directory".to_owned()) } else { Ok(messages) },
         );
     }
     etcdctl.ok(&["member", "remove", &ids[1]]);
@@ -621,11 +521,7 @@ fn restarts(outputs: &mut Outputs) {
     let created = member.data_dir.exists();
     outputs.insert(
         "an empty directory of a member that was removed",
-        if created {
-            Err("it created its data directory".to_owned())
-        } else {
-            Ok(messages)
-        },
+        if created { Err("it created its data directory".to_owned()) } else { Ok(messages) },
     );
     std::fs::rename(&kept, &member.data_dir).expect("the directory is writable");
     member.spawn();
@@ -639,10 +535,7 @@ fn restarts(outputs: &mut Outputs) {
     outputs.insert("a member that is removed while it runs", Ok(messages));
     member.spawn();
     let messages = messages_after_exit(member, 0);
-    outputs.insert(
-        "a removed member, recorded in its own database",
-        Ok(messages),
-    );
+    outputs.insert("a removed member, recorded in its own database", Ok(messages));
 }
 
 /// Starts a member that must exit with an error. Returns its messages.
@@ -653,9 +546,7 @@ fn messages_of_failed_start(member: &mut Member) -> Vec<String> {
 
 fn messages_after_exit(member: &mut Member, code: i32) -> Vec<String> {
     let status = eventually("exit of the member", Duration::from_secs(20), || {
-        member
-            .exited()
-            .ok_or_else(|| "it is still running".to_owned())
+        member.exited().ok_or_else(|| "it is still running".to_owned())
     });
     assert_eq!(status.code(), Some(code), "{}", member.log_text());
     lines(&member.log_text())
@@ -664,10 +555,7 @@ fn messages_after_exit(member: &mut Member, code: i32) -> Vec<String> {
 /// Copies a directory recursively.
 pub(crate) fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("the directory can be created");
-    for entry in std::fs::read_dir(from)
-        .expect("the directory is readable")
-        .flatten()
-    {
+    for entry in std::fs::read_dir(from).expect("the directory is readable").flatten() {
         let (from, to) = (entry.path(), to.join(entry.file_name()));
         if from.is_dir() {
             copy_directory(&from, &to);

@@ -31,11 +31,9 @@ fn swap(name: &str, first: Kind, second: Kind) {
     let endpoints = cluster.endpoints();
 
     let load = Load::start(&endpoints, "first", 20);
-    eventually("enough writes", Duration::from_secs(60), || {
-        match load.count() {
-            count if count >= LOADED => Ok(()),
-            count => Err(format!("{count} puts")),
-        }
+    eventually("enough writes", Duration::from_secs(60), || match load.count() {
+        count if count >= LOADED => Ok(()),
+        count => Err(format!("{count} puts")),
     });
     cluster.members[0].kill();
     let acknowledged = load.finish();
@@ -59,11 +57,9 @@ fn swap(name: &str, first: Kind, second: Kind) {
 
 fn put_more(endpoints: &[String]) -> Acknowledged {
     let load = Load::start(endpoints, "second", 10);
-    eventually("1000 more writes", Duration::from_secs(60), || {
-        match load.count() {
-            count if count >= 1000 => Ok(()),
-            count => Err(format!("{count} puts")),
-        }
+    eventually("1000 more writes", Duration::from_secs(60), || match load.count() {
+        count if count >= 1000 => Ok(()),
+        count => Err(format!("{count} puts")),
     });
     load.finish()
 }
@@ -72,10 +68,8 @@ fn put_more(endpoints: &[String]) -> Acknowledged {
 fn check_files(cluster: &Cluster) {
     let copy = cluster.dir().join("copy.db");
     std::fs::copy(cluster.members[0].database(), &copy).expect("the database can be copied");
-    for (program, arguments) in [
-        ("bbolt", vec!["check"]),
-        ("etcdutl", vec!["snapshot", "status"]),
-    ] {
+    for (program, arguments) in [("bbolt", vec!["check"]), ("etcdutl", vec!["snapshot", "status"])]
+    {
         let program = tool(program).expect("the program was found at the beginning");
         let output = Command::new(&program)
             .args(&arguments)

@@ -31,20 +31,10 @@ impl Pki {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let ca = Authority::new(dir.path(), "ca");
         let issue = |file, serial| {
-            ca.issue(&Request {
-                file,
-                common_name: file,
-                serial,
-                ..Request::default()
-            })
+            ca.issue(&Request { file, common_name: file, serial, ..Request::default() })
         };
         let (member, client) = (issue("member", 2), issue("client", 3));
-        Pki {
-            _dir: dir,
-            ca,
-            member,
-            client,
-        }
+        Pki { _dir: dir, ca, member, client }
     }
 
     /// Flags for mutual TLS on the client port.
@@ -95,11 +85,7 @@ pub(crate) fn secure(cluster: &mut Cluster, only_clients: bool, flags: &[String]
 
 fn start(kind: Kind, pki: &Pki, more: &[String]) -> Option<Cluster> {
     let mut cluster = Cluster::prepare(&Spec::of(kind, 1))?;
-    secure(
-        &mut cluster,
-        true,
-        &[pki.client_port(), more.to_vec()].concat(),
-    );
+    secure(&mut cluster, true, &[pki.client_port(), more.to_vec()].concat());
     cluster.start_all();
     Some(cluster)
 }
@@ -146,23 +132,14 @@ fn etcdctl_works_over_mutual_tls() {
     }
 
     // The same clients are rejected as by etcd, with the same words.
-    let revoked = pki.ca.issue(&Request {
-        file: "revoked",
-        serial: 77,
-        ..Request::default()
-    });
-    let expired = pki.ca.issue(&Request {
-        file: "expired",
-        expired: true,
-        ..Request::default()
-    });
+    let revoked = pki.ca.issue(&Request { file: "revoked", serial: 77, ..Request::default() });
+    let expired = pki.ca.issue(&Request { file: "expired", expired: true, ..Request::default() });
     let crl = pki.ca.cert.with_extension("crl");
     pki.ca.revoke(&crl, &[77]);
     let flags = [format!("--client-crl-file={}", crl.display())];
-    let (Some(etcd), Some(ours)) = (
-        start(Kind::Etcd, &pki, &flags),
-        start(Kind::Quorate, &pki, &flags),
-    ) else {
+    let (Some(etcd), Some(ours)) =
+        (start(Kind::Etcd, &pki, &flags), start(Kind::Quorate, &pki, &flags))
+    else {
         return report_skipped_test("tls_clients", MISSING);
     };
     for cluster in [&etcd, &ours] {
@@ -186,9 +163,7 @@ fn etcdctl_works_over_mutual_tls() {
         // A client without TLS learns the reason from Quorate.
         let plain = Etcdctl::new(&[member.endpoint().replace("https://", "")]);
         let output =
-            plain
-                .expect("etcdctl was found before")
-                .run(&["--command-timeout=2s", "get", "k"]);
+            plain.expect("etcdctl was found before").run(&["--command-timeout=2s", "get", "k"]);
         assert!(!output.status.success(), "{:?}", member.kind);
         let text = String::from_utf8_lossy(&output.stderr);
         assert!(
@@ -203,19 +178,12 @@ fn a_mixed_cluster_works_over_mutual_tls() {
     let pki = Pki::new();
     let spec = Spec {
         kinds: vec![Kind::Etcd, Kind::Quorate, Kind::Quorate],
-        flags: vec![
-            "--snapshot-count=50".to_owned(),
-            "--snapshot-catchup-entries=10".to_owned(),
-        ],
+        flags: vec!["--snapshot-count=50".to_owned(), "--snapshot-catchup-entries=10".to_owned()],
     };
     let Some(mut cluster) = Cluster::prepare(&spec) else {
         return report_skipped_test("tls_peers", MISSING);
     };
-    secure(
-        &mut cluster,
-        false,
-        &[pki.client_port(), pki.peer_port()].concat(),
-    );
+    secure(&mut cluster, false, &[pki.client_port(), pki.peer_port()].concat());
     cluster.start_all();
     // Each member misses entries and receives a snapshot.
     for index in 0..cluster.members.len() {
@@ -242,18 +210,10 @@ fn a_mixed_cluster_works_over_mutual_tls() {
 fn a_peer_needs_an_allowed_name_and_its_own_address() {
     let pki = Pki::new();
     let wrong = |file, common_name, hosts| {
-        pki.ca.issue(&Request {
-            file,
-            common_name,
-            hosts,
-            ..Request::default()
-        })
+        pki.ca.issue(&Request { file, common_name, hosts, ..Request::default() })
     };
     for (files, reason) in [
-        (
-            wrong("name", "other", &["127.0.0.1"]),
-            "client certificate authentication failed",
-        ),
+        (wrong("name", "other", &["127.0.0.1"]), "client certificate authentication failed"),
         (
             wrong("address", "member", &["10.0.0.1"]),
             "certificate is valid for 10.0.0.1, not 127.0.0.1",
@@ -263,11 +223,7 @@ fn a_peer_needs_an_allowed_name_and_its_own_address() {
         let Some(mut cluster) = Cluster::prepare(&spec) else {
             return report_skipped_test("tls_peer_names", MISSING);
         };
-        secure(
-            &mut cluster,
-            false,
-            &[pki.client_port(), pki.peer_port()].concat(),
-        );
+        secure(&mut cluster, false, &[pki.client_port(), pki.peer_port()].concat());
         let [good, bad] = &mut cluster.members[..] else {
             panic!("two members");
         };
@@ -494,18 +450,12 @@ fn invalid_settings_have_the_errors_of_etcd() {
             format!("{peer} --peer-cert-file={cert} --peer-key-file={other}"),
             "tls: private key does not match public key",
         ),
-        (
-            format!("{peer} --peer-cert-file={key} --peer-key-file={key}"),
-            "tls: failed to find",
-        ),
+        (format!("{peer} --peer-cert-file={key} --peer-key-file={key}"), "tls: failed to find"),
         (
             format!("{peer} {peers} --peer-cert-allowed-cn=a --peer-cert-allowed-hostname=b"),
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\\\"a\\\"], hostnames=[\\\"b\\\"])",
         ),
-        (
-            "--tls-min-version=TLS1.1".to_owned(),
-            "(must be one of: TLS1.2, TLS1.3)",
-        ),
+        ("--tls-min-version=TLS1.1".to_owned(), "(must be one of: TLS1.2, TLS1.3)"),
         (
             "--tls-min-version=TLS1.3 --tls-max-version=TLS1.2".to_owned(),
             "min version (TLS1.3) is greater than max version (TLS1.2)",
@@ -515,10 +465,7 @@ fn invalid_settings_have_the_errors_of_etcd() {
                 .to_owned(),
             "cipher suites cannot be configured when only TLS1.3 is enabled",
         ),
-        (
-            format!("{client} {given} --cipher-suites=TLS_NOPE"),
-            "unexpected TLS cipher suite",
-        ),
+        (format!("{client} {given} --cipher-suites=TLS_NOPE"), "unexpected TLS cipher suite"),
         (
             format!("{client} --auto-tls --self-signed-cert-validity=0"),
             "selfSignedCertValidity is invalid,it should be greater than 0",

@@ -19,10 +19,7 @@ const METHODS: [(&str, &str); 7] = [
 #[test]
 fn etcd_accepts_tokens_of_every_kind_of_key_until_they_expire() {
     for (method, key) in METHODS {
-        let folder = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../node/crates/jwt/testdata"
-        );
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/crates/jwt/testdata");
         let options = format!("sign-method={method},priv-key={folder}/{key}");
         let jwt = Jwt::from_options(&options, &mut Vec::new()).expect("the options are valid");
         let spec = Spec::of(Kind::Etcd, 1)

@@ -25,11 +25,7 @@ fn etcd_raises_the_alarm_for_a_corrupt_quorate_member() {
 
 #[test]
 fn quorate_raises_the_alarm_for_a_corrupt_etcd_member() {
-    detects_corruption(
-        "corrupt_etcd",
-        &[Kind::Quorate, Kind::Etcd, Kind::Quorate],
-        1,
-    );
+    detects_corruption("corrupt_etcd", &[Kind::Quorate, Kind::Etcd, Kind::Quorate], 1);
 }
 
 /// Clients that wait for a successful health check then send calls that need the cluster version.
@@ -40,14 +36,12 @@ fn the_member_is_healthy_only_after_the_cluster_version_is_set() {
     };
     cluster.members[0].spawn();
     let endpoint = cluster.members[0].endpoint();
-    eventually(
-        "a successful health check",
-        Duration::from_secs(60),
-        || match http_get(&endpoint, "/health") {
+    eventually("a successful health check", Duration::from_secs(60), || {
+        match http_get(&endpoint, "/health") {
             health if health.contains(r#""health":"true""#) => Ok(()),
             health => Err(health),
-        },
-    );
+        }
+    });
     let version = http_get(&endpoint, "/version");
     let decided = r#""etcdcluster":"3.7.0","storage":"3.7.0""#;
     assert!(version.contains(decided), "{version}");
@@ -58,11 +52,7 @@ fn the_member_is_healthy_only_after_the_cluster_version_is_set() {
 /// Changes one value in the database of a stopped member. With the feature gate the member does not
 /// start. Without it, the leader's check raises the alarm, and the cluster rejects writes.
 fn detects_corruption(name: &str, kinds: &[Kind], damaged: usize) {
-    let spec = Spec {
-        kinds: kinds.to_vec(),
-        flags: Vec::new(),
-    }
-    .flag("--corrupt-check-time=500ms");
+    let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() }.flag("--corrupt-check-time=500ms");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test(name, MISSING);
     };
@@ -82,23 +72,15 @@ fn detects_corruption(name: &str, kinds: &[Kind], damaged: usize) {
         member.flags.push(gate.to_owned());
         member.spawn();
         let ended = eventually("exit of the member", Duration::from_secs(20), || {
-            member
-                .exited()
-                .ok_or_else(|| "it is still running".to_owned())
+            member.exited().ok_or_else(|| "it is still running".to_owned())
         });
         let log = member.log_text();
         assert!(!ended.success(), "{log}");
-        assert!(
-            log.contains("found data inconsistency with peers") && log.contains(&id),
-            "{log}"
-        );
+        assert!(log.contains("found data inconsistency with peers") && log.contains(&id), "{log}");
         member.flags.pop();
     }
     member.start();
-    let alarm = format!(
-        "memberID:{} alarm:CORRUPT",
-        u64::from_str_radix(&id, 16).expect("an ID")
-    );
+    let alarm = format!("memberID:{} alarm:CORRUPT", u64::from_str_radix(&id, 16).expect("an ID"));
     let etcdctl = cluster.etcdctl();
     eventually("the alarm", Duration::from_secs(20), || {
         let alarms = etcdctl.ok(&["alarm", "list"]);
@@ -111,21 +93,15 @@ fn detects_corruption(name: &str, kinds: &[Kind], damaged: usize) {
     });
     let refused = etcdctl.run(&["put", "key", "value"]);
     let stderr = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success(),
-        "a corrupt cluster must reject writes"
-    );
+    assert!(!refused.status.success(), "a corrupt cluster must reject writes");
     assert!(stderr.contains("corrupt cluster"), "{stderr}");
 }
 
 /// All members start at the same time, as after an outage, and the corrupt one is the first.
 #[test]
 fn healthy_members_start_although_a_corrupt_one_started_first() {
-    let spec = Spec {
-        kinds: vec![Kind::Quorate; 3],
-        flags: Vec::new(),
-    }
-    .flag("--feature-gates=InitialCorruptCheck=true");
+    let spec = Spec { kinds: vec![Kind::Quorate; 3], flags: Vec::new() }
+        .flag("--feature-gates=InitialCorruptCheck=true");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("corrupt_cold", MISSING);
     };
@@ -151,10 +127,7 @@ fn healthy_members_start_although_a_corrupt_one_started_first() {
     cluster.members[0].wait_ready();
     for healthy in [0, 2] {
         let log = cluster.members[healthy].log_text();
-        assert!(
-            log.contains("a majority has the same data as this member"),
-            "{log}"
-        );
+        assert!(log.contains("a majority has the same data as this member"), "{log}");
     }
     cluster.etcdctl().ok(&["get", "key7"]);
 }
@@ -168,9 +141,7 @@ fn alter(member: &Member) {
     let places: Vec<usize> = (0..bytes.len() - value.len())
         .filter(|at| bytes[*at..].starts_with(value))
         .filter(|at| {
-            bytes[at.saturating_sub(32)..*at]
-                .windows(key.len())
-                .any(|window| window == key)
+            bytes[at.saturating_sub(32)..*at].windows(key.len()).any(|window| window == key)
         })
         .collect();
     assert!(!places.is_empty(), "the value is not in {}", path.display());
@@ -182,10 +153,7 @@ fn alter(member: &Member) {
 
 /// The compacted revision.
 fn compacted(member: &Member) -> f64 {
-    metrics::total(
-        &metrics::of(&member.endpoint()),
-        "etcd_debugging_mvcc_compact_revision",
-    )
+    metrics::total(&metrics::of(&member.endpoint()), "etcd_debugging_mvcc_compact_revision")
 }
 
 #[test]
@@ -200,14 +168,11 @@ fn periodic_compaction_keeps_only_the_configured_retention() {
     for value in 0..10 {
         etcdctl.ok(&["put", "key", &value.to_string()]);
     }
-    let revision = eventually(
-        "a compaction",
-        Duration::from_secs(20),
-        || match compacted(member) {
+    let revision =
+        eventually("a compaction", Duration::from_secs(20), || match compacted(member) {
             revision if revision >= 11.0 => Ok(revision),
             revision => Err(format!("compacted to {revision}")),
-        },
-    );
+        });
     assert!((revision - 11.0).abs() < 0.5, "compacted to {revision}");
     assert_eq!(etcdctl.ok(&["get", "key", "--print-value-only"]), "9\n");
     let old = etcdctl.run(&["get", "key", "--rev=10"]);
@@ -247,11 +212,9 @@ fn a_compaction_is_paced_and_continues_after_a_kill() {
     let etcdctl = cluster.etcdctl();
     etcdctl.ok(&["compact", &revision.to_string()]);
     // Wait for a few of the 30 batches, which take half a minute.
-    eventually("some steps", Duration::from_secs(20), || {
-        match deleted(&cluster.members[0]) {
-            steps if steps >= 2.0 => Ok(()),
-            steps => Err(format!("{steps} steps")),
-        }
+    eventually("some steps", Duration::from_secs(20), || match deleted(&cluster.members[0]) {
+        steps if steps >= 2.0 => Ok(()),
+        steps => Err(format!("{steps} steps")),
     });
     // Commit the database while the compaction is unfinished.
     etcdctl.ok(&["defrag"]);
@@ -259,19 +222,13 @@ fn a_compaction_is_paced_and_continues_after_a_kill() {
     assert!(!log.contains("finished scheduled compaction"), "{log}");
     let member = &mut cluster.members[0];
     member.kill();
-    member
-        .flags
-        .retain(|flag| !flag.starts_with("--compaction-"));
+    member.flags.retain(|flag| !flag.starts_with("--compaction-"));
     member.start();
     let began = Instant::now();
-    eventually(
-        "the end of the compaction",
-        Duration::from_secs(20),
-        || match member.log_text() {
-            log if log.contains("finished scheduled compaction") => Ok(()),
-            _ => Err("not finished".to_owned()),
-        },
-    );
+    eventually("the end of the compaction", Duration::from_secs(20), || match member.log_text() {
+        log if log.contains("finished scheduled compaction") => Ok(()),
+        _ => Err("not finished".to_owned()),
+    });
     assert!(began.elapsed() < Duration::from_secs(15));
     let text = metrics::of(&member.endpoint());
     let pauses = "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds";
@@ -306,10 +263,7 @@ fn fill(cluster: &Cluster, keys: usize) -> i64 {
                 })),
             })
             .collect();
-        let txn = pb::TxnRequest {
-            success,
-            ..Default::default()
-        };
+        let txn = pb::TxnRequest { success, ..Default::default() };
         let response = crate::load::runtime().block_on(client.txn(txn));
         let header = response.expect("the txn succeeds").into_inner().header;
         revision = header.expect("the response has a header").revision;

@@ -32,9 +32,7 @@ impl Console {
 
     /// `command` is `quorate` without arguments.
     pub(crate) fn start_with(mut command: Command, flags: &[&str]) -> Self {
-        command
-            .args(["console", "--until-end-of-input"])
-            .args(flags);
+        command.args(["console", "--until-end-of-input"]).args(flags);
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("quorate starts");
         let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
@@ -44,9 +42,7 @@ impl Console {
 
     /// `host:port`, and the token.
     fn parts(&self) -> (&str, &str) {
-        self.address["http://".len()..]
-            .split_once("/#")
-            .expect("a token")
+        self.address["http://".len()..].split_once("/#").expect("a token")
     }
 
     fn get(&self, path: &str) -> Value {
@@ -120,10 +116,7 @@ pub(crate) fn fill(endpoint: &str) {
         put(format!("/app/big/{number}").as_bytes(), &[b'v'; 988]);
     }
     for number in 10..40 {
-        put(
-            b"/app/hot/k",
-            format!("{{\"a\":1,\"n\":{number}}}").as_bytes(),
-        );
+        put(b"/app/hot/k", format!("{{\"a\":1,\"n\":{number}}}").as_bytes());
     }
     put(ODD, b"<script>alert(1)</script>\x1b[2J\xff");
     let secret = b"k8s\0\x0a\x08\x12\x06Secret\x12\x0f\x0a\x04\x0a\x02db\x12\x07hunter2";
@@ -168,17 +161,11 @@ fn a_member_etcd_and_a_snapshot_have_the_same_space() {
         assert_space(&report, is_counted);
         assert_eq!(report["load"].is_object(), is_counted);
         let text = run(&["top", "--endpoints", &endpoint]).expect("a report");
-        assert!(
-            text.contains(r"/odd/\x1b[2J") && !text.contains('\x1b'),
-            "{text}"
-        );
+        assert!(text.contains(r"/odd/\x1b[2J") && !text.contains('\x1b'), "{text}");
         let metrics = http(&endpoint, "GET /metrics HTTP/1.0");
         let series = "quorate_usage_live_bytes{prefix=\"/app/big/\"} 119000\n";
         assert_eq!(metrics.contains(series), is_counted);
-        assert_eq!(
-            metrics.contains(r#"{prefix="/odd/\\x1b[2J\"\\xff/"}"#),
-            is_counted
-        );
+        assert_eq!(metrics.contains(r#"{prefix="/odd/\\x1b[2J\"\\xff/"}"#), is_counted);
 
         let file = cluster.dir().join("snapshot.db");
         let path = file.to_str().expect("UTF-8");
@@ -223,9 +210,7 @@ fn with_auth_usage_needs_root_and_names_users() {
         "user grant-role noisy app",
         "auth enable",
     ] {
-        cluster
-            .etcdctl()
-            .ok(&command.split(' ').collect::<Vec<_>>());
+        cluster.etcdctl().ok(&command.split(' ').collect::<Vec<_>>());
     }
     let noisy = cluster.etcdctl().flag("--user", "noisy:n");
     for _ in 0..5 {
@@ -266,14 +251,9 @@ fn a_watcher_that_does_not_read_is_listed_as_lagging() {
         watch.expect("a stream")
     });
     for _ in 0..20 {
-        let create = pb::WatchCreateRequest {
-            key: "k".into(),
-            ..Default::default()
-        };
+        let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-        watch
-            .send(&pb::WatchRequest { request_union })
-            .expect("sent");
+        watch.send(&pb::WatchRequest { request_union }).expect("sent");
     }
     let until = |what, before: &dyn Fn(), holds: &dyn Fn(&Value) -> bool| {
         eventually(what, WITHIN, || {
@@ -330,13 +310,7 @@ fn the_live_view_restores_the_terminal_at_a_key_and_at_a_signal() {
             (None, _) => input.write_all(b"q").expect("sent"),
             (Some(signal), id) => {
                 let kill = ["-c", r#"kill "$0" "$1""#, signal, id.trim()];
-                assert!(
-                    Command::new("sh")
-                        .args(kill)
-                        .status()
-                        .expect("sh")
-                        .success()
-                );
+                assert!(Command::new("sh").args(kill).status().expect("sh").success());
             }
         }
         output.read_to_string(&mut text).expect("text");
@@ -407,10 +381,7 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
         }
 
         let folders = json!([{"key": "/app/big/", "keys": 120}, {"key": "/app/hot/", "keys": 1}]);
-        assert_eq!(
-            console.get("/api/keys?prefix=%2Fapp%2F")["entries"],
-            folders
-        );
+        assert_eq!(console.get("/api/keys?prefix=%2Fapp%2F")["entries"], folders);
         let (mut from, mut keys) = (Some(String::new()), 0);
         while let Some(next) = from {
             let page = console.get(&format!("/api/keys?prefix=/app/big/&from={next}"));
@@ -418,25 +389,15 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
             from = page["next"].as_str().map(|next| next.replace('\\', "%5C"));
         }
         assert_eq!(keys, 120);
-        let odd: String = ODD_TEXT
-            .bytes()
-            .map(|byte| format!("%{byte:02x}"))
-            .collect();
+        let odd: String = ODD_TEXT.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let odd = &console.get(&format!("/api/key?key={odd}"))["versions"][0];
         assert_eq!(odd["text"], r"<script>alert(1)</script>\x1b[2J\xff");
         let hot = console.get("/api/key?key=/app/hot/k");
         assert_eq!(hot["versions"][9]["text"], r#"{"a":1,"n":30}"#);
 
         let secret = &console.get("/api/key?key=/registry/secrets/ns/db")["versions"][0];
-        assert_eq!(
-            secret["object"],
-            json!({"kind": "Secret", "name": "db", "namespace": null})
-        );
-        assert!(
-            ["text", "hex", "json"]
-                .iter()
-                .all(|form| secret[form].is_null())
-        );
+        assert_eq!(secret["object"], json!({"kind": "Secret", "name": "db", "namespace": null}));
+        assert!(["text", "hex", "json"].iter().all(|form| secret[form].is_null()));
         let secret = console.get("/api/key?key=/registry/secrets/ns/db&reveal=true");
         assert!(secret.to_string().contains("hunter2"));
 
@@ -451,14 +412,10 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
         let continues = changes["revision"] == changes["changes"][0]["revision"];
         assert!(listed < 5, "{changes}");
         assert!(continues || changes["skipped"] == true, "{changes}");
-        console.until("/api/usage", |usage| {
-            usage["space"]["prefixes"][1]["keys"] == 120
-        });
+        console.until("/api/usage", |usage| usage["space"]["prefixes"][1]["keys"] == 120);
         console.until("/api/cluster", |cluster| {
             put(&endpoint, b"/other", b"");
-            let last = cluster["points"]
-                .as_array()
-                .and_then(|points| points.last());
+            let last = cluster["points"].as_array().and_then(|points| points.last());
             let fields = ["requests", "latency", "sync", "database"];
             last.is_some_and(|last| fields.iter().all(|it| last[it].as_f64() > Some(0.0)))
         });

@@ -37,9 +37,7 @@ impl Watch {
             .await
             .expect("the member accepts connections");
         let (requests, sent) = mpsc::unbounded_channel();
-        let request = pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         requests.send(request).expect("the channel is open");
         let mut responses = WatchClient::new(channel)
             .max_decoding_message_size(1 << 30)
@@ -53,35 +51,23 @@ impl Watch {
             .expect("the stream has no error")
             .expect("the stream does not end");
         assert!(created.created, "{created:?}");
-        Self {
-            requests,
-            responses,
-        }
+        Self { requests, responses }
     }
 
     /// Watches one key and sets a request header to `true`. Returns as soon as the watch is
     /// created.
     async fn open(endpoint: &str, header: &'static str) -> Result<Self, tonic::Status> {
         let (requests, sent) = mpsc::unbounded_channel();
-        let create = pb::WatchCreateRequest {
-            key: "watched".into(),
-            ..Default::default()
-        };
-        let request = pb::WatchRequest {
-            request_union: Some(RequestUnion::CreateRequest(create)),
-        };
+        let create = pb::WatchCreateRequest { key: "watched".into(), ..Default::default() };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         requests.send(request).expect("the channel is open");
         let mut call = tonic::Request::new(UnboundedReceiverStream::new(sent));
-        call.metadata_mut()
-            .insert(header, tonic::metadata::MetadataValue::from_static("true"));
+        call.metadata_mut().insert(header, tonic::metadata::MetadataValue::from_static("true"));
         let mut client = WatchClient::new(channel(endpoint));
         let mut responses = client.watch(call).await?.into_inner();
         let created = responses.message().await?;
         assert!(created.is_some_and(|created| created.created));
-        Ok(Self {
-            requests,
-            responses,
-        })
+        Ok(Self { requests, responses })
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
@@ -112,24 +98,15 @@ fn progress_is_sent_at_the_configured_interval() {
         let began = Instant::now();
         for _ in 0..3 {
             let progress = notified.next().await;
-            assert!(
-                progress.events.is_empty() && !progress.canceled,
-                "{progress:?}"
-            );
-            assert_eq!(
-                progress.header.expect("the response has a header").revision,
-                2
-            );
+            assert!(progress.events.is_empty() && !progress.canceled, "{progress:?}");
+            assert_eq!(progress.header.expect("the response has a header").revision, 2);
         }
         // The first interval may be shorter.
         let took = began.elapsed();
         assert!(took >= Duration::from_millis(300), "three in {took:?}");
         // A watch without progress notifications receives only events.
         let mut kv = client(&[endpoint]);
-        let put = pb::PutRequest {
-            key: "watched".into(),
-            ..Default::default()
-        };
+        let put = pb::PutRequest { key: "watched".into(), ..Default::default() };
         kv.put(put).await.expect("the put succeeds");
         let first = silent.next().await;
         assert_eq!(first.events.len(), 1, "{first:?}");
@@ -166,10 +143,7 @@ fn a_restart_cancels_no_watch_and_loses_no_lease() {
     eventually("the port of the restarted member", TIMEOUT, || {
         std::net::TcpStream::connect(cluster.members[0].endpoint()).map_err(|e| e.to_string())
     });
-    assert!(
-        !watch.is_finished(),
-        "the watch was created without a leader"
-    );
+    assert!(!watch.is_finished(), "the watch was created without a leader");
     cluster.start_all();
     let mut watch = runtime().block_on(watch).expect("the task does not panic");
     cluster.etcdctl().ok(&["put", "watched", "value"]);
@@ -198,10 +172,7 @@ fn grant(endpoints: &[String], count: usize) -> Vec<i64> {
         let mut client = LeaseClient::new(clients[number % clients.len()].clone());
         runtime().spawn(async move {
             let request = pb::LeaseGrantRequest { id: 0, ttl: 600 };
-            let granted = client
-                .lease_grant(request)
-                .await
-                .expect("the lease is granted");
+            let granted = client.lease_grant(request).await.expect("the lease is granted");
             granted.into_inner().id
         })
     });
@@ -233,10 +204,7 @@ fn a_slow_watcher_delays_no_other_client_and_misses_no_event() {
     };
     let endpoint = cluster.members[0].endpoint();
     runtime().block_on(async {
-        let create = pb::WatchCreateRequest {
-            key: "k".into(),
-            ..Default::default()
-        };
+        let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
         let mut slow = Watch::create(&endpoint, create.clone()).await;
         let mut quick = Watch::create(&endpoint, create).await;
         let mut kv = client(std::slice::from_ref(&endpoint));
@@ -253,37 +221,21 @@ fn a_slow_watcher_delays_no_other_client_and_misses_no_event() {
             let response = quick.next().await;
             slowest = slowest.max(began.elapsed());
             assert_eq!(response.events.len(), 1, "put {number}");
-            let kv = response.events[0]
-                .kv
-                .as_ref()
-                .expect("the event has a key-value pair");
+            let kv = response.events[0].kv.as_ref().expect("the event has a key-value pair");
             assert_eq!(kv.mod_revision, revision);
         }
-        assert!(
-            slowest < Duration::from_secs(2),
-            "a put and its event took {slowest:?}"
-        );
+        assert!(slowest < Duration::from_secs(2), "a put and its event took {slowest:?}");
         // The slow watch had more pending events than its queue and the sockets hold.
-        let behind = metrics::total(
-            &metrics::of(&endpoint),
-            "etcd_debugging_mvcc_slow_watcher_total",
-        );
+        let behind =
+            metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_slow_watcher_total");
         assert!((behind - 1.0).abs() < 0.1, "{behind} slow watchers");
-        let pending = metrics::total(
-            &metrics::of(&endpoint),
-            "etcd_debugging_mvcc_pending_events_total",
-        );
+        let pending =
+            metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_pending_events_total");
         assert!(pending >= 1.0, "{pending} pending events");
         let mut next = 2;
         while next < 2 + PUTS as i64 {
             for event in slow.next().await.events {
-                assert_eq!(
-                    event
-                        .kv
-                        .expect("the event has a key-value pair")
-                        .mod_revision,
-                    next
-                );
+                assert_eq!(event.kv.expect("the event has a key-value pair").mod_revision, next);
                 next += 1;
             }
         }
@@ -303,14 +255,9 @@ fn events_keep_their_order_whichever_thread_sends_them() {
     let value =
         |revision: i64| vec![revision as u8; if revision % 16 == 0 { 140_000 } else { 900 }];
     runtime().block_on(async {
-        let create = pb::WatchCreateRequest {
-            key: "k".into(),
-            prev_kv: true,
-            ..Default::default()
-        };
-        let request = |request| pb::WatchRequest {
-            request_union: Some(request),
-        };
+        let create =
+            pb::WatchCreateRequest { key: "k".into(), prev_kv: true, ..Default::default() };
+        let request = |request| pb::WatchRequest { request_union: Some(request) };
         let mut watches = Vec::new();
         for watchers in [1, 1, 1, 1, 1, 2, WATCHERS] {
             let mut watch = Watch::create(&endpoint, create.clone()).await;

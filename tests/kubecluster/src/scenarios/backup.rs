@@ -33,13 +33,8 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
         let now = Timestamp::now();
         until("a backup, and the archive up to now", TIMEOUT, || {
             let status = &test.kube.get(&["qbs", "-n", NAMESPACE, "backups"])?["status"];
-            let time = status["archive"]["time"]
-                .as_str()
-                .and_then(|time| time.parse().ok());
-            ensure!(
-                status["lastSuccessfulBackup"].is_string() && time > Some(now),
-                "{status}"
-            );
+            let time = status["archive"]["time"].as_str().and_then(|time| time.parse().ok());
+            ensure!(status["lastSuccessfulBackup"].is_string() && time > Some(now), "{status}");
             Ok(())
         })
     };
@@ -49,23 +44,9 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
     test.stop_writing()?;
     until_archived()?;
 
-    let restore = [
-        "restore",
-        CLUSTER,
-        "-n",
-        NAMESPACE,
-        "--from",
-        CLUSTER,
-        "--latest",
-        "--dry-run",
-    ];
+    let restore = ["restore", CLUSTER, "-n", NAMESPACE, "--from", CLUSTER, "--latest", "--dry-run"];
     let restored = serde_json::from_str(&test.kube.plugin(&restore)?)?;
-    kubectl(&[
-        "delete",
-        "qbs/backups",
-        &format!("qc/{CLUSTER}"),
-        "--timeout=120s",
-    ])?;
+    kubectl(&["delete", "qbs/backups", &format!("qc/{CLUSTER}"), "--timeout=120s"])?;
     test.kube.apply(&restored)?;
     test.until_ready(3)?;
     test.start_writing(run + 1, "no-node")?;

@@ -36,18 +36,13 @@ pub(super) fn run_the_etcd_image(test: &TestCluster) -> Result<String> {
     let image = format!("{}/etcd:{tag}", kube.registry);
     kube.node(&["image", &archive("etcd", &tag)?.display().to_string()])?;
 
-    let node = Node::new(
-        1,
-        kube.nodes.as_deref().context("the cluster has no nodes")?,
-    );
+    let node = Node::new(1, kube.nodes.as_deref().context("the cluster has no nodes")?);
     let etc = node.disk().join("kubernetes");
     let address = Family::V4.host(node.number).to_string();
     let mut pki = Command::new(tool("kubeload")?);
     pki.arg("etcd-pki").arg(etc.join("pki"));
     run(pki.args(["node-1", &address, "24h"]))?;
-    let recorded_image = MANIFEST
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("image: "));
+    let recorded_image = MANIFEST.lines().find_map(|line| line.trim().strip_prefix("image: "));
     let manifest = MANIFEST
         .replace(recorded_image.context("the manifest has no image")?, &image)
         .replace(RECORDED_ADDRESS, &address);
@@ -66,13 +61,7 @@ pub(super) fn run_the_etcd_image(test: &TestCluster) -> Result<String> {
     let value = etcdctl(&["get", "greeting", "--print-value-only"])?;
     ensure!(value.trim() == "hello", "etcdctl get printed {value:?}");
     etcdctl(&["snapshot", "save", "/tmp/snapshot.db"])?;
-    let status = [
-        "etcdutl",
-        "snapshot",
-        "status",
-        "/tmp/snapshot.db",
-        "-wjson",
-    ];
+    let status = ["etcdutl", "snapshot", "status", "/tmp/snapshot.db", "-wjson"];
     let status = exec(POD, &status)?;
     ensure!(status.contains("\"revision\":2"), "{status}");
     let database = node.disk().join("lib/etcd/member/snap/db");
@@ -88,9 +77,7 @@ pub(super) fn run_the_etcd_image(test: &TestCluster) -> Result<String> {
             "metadata": { "name": name, "namespace": "kube-system" },
             "spec": { "containers": [{ "name": "etcd", "image": image, "args": args }] },
         }))?;
-        until(name, TIMEOUT, || {
-            exec(name, &["etcdctl", "endpoint", "health"])
-        })?;
+        until(name, TIMEOUT, || exec(name, &["etcdctl", "endpoint", "health"]))?;
         kube.kubectl(&["delete", "pod", "-n", "kube-system", name, "--timeout=120s"])?;
     }
     Ok("as kubeadm's static Pod, with etcdctl and etcdutl".to_owned())

@@ -27,11 +27,7 @@ pub(super) fn migrate_from_etcd(test: &TestCluster) -> Result<String> {
     // The new members have a node of their own, which can be cut off.
     let operator = kube.get(&["pods", "-n", OPERATOR_NAMESPACE, "-l", OPERATOR_LABEL])?;
     let old_node = node_of(&operator["items"][0])?;
-    let new_node = if old_node == "node1" {
-        "node2"
-    } else {
-        "node1"
-    };
+    let new_node = if old_node == "node1" { "node2" } else { "node1" };
     start_source(test, old_node)?;
     let url = format!("http://etcd.{NAMESPACE}.svc:2379");
     test.start_writer(&url, 1, new_node)?;

@@ -30,10 +30,7 @@ pub(super) fn reach_every_family(test: &TestCluster) -> Result<String> {
     })?;
     let mut addresses = Vec::new();
     let writer = test.pod("writer")?;
-    for host in writer["status"]["hostIPs"]
-        .as_array()
-        .context("the node has no addresses")?
-    {
+    for host in writer["status"]["hostIPs"].as_array().context("the node has no addresses")? {
         let host: IpAddr = serde_json::from_value(host["ip"].clone())?;
         addresses.push(SocketAddr::new(host, port).to_string());
     }
@@ -41,9 +38,7 @@ pub(super) fn reach_every_family(test: &TestCluster) -> Result<String> {
     test.until_ready(3)?;
     let run = test.run_number()?.to_string();
     for address in &addresses {
-        until(address, TIMEOUT, || {
-            test.client(&["check", &test.url_of(address), &run, "1"])
-        })?;
+        until(address, TIMEOUT, || test.client(&["check", &test.url_of(address), &run, "1"]))?;
     }
     test.patch(&json!({ "spec": { "service": null, "options": null } }))?;
     test.until_ready(3)?;
@@ -76,9 +71,7 @@ pub(super) fn add_a_sidecar(test: &TestCluster) -> Result<String> {
     };
     let expect_sidecars = |expected: usize| {
         let names = "--output=jsonpath={.items[*].spec.containers[*].name}";
-        let names = test
-            .kube
-            .kubectl(&["get", "pods", "-n", NAMESPACE, names])?;
+        let names = test.kube.kubectl(&["get", "pods", "-n", NAMESPACE, names])?;
         ensure!(
             names.matches("second").count() == expected,
             "the containers are {names}, expected {expected} sidecars"
@@ -99,8 +92,7 @@ pub(super) fn add_a_sidecar(test: &TestCluster) -> Result<String> {
 pub(super) fn run_in_a_uid_range(test: &TestCluster) -> Result<String> {
     const USER: i64 = 1_000_650_000;
     let policy = workspace().join("tests/kubecluster/manifests/uid-range.yaml");
-    test.kube
-        .kubectl(&["apply", "-f", &policy.to_string_lossy()])?;
+    test.kube.kubectl(&["apply", "-f", &policy.to_string_lossy()])?;
     restart_operator(test, &json!({ "runAsUser": USER }))?;
     let name = "openshift";
     let mut namespace = restricted(name);
@@ -149,21 +141,11 @@ pub(super) fn run_in_memory(test: &TestCluster) -> Result<String> {
     let name = "memory";
     test.kube.apply(&restricted(name))?;
     for size in ["256Mi", "512Mi"] {
-        apply_single(
-            test,
-            name,
-            "storage",
-            json!({ "size": size, "type": "Memory" }),
-        )?;
+        apply_single(test, name, "storage", json!({ "size": size, "type": "Memory" }))?;
         until_condition(test, name, READY)?;
     }
-    let objects = test
-        .kube
-        .kubectl(&["get", "qm,pvc", "-n", name, "-o", "name"])?;
-    ensure!(
-        objects.trim() == format!("quoratemember.quorate.dev/{CLUSTER}-1"),
-        "found {objects}"
-    );
+    let objects = test.kube.kubectl(&["get", "qm,pvc", "-n", name, "-o", "name"])?;
+    ensure!(objects.trim() == format!("quoratemember.quorate.dev/{CLUSTER}-1"), "found {objects}");
     remove(test, name)
 }
 
@@ -174,20 +156,10 @@ pub(super) fn run_without_ipv6(test: &TestCluster) -> Result<String> {
     restart_operator(test, &context)?;
     let name = "no-ipv6";
     test.kube.apply(&restricted(name))?;
-    apply_single(
-        test,
-        name,
-        "podTemplate",
-        json!({ "securityContext": context }),
-    )?;
+    apply_single(test, name, "podTemplate", json!({ "securityContext": context }))?;
     until_condition(test, name, READY)?;
-    let log = test
-        .kube
-        .kubectl(&["logs", "-n", OPERATOR_NAMESPACE, OPERATOR])?;
-    ensure!(
-        log.contains("0.0.0.0:8080"),
-        "the operator does not listen on IPv4 only: {log}"
-    );
+    let log = test.kube.kubectl(&["logs", "-n", OPERATOR_NAMESPACE, OPERATOR])?;
+    ensure!(log.contains("0.0.0.0:8080"), "the operator does not listen on IPv4 only: {log}");
     remove(test, name)
 }
 
@@ -205,24 +177,14 @@ fn until_condition(test: &TestCluster, namespace: &str, text: &str) -> Result<()
         let object = test.kube.get(&["qc", "-n", namespace, CLUSTER])?;
         let ready = ready_of(&object).context("there is no status")?;
         let is_current = ready["observedGeneration"] == object["metadata"]["generation"];
-        ensure!(
-            is_current && ready.to_string().contains(text),
-            "Ready is {ready}"
-        );
+        ensure!(is_current && ready.to_string().contains(text), "Ready is {ready}");
         Ok(())
     })
 }
 
 fn restart_operator(test: &TestCluster, context: &Value) -> Result<()> {
     let patch = json!({ "spec": { "template": { "spec": { "securityContext": context } } } });
-    test.kube.kubectl(&[
-        "patch",
-        "-n",
-        OPERATOR_NAMESPACE,
-        OPERATOR,
-        "-p",
-        &patch.to_string(),
-    ])?;
+    test.kube.kubectl(&["patch", "-n", OPERATOR_NAMESPACE, OPERATOR, "-p", &patch.to_string()])?;
     test.kube.kubectl(&[
         "rollout",
         "status",
@@ -235,9 +197,7 @@ fn restart_operator(test: &TestCluster, context: &Value) -> Result<()> {
 }
 
 fn remove(test: &TestCluster, namespace: &str) -> Result<String> {
-    test.kube
-        .kubectl(&["delete", "qc", "-n", namespace, CLUSTER, "--timeout=2m"])?;
-    test.kube
-        .kubectl(&["delete", "namespace", namespace, "--wait=false"])?;
+    test.kube.kubectl(&["delete", "qc", "-n", namespace, CLUSTER, "--timeout=2m"])?;
+    test.kube.kubectl(&["delete", "namespace", namespace, "--wait=false"])?;
     Ok(String::new())
 }

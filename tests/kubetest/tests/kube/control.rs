@@ -44,11 +44,8 @@ impl Control {
         before: impl FnOnce(&Path),
     ) -> Self {
         let dir = cluster.dir().join("control");
-        let urls: Vec<&str> = cluster
-            .members
-            .iter()
-            .map(|member| member.client_url.as_str())
-            .collect();
+        let urls: Vec<&str> =
+            cluster.members.iter().map(|member| member.client_url.as_str()).collect();
         let mut flags = vec![format!("--etcd-servers={}", urls.join(","))];
         if cache == Cache::NoConfigMaps {
             flags.push("--watch-cache-sizes=configmaps#0".to_owned());
@@ -66,22 +63,14 @@ impl Control {
         run(Command::new(program("kubeload")).args([Path::new("pki"), dir, Path::new(&port)]));
         let kubeconfig = dir.join("admin.kubeconfig");
         let api = api_server(flags, dir, &port);
-        run(Command::new(program("kubeload"))
-            .arg("ready")
-            .arg(&kubeconfig));
-        Self {
-            kubeconfig,
-            api,
-            manager: None,
-        }
+        run(Command::new(program("kubeload")).arg("ready").arg(&kubeconfig));
+        Self { kubeconfig, api, manager: None }
     }
 
     /// Runs kubectl; returns its output or its error.
     pub(crate) fn kubectl(&self, words: &[&str]) -> Result<String, String> {
-        let output = kubectl(&self.kubeconfig)
-            .args(words)
-            .output()
-            .expect("kubectl can be started");
+        let output =
+            kubectl(&self.kubeconfig).args(words).output().expect("kubectl can be started");
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         } else {
@@ -96,19 +85,14 @@ impl Control {
 
     /// The API server's metrics, in the text format.
     pub(crate) fn metrics(&self) -> String {
-        self.kubectl(&["get", "--raw", "/metrics"])
-            .expect("the API server serves its metrics")
+        self.kubectl(&["get", "--raw", "/metrics"]).expect("the API server serves its metrics")
     }
 
     /// Asserts that the processes still run.
     pub(crate) fn assert_running(&mut self) {
         for process in [&mut self.api].into_iter().chain(&mut self.manager) {
             if let Some(status) = process.child.try_wait().expect("the child process exists") {
-                panic!(
-                    "{} exited with {status}:\n{}",
-                    process.name,
-                    process.log_tail()
-                );
+                panic!("{} exited with {status}:\n{}", process.name, process.log_tail());
             }
         }
     }
@@ -143,10 +127,7 @@ fn controller_manager(dir: &Path, kubeconfig: &Path, controllers: &str) -> Proce
     let flags = [
         format!("--controllers={controllers}"),
         format!("--kubeconfig={}", kubeconfig.display()),
-        format!(
-            "--service-account-private-key-file={}",
-            dir.join("sa.key").display()
-        ),
+        format!("--service-account-private-key-file={}", dir.join("sa.key").display()),
         format!("--root-ca-file={}", dir.join("ca.crt").display()),
         "--leader-elect=false".to_owned(),
         // No client uses its port.
@@ -163,33 +144,19 @@ pub(crate) fn program(name: &str) -> PathBuf {
 /// kubectl without garbage collection, which it does not need in its short life.
 pub(crate) fn kubectl(kubeconfig: &Path) -> Command {
     let mut command = Command::new(program("kubectl"));
-    command
-        .env("GOGC", "off")
-        .arg("--kubeconfig")
-        .arg(kubeconfig);
+    command.env("GOGC", "off").arg("--kubeconfig").arg(kubeconfig);
     command
 }
 
 /// Runs a program that must succeed; returns its standard output.
 pub(crate) fn run(command: &mut Command) -> String {
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .expect("a tool can be started");
-    assert!(
-        output.status.success(),
-        "{command:?}: {}",
-        error_of(&output)
-    );
+    let output = command.stdin(Stdio::null()).output().expect("a tool can be started");
+    assert!(output.status.success(), "{command:?}: {}", error_of(&output));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn error_of(output: &Output) -> String {
-    format!(
-        "{}: {}",
-        output.status,
-        String::from_utf8_lossy(&output.stderr).trim()
-    )
+    format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim())
 }
 
 /// The process is killed when the thread that starts it ends, for whatever reason.
@@ -232,11 +199,7 @@ impl Process {
             .stderr(log)
             .spawn()
             .unwrap_or_else(|error| panic!("{name} cannot be started: {error}"));
-        Self {
-            name,
-            child,
-            log: path,
-        }
+        Self { name, child, log: path }
     }
 
     fn log_text(&self) -> String {
@@ -263,13 +226,11 @@ impl Drop for Process {
 
 /// Repeats a kubectl command until its output is the expected one.
 pub(crate) fn until(control: &Control, words: &[&str], expected: &str) {
-    eventually(
-        &format!("{expected:?} from kubectl {words:?}"),
-        Duration::from_secs(40),
-        || match control.kubectl(words) {
+    eventually(&format!("{expected:?} from kubectl {words:?}"), Duration::from_secs(40), || {
+        match control.kubectl(words) {
             Ok(text) if text.trim() == expected => Ok(()),
             Ok(text) => Err(format!("kubectl printed {text:?}")),
             Err(error) => Err(error),
-        },
-    );
+        }
+    });
 }

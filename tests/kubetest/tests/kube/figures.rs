@@ -58,11 +58,7 @@ pub(crate) fn store_calls(metrics: &str) -> Vec<(String, u64, f64)> {
 /// The sum of a metric's samples that have all these labels.
 pub(crate) fn total(metrics: &str, name: &str, labels: &[(&str, &str)]) -> f64 {
     samples(metrics, &format!("{name}{{"))
-        .filter(|(text, _)| {
-            labels
-                .iter()
-                .all(|(key, value)| label(text, key) == Some(value))
-        })
+        .filter(|(text, _)| labels.iter().all(|(key, value)| label(text, key) == Some(value)))
         .map(|(_, value)| value)
         .sum()
 }
@@ -102,10 +98,8 @@ fn table(cache: Cache, runs: &[(&str, &Figures)]) -> String {
         runs.iter().map(|(_, run)| value(run)).collect::<Vec<_>>()
     };
     let mib = |all: &[u64]| {
-        let all: Vec<String> = all
-            .iter()
-            .map(|kib| format!("{:.0}", *kib as f64 / 1024.0))
-            .collect();
+        let all: Vec<String> =
+            all.iter().map(|kib| format!("{:.0}", *kib as f64 / 1024.0)).collect();
         all.join(" ")
     };
     line(
@@ -113,10 +107,7 @@ fn table(cache: Cache, runs: &[(&str, &Figures)]) -> String {
         runs.iter().map(|(name, _)| (*name).to_owned()).collect(),
     );
     line("members, resident MiB", each(&|run| mib(&run.resident_kib)));
-    line(
-        "members, anonymous MiB",
-        each(&|run| mib(&run.anonymous_kib)),
-    );
+    line("members, anonymous MiB", each(&|run| mib(&run.anonymous_kib)));
     line("members, CPU s", each(&|run| format!("{:.1}", run.cpu_s)));
     for (step, of) in [
         ("objects", (|run| &run.objects) as fn(&Figures) -> &Value),
@@ -143,14 +134,9 @@ fn table(cache: Cache, runs: &[(&str, &Figures)]) -> String {
             run.store_calls
                 .iter()
                 .find(|(name, ..)| name == kind)
-                .map_or("none".to_owned(), |(_, count, mean)| {
-                    format!("{mean:.2} {count}")
-                })
+                .map_or("none".to_owned(), |(_, count, mean)| format!("{mean:.2} {count}"))
         };
-        line(
-            &format!("API server to store: {kind}, mean ms, count"),
-            each(&cell),
-        );
+        line(&format!("API server to store: {kind}, mean ms, count"), each(&cell));
     }
     line(
         "failover: longest time without a write, ms",
@@ -160,10 +146,7 @@ fn table(cache: Cache, runs: &[(&str, &Figures)]) -> String {
         "failover: acknowledged, failed writes",
         each(&|run| format!("{} {}", run.writes["acknowledged"], run.writes["failed"])),
     );
-    line(
-        "failover: warnings in the log",
-        each(&|run| run.warnings.to_string()),
-    );
+    line("failover: warnings in the log", each(&|run| run.warnings.to_string()));
     for (name, run) in runs {
         for (error, count) in run.writes["failures"].as_object().into_iter().flatten() {
             let _ = writeln!(text, "failover, {name}: {count} failed with {error:?}");

@@ -48,10 +48,7 @@ fn client_warning(line: &str) -> Option<Warning<'_>> {
         && !line.contains("\"level\":\"debug\"");
     let (_, rest) = line.split_once("\"ts\":\"").filter(|_| is_warning)?;
     let time = rest.split_once('T')?.1.split_once('Z')?.0;
-    Some(Warning {
-        second: second_of_day(time)?,
-        line,
-    })
+    Some(Warning { second: second_of_day(time)?, line })
 }
 
 fn klog_warning(line: &str) -> Option<Warning<'_>> {
@@ -63,10 +60,7 @@ fn klog_warning(line: &str) -> Option<Warning<'_>> {
     if !is_warning {
         return None;
     }
-    Some(Warning {
-        second: second_of_day(words.next()?)?,
-        line,
-    })
+    Some(Warning { second: second_of_day(words.next()?)?, line })
 }
 
 /// Parses `20:28:00.5`.

@@ -22,10 +22,8 @@ use crate::static_pod::Node;
 use crate::writer::Writer;
 
 /// The manifests with which nodes 2 and 3 join.
-const JOINS: [&str; 2] = [
-    include_str!("kubeadm/node-2-joins.yaml"),
-    include_str!("kubeadm/node-3-joins.yaml"),
-];
+const JOINS: [&str; 2] =
+    [include_str!("kubeadm/node-2-joins.yaml"), include_str!("kubeadm/node-3-joins.yaml")];
 
 /// The manifests after an upgrade; that of node 1 is the same as at first.
 const UPGRADED: [&str; 3] = [
@@ -54,10 +52,8 @@ const TLS_ERRORS: &[&str] = &["x509", "tls: "];
 
 /// The errors of a Go program that reads its own certificate and key for a handshake while they are
 /// overwritten in place, as kubeadm does. The next attempt succeeds.
-const HALF_WRITTEN: &[&str] = &[
-    "tls: failed to find any PEM data",
-    "tls: private key does not match public key",
-];
+const HALF_WRITTEN: &[&str] =
+    &["tls: failed to find any PEM data", "tls: private key does not match public key"];
 
 /// What the other side of a handshake gets if that happens to etcd.
 const HALF_WRITTEN_REMOTE: &str = "remote error: tls: internal error";
@@ -81,13 +77,9 @@ pub(crate) fn run(kind: Kind) {
         start_api_server(first, &addresses, dir.path())
     });
 
-    control
-        .kubectl(&["create", "namespace", "writes"])
-        .unwrap_or_else(|error| panic!("{error}"));
+    control.kubectl(&["create", "namespace", "writes"]).unwrap_or_else(|error| panic!("{error}"));
     let mut load = Command::new(control::program("kubeload"));
-    load.arg("writes")
-        .arg(&control.kubeconfig)
-        .args(["--namespace=writes", "--workers=2"]);
+    load.arg("writes").arg(&control.kubeconfig).args(["--namespace=writes", "--workers=2"]);
     let mut writer = Writer::start(load);
     renew_and_restart(&mut nodes, &mut writer);
     let result = writer.finish();
@@ -169,9 +161,7 @@ fn join(first: &Node, node: &mut Node, manifest: &str) {
     let url = format!("--peer-urls=https://{}:2380", node.address);
     let added = repeat(&["member", "add", &node.name, "--learner", &url, "-w=json"]);
     let added: Value = serde_json::from_slice(&added).expect("etcdctl prints JSON");
-    let id = added["member"]["ID"]
-        .as_u64()
-        .expect("the member has an ID");
+    let id = added["member"]["ID"].as_u64().expect("the member has an ID");
     node.spawn(manifest);
     repeat(&["member", "promote", &format!("{id:x}")]);
     node.wait_ready();
@@ -181,10 +171,8 @@ fn join(first: &Node, node: &mut Node, manifest: &str) {
 /// kubeadm, each API server uses the member of its own node; here one API server uses all, so that
 /// it can write while a member is restarted.
 fn start_api_server(node: &Node, addresses: &[String], dir: &std::path::Path) -> Control {
-    let urls: Vec<String> = addresses
-        .iter()
-        .map(|address| format!("https://{address}:2379"))
-        .collect();
+    let urls: Vec<String> =
+        addresses.iter().map(|address| format!("https://{address}:2379")).collect();
     let file = |name: &str| node.pki.join(name).display().to_string();
     let flags = vec![
         format!("--etcd-servers={}", urls.join(",")),
@@ -205,11 +193,9 @@ fn renew(nodes: &[Node], lifetime: Duration) {
 /// Waits until the API server uses a member that was restarted.
 fn wait_for_api_server(node: &Node) {
     let name = format!("a request of the API server to {}", node.name);
-    eventually(&name, Duration::from_secs(60), || {
-        match node.metric(TRANSACTIONS) {
-            0.0 => Err("no transaction".to_owned()),
-            _ => Ok(()),
-        }
+    eventually(&name, Duration::from_secs(60), || match node.metric(TRANSACTIONS) {
+        0.0 => Err("no transaction".to_owned()),
+        _ => Ok(()),
     });
 }
 

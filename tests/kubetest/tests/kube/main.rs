@@ -37,10 +37,7 @@ fn an_api_server_runs_on_three_members() {
 /// cache.
 #[test]
 fn an_api_server_without_its_cache_runs_on_three_members() {
-    test(
-        "an_api_server_without_its_cache_runs_on_three_members",
-        Cache::NoConfigMaps,
-    );
+    test("an_api_server_without_its_cache_runs_on_three_members", Cache::NoConfigMaps);
 }
 
 #[test]
@@ -67,14 +64,8 @@ fn is_whole() -> bool {
 
 /// Returns false, and reports the test as skipped, if a program is missing.
 fn has_tools(name: &str) -> bool {
-    let needed = [
-        "etcd",
-        "etcdctl",
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kubectl",
-        "kubeload",
-    ];
+    let needed =
+        ["etcd", "etcdctl", "kube-apiserver", "kube-controller-manager", "kubectl", "kubeload"];
     let missing = needed.iter().find(|program| tool(program).is_none());
     if let Some(missing) = missing {
         report_skipped_test(name, &format!("{missing} is missing; run `make tools`"));

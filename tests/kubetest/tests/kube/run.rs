@@ -24,15 +24,9 @@ pub(crate) struct Size {
 
 impl Size {
     /// For `make test`: more than two pages of a list.
-    pub(crate) const SLICE: Self = Self {
-        objects: 1_200,
-        writes: 800,
-    };
+    pub(crate) const SLICE: Self = Self { objects: 1_200, writes: 800 };
     /// For `make more`.
-    pub(crate) const WHOLE: Self = Self {
-        objects: 5_000,
-        writes: 4_000,
-    };
+    pub(crate) const WHOLE: Self = Self { objects: 5_000, writes: 4_000 };
 }
 
 /// The namespaces: one for the Deployment and the objects, one for the writes during the failover.
@@ -51,18 +45,9 @@ pub(crate) fn run(kind: Kind, cache: Cache, size: Size) -> Figures {
     let mut control = Control::start(&cluster, cache);
     deploy(&control);
     let objects = load_objects(&control, size);
-    let (resident_kib, anonymous_kib): (Vec<u64>, Vec<u64>) = cluster
-        .members
-        .iter()
-        .filter_map(testkit::Member::pid)
-        .map(process::memory)
-        .unzip();
-    let cpu_s = cluster
-        .members
-        .iter()
-        .filter_map(testkit::Member::pid)
-        .map(process::cpu)
-        .sum();
+    let (resident_kib, anonymous_kib): (Vec<u64>, Vec<u64>) =
+        cluster.members.iter().filter_map(testkit::Member::pid).map(process::memory).unzip();
+    let cpu_s = cluster.members.iter().filter_map(testkit::Member::pid).map(process::cpu).sum();
     let failover = fail_over(&mut cluster, &control, size);
     control.assert_running();
     let metrics = control.metrics();
@@ -84,59 +69,27 @@ pub(crate) fn run(kind: Kind, cache: Cache, size: Size) -> Figures {
 
 /// Creates a Deployment and waits for its Pods. They stay Pending, because no scheduler runs.
 fn deploy(control: &Control) {
-    let ok = |words: &[&str]| {
-        control
-            .kubectl(words)
-            .unwrap_or_else(|error| panic!("{error}"))
-    };
+    let ok = |words: &[&str]| control.kubectl(words).unwrap_or_else(|error| panic!("{error}"));
     ok(&["create", "namespace", OBJECTS]);
     ok(&["create", "namespace", WRITES]);
     let replicas = format!("--replicas={REPLICAS}");
-    ok(&[
-        "-n",
-        OBJECTS,
-        "create",
-        "deployment",
-        "web",
-        "--image=web.invalid/web",
-        &replicas,
-    ]);
+    ok(&["-n", OBJECTS, "create", "deployment", "web", "--image=web.invalid/web", &replicas]);
     let of = |path: &'static str| ["-n", OBJECTS, "get", "deployment", "web", "-o", path];
-    until(
-        control,
-        &of("jsonpath={.status.unavailableReplicas}"),
-        REPLICAS,
-    );
-    let phases = [
-        "-n",
-        OBJECTS,
-        "get",
-        "pods",
-        "-l",
-        "app=web",
-        "-o",
-        "jsonpath={.items[*].status.phase}",
-    ];
+    until(control, &of("jsonpath={.status.unavailableReplicas}"), REPLICAS);
+    let phases =
+        ["-n", OBJECTS, "get", "pods", "-l", "app=web", "-o", "jsonpath={.items[*].status.phase}"];
     until(control, &phases, "Pending Pending Pending");
 }
 
 fn load(control: &Control, word: &str, flags: &[&str]) -> Command {
     let mut command = Command::new(control::program("kubeload"));
-    command
-        .arg(word)
-        .arg(&control.kubeconfig)
-        .arg(format!("--namespace={word}"))
-        .args(flags);
+    command.arg(word).arg(&control.kubeconfig).arg(format!("--namespace={word}")).args(flags);
     command
 }
 
 fn load_objects(control: &Control, size: Size) -> Value {
     let count = format!("--objects={}", size.objects);
-    let output = control::run(&mut load(
-        control,
-        OBJECTS,
-        &[&count, "--bytes=1024", "--expire"],
-    ));
+    let output = control::run(&mut load(control, OBJECTS, &[&count, "--bytes=1024", "--expire"]));
     serde_json::from_str(&output).expect("kubeload prints JSON")
 }
 
@@ -159,28 +112,18 @@ fn fail_over(cluster: &mut Cluster, control: &Control, size: Size) -> Failover {
     writer.wait_for_writes(size.writes);
     cluster.members[leader].start();
     writer.wait_for_writes(size.writes);
-    Failover {
-        result: writer.finish(),
-        killed_at_ms,
-        lost: cluster.members[leader].endpoint(),
-    }
+    Failover { result: writer.finish(), killed_at_ms, lost: cluster.members[leader].endpoint() }
 }
 
 fn now_ms() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .expect("the clock is after 1970");
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970");
     u64::try_from(since.as_millis()).expect("the time fits into 64 bits")
 }
 
 /// Asserts that the API server reads lists as streams, and that it serves consistent reads from its
 /// cache, for which it requests watch progress.
 fn assert_streams(metrics: &str, log: &str, cache: Cache) {
-    let streamed = figures::total(
-        metrics,
-        "etcd_requests_total",
-        &[("operation", "listStream")],
-    );
+    let streamed = figures::total(metrics, "etcd_requests_total", &[("operation", "listStream")]);
     assert!(streamed > 0.0, "no list was read as a stream");
     assert!(
         !log.contains("does not support RangeStream"),
@@ -193,21 +136,11 @@ fn assert_streams(metrics: &str, log: &str, cache: Cache) {
     if cache == Cache::Default {
         let reads = |fallback: &str, success: &str| {
             let labels = [("fallback", fallback), ("success", success)];
-            figures::total(
-                metrics,
-                "apiserver_watch_cache_consistent_read_total",
-                &labels,
-            )
+            figures::total(metrics, "apiserver_watch_cache_consistent_read_total", &labels)
         };
-        let (fresh, fallen, failed) = (
-            reads("false", "true"),
-            reads("true", "true"),
-            reads("true", "false"),
-        );
-        assert!(
-            fresh > 0.0,
-            "no read was served from the cache at the store's revision"
-        );
+        let (fresh, fallen, failed) =
+            (reads("false", "true"), reads("true", "true"), reads("true", "false"));
+        assert!(fresh > 0.0, "no read was served from the cache at the store's revision");
         // Only during the failover may the store not respond to a progress request.
         assert!(
             fallen + failed <= fresh / 10.0,
@@ -218,10 +151,7 @@ fn assert_streams(metrics: &str, log: &str, cache: Cache) {
 
 /// Asserts that the API server has requested a compaction, and that the store has executed it.
 fn assert_compacted(cluster: &Cluster, log: &str) {
-    assert!(
-        log.contains("etcd: compacted rev"),
-        "the API server has not compacted"
-    );
+    assert!(log.contains("etcd: compacted rev"), "the API server has not compacted");
     let output = cluster.etcdctl().run(&["get", "/registry/none", "--rev=1"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
@@ -256,28 +186,17 @@ fn assert_quiet(cluster: &Cluster, log: &str, failover: &Failover) -> usize {
 
 /// Asserts that all members have the same data, including the one that was killed.
 fn assert_same_everywhere(cluster: &Cluster) {
-    eventually(
-        "the same hash on all members",
-        Duration::from_secs(20),
-        || {
-            let hashes = cluster.etcdctl().json(&["endpoint", "hashkv"]);
-            let hashes: Vec<String> = hashes
-                .as_array()
-                .expect("the response is a list")
-                .iter()
-                .map(|one| {
-                    let one = &one["HashKV"];
-                    format!(
-                        "{} {} {}",
-                        one["hash"], one["compact_revision"], one["header"]["revision"]
-                    )
-                })
-                .collect();
-            if hashes.iter().all(|hash| *hash == hashes[0]) {
-                Ok(())
-            } else {
-                Err(hashes.join(", "))
-            }
-        },
-    );
+    eventually("the same hash on all members", Duration::from_secs(20), || {
+        let hashes = cluster.etcdctl().json(&["endpoint", "hashkv"]);
+        let hashes: Vec<String> = hashes
+            .as_array()
+            .expect("the response is a list")
+            .iter()
+            .map(|one| {
+                let one = &one["HashKV"];
+                format!("{} {} {}", one["hash"], one["compact_revision"], one["header"]["revision"])
+            })
+            .collect();
+        if hashes.iter().all(|hash| *hash == hashes[0]) { Ok(()) } else { Err(hashes.join(", ")) }
+    });
 }

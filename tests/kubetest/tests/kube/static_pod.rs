@@ -58,26 +58,14 @@ impl Node {
         let mut replacements = vec![
             ("127.0.0.1:2379".into(), format!("127.0.0.1:{local_port}")),
             ("127.0.0.1:2381".into(), format!("127.0.0.1:{metrics_port}")),
-            (
-                "containerPort: 2381".into(),
-                format!("containerPort: {metrics_port}"),
-            ),
+            ("containerPort: 2381".into(), format!("containerPort: {metrics_port}")),
             ("/etc/kubernetes/pki".into(), path(&pki)),
             ("/var/lib/etcd".into(), path(&member.data_dir)),
         ];
         for (address, number) in addresses.iter().zip(1..) {
             replacements.push((format!("{NETWORK}{number}"), address.clone()));
         }
-        Self {
-            name,
-            address,
-            pki,
-            local_port,
-            replacements,
-            member,
-            probes: None,
-            liveness: None,
-        }
+        Self { name, address, pki, local_port, replacements, member, probes: None, liveness: None }
     }
 
     /// Writes certificates that expire after `lifetime`, as `kubeadm init phase certs` and `kubeadm
@@ -118,17 +106,9 @@ impl Node {
     /// Waits until the startup probe succeeds, then the readiness probe. From then on, the liveness
     /// probe must succeed until the Pod is stopped.
     pub(crate) fn wait_ready(&mut self) {
-        let Node {
-            name,
-            member,
-            probes,
-            ..
-        } = self;
+        let Node { name, member, probes, .. } = self;
         let probes = probes.as_ref().expect("the Pod was started");
-        for (kind, probe) in [
-            ("startup", &probes.startup),
-            ("readiness", &probes.readiness),
-        ] {
+        for (kind, probe) in [("startup", &probes.startup), ("readiness", &probes.readiness)] {
             eventually(&format!("the {kind} of {name}"), START_MAX, || {
                 if let Some(status) = member.exited() {
                     panic!("{name} exited with {status}:\n{}", member.log_text());
@@ -168,10 +148,7 @@ impl Node {
     /// is none.
     pub(crate) fn metric(&self, name: &str) -> f64 {
         let metrics = &self.probes.as_ref().expect("the Pod was started").readiness;
-        let metrics = Probe {
-            path: "/metrics".to_owned(),
-            ..metrics.clone()
-        };
+        let metrics = Probe { path: "/metrics".to_owned(), ..metrics.clone() };
         let text = metrics.get().unwrap_or_else(|error| panic!("{error}"));
         let value = text.lines().find_map(|line| line.strip_prefix(name));
         value.map_or(0.0, |value| value.trim().parse().expect("a number"))
@@ -219,10 +196,7 @@ impl Probes {
             let mut ports = container.ports.iter().flatten();
             let port = ports.find(|one| one.name.as_ref() == Some(port));
             let port = port.expect("the container has the port").container_port;
-            let host = request
-                .host
-                .as_ref()
-                .expect("the Pod uses the host's network");
+            let host = request.host.as_ref().expect("the Pod uses the host's network");
             Probe {
                 address: format!("{host}:{port}").parse().expect("an IP address"),
                 path: request.path.clone().expect("a path"),
@@ -253,11 +227,7 @@ impl Probe {
 
     /// Sends the request; returns the response with its headers.
     fn get(&self) -> Result<String, String> {
-        let Probe {
-            address,
-            path,
-            timeout,
-        } = self;
+        let Probe { address, path, timeout } = self;
         let failed = |error: std::io::Error| format!("GET {address}{path}: {error}");
         let mut socket = TcpStream::connect_timeout(address, *timeout).map_err(failed)?;
         socket.set_read_timeout(Some(*timeout)).map_err(failed)?;

@@ -27,12 +27,7 @@ pub(crate) fn run() {
         )
     };
     std::fs::write(&file, (0..CONFIG_MAPS).map(object).collect::<String>()).expect("written");
-    let create = [
-        "create",
-        "--validate=false",
-        "-f",
-        file.to_str().expect("UTF-8"),
-    ];
+    let create = ["create", "--validate=false", "-f", file.to_str().expect("UTF-8")];
     control.kubectl(&create).expect("created");
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -55,9 +50,7 @@ pub(crate) fn run() {
 
     let (report, pairs) = eventually("a scan", Duration::from_secs(30), || {
         let mut top = Command::new(quorate());
-        let output = top
-            .args(["top", "--json", "--window=300", "--endpoints", url])
-            .output();
+        let output = top.args(["top", "--json", "--window=300", "--endpoints", url]).output();
         let report: Value = serde_json::from_slice(&output.expect("started").stdout).expect("JSON");
         let all = pb::RangeRequest {
             key: "/registry/".into(),
@@ -68,10 +61,7 @@ pub(crate) fn run() {
         let mut client = client.clone().max_decoding_message_size(usize::MAX);
         // The API server may have compacted the revision.
         let all = runtime.block_on(client.range(all));
-        Ok((
-            report,
-            all.map_err(|error| error.to_string())?.into_inner().kvs,
-        ))
+        Ok((report, all.map_err(|error| error.to_string())?.into_inner().kvs))
     });
     let prefixes = report["space"]["prefixes"].as_array().expect("prefixes");
     assert_eq!(prefixes[0]["prefix"], "/registry/configmaps/");
@@ -79,9 +69,7 @@ pub(crate) fn run() {
     for row in prefixes {
         let prefix = row["prefix"].as_str().expect("a name");
         if prefix.starts_with("/registry/") {
-            let below = pairs
-                .iter()
-                .filter(|it| it.key.starts_with(prefix.as_bytes()));
+            let below = pairs.iter().filter(|it| it.key.starts_with(prefix.as_bytes()));
             let sizes: Vec<_> = below.map(|it| it.key.len() + it.value.len()).collect();
             assert_eq!(row["keys"], sizes.len(), "{prefix}");
             assert_eq!(row["live_bytes"], sizes.iter().sum::<usize>(), "{prefix}");
@@ -92,18 +80,13 @@ pub(crate) fn run() {
 
     let load = &report["load"];
     let assert_rate = |row: &Value, name: &str, expected: u32| {
-        let count = row["requests_per_second"]
-            .as_f64()
-            .zip(load["seconds"].as_f64());
+        let count = row["requests_per_second"].as_f64().zip(load["seconds"].as_f64());
         let count = count.map_or(0.0, |(rate, seconds)| rate * seconds);
         eprintln!("{name}: {count:.0} requests of {expected}");
         // Keys are sampled, with a standard deviation of about 4 %.
         let tolerance = if row == &load["keys"][0] { 0.2 } else { 0.1 };
         let is_near = (count / f64::from(expected) - 1.0).abs() <= tolerance;
-        assert!(
-            row["name"] == name && is_near,
-            "{name}: {count} in {load:#}"
-        );
+        assert!(row["name"] == name && is_near, "{name}: {count} in {load:#}");
     };
     assert_rate(&load["clients"][0], "127.0.0.77", NOISY_READS);
     assert_rate(&load["prefixes"][0], "/registry/pods/", NOISY_READS);

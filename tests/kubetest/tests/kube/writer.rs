@@ -43,11 +43,7 @@ impl Writer {
             }
             last
         });
-        Self {
-            child,
-            acknowledged,
-            reader,
-        }
+        Self { child, acknowledged, reader }
     }
 
     /// Waits until this number of further writes is acknowledged.
@@ -70,10 +66,7 @@ impl Writer {
     pub(crate) fn finish(mut self) -> Value {
         drop(self.child.stdin.take());
         let stderr = self.stderr();
-        let status = self
-            .child
-            .wait()
-            .expect("a child process can be waited for");
+        let status = self.child.wait().expect("a child process can be waited for");
         assert!(status.success(), "kubeload writes: {stderr}");
         let line = self.reader.join().expect("the thread does not panic");
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error} in {line:?}"))

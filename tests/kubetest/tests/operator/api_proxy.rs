@@ -122,19 +122,11 @@ impl ApiProxy {
     /// Starts a proxy with the rights of a kubeconfig.
     pub(crate) async fn open(kubeconfig: &Path, cut: Option<Cut>) -> Self {
         let client = crate::world::client_of(kubeconfig).await;
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
-            .await
-            .expect("a port is free");
-        let url = format!(
-            "http://{}",
-            listener.local_addr().expect("the listener is bound")
-        );
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let url = format!("http://{}", listener.local_addr().expect("the listener is bound"));
         let gate = Arc::new(Gate {
             client,
-            state: Mutex::new(State {
-                cut,
-                ..State::default()
-            }),
+            state: Mutex::new(State { cut, ..State::default() }),
             closed: watch::Sender::new(false),
             stale: watch::Sender::new(&[]),
             dropping: watch::Sender::new(false),
@@ -151,9 +143,7 @@ impl ApiProxy {
     /// Waits until the proxy has closed at its limit. Returns false on a timeout.
     pub(crate) async fn wait_closed(&self, timeout: Duration) -> bool {
         let mut closed = self.gate.closed.subscribe();
-        tokio::time::timeout(timeout, closed.wait_for(|closed| *closed))
-            .await
-            .is_ok()
+        tokio::time::timeout(timeout, closed.wait_for(|closed| *closed)).await.is_ok()
     }
 
     /// Number of changes that took effect.
@@ -176,8 +166,7 @@ impl ApiProxy {
     /// events than it keeps.
     pub(crate) fn drop_events(&self, dropping: bool) {
         if !dropping {
-            self.gate
-                .with(|state| state.expired.clone_from(&state.watches));
+            self.gate.with(|state| state.expired.clone_from(&state.watches));
         }
         self.gate.dropping.send_replace(dropping);
     }
@@ -242,11 +231,7 @@ impl Gate {
         };
         let body = body.to_bytes();
         let uri = parts.uri.to_string();
-        let dry = if uri.contains("dryRun=") {
-            "?dryRun"
-        } else {
-            ""
-        };
+        let dry = if uri.contains("dryRun=") { "?dryRun" } else { "" };
         let path = format!("{}{dry}", parts.uri.path());
         let counted = counts(&parts.method, &path);
         let Some(number) = self.record(&parts.method, &path, body.clone(), counted) else {
@@ -258,11 +243,7 @@ impl Gate {
         if let Some(response) = self.respond_early(&uri, &path, is_read, is_watch) {
             return response;
         }
-        let fault = if is_change(&parts.method, &path) {
-            self.next_fault()
-        } else {
-            None
-        };
+        let fault = if is_change(&parts.method, &path) { self.next_fault() } else { None };
         if let Some(fault) = fault.filter(|fault| *fault != Fault::Lost) {
             return fault_response(fault);
         }
@@ -445,16 +426,12 @@ fn took_effect(path: &str, body: &[u8]) -> bool {
     };
     let path = path.trim_end_matches("/status").to_owned();
     let mut versions = VERSIONS.lock().expect("the mutex is not poisoned");
-    let before = versions
-        .get_or_insert_default()
-        .insert(path, version.to_owned());
+    let before = versions.get_or_insert_default().insert(path, version.to_owned());
     before.as_deref() != Some(version)
 }
 
 fn full_body(bytes: Bytes) -> UnsyncBoxBody<Bytes, kube::Error> {
-    Full::new(bytes)
-        .map_err(|never| match never {})
-        .boxed_unsync()
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 fn error_response(status: StatusCode) -> ProxyResponse {
@@ -470,10 +447,9 @@ fn stale_response(body: Bytes) -> ProxyResponse {
 fn json_response(status: StatusCode, body: Bytes) -> ProxyResponse {
     let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
-    response.headers_mut().insert(
-        http::header::CONTENT_TYPE,
-        http::HeaderValue::from_static("application/json"),
-    );
+    response
+        .headers_mut()
+        .insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
     response
 }
 

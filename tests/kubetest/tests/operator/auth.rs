@@ -103,11 +103,7 @@ fn users_roles_and_passwords_follow_the_spec() {
     assert_fails(&client, &read_with("shop:first"), "authentication failed");
     client.ok(&read_with("shop:second"));
     change(json!({"users": [{"name": "shop", "roles": ["orders"]}, {"name": "listed-later"}]}));
-    assert_fails(
-        &client,
-        &read_with("listed-later:old"),
-        "authentication failed",
-    );
+    assert_fails(&client, &read_with("listed-later:old"), "authentication failed");
     assert_fails(&client, &read_with("shop:second"), "authentication failed");
     shop.ok(&["get", "/orders/1"]);
 
@@ -146,11 +142,7 @@ fn a_password_with_a_line_break_is_reported_and_its_correction_is_applied() {
     let test = "a_password_with_a_line_break_is_reported_and_its_correction_is_applied";
     let Some(world) = world(test) else { return };
     let user = json!({"name": "App_user", "roles": ["root"], "passwordSecretName": "app"});
-    let cluster = create(
-        world,
-        "password",
-        &json!({"enabled": true, "users": [user]}),
-    );
+    let cluster = create(world, "password", &json!({"enabled": true, "users": [user]}));
     set_password(&cluster, "app", "secret\n");
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(1, STEP * 2);
@@ -215,9 +207,7 @@ fn members_are_added_and_a_quorum_is_recovered_with_auth() {
     etcdctl(&cluster, "q-client").ok(&["put", "kept", "value"]);
     cluster.scale(3);
     if whole() {
-        cluster.until("a learner with a Pod", STEP, |_| {
-            cluster.list("pods").len() > 1
-        });
+        cluster.until("a learner with a Pod", STEP, |_| cluster.list("pods").len() > 1);
         operator.kill();
         promote_with_the_plugin(&cluster, "q-1");
         operator = Operator::start(world, &options);

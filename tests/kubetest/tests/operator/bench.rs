@@ -58,10 +58,7 @@ impl Settings {
         let value: Value = serde_json::from_str(&text)
             .unwrap_or_else(|error| panic!("QUORATE_BENCH is not valid JSON: {text:?}: {error}"));
         let number = |name: &str, default: usize| {
-            value[name]
-                .as_u64()
-                .and_then(|number| usize::try_from(number).ok())
-                .unwrap_or(default)
+            value[name].as_u64().and_then(|number| usize::try_from(number).ok()).unwrap_or(default)
         };
         Self {
             only: value["only"].as_str().map(str::to_owned),
@@ -109,9 +106,7 @@ fn figures() {
 /// A spec with the default membership settings.
 fn spec_with_defaults(replicas: u32) -> Value {
     let mut spec = spec(replicas);
-    spec.as_object_mut()
-        .expect("the value is an object")
-        .remove("membership");
+    spec.as_object_mut().expect("the value is an object").remove("membership");
     spec
 }
 
@@ -126,18 +121,12 @@ pub(crate) fn create(world: &World, namespace: &str, name: &str, spec: &Value) {
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(object.to_string().into_bytes())
         .expect("the request is valid");
-    let _: Value = world
-        .wait(world.client.request(request))
-        .expect("the spec is accepted");
+    let _: Value = world.wait(world.client.request(request)).expect("the spec is accepted");
 }
 
 fn get(world: &World, uri: &str) -> Value {
-    let request = http::Request::get(uri)
-        .body(Vec::new())
-        .expect("the request is valid");
-    world
-        .wait(world.client.request(request))
-        .expect("the read succeeds")
+    let request = http::Request::get(uri).body(Vec::new()).expect("the request is valid");
+    world.wait(world.client.request(request)).expect("the read succeeds")
 }
 
 fn is_ready(object: &Value) -> bool {
@@ -156,11 +145,7 @@ fn ready(world: &'static World, rounds: usize) -> Value {
                 let operator = Operator::start(world, &Options::installed(namespace));
                 operator.until_first_reconcile();
                 let before = operator.proxy.seen().len();
-                let spec = if without_delay {
-                    spec(members)
-                } else {
-                    spec_with_defaults(members)
-                };
+                let spec = if without_delay { spec(members) } else { spec_with_defaults(members) };
                 let uri = format!(
                     "/apis/quorate.dev/v1alpha1/namespaces/{namespace}/quorateclusters/{}",
                     cluster.name
@@ -210,10 +195,7 @@ impl Outages {
         let took = began.elapsed();
         writer.until_more_writes(WRITES);
         let (written, _) = writer.check(self.world, cluster);
-        eprintln!(
-            "outages: {operation}: {:?} in {took:?}",
-            written.longest_gap
-        );
+        eprintln!("outages: {operation}: {:?} in {took:?}", written.longest_gap);
         if !self.order.iter().any(|one| one == operation) {
             self.order.push(operation.to_owned());
         }
@@ -233,11 +215,7 @@ impl Outages {
 
 fn outages(world: &'static World, rounds: usize) -> Value {
     world.kubelet.add_image("quorate:0.2.0", testkit::quorate());
-    let mut outages = Outages {
-        world,
-        rows: BTreeMap::new(),
-        order: Vec::new(),
-    };
+    let mut outages = Outages { world, rows: BTreeMap::new(), order: Vec::new() };
     let cluster = Cluster::create(world, "outages", &spec(3));
     let _operator = Operator::start(world, &Options::installed(&cluster.ns.name));
     cluster.until_ready(3, STEP * 3);
@@ -253,11 +231,7 @@ fn outages(world: &'static World, rounds: usize) -> Value {
         outages.during(&cluster, "follower's Pod deleted", |cluster| {
             recreate_pod(cluster, &follower(cluster));
         });
-        outages.during(
-            &cluster,
-            "follower replaced, its volume lost",
-            replace_follower,
-        );
+        outages.during(&cluster, "follower replaced, its volume lost", replace_follower);
         outages.during(&cluster, "options changed, all Pods rolled", |cluster| {
             let before = pods(cluster);
             cluster.patch(&json!({"options": {"snapshotCount": 5000 + round}}));
@@ -281,9 +255,7 @@ fn outages(world: &'static World, rounds: usize) -> Value {
 /// The leader's Pod and its term, when all members agree.
 fn find_leader(cluster: &Cluster) -> Result<(String, u64), String> {
     let output =
-        cluster
-            .etcdctl()
-            .run(&["endpoint", "status", "-w", "json", "--command-timeout=2s"]);
+        cluster.etcdctl().run(&["endpoint", "status", "-w", "json", "--command-timeout=2s"]);
     let text = String::from_utf8_lossy(&output.stdout);
     let all: Vec<Value> =
         serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
@@ -304,13 +276,7 @@ fn find_leader(cluster: &Cluster) -> Result<(String, u64), String> {
     let address = all
         .iter()
         .find(|one| one["Status"]["header"]["member_id"].as_u64() == Some(reported[0].0))
-        .and_then(|one| {
-            one["Endpoint"]
-                .as_str()?
-                .split(':')
-                .next()
-                .map(str::to_owned)
-        })
+        .and_then(|one| one["Endpoint"].as_str()?.split(':').next().map(str::to_owned))
         .ok_or("no member reports itself as the leader")?;
     let pod = cluster
         .list("pods")
@@ -327,11 +293,7 @@ fn leader(cluster: &Cluster) -> (String, u64) {
 
 fn follower(cluster: &Cluster) -> String {
     let (leader, _) = leader(cluster);
-    cluster
-        .members()
-        .into_iter()
-        .find(|name| *name != leader)
-        .expect("the cluster has a follower")
+    cluster.members().into_iter().find(|name| *name != leader).expect("the cluster has a follower")
 }
 
 /// kill -9. The process is restarted as fast as by a kubelet.
@@ -350,12 +312,7 @@ fn pods(cluster: &Cluster) -> BTreeMap<String, String> {
         .list("pods")
         .iter()
         .map(|pod| {
-            let text = |field: &str| {
-                pod["metadata"][field]
-                    .as_str()
-                    .unwrap_or_default()
-                    .to_owned()
-            };
+            let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default().to_owned();
             (text("name"), text("uid"))
         })
         .collect()
@@ -375,9 +332,8 @@ fn recreate_pod(cluster: &Cluster, pod: &str) {
 fn replace_follower(cluster: &Cluster) {
     let lost = follower(cluster);
     cluster.lose_volume(&lost);
-    cluster.until("the replacement of the member", STEP * 2, |_| {
-        !cluster.members().contains(&lost)
-    });
+    cluster
+        .until("the replacement of the member", STEP * 2, |_| !cluster.members().contains(&lost));
     cluster.until_ready(3, STEP * 2);
 }
 
@@ -385,9 +341,7 @@ fn until_rolled(cluster: &Cluster, before: &BTreeMap<String, String>) {
     cluster.until("the replacement of all Pods", STEP * 3, |object| {
         let now = pods(cluster);
         now.len() == 3
-            && now
-                .values()
-                .all(|uid| before.values().all(|old| old != uid))
+            && now.values().all(|uid| before.values().all(|old| old != uid))
             && condition(object, "VersionCurrent") == "True"
     });
     cluster.until_ready(3, STEP);
@@ -450,11 +404,7 @@ fn until_idle(operator: &Operator, within: Duration) {
         if new.others == 0 {
             return;
         }
-        assert!(
-            Instant::now() < deadline,
-            "the operator is not idle: {:?}",
-            new.kinds
-        );
+        assert!(Instant::now() < deadline, "the operator is not idle: {:?}", new.kinds);
     }
 }
 
@@ -470,11 +420,8 @@ fn process_usage(operator: &Operator) -> Value {
 
 /// Measures an idle operator for this time.
 fn measure_idle(operator: &Operator, span: Duration) -> Value {
-    let (before, reconciles, cpu) = (
-        operator.proxy.seen().len(),
-        operator.reconciles(),
-        process::cpu(operator.pid()),
-    );
+    let (before, reconciles, cpu) =
+        (operator.proxy.seen().len(), operator.reconciles(), process::cpu(operator.pid()));
     let began = Instant::now();
     std::thread::sleep(span);
     let seconds = began.elapsed().as_secs_f64();
@@ -545,22 +492,13 @@ fn many(world: &'static World, clusters: usize, span: Duration) -> Value {
     // Start another operator while all clusters exist. With another lease it does not wait until
     // the old one expires.
     drop(operator);
-    options
-        .flags
-        .push(format!("--leader-elect-name={namespace}-again"));
+    options.flags.push(format!("--leader-elect-name={namespace}-again"));
     let began = Instant::now();
     let operator = Operator::start(world, &options);
     eventually("a reconcile of each cluster", STEP * 2, || {
-        let reconciles = if operator.log().contains("\"metrics\"") {
-            operator.reconciles()
-        } else {
-            0
-        };
-        if reconciles >= clusters as u64 {
-            Ok(())
-        } else {
-            Err(format!("{reconciles} reconciles"))
-        }
+        let reconciles =
+            if operator.log().contains("\"metrics\"") { operator.reconciles() } else { 0 };
+        if reconciles >= clusters as u64 { Ok(()) } else { Err(format!("{reconciles} reconciles")) }
     });
     let reconciled_s = began.elapsed().as_secs_f64();
     until_idle(&operator, STEP * 2);

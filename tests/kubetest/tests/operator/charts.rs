@@ -74,9 +74,7 @@ fn kubectl(world: &World, words: &[&str], input: &str) -> Result<String, String>
         .spawn()
         .expect("kubectl can be started");
     let mut stdin = child.stdin.take().expect("the pipe exists");
-    stdin
-        .write_all(input.as_bytes())
-        .expect("kubectl reads its input");
+    stdin.write_all(input.as_bytes()).expect("kubectl reads its input");
     drop(stdin);
     stdout_or_stderr(&child.wait_with_output().expect("the child process exists"))
 }
@@ -113,14 +111,7 @@ const RENDERED_VALUES: [(&[&str], bool); 6] = [
         ],
         true,
     ),
-    (
-        &[
-            "watchNamespace=shop",
-            "rbac.clusterReads=false",
-            "crds.install=false",
-        ],
-        true,
-    ),
+    (&["watchNamespace=shop", "rbac.clusterReads=false", "crds.install=false"], true),
     (
         &[
             "dashboard.enabled=true",
@@ -140,10 +131,7 @@ const RENDERED_VALUES: [(&[&str], bool); 6] = [
         ],
         true,
     ),
-    (
-        &["metrics.serviceMonitor.enabled=true", "watchNamespace=shop"],
-        false,
-    ),
+    (&["metrics.serviceMonitor.enabled=true", "watchNamespace=shop"], false),
 ];
 
 #[test]
@@ -155,14 +143,7 @@ fn charts_render_with_all_values() {
     let n = namespace.name.as_str();
     for name in ["quorate-operator", "quorate"] {
         let path = chart(name);
-        ok(
-            world,
-            &[
-                "lint",
-                "--strict",
-                path.to_str().expect("the path is valid UTF-8"),
-            ],
-        );
+        ok(world, &["lint", "--strict", path.to_str().expect("the path is valid UTF-8")]);
     }
     let path = chart("quorate-operator");
     let path = path.to_str().expect("the path is valid UTF-8");
@@ -188,13 +169,9 @@ fn charts_render_with_all_values() {
             assert!(rendered.contains("kind: ServiceMonitor"), "{rendered}");
         }
     }
-    for invalid in [
-        "replica=1",
-        "log.format=xml",
-        "image.repository=",
-        "watchNamespace=A",
-        "replicas=two",
-    ] {
+    for invalid in
+        ["replica=1", "log.format=xml", "image.repository=", "watchNamespace=A", "replicas=two"]
+    {
         let error = helm(world, &["template", "q", path, "--set", invalid]).expect_err(invalid);
         assert!(
             error.contains("values don't meet the specifications of the schema"),
@@ -261,22 +238,11 @@ fn the_operator_chart_installs_upgrades_and_keeps_the_crds() {
         WITHOUT_POLICY,
     ];
     ok(world, &upgrade);
-    assert!(
-        crd().contains(description),
-        "an upgrade of the chart upgrades the CRDs"
-    );
+    assert!(crd().contains(description), "an upgrade of the chart upgrades the CRDs");
     let level =
         "jsonpath={.spec.template.spec.containers[0].env[?(@.name==\"QUORATE_LOG\")].value}";
     assert_eq!(
-        world.kubectl(&[
-            "-n",
-            n,
-            "get",
-            "deployment",
-            "ops-quorate-operator",
-            "-o",
-            level
-        ]),
+        world.kubectl(&["-n", n, "get", "deployment", "ops-quorate-operator", "-o", level]),
         "debug"
     );
 
@@ -355,10 +321,7 @@ fn a_protected_cluster_is_not_deleted_in_any_way() {
     let message = format!(
         "QuorateCluster {n}/kept is protected against deletion: set spec.deletionProtection to false first"
     );
-    assert!(
-        error.contains(&message) && error.contains("Forbidden"),
-        "{error}"
-    );
+    assert!(error.contains(&message) && error.contains("Forbidden"), "{error}");
     for cascade in ["foreground", "background", "orphan"] {
         let error = delete(n, &["kept", &format!("--cascade={cascade}")]);
         assert!(error.expect_err(cascade).contains(&message), "{cascade}");
@@ -368,11 +331,7 @@ fn a_protected_cluster_is_not_deleted_in_any_way() {
     assert!(error.contains(&message), "{error}");
     let uri = format!("/apis/quorate.dev/v1alpha1/namespaces/{n}/quorateclusters");
     let error = world.control.kubectl(&["delete", "--raw", &uri]);
-    assert!(
-        error
-            .expect_err("the deletion is rejected")
-            .contains(&message)
-    );
+    assert!(error.expect_err("the deletion is rejected").contains(&message));
     let remaining = || world.kubectl(&["-n", n, "get", "qc", "-o", "name"]);
     assert_eq!(remaining().trim(), "quoratecluster.quorate.dev/kept");
     // The deletion of the namespace is also blocked, with the reason.
@@ -413,14 +372,7 @@ fn a_namespaced_operator_has_permissions_in_its_namespace_only() {
     );
     ok(
         world,
-        &[
-            "install",
-            "ops",
-            path.to_str().expect("the path is valid UTF-8"),
-            "-n",
-            n,
-            &watch,
-        ],
+        &["install", "ops", path.to_str().expect("the path is valid UTF-8"), "-n", n, &watch],
     );
     assert_permissions(world, n, "narrow", false);
     let arguments = "jsonpath={.spec.template.spec.containers[0].args}";
@@ -444,9 +396,7 @@ fn assert_permissions(world: &World, n: &str, account: &str, cluster_wide: bool)
         // slash would be a name.
         let (resource, sub) = resource.split_once('/').unwrap_or((resource, ""));
         let sub = format!("--subresource={sub}");
-        let words = [
-            "auth", "can-i", verb, resource, &sub, "-n", namespace, &account,
-        ];
+        let words = ["auth", "can-i", verb, resource, &sub, "-n", namespace, &account];
         kubectl(world, &words, "").is_ok()
     };
     for (verb, resource) in [
@@ -500,9 +450,7 @@ fn assert_pods_are_admitted(world: &World, n: &str, deployment: &str) {
         kubectl(world, &create, &pod.to_string()).expect_err("the security level rejects the Pod");
     assert!(error.contains("violates PodSecurity"), "{error}");
     for name in ["pod-new.yaml", "pod-existing.yaml", "pod-recover.yaml"] {
-        let path = workspace()
-            .join("operator/crates/manifests/testdata")
-            .join(name);
+        let path = workspace().join("operator/crates/manifests/testdata").join(name);
         let text = fs::read_to_string(path).expect("the file is readable");
         // Admission would reject a priority class that does not exist.
         let text = text
@@ -525,17 +473,11 @@ fn the_cluster_chart_creates_a_cluster_from_its_values() {
         let field = format!("jsonpath={{.spec.{field}}}");
         world.kubectl(&["-n", n, "get", "quoratecluster", "orders", "-o", &field])
     };
-    let notes = ok(
-        world,
-        &["install", "orders", path, "-n", n, "--set=paused=true"],
-    );
+    let notes = ok(world, &["install", "orders", path, "-n", n, "--set=paused=true"]);
     assert!(notes.contains("quoratecluster/orders"), "{notes}");
     assert!(notes.contains(&format!("http://orders.{n}.svc")), "{notes}");
     let with_tls = ["--set=paused=true", "--set=tls.enabled=true"];
-    let notes = ok(
-        world,
-        &[&["install", "tls", path, "-n", n][..], &with_tls].concat(),
-    );
+    let notes = ok(world, &[&["install", "tls", path, "-n", n][..], &with_tls].concat());
     assert!(notes.contains(&format!("https://tls.{n}.svc")), "{notes}");
     assert_eq!(
         (spec("replicas"), spec("version"), spec("storage.size")),
@@ -556,10 +498,7 @@ fn the_cluster_chart_creates_a_cluster_from_its_values() {
     for (invalid, text) in [
         ("replica=5", "additional properties 'replica' not allowed"),
         ("replicas=9", "maximum"),
-        (
-            "options.quota=1",
-            "additional properties 'quota' not allowed",
-        ),
+        ("options.quota=1", "additional properties 'quota' not allowed"),
         ("storage.retention=Forget", "value must be one of"),
         ("replicas=4", "replicas must be odd, or 0 to hibernate"),
         ("storage.type=Memory", "storage.type cannot be changed"),
@@ -569,14 +508,8 @@ fn the_cluster_chart_creates_a_cluster_from_its_values() {
     }
     assert_eq!(spec("replicas"), "5");
     ok(world, &["uninstall", "orders", "-n", n]);
-    let deleted = world
-        .control
-        .kubectl(&["-n", n, "get", "quoratecluster", "orders"]);
-    assert!(
-        deleted
-            .expect_err("the object does not exist")
-            .contains("not found")
-    );
+    let deleted = world.control.kubectl(&["-n", n, "get", "quoratecluster", "orders"]);
+    assert!(deleted.expect_err("the object does not exist").contains("not found"));
 }
 
 fn copy(from: &Path, to: &Path) {

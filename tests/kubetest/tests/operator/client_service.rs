@@ -80,11 +80,7 @@ fn a_member_leaves_the_service_before_it_leaves_the_cluster() {
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(3, STEP * 2);
     let stop = Arc::new(AtomicBool::new(false));
-    let slices = update_slice(
-        world.client.clone(),
-        cluster.ns.name.clone(),
-        Arc::clone(&stop),
-    );
+    let slices = update_slice(world.client.clone(), cluster.ns.name.clone(), Arc::clone(&stop));
     let slices = world.handle().spawn(slices);
     // One member is replaced, then two are removed.
     cluster.kubectl(&["delete", "qm", "q-1", "--timeout=180s"]);
@@ -98,10 +94,8 @@ fn a_member_leaves_the_service_before_it_leaves_the_cluster() {
     from_service.retain(|name, _| !remaining.contains(name));
     let mut from_service: Vec<Instant> = from_service.into_values().collect();
     from_service.sort();
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     let calls = calls.seen().into_iter();
     let from_cluster: Vec<Instant> = calls
         .filter(|call| call.ok && call.name == "MemberRemove")

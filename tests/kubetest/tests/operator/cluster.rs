@@ -59,11 +59,7 @@ impl Cluster {
 
     /// The same in this namespace.
     pub(crate) fn planned_in(world: &'static World, ns: Ns) -> Self {
-        Self {
-            ns,
-            name: "q".to_owned(),
-            world,
-        }
+        Self { ns, name: "q".to_owned(), world }
     }
 
     pub(crate) fn world(&self) -> &'static World {
@@ -71,8 +67,7 @@ impl Cluster {
     }
 
     pub(crate) fn apply(&self, spec: &Value) {
-        self.try_apply(spec)
-            .unwrap_or_else(|error| panic!("{error}"));
+        self.try_apply(spec).unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// kubectl apply, which may fail.
@@ -104,15 +99,7 @@ impl Cluster {
     pub(crate) fn lose_volume(&self, member: &str) {
         let claim = format!("data-{member}");
         let lost = json!({"status": {"phase": "Lost"}}).to_string();
-        let patch = [
-            "patch",
-            "pvc",
-            &claim,
-            "--subresource=status",
-            "--type=merge",
-            "-p",
-            &lost,
-        ];
+        let patch = ["patch", "pvc", &claim, "--subresource=status", "--type=merge", "-p", &lost];
         self.kubectl(&patch);
         self.kubectl(&["delete", "pod", member, "--wait=false", "--grace-period=1"]);
     }
@@ -136,13 +123,9 @@ impl Cluster {
             _ => "/api/v1",
         };
         let uri = format!("{path}/namespaces/{}/{kind}", self.ns.name);
-        let request = http::Request::get(uri)
-            .body(Vec::new())
-            .expect("the request is valid");
-        let list: Value = self
-            .world
-            .wait(self.world.client.request(request))
-            .expect("the list succeeds");
+        let request = http::Request::get(uri).body(Vec::new()).expect("the request is valid");
+        let list: Value =
+            self.world.wait(self.world.client.request(request)).expect("the list succeeds");
         list["items"].as_array().cloned().unwrap_or_default()
     }
 
@@ -165,18 +148,14 @@ impl Cluster {
         within: Duration,
         holds: impl Fn(&Value) -> bool,
     ) -> Value {
-        eventually(
-            &format!("{description} of {}", self.ns.name),
-            within,
-            || {
-                let object = self.object();
-                if holds(&object) {
-                    return Ok(object);
-                }
-                std::thread::sleep(Duration::from_millis(100));
-                Err(self.summary(&object))
-            },
-        )
+        eventually(&format!("{description} of {}", self.ns.name), within, || {
+            let object = self.object();
+            if holds(&object) {
+                return Ok(object);
+            }
+            std::thread::sleep(Duration::from_millis(100));
+            Err(self.summary(&object))
+        })
     }
 
     fn summary(&self, object: &Value) -> String {
@@ -190,10 +169,7 @@ impl Cluster {
                     } else {
                         " (deleted)"
                     };
-                    format!(
-                        "{}{deleted}",
-                        one["metadata"]["name"].as_str().unwrap_or_default()
-                    )
+                    format!("{}{deleted}", one["metadata"]["name"].as_str().unwrap_or_default())
                 })
                 .collect()
         };
@@ -346,10 +322,7 @@ impl Cluster {
 }
 
 pub(crate) fn names(objects: &[Value]) -> Vec<String> {
-    objects
-        .iter()
-        .filter_map(|one| one["metadata"]["name"].as_str().map(str::to_owned))
-        .collect()
+    objects.iter().filter_map(|one| one["metadata"]["name"].as_str().map(str::to_owned)).collect()
 }
 
 fn sorted(mut words: Vec<String>) -> Vec<String> {

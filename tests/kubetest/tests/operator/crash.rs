@@ -105,8 +105,7 @@ impl Scenario {
             Step::Size(voters) => {
                 self.numbers += voters.saturating_sub(self.voters);
                 self.voters = voters;
-                self.cluster
-                    .patch(&json!({"replicas": voters, "paused": false}));
+                self.cluster.patch(&json!({"replicas": voters, "paused": false}));
             }
             Step::Replace => {
                 self.numbers += 1;
@@ -115,8 +114,7 @@ impl Scenario {
                 members.retain(|name| status["leader"] != name.as_str());
                 members.sort();
                 let old = members.first().expect("the cluster has a follower");
-                self.cluster
-                    .kubectl(&["delete", "quoratemember", old, "--wait=false"]);
+                self.cluster.kubectl(&["delete", "quoratemember", old, "--wait=false"]);
             }
             Step::Version(version) => {
                 self.version = version.to_owned();
@@ -128,12 +126,10 @@ impl Scenario {
             }
             Step::ChangeClass => {
                 self.numbers += self.voters;
-                self.cluster
-                    .patch(&json!({"storage": {"className": "local-ssd"}}));
+                self.cluster.patch(&json!({"storage": {"className": "local-ssd"}}));
             }
             Step::Delete => {
-                self.cluster
-                    .kubectl(&["delete", "quoratecluster", "q", "--wait=false"]);
+                self.cluster.kubectl(&["delete", "quoratecluster", "q", "--wait=false"]);
             }
         }
         step
@@ -143,16 +139,12 @@ impl Scenario {
         if matches!(step, Step::Delete) {
             let kinds = ["quoratemembers", "pods", "services", "poddisruptionbudgets"];
             return object.is_null()
-                && kinds
-                    .iter()
-                    .all(|kind| names(&self.cluster.list(kind)).is_empty());
+                && kinds.iter().all(|kind| names(&self.cluster.list(kind)).is_empty());
         }
         let status = &object["status"];
         let is_changing = |kind: &str| {
             let objects = self.cluster.list(kind);
-            let deleted = objects
-                .iter()
-                .any(|one| !one["metadata"]["deletionTimestamp"].is_null());
+            let deleted = objects.iter().any(|one| !one["metadata"]["deletionTimestamp"].is_null());
             deleted || names(&objects).len() != self.voters as usize
         };
         let has_volumes = |class: &str| {
@@ -354,11 +346,8 @@ fn killing_the_operator_at_any_request_has_no_effect() {
     eprintln!("{test}: QUORATE_SEED_FIRST={seed}");
     let mut rng = Rng::new(seed);
     // Every operator starts with the same twelve requests.
-    let (steps, most): (&[Step], u64) = if whole() {
-        (&FULL_SCENARIO, 100)
-    } else {
-        (&SINGLE_MEMBER_SCENARIO, 40)
-    };
+    let (steps, most): (&[Step], u64) =
+        if whole() { (&FULL_SCENARIO, 100) } else { (&SINGLE_MEMBER_SCENARIO, 40) };
     let cuts = move || {
         let at = 10 + rng.below(most - 10);
         Some(Cut::Request(usize::try_from(at).expect("the number fits")))
@@ -385,8 +374,7 @@ fn one_kill_at_any_change_has_no_effect() {
     let mut rng = Rng::new(seed);
     let selected = std::env::var("QUORATE_OPERATOR_KILLS").unwrap_or_else(|_| "6".to_owned());
     let number = |text: &str| -> usize {
-        text.parse()
-            .expect("QUORATE_OPERATOR_KILLS is a number, or `from` or `every` and a number")
+        text.parse().expect("QUORATE_OPERATOR_KILLS is a number, or `from` or `every` and a number")
     };
     if let Some(distance) = selected.strip_prefix("every ") {
         return kills_at_a_distance(world, number(distance));
@@ -405,26 +393,18 @@ fn one_kill_at_any_change_has_no_effect() {
     };
     eprintln!("{test}: QUORATE_SEED_FIRST={seed}, killed after changes {changes:?} of {most}");
     in_parallel(parallel, changes, |change| {
-        one(
-            &format!("kill-{change}"),
-            &FULL_SCENARIO,
-            Cut::After(change),
-        );
+        one(&format!("kill-{change}"), &FULL_SCENARIO, Cut::After(change));
     });
 }
 
 /// Covers all changes with fewer scenarios: each has a kill after every `distance` changes, and begins
 /// with another change.
 fn kills_at_a_distance(world: &'static World, distance: usize) {
-    in_parallel(
-        PARALLEL_SCENARIOS_ALONE,
-        (1..=distance).collect(),
-        |first| {
-            let mut cuts = std::iter::once(first).chain(std::iter::repeat(distance));
-            Scenario::start(world, &format!("kills-{first}"), &FULL_SCENARIO)
-                .run(&FULL_SCENARIO, || cuts.next().map(Cut::After));
-        },
-    );
+    in_parallel(PARALLEL_SCENARIOS_ALONE, (1..=distance).collect(), |first| {
+        let mut cuts = std::iter::once(first).chain(std::iter::repeat(distance));
+        Scenario::start(world, &format!("kills-{first}"), &FULL_SCENARIO)
+            .run(&FULL_SCENARIO, || cuts.next().map(Cut::After));
+    });
 }
 
 fn in_parallel(parallel: usize, changes: Vec<usize>, run: impl Fn(usize) + Sync) {
@@ -448,10 +428,7 @@ fn changes_in_scenario(world: &'static World) -> usize {
     for step in FULL_SCENARIO {
         scenario.run_step(step, &mut || None);
     }
-    let operator = scenario
-        .operator
-        .take()
-        .expect("the last operator was not killed");
+    let operator = scenario.operator.take().expect("the last operator was not killed");
     operator.proxy.changes()
 }
 
@@ -461,10 +438,8 @@ fn a_paused_leader_changes_nothing_after_its_lease_expired() {
         return;
     };
     let cluster = Cluster::with_member_proxy(world, "leaders", &spec(3));
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     let mut options = Options::of(&cluster.ns.name);
     options.flags = [
         "--leader-elect-namespace=quorate-system".to_owned(),
@@ -476,9 +451,7 @@ fn a_paused_leader_changes_nothing_after_its_lease_expired() {
     .into();
     let mut first = Operator::start(world, &options);
     let first_process = first.process().expect("the process runs");
-    cluster.until("the first member", STEP, |object| {
-        object["status"]["target"].is_object()
-    });
+    cluster.until("the first member", STEP, |object| object["status"]["target"].is_object());
     let second = Operator::start(world, &options);
     first.signal(libc::SIGSTOP);
     cluster.until_ready(3, STEP * 3);
@@ -502,15 +475,10 @@ fn a_paused_leader_changes_nothing_after_its_lease_expired() {
     cluster.until_ready(5, STEP * 3);
     cluster.assert_only_objects_of(5);
     let seen = calls.seen();
-    let after_resume: Vec<_> = seen
-        .iter()
-        .filter(|call| call.from == first_process && call.began > resumed)
-        .collect();
+    let after_resume: Vec<_> =
+        seen.iter().filter(|call| call.from == first_process && call.began > resumed).collect();
     assert!(after_resume.is_empty(), "{after_resume:?}");
-    assert!(
-        seen.iter().any(|call| call.from != first_process),
-        "{seen:?}"
-    );
+    assert!(seen.iter().any(|call| call.from != first_process), "{seen:?}");
     calls.assert_one_at_a_time();
 
     // The holder of a lease renews it with a write, without a read.
@@ -520,9 +488,5 @@ fn a_paused_leader_changes_nothing_after_its_lease_expired() {
         .iter()
         .skip_while(|seen| seen.method != http::Method::PUT)
         .partition(|seen| seen.method == http::Method::PUT);
-    assert!(
-        reads.len() * 2 < writes.len(),
-        "{} writes, reads: {reads:?}",
-        writes.len()
-    );
+    assert!(reads.len() * 2 < writes.len(), "{} writes, reads: {reads:?}", writes.len());
 }

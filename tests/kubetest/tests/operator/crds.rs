@@ -17,11 +17,7 @@ const KINDS: [&str; 2] = ["quorateclusters", "quoratemembers"];
 
 fn api(world: &World, namespace: &str, kind: &str) -> Api<DynamicObject> {
     let kind = GroupVersionKind::gvk("quorate.dev", "v1alpha1", kind);
-    Api::namespaced_with(
-        world.client.clone(),
-        namespace,
-        &ApiResource::from_gvk(&kind),
-    )
+    Api::namespaced_with(world.client.clone(), namespace, &ApiResource::from_gvk(&kind))
 }
 
 /// The smallest spec. It is paused, in case an operator watches the namespace.
@@ -51,9 +47,7 @@ pub(crate) fn with(mut value: Value, change: &Value) -> Value {
         }
         for (name, field) in fields {
             if field.is_null() {
-                into.as_object_mut()
-                    .expect("the value is an object")
-                    .remove(name);
+                into.as_object_mut().expect("the value is an object").remove(name);
             } else {
                 merge(&mut into[name.as_str()], field);
             }
@@ -66,10 +60,7 @@ pub(crate) fn with(mut value: Value, change: &Value) -> Value {
 /// Validates a new object by a dry run. Returns the error if it is rejected.
 fn create(world: &World, namespace: &str, object: &Value) -> Result<(), String> {
     let kind = object["kind"].as_str().expect("the object has a kind");
-    let parameters = PostParams {
-        dry_run: true,
-        ..PostParams::default()
-    };
+    let parameters = PostParams { dry_run: true, ..PostParams::default() };
     let object: DynamicObject =
         serde_json::from_value(object.clone()).expect("the value is an object");
     world
@@ -86,10 +77,7 @@ fn change(
     name: &str,
     change: &Value,
 ) -> Result<(), String> {
-    let parameters = PatchParams {
-        dry_run: true,
-        ..PatchParams::default()
-    };
+    let parameters = PatchParams { dry_run: true, ..PatchParams::default() };
     world
         .wait(api(world, namespace, kind).patch(name, &parameters, &Patch::Merge(change)))
         .map(|_| ())
@@ -217,10 +205,7 @@ fn creation_rules() -> Vec<CreationRule> {
         },
         CreationRule {
             text: "auth requires tls.enabled",
-            accepted: vec![
-                auth(json!({"enabled": true})),
-                spec("auth", json!({"users": []})),
-            ],
+            accepted: vec![auth(json!({"enabled": true})), spec("auth", json!({"users": []}))],
             rejected: vec![
                 spec("auth", json!({"enabled": true})),
                 spec("auth", json!({"users": [{"name": "a"}]})),
@@ -267,14 +252,8 @@ fn creation_rules() -> Vec<CreationRule> {
         },
         CreationRule {
             text: "a permission needs either key or prefix",
-            accepted: vec![
-                permission(json!({"prefix": ""})),
-                permission(json!({"key": "a"})),
-            ],
-            rejected: vec![
-                permission(json!({})),
-                permission(json!({"key": "a", "prefix": "a"})),
-            ],
+            accepted: vec![permission(json!({"prefix": ""})), permission(json!({"key": "a"}))],
+            rejected: vec![permission(json!({})), permission(json!({"key": "a", "prefix": "a"}))],
         },
         CreationRule {
             text: "rangeEnd of a permission needs a key that is less than it",
@@ -309,10 +288,7 @@ fn creation_rules() -> Vec<CreationRule> {
         },
         CreationRule {
             text: "tls.serverSecretName and tls.clientSecretName must be set together",
-            accepted: vec![spec(
-                "tls",
-                json!({"serverSecretName": "a", "clientSecretName": "b"}),
-            )],
+            accepted: vec![spec("tls", json!({"serverSecretName": "a", "clientSecretName": "b"}))],
             rejected: vec![spec("tls", json!({"serverSecretName": "a"}))],
         },
         CreationRule {
@@ -406,18 +382,12 @@ fn creation_rules() -> Vec<CreationRule> {
         CreationRule {
             text: "expected only the name of the bucket",
             accepted: vec![restore_by_key(json!({"store": {"s3": {"bucket": "a.b"}}}))],
-            rejected: vec![restore_by_key(
-                json!({"store": {"s3": {"bucket": "s3://b"}}}),
-            )],
+            rejected: vec![restore_by_key(json!({"store": {"s3": {"bucket": "s3://b"}}}))],
         },
         CreationRule {
             text: "expected the URL of the store",
-            accepted: vec![restore_by_key(
-                json!({"store": {"s3": {"endpoint": "minio:9000"}}}),
-            )],
-            rejected: vec![restore_by_key(
-                json!({"store": {"s3": {"endpoint": "s3://b"}}}),
-            )],
+            accepted: vec![restore_by_key(json!({"store": {"s3": {"endpoint": "minio:9000"}}}))],
+            rejected: vec![restore_by_key(json!({"store": {"s3": {"endpoint": "s3://b"}}}))],
         },
         CreationRule {
             text: "expected the name of a region",
@@ -510,10 +480,7 @@ fn update_rules() -> Vec<UpdateRule> {
         },
         UpdateRule {
             text: "bootstrap.adopt cannot be removed",
-            stored: with(
-                cluster("adopting"),
-                &json!({"spec": {"bootstrap": {"adopt": true}}}),
-            ),
+            stored: with(cluster("adopting"), &json!({"spec": {"bootstrap": {"adopt": true}}})),
             accepted: vec![json!({"spec": {"replicas": 5}})],
             rejected: vec![json!({"spec": {"bootstrap": null}})],
         },
@@ -548,11 +515,7 @@ fn each_rule_accepts_one_object_and_rejects_another() {
     // By kind and message: the numbers of accepted and rejected objects.
     let mut seen: BTreeMap<(&str, &str), (usize, usize)> = BTreeMap::new();
     let member_messages = messages(world, "quoratemembers");
-    let rules = [
-        creation_rules(),
-        fields::creation_rules(),
-        migration::creation_rules(),
-    ];
+    let rules = [creation_rules(), fields::creation_rules(), migration::creation_rules()];
     for rule in rules.into_iter().flatten() {
         for accepted in &rule.accepted {
             create(world, n, &with(cluster("a"), accepted))
@@ -561,19 +524,12 @@ fn each_rule_accepts_one_object_and_rejects_another() {
         for rejected in &rule.rejected {
             let error =
                 create(world, n, &with(cluster("a"), rejected)).expect_err(&rejected.to_string());
-            assert!(
-                error.contains(rule.text),
-                "{rejected}: {error:?}, expected {:?}",
-                rule.text
-            );
+            assert!(error.contains(rule.text), "{rejected}: {error:?}, expected {:?}", rule.text);
         }
         let pair = (rule.accepted.len(), rule.rejected.len());
         seen.insert(("quorateclusters", rule.text), pair);
         // The rules of options and podTemplate also apply to members.
-        if !member_messages
-            .iter()
-            .any(|error| error.starts_with(rule.text))
-        {
+        if !member_messages.iter().any(|error| error.starts_with(rule.text)) {
             continue;
         }
         for accepted in rule.accepted.iter().filter_map(as_member_change) {
@@ -589,9 +545,7 @@ fn each_rule_accepts_one_object_and_rejects_another() {
     }
     for rule in update_rules().into_iter().chain(migration::update_rules()) {
         let kind = rule.stored["kind"].as_str().expect("the object has a kind");
-        let name = rule.stored["metadata"]["name"]
-            .as_str()
-            .expect("the object has a name");
+        let name = rule.stored["metadata"]["name"].as_str().expect("the object has a name");
         let stored: DynamicObject =
             serde_json::from_value(rule.stored.clone()).expect("the value is an object");
         world
@@ -603,17 +557,9 @@ fn each_rule_accepts_one_object_and_rejects_another() {
         }
         for rejected in &rule.rejected {
             let error = change(world, n, kind, name, rejected).expect_err(&rejected.to_string());
-            assert!(
-                error.contains(rule.text),
-                "{rejected}: {error:?}, expected {:?}",
-                rule.text
-            );
+            assert!(error.contains(rule.text), "{rejected}: {error:?}, expected {:?}", rule.text);
         }
-        let kind = if kind == "QuorateCluster" {
-            KINDS[0]
-        } else {
-            KINDS[1]
-        };
+        let kind = if kind == "QuorateCluster" { KINDS[0] } else { KINDS[1] };
         let pair = seen.entry((kind, rule.text)).or_default();
         pair.0 += rule.accepted.len();
         pair.1 += rule.rejected.len();
@@ -621,9 +567,8 @@ fn each_rule_accepts_one_object_and_rejects_another() {
     // Every rule has been tested in both directions.
     for kind in KINDS {
         for message in messages(world, kind) {
-            let found = seen
-                .iter()
-                .find(|((of, text), _)| *of == kind && message.starts_with(text));
+            let found =
+                seen.iter().find(|((of, text), _)| *of == kind && message.starts_with(text));
             assert!(
                 matches!(found, Some((_, (1.., 1..)))),
                 "no pair for the rule of {kind} {message:?}: {found:?}"
@@ -649,9 +594,7 @@ fn messages(world: &World, kind: &str) -> BTreeSet<String> {
         if let Some(rules) = value["x-kubernetes-validations"].as_array() {
             into.extend(rules.iter().map(|rule| {
                 let message = rule["message"].as_str();
-                message
-                    .unwrap_or_else(|| panic!("a rule without a message: {rule}"))
-                    .to_owned()
+                message.unwrap_or_else(|| panic!("a rule without a message: {rule}")).to_owned()
             }));
         }
         match value {
@@ -661,11 +604,7 @@ fn messages(world: &World, kind: &str) -> BTreeSet<String> {
         }
     }
     let mut all = BTreeSet::new();
-    for (_, definition) in KINDS
-        .iter()
-        .zip(definitions(world))
-        .filter(|(of, _)| **of == kind)
-    {
+    for (_, definition) in KINDS.iter().zip(definitions(world)).filter(|(of, _)| **of == kind) {
         collect(&definition, &mut all);
     }
     assert!(all.len() >= 8, "{all:?}");
@@ -700,28 +639,16 @@ fn crds_are_accepted_without_a_warning() {
         file,
     ]);
     for definition in definitions(world) {
-        let conditions = definition["status"]["conditions"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
+        let conditions = definition["status"]["conditions"].as_array().cloned().unwrap_or_default();
         for condition in conditions {
             // The API server reports NonStructuralSchema and violations of API conventions here.
             let expected = ["Established", "NamesAccepted", "StoredVersionMigrated"];
             let kind = condition["type"].as_str().unwrap_or_default();
-            assert!(
-                expected.contains(&kind) && condition["status"] != "False",
-                "{condition}"
-            );
+            assert!(expected.contains(&kind) && condition["status"] != "False", "{condition}");
         }
     }
     // Client-side apply puts the whole object into an annotation, whose size is limited.
-    world.kubectl(&[
-        "apply",
-        "--dry-run=server",
-        "--warnings-as-errors",
-        "-f",
-        file,
-    ]);
+    world.kubectl(&["apply", "--dry-run=server", "--warnings-as-errors", "-f", file]);
     let namespace = Ns::new(world, "names");
     world
         .wait(api(world, &namespace.name, "QuorateCluster").create(
@@ -783,14 +710,10 @@ fn kubectl_explains_every_field() {
         while let Some((path, schema)) = levels.pop() {
             let output = world.kubectl(&["explain", &path.join(".")]);
             explained += 1;
-            for (name, field) in schema["properties"]
-                .as_object()
-                .expect("the schema has properties")
+            for (name, field) in
+                schema["properties"].as_object().expect("the schema has properties")
             {
-                assert!(
-                    tree.contains(name.as_str()),
-                    "{path:?} lacks {name}: {tree}"
-                );
+                assert!(tree.contains(name.as_str()), "{path:?} lacks {name}: {tree}");
                 let lines: Vec<&str> = output.lines().collect();
                 let at = lines
                     .iter()
@@ -801,11 +724,7 @@ fn kubectl_explains_every_field() {
                     below.trim().len() > 8 && !below.contains("<no description>"),
                     "{path:?}: {name} has no description: {output}"
                 );
-                let inner = if field["type"] == "array" {
-                    &field["items"]
-                } else {
-                    field
-                };
+                let inner = if field["type"] == "array" { &field["items"] } else { field };
                 let own_struct = inner["properties"].is_object()
                     && ![
                         "affinity",
@@ -848,13 +767,8 @@ fn kubectl_scales_a_cluster() {
     world
         .wait(clusters.patch_status("a", &PatchParams::default(), &Patch::Merge(&status)))
         .expect("the scale has a status");
-    let scale = world
-        .wait(clusters.get_scale("a"))
-        .expect("the scale can be read");
+    let scale = world.wait(clusters.get_scale("a")).expect("the scale can be read");
     assert_eq!(scale.spec.and_then(|spec| spec.replicas), Some(5));
     let status = scale.status.expect("the scale has a status");
-    assert_eq!(
-        (status.replicas, status.selector.as_deref()),
-        (2, Some("quorate.dev/cluster=a"))
-    );
+    assert_eq!((status.replicas, status.selector.as_deref()), (2, Some("quorate.dev/cluster=a")));
 }

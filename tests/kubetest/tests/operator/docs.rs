@@ -37,9 +37,7 @@ const SHORT: [&str; 3] = ["Create", "Replace a healthy member", "Delete and adop
 fn blocks() -> Vec<(&'static str, &'static str, bool)> {
     let mut all = Vec::new();
     for section in PAGES.iter().flat_map(|page| page.split("\n## ").skip(1)) {
-        let (heading, text) = section
-            .split_once('\n')
-            .expect("a heading ends with a newline");
+        let (heading, text) = section.split_once('\n').expect("a heading ends with a newline");
         let mut parts = text.split(COMMANDS);
         let mut before = parts.next().unwrap_or_default();
         for part in parts {
@@ -81,11 +79,7 @@ impl DocumentedCluster {
         cluster.name = "orders".to_owned();
         let user = User::of(world, &cluster.ns.name);
         let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-        Self {
-            cluster,
-            user,
-            _operator: operator,
-        }
+        Self { cluster, user, _operator: operator }
     }
 
     /// Runs a block, which must succeed; returns its output.
@@ -100,10 +94,8 @@ impl DocumentedCluster {
     /// Creates the cluster without the default delay of ten seconds for each step.
     fn create(&self) {
         let block = block("Create", 0);
-        let without_delay = block.replace(
-            "\nspec:\n",
-            "\nspec:\n  membership:\n    minHealthySeconds: 0\n",
-        );
+        let without_delay =
+            block.replace("\nspec:\n", "\nspec:\n  membership:\n    minHealthySeconds: 0\n");
         assert_ne!(block, without_delay, "the page's spec has changed");
         let output = self.run(&without_delay, "");
         assert!(output.contains(": ready\n"), "{output}");
@@ -132,9 +124,7 @@ impl DocumentedCluster {
         // A member that is being replaced may be ready in the list and exit before it responds.
         self.cluster.until_ready(3, STEP);
         self.cluster.etcdctl().ok(&["put", "kept", block]);
-        let before = self.cluster.status()["recovery"]["count"]
-            .as_u64()
-            .unwrap_or_default();
+        let before = self.cluster.status()["recovery"]["count"].as_u64().unwrap_or_default();
         let id = self.lose_all_but("orders-0");
         if with_kubectl {
             let (read_id, annotate) = block.split_once('\n').expect("the block has two commands");
@@ -149,10 +139,7 @@ impl DocumentedCluster {
             object["status"]["recovery"]["count"] == before + 1
         });
         self.cluster.until_ready(3, STEP * 2);
-        let kept = self
-            .cluster
-            .etcdctl()
-            .ok(&["get", "kept", "--print-value-only"]);
+        let kept = self.cluster.etcdctl().ok(&["get", "kept", "--print-value-only"]);
         assert_eq!(kept.trim(), block.trim());
     }
 }
@@ -166,10 +153,7 @@ fn the_commands_of_the_operations_page_work() {
     let all = blocks();
     let marked = all.iter().filter(|(_, _, run)| *run).count();
     let marks = PAGES.concat().matches(RUN).count();
-    assert!(
-        marked >= 7 && marked == marks,
-        "{marks} marks, {marked} blocks"
-    );
+    assert!(marked >= 7 && marked == marks, "{marks} marks, {marked} blocks");
     let alternatives = all.iter().filter(|(heading, ..)| *heading == RECOVER);
     assert_eq!(alternatives.count(), 2, "{RECOVER}");
     let documented = DocumentedCluster::of(world, "page");

@@ -37,18 +37,14 @@ impl Tenants {
         world.kubelet.set_schedulable(&neighbor.ns.name, false);
         neighbor.apply(&spec(1));
         let bystander = Cluster::create(world, &format!("{word}-other"), &spec(1));
-        Self {
-            neighbor,
-            bystander,
-        }
+        Self { neighbor, bystander }
     }
 
     fn operator(&self) -> Operator {
         let mut options = Options::of(&self.neighbor.ns.name);
-        options.flags.push(format!(
-            "--namespace={0},{1}",
-            self.neighbor.ns.name, self.bystander.ns.name
-        ));
+        options
+            .flags
+            .push(format!("--namespace={0},{1}", self.neighbor.ns.name, self.bystander.ns.name));
         Operator::start(self.neighbor.world(), &options)
     }
 
@@ -57,19 +53,13 @@ impl Tenants {
             true => "apis/quorate.dev/v1alpha1",
             false => "api/v1",
         };
-        Request::new(format!(
-            "/{group}/namespaces/{}/{}",
-            self.neighbor.ns.name,
-            plural(kind)
-        ))
+        Request::new(format!("/{group}/namespaces/{}/{}", self.neighbor.ns.name, plural(kind)))
     }
 
     /// As plain JSON, because no type accepts all of these objects.
     fn send(&self, request: http::Request<Vec<u8>>) -> Result<Value, String> {
         let world = self.neighbor.world();
-        world
-            .wait(world.client.request(request))
-            .map_err(|error| error.to_string())
+        world.wait(world.client.request(request)).map_err(|error| error.to_string())
     }
 
     /// Creates the smallest object of a kind, with a change.
@@ -84,28 +74,17 @@ impl Tenants {
             SCHEDULE => json!({"clusterName": "q", "store": store, "schedule": "@daily"}),
             _ => json!({"containers": [{"name": "a", "image": "a"}]}),
         };
-        let version = if KINDS.contains(&kind) {
-            "quorate.dev/v1alpha1"
-        } else {
-            "v1"
-        };
+        let version = if KINDS.contains(&kind) { "quorate.dev/v1alpha1" } else { "v1" };
         let object =
             json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
         let body = with(object, change).to_string().into_bytes();
-        self.send(
-            self.requests(kind)
-                .create(&PostParams::default(), body)
-                .unwrap(),
-        )
+        self.send(self.requests(kind).create(&PostParams::default(), body).unwrap())
     }
 
     /// A change with a status goes to that subresource.
     fn patch(&self, kind: &str, name: &str, change: &Value) -> Result<Value, String> {
-        let (requests, params, patch) = (
-            self.requests(kind),
-            PatchParams::default(),
-            Patch::Merge(change),
-        );
+        let (requests, params, patch) =
+            (self.requests(kind), PatchParams::default(), Patch::Merge(change));
         let request = match change.get("status") {
             Some(_) => requests.patch_subresource("status", name, &params, &patch),
             None => requests.patch(name, &params, &patch),
@@ -115,11 +94,7 @@ impl Tenants {
 
     fn delete(&self, kind: &str, name: &str) {
         // The operator or the garbage collector may have deleted it.
-        let _ = self.send(
-            self.requests(kind)
-                .delete(name, &Default::default())
-                .unwrap(),
-        );
+        let _ = self.send(self.requests(kind).delete(name, &Default::default()).unwrap());
     }
 
     /// Waits until `remains` holds for no object of the kind.
@@ -145,8 +120,7 @@ impl Tenants {
                     let pods = cluster.list("pods");
                     let pod = pods.iter().find(|pod| pod["metadata"]["name"] == "q-0");
                     let uid = pod.map(|pod| pod["metadata"]["uid"].clone());
-                    uid.filter(|uid| uid != old)
-                        .ok_or(cluster.status().to_string())
+                    uid.filter(|uid| uid != old).ok_or(cluster.status().to_string())
                 })
             };
             let old = other_than(&Value::Null);
@@ -172,11 +146,7 @@ fn an_unreadable_object_is_reported_and_stops_no_other() {
     };
     let tenants = Tenants::new(world, "unreadable");
     let create = |kind, name, change| tenants.create(kind, name, &change).unwrap();
-    let set = |kind, name, status| {
-        tenants
-            .patch(kind, name, &json!({"status": status}))
-            .unwrap()
-    };
+    let set = |kind, name, status| tenants.patch(kind, name, &json!({"status": status})).unwrap();
     let held = |finalizer: &str| json!({"metadata": {"finalizers": [finalizer]}});
     for name in ["status", "pod", "member", "record"] {
         create(CLUSTER, name, held(crd::CLUSTER_FINALIZER));
@@ -189,19 +159,12 @@ fn an_unreadable_object_is_reported_and_stops_no_other() {
     create(
         MEMBER,
         "member-0",
-        with(
-            held(crd::MEMBER_FINALIZER),
-            &json!({"spec": {"clusterName": "member"}}),
-        ),
+        with(held(crd::MEMBER_FINALIZER), &json!({"spec": {"clusterName": "member"}})),
     );
     set(MEMBER, "member-0", json!({"since": LAST_SECOND}));
     create(MEMBER, "nobody-0", held(crd::MEMBER_FINALIZER));
     let of_schedule = json!({"metadata": {"labels": {crd::SCHEDULE_LABEL: "good"}}, "spec": {"deletionPolicy": "Delete"}});
-    create(
-        BACKUP,
-        "status",
-        with(held(crd::BACKUP_FINALIZER), &of_schedule),
-    );
+    create(BACKUP, "status", with(held(crd::BACKUP_FINALIZER), &of_schedule));
     let condition = json!({"type": "Other", "status": "True", "reason": "A", "message": "", "lastTransitionTime": LAST_SECOND});
     set(BACKUP, "status", json!({"conditions": [condition]}));
     create(SCHEDULE, "good", json!({}));
@@ -223,24 +186,12 @@ fn an_unreadable_object_is_reported_and_stops_no_other() {
     create(SCHEDULE, "status", json!({"spec": {"suspend": true}}));
     set(SCHEDULE, "status", json!({"nextScheduleTime": LAST_SECOND}));
     for (kind, name, expected) in [
-        (
-            CLUSTER,
-            "status",
-            "cannot read QuorateCluster status: in status.quorum",
-        ),
+        (CLUSTER, "status", "cannot read QuorateCluster status: in status.quorum"),
         (CLUSTER, "pod", "cannot read Pod odd: in status.startTime"),
-        (
-            CLUSTER,
-            "member",
-            "cannot read QuorateMember member-0: in status.since",
-        ),
+        (CLUSTER, "member", "cannot read QuorateMember member-0: in status.since"),
         (CLUSTER, "record", "status.target.version"),
         (BACKUP, "status", "cannot read QuorateBackup status"),
-        (
-            SCHEDULE,
-            "status",
-            "cannot read QuorateBackupSchedule status",
-        ),
+        (SCHEDULE, "status", "cannot read QuorateBackupSchedule status"),
     ] {
         tenants.until_none(expected, kind, |object| {
             object["metadata"]["name"] == name
@@ -248,11 +199,7 @@ fn an_unreadable_object_is_reported_and_stops_no_other() {
         });
     }
     tenants.neighbor.until_event("Unreadable");
-    assert!(
-        operator
-            .metrics()
-            .contains("cluster=\"pod\",reason=\"Unreadable\"} 1")
-    );
+    assert!(operator.metrics().contains("cluster=\"pod\",reason=\"Unreadable\"} 1"));
     tenants.assert_others_are_repaired();
     eventually("a backup of the schedule", STEP, || {
         let all = names(&tenants.neighbor.list("quoratebackups"));

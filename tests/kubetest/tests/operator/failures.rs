@@ -29,12 +29,7 @@ fn follower(object: &Value) -> String {
         .as_array()
         .expect("the status has members")
         .iter()
-        .map(|member| {
-            member["name"]
-                .as_str()
-                .expect("the value is a string")
-                .to_owned()
-        })
+        .map(|member| member["name"].as_str().expect("the value is a string").to_owned())
         .find(|name| leader != name.as_str())
         .expect("the cluster has a follower")
 }
@@ -58,9 +53,8 @@ fn a_lost_volume_is_replaced_by_a_new_member() {
     let before = cluster.member_list();
     let writer = Writer::start(world, &cluster);
     cluster.lose_volume(&lost);
-    cluster.until("the replacement of the member", STEP * 2, |_| {
-        !cluster.members().contains(&lost)
-    });
+    cluster
+        .until("the replacement of the member", STEP * 2, |_| !cluster.members().contains(&lost));
     cluster.until_ready(3, STEP * 2);
     let (_, voters) = writer.check(world, &cluster);
     Writer::assert_one_at_a_time(&voters);
@@ -98,14 +92,7 @@ fn data_survives_the_deletion_of_all_volume_claims() {
         cluster.kubectl(&["label", "pvc", claim, "app.kubernetes.io/instance=q"]);
     }
     testkit::eventually("claims without the label", STEP, || {
-        let words = [
-            "get",
-            "pvc",
-            "-l",
-            "app.kubernetes.io/instance",
-            "-o",
-            "name",
-        ];
+        let words = ["get", "pvc", "-l", "app.kubernetes.io/instance", "-o", "name"];
         let remaining = cluster.kubectl(&words);
         remaining.is_empty().then_some(()).ok_or(remaining)
     });
@@ -140,9 +127,7 @@ fn assert_same_data(cluster: &Cluster) {
             .collect();
         let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
         let all = hashes.len() > 1 && !hashes_json.to_string().contains("\"HashKV\":null");
-        (equal && all)
-            .then_some(())
-            .ok_or_else(|| hashes_json.to_string())
+        (equal && all).then_some(()).ok_or_else(|| hashes_json.to_string())
     });
 }
 
@@ -177,53 +162,35 @@ fn a_member_whose_volumes_node_is_gone_is_replaced() {
                 || seen.path.starts_with("/api/v1/persistentvolumes")
         })
     };
-    assert!(
-        !reads_nodes(&operator),
-        "the operator has read nodes without a reason"
-    );
+    assert!(!reads_nodes(&operator), "the operator has read nodes without a reason");
 
     // The node exists and accepts no Pod.
     world.kubelet.make_unschedulable(n, &lost);
     cluster.kubectl(&["delete", "pod", &lost, "--wait=false", "--grace-period=1"]);
     let until_reported = |words: &'static str| {
-        cluster.until(words, STEP, |object| {
-            object["status"]["waiting"].to_string().contains(words)
-        })
+        cluster.until(words, STEP, |object| object["status"]["waiting"].to_string().contains(words))
     };
     let object = until_reported("its pod cannot be scheduled on a node that can use its volume");
-    assert!(
-        reads_nodes(&operator),
-        "the operator must read the node before it reports it"
-    );
+    assert!(reads_nodes(&operator), "the operator must read the node before it reports it");
     assert!(!reasons(&object).contains(&"ReplacementDue".to_owned()));
 
     // The node is deleted, and the operator has no permission to read nodes.
     operator.assert_permissions_suffice();
     operator.kill();
-    let namespaced = Options {
-        namespaced: true,
-        ..Options::of(n)
-    };
+    let namespaced = Options { namespaced: true, ..Options::of(n) };
     let mut operator = Operator::start(world, &namespaced);
     world.kubectl(&["delete", "node", &node]);
     let object = until_reported("rbac.clusterReads");
     let waiting_reasons = reasons(&object);
-    assert!(
-        waiting_reasons.contains(&"Unreadable".to_owned()),
-        "{waiting_reasons:?}"
-    );
-    assert!(
-        !waiting_reasons.contains(&"ReplacementDue".to_owned()),
-        "{waiting_reasons:?}"
-    );
+    assert!(waiting_reasons.contains(&"Unreadable".to_owned()), "{waiting_reasons:?}");
+    assert!(!waiting_reasons.contains(&"ReplacementDue".to_owned()), "{waiting_reasons:?}");
     assert!(cluster.members().contains(&lost));
     operator.kill();
 
     // With the permission to read nodes.
     let operator = Operator::start(world, &Options::of(n));
-    cluster.until("the replacement of the member", STEP * 2, |_| {
-        !cluster.members().contains(&lost)
-    });
+    cluster
+        .until("the replacement of the member", STEP * 2, |_| !cluster.members().contains(&lost));
     cluster.until_ready(3, STEP * 2);
     cluster.assert_only_objects_of(3);
     operator.assert_permissions_suffice();
@@ -277,16 +244,10 @@ fn with_a_voter_down_no_member_is_added() {
     let object = cluster.until("the rejection of the change", STEP, |object| {
         object["status"]["blocked"]["reason"] == "QuorumUnsafe"
     });
-    let message = object["status"]["blocked"]["message"]
-        .as_str()
-        .expect("the value is a string");
+    let message = object["status"]["blocked"]["message"].as_str().expect("the value is a string");
     assert!(message.contains(&down), "{message}");
     cluster.until_event("QuorumUnsafe");
-    assert!(
-        operator.metrics().contains("reason=\"QuorumUnsafe\""),
-        "{}",
-        operator.metrics()
-    );
+    assert!(operator.metrics().contains("reason=\"QuorumUnsafe\""), "{}", operator.metrics());
     // The operator reconciles, and still does nothing.
     std::thread::sleep(Duration::from_secs(4));
     assert_eq!(cluster.member_list().len(), 3);
@@ -303,15 +264,10 @@ fn without_a_quorum_the_operator_changes_nothing() {
     let cluster = Cluster::with_member_proxy(world, "noquorum", &spec(3));
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(3, STEP * 2);
-    let survivor = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
-    let others: Vec<String> = cluster
-        .members()
-        .into_iter()
-        .filter(|name| *name != survivor)
-        .collect();
+    let survivor =
+        object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
+    let others: Vec<String> =
+        cluster.members().into_iter().filter(|name| *name != survivor).collect();
     let uids = |cluster: &Cluster| {
         let mut all: Vec<String> = cluster
             .list("quoratemembers")
@@ -339,22 +295,12 @@ fn without_a_quorum_the_operator_changes_nothing() {
     // The operator only writes statuses and Events, and only reads from members.
     let changes = operator.changes_since(since);
     assert!(changes.is_empty(), "{changes:?}");
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
-    let calls: Vec<_> = calls
-        .seen()
-        .into_iter()
-        .filter(|call| call.began > since)
-        .collect();
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
+    let calls: Vec<_> = calls.seen().into_iter().filter(|call| call.began > since).collect();
     assert!(calls.is_empty(), "{calls:?}");
     assert!(
-        operator
-            .proxy
-            .seen()
-            .iter()
-            .any(|seen| seen.at > since && !seen.is_to_the_api_server()),
+        operator.proxy.seen().iter().any(|seen| seen.at > since && !seen.is_to_the_api_server()),
         "the operator must poll its members through this proxy"
     );
     assert_eq!(uids(&cluster), before);
@@ -402,16 +348,9 @@ fn an_unknown_member_is_reported_and_never_removed() {
     assert!(object["status"]["waiting"].to_string().contains(urls[0]));
     let voter = add(urls[1], &[]);
     let reported = |object: &Value| {
-        let mut waiting = object["status"]["waiting"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
+        let mut waiting = object["status"]["waiting"].as_array().cloned().unwrap_or_default();
         waiting.retain(|one| one["reason"] == "UnknownMember");
-        urls.map(|url| {
-            waiting
-                .iter()
-                .any(|one| one["message"].to_string().contains(url))
-        })
+        urls.map(|url| waiting.iter().any(|one| one["message"].to_string().contains(url)))
     };
     cluster.until("the report of both unknown members", STEP, |object| {
         reported(object) == [true, true]
@@ -421,9 +360,7 @@ fn an_unknown_member_is_reported_and_never_removed() {
     let changes = operator.changes_since(since);
     assert!(changes.is_empty(), "{changes:?}");
     assert_eq!(
-        cluster.etcdctl().json(&["member", "list"])["members"]
-            .as_array()
-            .map(Vec::len),
+        cluster.etcdctl().json(&["member", "list"])["members"].as_array().map(Vec::len),
         Some(5)
     );
     etcdctl.ok(&["member", "remove", &voter]);
@@ -488,10 +425,7 @@ fn a_wrong_image_stops_a_rolling_change_at_its_first_member() {
         uids
     };
     let before = uids();
-    let leader = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
+    let leader = object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
     cluster.patch(&json!({"image": {"repository": "registry.invalid/nothing"}}));
     let object = cluster.until("a report about the image", STEP, |object| {
         let waiting = object["status"]["waiting"].to_string();
@@ -521,9 +455,7 @@ fn unschedulable_pods_are_reported() {
     world.kubelet.set_schedulable(&cluster.ns.name, false);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until("the report that no node is available", STEP, |object| {
-        object["status"]["waiting"]
-            .to_string()
-            .contains("its pod cannot be scheduled")
+        object["status"]["waiting"].to_string().contains("its pod cannot be scheduled")
     });
     assert_eq!(condition(&object, "Ready"), "False");
     world.kubelet.set_schedulable(&cluster.ns.name, true);
@@ -586,9 +518,7 @@ fn a_deletion_while_scaling_up_leaves_no_objects() {
     let cluster = Cluster::create(world, "gone", &cluster_spec);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until("a learner", STEP, |object| {
-        object["status"]["quorum"]["learners"]
-            .as_u64()
-            .is_some_and(|learners| learners > 0)
+        object["status"]["quorum"]["learners"].as_u64().is_some_and(|learners| learners > 0)
     });
     // Contradicting edits, then the deletion.
     cluster.scale(5);
@@ -597,20 +527,10 @@ fn a_deletion_while_scaling_up_leaves_no_objects() {
     cluster.kubectl(&["delete", "qc", "q", "--wait=false"]);
     cluster.until("the deletion", STEP, Value::is_null);
     testkit::eventually("the deletion of all objects", STEP, || {
-        let kinds = [
-            "quoratemembers",
-            "pods",
-            "persistentvolumeclaims",
-            "services",
-        ];
-        let remaining: Vec<String> = kinds
-            .iter()
-            .flat_map(|kind| names(&cluster.list(kind)))
-            .collect();
-        remaining
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| format!("{remaining:?}"))
+        let kinds = ["quoratemembers", "pods", "persistentvolumeclaims", "services"];
+        let remaining: Vec<String> =
+            kinds.iter().flat_map(|kind| names(&cluster.list(kind))).collect();
+        remaining.is_empty().then_some(()).ok_or_else(|| format!("{remaining:?}"))
     });
     assert_eq!(world.kubelet.processes(&cluster.ns.name), []);
 }
@@ -632,9 +552,7 @@ fn a_node_that_does_not_report_may_still_run_its_member() {
     world.kubelet.partition_node(n, &node);
     cluster.kubectl(&["delete", "pod", &failed, "--wait=false", "--grace-period=1"]);
     cluster.until("a report about the silent node", STEP, |object| {
-        object["status"]["waiting"]
-            .to_string()
-            .contains("does not report, so it may still run")
+        object["status"]["waiting"].to_string().contains("does not report, so it may still run")
     });
     // The operator has reported it, and continues to reconcile.
     operator.until_more_reconciles(2);
@@ -651,9 +569,8 @@ fn a_node_that_does_not_report_may_still_run_its_member() {
 
     // The member is replaced after the time in the spec; its Pod stays until the node reports.
     cluster.patch(&json!({"membership": {"replaceFailedAfter": "20s"}}));
-    cluster.until("the replacement of the member", STEP * 2, |_| {
-        !cluster.members().contains(&failed)
-    });
+    cluster
+        .until("the replacement of the member", STEP * 2, |_| !cluster.members().contains(&failed));
     cluster.until_ready(3, STEP * 2);
     let pods = names(&cluster.list("pods"));
     assert!(pods.len() == 4 && pods.contains(&failed), "{pods:?}");
@@ -691,16 +608,9 @@ fn scaling_down_removes_dead_members_first() {
     let cluster = Cluster::create(world, "dead", &cluster_spec);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(5, STEP * 4);
-    let leader = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
-    let dead: Vec<String> = cluster
-        .members()
-        .into_iter()
-        .filter(|name| *name != leader)
-        .take(2)
-        .collect();
+    let leader = object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
+    let dead: Vec<String> =
+        cluster.members().into_iter().filter(|name| *name != leader).take(2).collect();
     for name in &dead {
         world.kubelet.stop(&cluster.ns.name, name);
     }
@@ -737,21 +647,14 @@ fn scaling_down_removes_the_dead_member_before_a_healthy_one() {
     cluster.scale(3);
     // The first member that leaves is the dead one.
     cluster.until("four voters", STEP * 2, |object| {
-        object["status"]["quorum"]["voters"]
-            .as_u64()
-            .is_some_and(|voters| voters < 5)
+        object["status"]["quorum"]["voters"].as_u64().is_some_and(|voters| voters < 5)
     });
     let remaining = cluster.member_list();
-    assert!(
-        remaining.values().all(|(other, _)| *other != id),
-        "{remaining:?}"
-    );
+    assert!(remaining.values().all(|(other, _)| *other != id), "{remaining:?}");
     cluster.until_ready(3, STEP * 2);
     cluster.assert_only_objects_of(3);
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     calls.assert_one_at_a_time();
 }
 
@@ -762,14 +665,9 @@ fn a_lost_quorum_is_recovered_from_the_named_survivor() {
     };
     let (cluster, _operator, object) = start_three(world, "recover", &spec(3));
     cluster.etcdctl().ok(&["put", "kept", "yes"]);
-    let id = object["status"]["clusterID"]
-        .as_str()
-        .expect("the value is a string")
-        .to_owned();
-    let survivor = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
+    let id = object["status"]["clusterID"].as_str().expect("the value is a string").to_owned();
+    let survivor =
+        object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
     for name in cluster.members().iter().filter(|name| **name != survivor) {
         cluster.lose_volume(name);
     }
@@ -787,10 +685,7 @@ fn a_lost_quorum_is_recovered_from_the_named_survivor() {
     let user = User::of(world, &cluster.ns.name);
     let words = ["quorate", "recover", "q", "--others-are-gone"];
     let output = user.run_with_input(&words, &format!("{survivor}\n00000000000000ff\n"));
-    assert!(
-        stderr(&output).contains("nothing was changed"),
-        "{output:?}"
-    );
+    assert!(stderr(&output).contains("nothing was changed"), "{output:?}");
     let output = user.run_with_input(&words, &format!("{survivor}\n{id}\n"));
     assert!(output.status.success(), "{output:?}");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -798,32 +693,18 @@ fn a_lost_quorum_is_recovered_from_the_named_survivor() {
         stdout.contains(&format!("A recovery from {survivor} loses the least data.")),
         "{stdout}"
     );
-    assert!(
-        stdout.contains("unknown, because it does not answer"),
-        "{stdout}"
-    );
-    assert!(
-        stdout.contains("q is ready: 3 voters, 3 healthy"),
-        "{stdout}"
-    );
+    assert!(stdout.contains("unknown, because it does not answer"), "{stdout}");
+    assert!(stdout.contains("q is ready: 3 voters, 3 healthy"), "{stdout}");
     // The request is removed from the status, so that the same annotation is a new request after
     // another loss.
-    cluster.until(
-        "the removal of the request from the status",
-        STEP,
-        |object| object["status"]["recovery"]["order"].is_null(),
-    );
+    cluster.until("the removal of the request from the status", STEP, |object| {
+        object["status"]["recovery"]["order"].is_null()
+    });
     let object = cluster.until_ready(3, STEP);
     assert_eq!(object["status"]["recovery"]["count"], 1);
     assert_eq!(object["status"]["recovery"]["survivor"], survivor.as_str());
     assert!(object["metadata"]["annotations"]["quorate.dev/recover-from"].is_null());
-    assert_eq!(
-        cluster
-            .etcdctl()
-            .ok(&["get", "kept", "--print-value-only"])
-            .trim(),
-        "yes"
-    );
+    assert_eq!(cluster.etcdctl().ok(&["get", "kept", "--print-value-only"]).trim(), "yes");
     cluster.assert_only_objects_of(3);
 }
 
@@ -845,11 +726,7 @@ fn an_exceeded_resource_quota_is_reported() {
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.scale(3);
     let object = cluster.until_waiting("PodRejected", STEP * 2);
-    assert!(
-        object["status"]["waiting"]
-            .to_string()
-            .contains("exceeded quota")
-    );
+    assert!(object["status"]["waiting"].to_string().contains("exceeded quota"));
     quota(3);
     cluster.until_ready(3, STEP * 3);
 }
@@ -881,12 +758,8 @@ fn a_rejected_pod_template_stops_no_member_and_a_lost_label_is_restored() {
 
     // A claim without its labels still exists, so its member must not be treated as one that has
     // lost its volume.
-    let claim = || {
-        cluster
-            .list("persistentvolumeclaims")
-            .pop()
-            .expect("the cluster has a volume claim")
-    };
+    let claim =
+        || cluster.list("persistentvolumeclaims").pop().expect("the cluster has a volume claim");
     let uid = claim()["metadata"]["uid"].clone();
     cluster.kubectl(&["label", "pvc", "data-q-0", "quorate.dev/cluster-"]);
     testkit::eventually("the restored label of the claim", STEP, || {
@@ -906,10 +779,7 @@ fn a_rejected_pod_template_stops_no_member_and_a_lost_label_is_restored() {
     cluster.patch(&memory("2Gi"));
     let object = cluster.until_waiting("PodRejected", STEP);
     let waiting = object["status"]["waiting"].to_string();
-    assert!(
-        waiting.contains("must be less than or equal to memory limit"),
-        "{waiting}"
-    );
+    assert!(waiting.contains("must be less than or equal to memory limit"), "{waiting}");
     assert_eq!(pod()["metadata"]["uid"], before);
     cluster.patch(&memory("512Mi"));
     cluster.until("the corrected spec", STEP, |object| {
@@ -933,15 +803,9 @@ fn evictions_leave_a_quorum() {
     let (cluster, _operator, object) = start_three(world, "evict", &cluster_spec);
     let evict = |pod: &str| evict(&cluster, pod);
     let failed = follower(&object);
-    let leader = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
+    let leader = object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
     until_allowed(&cluster, 1);
-    let node = world
-        .kubelet
-        .node_of(&cluster.ns.name, &failed)
-        .expect("the process runs");
+    let node = world.kubelet.node_of(&cluster.ns.name, &failed).expect("the process runs");
     evict(&failed).expect("the first eviction is allowed");
     // The drained node does not report, so the Pod does not start there again at once.
     world.kubelet.fail_node(&cluster.ns.name, &node);
@@ -959,9 +823,7 @@ pub(crate) fn evict(cluster: &Cluster, pod: &str) -> Result<String, String> {
     let file = world.dir().join(format!("eviction-{n}.json"));
     std::fs::write(&file, body.to_string()).expect("the test directory is writable");
     let uri = format!("/api/v1/namespaces/{n}/pods/{pod}/eviction");
-    world
-        .control
-        .kubectl(&["create", "--raw", &uri, "-f", &file.display().to_string()])
+    world.control.kubectl(&["create", "--raw", &uri, "-f", &file.display().to_string()])
 }
 
 /// Waits until the budget allows this number of evictions.
@@ -969,11 +831,7 @@ fn until_allowed(cluster: &Cluster, pods: u64) {
     testkit::eventually("the update of the disruption budget", STEP, || {
         let budgets = cluster.list("poddisruptionbudgets");
         let status = &budgets.first().cloned().unwrap_or_default()["status"];
-        if status["disruptionsAllowed"] == pods {
-            Ok(())
-        } else {
-            Err(format!("{budgets:?}"))
-        }
+        if status["disruptionsAllowed"] == pods { Ok(()) } else { Err(format!("{budgets:?}")) }
     });
 }
 
@@ -1008,15 +866,11 @@ fn evictions_of_one_or_two_voters_depend_on_the_spec() {
         }
     }
     cluster.patch(&json!({"podDisruptionBudget": {"withoutTolerance": "Allow"}}));
-    let object = cluster.until(
-        "the removal of the notice about evictions",
-        STEP,
-        |object| {
-            let waiting = object["status"]["waiting"].to_string();
-            object["status"]["observedGeneration"] == object["metadata"]["generation"]
-                && !waiting.contains("EvictionsRefused")
-        },
-    );
+    let object = cluster.until("the removal of the notice about evictions", STEP, |object| {
+        let waiting = object["status"]["waiting"].to_string();
+        object["status"]["observedGeneration"] == object["metadata"]["generation"]
+            && !waiting.contains("EvictionsRefused")
+    });
     let failed = follower(&object);
     let uid = || {
         let pods = cluster.list("pods");
@@ -1039,9 +893,7 @@ fn evictions_of_one_or_two_voters_depend_on_the_spec() {
     // While scaling to five with one voter down, the minimum is three.
     cluster.scale(5);
     cluster.until("a fourth voter", STEP * 3, |object| {
-        object["status"]["quorum"]["voters"]
-            .as_u64()
-            .is_some_and(|voters| voters > 3)
+        object["status"]["quorum"]["voters"].as_u64().is_some_and(|voters| voters > 3)
     });
     let object = cluster.object();
     let down = follower(&object);
@@ -1062,9 +914,7 @@ fn evictions_of_one_or_two_voters_depend_on_the_spec() {
         let ready = names(&ready);
         let counted = &cluster.list("poddisruptionbudgets")[0]["status"]["currentHealthy"];
         let is_current = !ready.contains(&down) && *counted == ready.len();
-        is_current
-            .then_some(())
-            .ok_or_else(|| format!("{counted} counted, ready are {ready:?}"))
+        is_current.then_some(()).ok_or_else(|| format!("{counted} counted, ready are {ready:?}"))
     });
     let budget = &cluster.list("poddisruptionbudgets")[0];
     assert_eq!(budget["spec"]["minAvailable"], 3);

@@ -110,17 +110,9 @@ struct Running {
 impl Kubelet {
     pub(crate) fn start(runtime: &tokio::runtime::Runtime, client: Client, dir: PathBuf) -> Self {
         fs::create_dir_all(&dir).expect("the test directory is writable");
-        let images = vec![(
-            format!("quorate:{}", env!("CARGO_PKG_VERSION")),
-            testkit::quorate(),
-        )];
-        let kubelet = Self {
-            state: Arc::new(Mutex::new(State {
-                dir,
-                images,
-                ..State::default()
-            })),
-        };
+        let images = vec![(format!("quorate:{}", env!("CARGO_PKG_VERSION")), testkit::quorate())];
+        let kubelet =
+            Self { state: Arc::new(Mutex::new(State { dir, images, ..State::default() })) };
         runtime.spawn(kubelet.clone().watch(client));
         kubelet
     }
@@ -159,9 +151,7 @@ impl Kubelet {
 
     pub(crate) fn allow_start(&self, namespace: &str, pod: &str) {
         self.with(|state| {
-            state
-                .stopped
-                .remove(&(namespace.to_owned(), pod.to_owned()));
+            state.stopped.remove(&(namespace.to_owned(), pod.to_owned()));
         });
     }
 
@@ -178,9 +168,7 @@ impl Kubelet {
     /// A node stops reporting, and its processes are killed.
     pub(crate) fn fail_node(&self, namespace: &str, node: &str) {
         self.with(|state| {
-            state
-                .silent_nodes
-                .insert((namespace.to_owned(), node.to_owned()));
+            state.silent_nodes.insert((namespace.to_owned(), node.to_owned()));
             for running in state.running.values() {
                 if running.node == node && running.name.0 == namespace {
                     running.signal(libc::SIGKILL);
@@ -192,9 +180,7 @@ impl Kubelet {
     /// A node stops reporting, and its processes are paused until it reports again.
     pub(crate) fn partition_node(&self, namespace: &str, node: &str) {
         self.with(|state| {
-            state
-                .silent_nodes
-                .insert((namespace.to_owned(), node.to_owned()));
+            state.silent_nodes.insert((namespace.to_owned(), node.to_owned()));
             for running in state.running.values_mut() {
                 if running.node == node && running.name.0 == namespace {
                     running.signal(libc::SIGSTOP);
@@ -206,9 +192,7 @@ impl Kubelet {
 
     pub(crate) fn restore_node(&self, namespace: &str, node: &str) {
         self.with(|state| {
-            state
-                .silent_nodes
-                .remove(&(namespace.to_owned(), node.to_owned()));
+            state.silent_nodes.remove(&(namespace.to_owned(), node.to_owned()));
             for running in state.running.values() {
                 if running.node == node && running.name.0 == namespace {
                     running.signal(libc::SIGCONT);
@@ -252,9 +236,7 @@ impl Kubelet {
     /// Makes a Pod unschedulable, as if the node of its volume did not exist.
     pub(crate) fn make_unschedulable(&self, namespace: &str, pod: &str) {
         self.with(|state| {
-            state
-                .unschedulable_pods
-                .insert((namespace.to_owned(), pod.to_owned()));
+            state.unschedulable_pods.insert((namespace.to_owned(), pod.to_owned()));
         });
     }
 
@@ -335,12 +317,9 @@ impl Kubelet {
         let (pods, pods_writer) = reflector::store::<Pod>();
         let (claims, claims_writer) = reflector::store::<PersistentVolumeClaim>();
         tokio::spawn(
-            reflector(
-                pods_writer,
-                watcher(Api::all(client.clone()), config.clone()),
-            )
-            .default_backoff()
-            .for_each(|_| futures::future::ready(())),
+            reflector(pods_writer, watcher(Api::all(client.clone()), config.clone()))
+                .default_backoff()
+                .for_each(|_| futures::future::ready(())),
         );
         tokio::spawn(
             reflector(claims_writer, watcher(Api::all(client.clone()), config))
@@ -348,10 +327,7 @@ impl Kubelet {
                 .for_each(|_| futures::future::ready(())),
         );
         pods.wait_until_ready().await.expect("the watch continues");
-        claims
-            .wait_until_ready()
-            .await
-            .expect("the watch continues");
+        claims.wait_until_ready().await.expect("the watch continues");
         loop {
             let claims = claims.state();
             for claim in &claims {
@@ -380,34 +356,22 @@ impl Kubelet {
         client: &Client,
         claim: &PersistentVolumeClaim,
     ) -> Result<(), kube::Error> {
-        let phase = claim
-            .status
-            .as_ref()
-            .and_then(|status| status.phase.clone());
-        let class = claim
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.storage_class_name.clone());
+        let phase = claim.status.as_ref().and_then(|status| status.phase.clone());
+        let class = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone());
         if matches!(phase.as_deref(), Some("Bound" | "Lost"))
             || class.is_some_and(|class| class == "missing")
             || claim.metadata.deletion_timestamp.is_some()
         {
             return Ok(());
         }
-        let (namespace, uid) = (
-            claim.namespace().unwrap_or_default(),
-            claim.uid().unwrap_or_default(),
-        );
+        let (namespace, uid) =
+            (claim.namespace().unwrap_or_default(), claim.uid().unwrap_or_default());
         fs::create_dir_all(self.volume(&uid)).expect("the test directory is writable");
         let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
         let capacity = &json!(claim.spec)["resources"]["requests"];
         let status = json!({"status": {"phase": "Bound", "capacity": capacity}});
         match api
-            .patch_status(
-                &claim.name_any(),
-                &PatchParams::default(),
-                &Patch::Merge(&status),
-            )
+            .patch_status(&claim.name_any(), &PatchParams::default(), &Patch::Merge(&status))
             .await
         {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
@@ -440,11 +404,7 @@ impl Kubelet {
         let Some(node) = node else {
             return self.schedule(&api, pod, claims).await;
         };
-        if self.with(|state| {
-            state
-                .silent_nodes
-                .contains(&(namespace.clone(), node.clone()))
-        }) {
+        if self.with(|state| state.silent_nodes.contains(&(namespace.clone(), node.clone()))) {
             return Ok(());
         }
         let uid = pod.uid().unwrap_or_default();
@@ -457,10 +417,7 @@ impl Kubelet {
             if self.terminate(&uid, Duration::from_secs(grace)) {
                 let now = DeleteParams {
                     grace_period_seconds: Some(0),
-                    preconditions: Some(Preconditions {
-                        uid: Some(uid),
-                        resource_version: None,
-                    }),
+                    preconditions: Some(Preconditions { uid: Some(uid), resource_version: None }),
                     ..DeleteParams::default()
                 };
                 api.delete(&name, &now).await?;
@@ -468,10 +425,8 @@ impl Kubelet {
             return Ok(());
         }
         let mut report = Report::default();
-        self.run_containers(client, pod, &node, claims, &mut report)
-            .await?;
-        self.report_status(&api, &uid, &name, report.status(pod))
-            .await
+        self.run_containers(client, pod, &node, claims, &mut report).await?;
+        self.report_status(&api, &uid, &name, report.status(pod)).await
     }
 
     /// Takes the steps of a start in order, as far as they succeed.
@@ -483,10 +438,7 @@ impl Kubelet {
         claims: &[Arc<PersistentVolumeClaim>],
         report: &mut Report,
     ) -> Result<(), kube::Error> {
-        let (namespace, uid) = (
-            pod.namespace().unwrap_or_default(),
-            pod.uid().unwrap_or_default(),
-        );
+        let (namespace, uid) = (pod.namespace().unwrap_or_default(), pod.uid().unwrap_or_default());
         let Some(program) = self.program_of(pod) else {
             report.add(status::without_image(pod));
             return Ok(());
@@ -519,10 +471,7 @@ impl Kubelet {
         pod: &Pod,
         uid: &str,
     ) -> Result<bool, kube::Error> {
-        let volumes = pod
-            .spec
-            .iter()
-            .flat_map(|spec| spec.volumes.iter().flatten());
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let secret = |volume: &Volume| volume.secret.as_ref()?.secret_name.clone();
         let (jwt, others): (Vec<_>, Vec<_>) = volumes.partition(|it| it.name == "quorate-jwt");
         for (volumes, key) in [(jwt, format!("{uid}-jwt")), (others, uid.to_owned())] {
@@ -568,8 +517,7 @@ impl Kubelet {
     ) -> Result<(), kube::Error> {
         let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
         if pod.metadata.deletion_timestamp.is_some() {
-            api.delete(&name, &DeleteParams::default().grace_period(0))
-                .await?;
+            api.delete(&name, &DeleteParams::default().grace_period(0)).await?;
             return Ok(());
         }
         let unbound = claims_of(pod).into_iter().find(|expected| {
@@ -577,10 +525,7 @@ impl Kubelet {
                 claim.namespace().as_deref() == Some(&namespace)
                     && claim.name_any() == *expected
                     && claim.metadata.deletion_timestamp.is_none()
-                    && claim
-                        .status
-                        .as_ref()
-                        .and_then(|status| status.phase.as_deref())
+                    && claim.status.as_ref().and_then(|status| status.phase.as_deref())
                         == Some("Bound")
             })
         });
@@ -603,9 +548,7 @@ impl Kubelet {
         if let Some(message) = message {
             let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message});
             let status = json!({"phase": "Pending", "conditions": [condition]});
-            return self
-                .report_status(api, &pod.uid().unwrap_or_default(), &name, status)
-                .await;
+            return self.report_status(api, &pod.uid().unwrap_or_default(), &name, status).await;
         }
         let node = self.with(|state| {
             let load = |node: &str| {
@@ -660,9 +603,7 @@ impl Kubelet {
         let init = all.find(|one| one.name != manifests::backup::PROGRAM)?;
         let (namespace, name, uid) = (pod.namespace()?, pod.name_any(), pod.uid()?);
         let volume = self.volume(&volume_of(pod, claims)?);
-        let mut runs = self
-            .with(|state| state.init.remove(&uid))
-            .unwrap_or_default();
+        let mut runs = self.with(|state| state.init.remove(&uid)).unwrap_or_default();
         if runs.exit_code() != Some(0) && runs.may_start() {
             let path = self.with(|state| log_path(&state.dir, &namespace, &name));
             let log = File::options()
@@ -705,9 +646,7 @@ impl Kubelet {
             let volume = state.dir.join("volumes").join(volume);
             let log = log_path(&state.dir, &namespace, &name);
             let certificates = secret_dir(&state.dir, uid).display().to_string();
-            let jwt = secret_dir(&state.dir, &format!("{uid}-jwt"))
-                .display()
-                .to_string();
+            let jwt = secret_dir(&state.dir, &format!("{uid}-jwt")).display().to_string();
             let args = arguments(pod, &volume).into_iter();
             let mut args: Vec<String> = args
                 .map(|word| word.replace(manifests::TLS_PATH, &certificates))
@@ -717,22 +656,19 @@ impl Kubelet {
             if let Some(proxy) = state.member_proxies.get(&namespace) {
                 args = proxy.listen_before(&address, args);
             }
-            let running = state
-                .running
-                .entry(uid.to_owned())
-                .or_insert_with(|| Running {
-                    name: (namespace.clone(), name.clone()),
-                    node: node.to_owned(),
-                    address,
-                    child: None,
-                    log: log.clone(),
-                    runs: Runs::default(),
-                    started: false,
-                    terminated_at: None,
-                    probed_at: None,
-                    ready: false,
-                    ready_changed: Timestamp::now(),
-                });
+            let running = state.running.entry(uid.to_owned()).or_insert_with(|| Running {
+                name: (namespace.clone(), name.clone()),
+                node: node.to_owned(),
+                address,
+                child: None,
+                log: log.clone(),
+                runs: Runs::default(),
+                started: false,
+                terminated_at: None,
+                probed_at: None,
+                ready: false,
+                ready_changed: Timestamp::now(),
+            });
             running.check_exit();
             if !stopped && running.runs.may_start() {
                 running.start(program, &args, &log);
@@ -744,9 +680,7 @@ impl Kubelet {
         let address = self.with(|state| {
             let ready_interval = state.ready_probe_interval;
             let running = state.running.get_mut(uid)?;
-            let pause = ready_interval
-                .filter(|_| running.ready)
-                .unwrap_or(PROBE_INTERVAL);
+            let pause = ready_interval.filter(|_| running.ready).unwrap_or(PROBE_INTERVAL);
             if running.child.is_none() {
                 running.set_ready(false);
                 return None;
@@ -867,8 +801,7 @@ impl Running {
             return;
         };
         self.child = None;
-        self.runs
-            .exit(status, &status::end_of_log(&self.log, status), BACKOFF);
+        self.runs.exit(status, &status::end_of_log(&self.log, status), BACKOFF);
     }
 
     fn kill_and_wait(&mut self) {
@@ -937,9 +870,7 @@ fn arguments(pod: &Pod, volume: &Path) -> Vec<String> {
 }
 
 fn words(args: &[String], volume: &Path) -> Vec<String> {
-    args.iter()
-        .map(|word| word.replace(MOUNT, &volume.display().to_string()))
-        .collect()
+    args.iter().map(|word| word.replace(MOUNT, &volume.display().to_string())).collect()
 }
 
 /// The host on which a process listens for clients.

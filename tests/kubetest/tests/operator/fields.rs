@@ -35,13 +35,7 @@ fn the_examples_of_the_configuration_page_take_effect() {
         let (example, _) = part.split_once("```").expect("a block ends");
         let example: Value = serde_yaml::from_str(example).expect("the example is valid YAML");
         let patch = format!("--patch={example}");
-        cluster.kubectl(&[
-            "patch",
-            "qc/q",
-            "--type=merge",
-            "--warnings-as-errors",
-            &patch,
-        ]);
+        cluster.kubectl(&["patch", "qc/q", "--type=merge", "--warnings-as-errors", &patch]);
     }
     let digest = cluster.object()["spec"]["image"]["digest"].clone();
     let image = format!(":0.1.0-patched@{}", digest.as_str().expect("a digest"));
@@ -53,10 +47,7 @@ fn the_examples_of_the_configuration_page_take_effect() {
     let status = etcdctl.json(&["endpoint", "status"]);
     assert_eq!(status[0]["Status"]["dbSizeQuota"], 536_870_912);
     let list = etcdctl.json(&["member", "list"]);
-    assert_eq!(
-        list["members"][0]["clientURLs"],
-        json!(["http://orders.example.com:2379"])
-    );
+    assert_eq!(list["members"][0]["clientURLs"], json!(["http://orders.example.com:2379"]));
     let log = world.kubelet.log(&cluster.ns.name, "q-0");
     assert!(!log.contains(r#""level":"info""#), "{log}");
     let pod = json!({
@@ -108,8 +99,5 @@ fn by_default_members_have_requests_and_suit_autoscalers_and_meshes() {
     });
     until_fields(&cluster, "pods", &pod);
     let protocols = "--output=jsonpath={.items[*].spec.ports[*].appProtocol}";
-    assert_eq!(
-        cluster.kubectl(&["get", "services", protocols]),
-        "tcp tcp tcp http"
-    );
+    assert_eq!(cluster.kubectl(&["get", "services", protocols]), "tcp tcp tcp http");
 }

@@ -39,10 +39,7 @@ fn the_commands_of_the_gitops_page_work() {
         page.run("One chart for operator and cluster");
     }
     let pod = &cluster.list("pods")[0]["spec"];
-    assert_eq!(
-        pod["containers"][0]["image"],
-        "registry.example/quorate/quorate:0.1.0"
-    );
+    assert_eq!(pod["containers"][0]["image"], "registry.example/quorate/quorate:0.1.0");
     assert_eq!(pod["imagePullSecrets"], json!([{"name": "registry-login"}]));
     let rendered = page.shell("helm template ./shop --set=quorate-operator.enabled=false");
     assert_eq!(rendered.matches("\nkind: ").count(), 1, "{rendered}");
@@ -50,22 +47,12 @@ fn the_commands_of_the_gitops_page_work() {
 
     // As with an old Helm.
     page.replace("> orders.yaml", "--kube-version=1.20.0");
-    assert!(
-        page.run("Render without a Kubernetes cluster")
-            .contains("kind: QuorateCluster")
-    );
+    assert!(page.run("Render without a Kubernetes cluster").contains("kind: QuorateCluster"));
     cluster.kubectl(&["create", "configmap", "argocd-cm"]);
     page.run("Health");
-    assert!(
-        cluster
-            .kubectl(&["get", "configmap", "argocd-cm", "-oyaml"])
-            .contains(HEALTH_KEY)
-    );
+    assert!(cluster.kubectl(&["get", "configmap", "argocd-cm", "-oyaml"]).contains(HEALTH_KEY));
     let listed = page.run("Pruning");
-    assert!(
-        listed.contains("orders-server") && !listed.contains("<none>"),
-        "{listed}"
-    );
+    assert!(listed.contains("orders-server") && !listed.contains("<none>"), "{listed}");
     page.run("Uninstall");
 
     let mut again = spec(1);
@@ -81,9 +68,8 @@ fn the_commands_of_the_gitops_page_work() {
     cluster.kubectl(&["delete", "qb", "held", "--wait=false"]);
     page.run("A deletion without an operator");
     assert!(cluster.list("quoratebackups").is_empty());
-    cluster.until("the deletion", STEP, |object| {
-        object.is_null() && cluster.list("pods").is_empty()
-    });
+    cluster
+        .until("the deletion", STEP, |object| object.is_null() && cluster.list("pods").is_empty());
     assert_eq!(cluster.list("persistentvolumeclaims").len(), 2);
     page.finish();
 }
@@ -118,10 +104,7 @@ fn flux_and_argo_cd_assess_each_state_of_a_cluster() {
     let n = cluster.ns.name.as_str();
     let patch = fs::read_to_string(chart("quorate-operator").join("files/argocd-health.yaml"));
     let patch: Value = serde_yaml::from_str(&patch.expect("the file exists")).expect("valid YAML");
-    let (script, input) = (
-        world.dir().join("health.lua"),
-        world.dir().join("health.json"),
-    );
+    let (script, input) = (world.dir().join("health.lua"), world.dir().join("health.json"));
     let text = patch["data"][HEALTH_KEY].as_str().expect("a script");
     fs::write(&script, text).expect("the test directory is writable");
     let until = |expected: &str| {
@@ -183,10 +166,7 @@ fn pruning_by_the_instance_label_deletes_no_data() {
         "--selector=app.kubernetes.io/instance=q",
         "--wait=false",
     ]);
-    assert!(
-        pruned.contains("q-peers") && !pruned.contains("data-"),
-        "{pruned}"
-    );
+    assert!(pruned.contains("q-peers") && !pruned.contains("data-"), "{pruned}");
     hibernate(&cluster);
     cluster.scale(1);
     cluster.until_ready(1, STEP);

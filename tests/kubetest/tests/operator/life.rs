@@ -23,15 +23,11 @@ fn three_members_are_created_and_become_ready() {
     for kind in ["Reconciling", "Stalled"] {
         assert_ne!(condition(&object, kind), "True", "{kind}");
     }
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     calls.assert_one_at_a_time();
     let joined = calls.seen();
-    let promoted = joined
-        .iter()
-        .filter(|call| call.ok && call.name == "MemberPromote");
+    let promoted = joined.iter().filter(|call| call.ok && call.name == "MemberPromote");
     assert_eq!(promoted.count(), 2, "{joined:?}");
     cluster.assert_only_objects_of(3);
     assert_eq!(object["status"]["quorum"]["tolerance"], 1);
@@ -45,34 +41,23 @@ fn three_members_are_created_and_become_ready() {
         let before = operator.proxy.seen().len();
         std::thread::sleep(span);
         let requests = operator.proxy.seen().split_off(before).into_iter();
-        let requests: Vec<_> = requests
-            .filter(|seen| seen.is_to_the_api_server() && !seen.is_watch)
-            .collect();
-        if requests.is_empty() {
-            Ok(())
-        } else {
-            Err(format!("{requests:?}"))
-        }
+        let requests: Vec<_> =
+            requests.filter(|seen| seen.is_to_the_api_server() && !seen.is_watch).collect();
+        if requests.is_empty() { Ok(()) } else { Err(format!("{requests:?}")) }
     };
-    eventually("an idle operator", Duration::from_secs(20), || {
-        idle_for(Duration::from_secs(3))
-    });
+    eventually("an idle operator", Duration::from_secs(20), || idle_for(Duration::from_secs(3)));
     // The limit is one request a minute, so there must be 20 s without a request in which the
     // operator polls the members. If a member does not respond in time on a busy machine, the
     // operator writes this to the status, and the check is repeated.
-    eventually(
-        "an idle period without requests",
-        Duration::from_secs(120),
-        || {
-            let reconciles = operator.reconciles();
-            idle_for(Duration::from_secs(20))?;
-            if operator.reconciles() > reconciles {
-                Ok(())
-            } else {
-                Err("the operator has not reconciled".to_owned())
-            }
-        },
-    );
+    eventually("an idle period without requests", Duration::from_secs(120), || {
+        let reconciles = operator.reconciles();
+        idle_for(Duration::from_secs(20))?;
+        if operator.reconciles() > reconciles {
+            Ok(())
+        } else {
+            Err("the operator has not reconciled".to_owned())
+        }
+    });
 }
 
 #[test]
@@ -84,11 +69,7 @@ fn sizes_change_under_load_and_no_write_is_lost() {
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(1, STEP);
     let writer = Writer::start(world, &cluster);
-    let sizes: &[u32] = if whole() {
-        &[3, 5, 7, 5, 3, 1]
-    } else {
-        &[3, 5, 3, 1]
-    };
+    let sizes: &[u32] = if whole() { &[3, 5, 7, 5, 3, 1] } else { &[3, 5, 3, 1] };
     for size in sizes.iter().copied() {
         cluster.scale(size);
         cluster.until_ready(size, STEP * 2);
@@ -101,22 +82,12 @@ fn sizes_change_under_load_and_no_write_is_lost() {
     Writer::assert_one_at_a_time(&voters);
     assert_eq!(
         (voters.first(), voters.last(), voters.iter().max()),
-        (
-            Some(&1),
-            Some(&1),
-            sizes
-                .iter()
-                .max()
-                .map(|sizes_max| *sizes_max as usize)
-                .as_ref()
-        )
+        (Some(&1), Some(&1), sizes.iter().max().map(|sizes_max| *sizes_max as usize).as_ref())
     );
     cluster.assert_only_objects_of(1);
     // After each membership call a quorum was healthy and protected by the disruption budget.
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     calls.assert_one_at_a_time();
     operator.assert_permissions_suffice();
 }
@@ -138,9 +109,7 @@ fn the_shipped_permissions_suffice_for_the_whole_life_of_a_cluster() {
     assert_eq!(policies.len(), 1);
     assert_eq!(policies[0]["spec"]["ingress"][0]["ports"][0]["port"], 2380);
     cluster.patch(&json!({"networkPolicy": {"enabled": false}}));
-    cluster.until("no NetworkPolicy", STEP, |_| {
-        cluster.list("networkpolicies").is_empty()
-    });
+    cluster.until("no NetworkPolicy", STEP, |_| cluster.list("networkpolicies").is_empty());
     cluster.patch(&json!({"options": {"snapshotCount": 5000}}));
     cluster.until("the new option on the member", STEP, |object| {
         condition(object, "VersionCurrent") == "True" && condition(object, "Ready") == "True"
@@ -199,23 +168,15 @@ fn a_new_cluster_of_the_same_name_has_new_data_unless_it_adopts() {
         cluster.until("the deletion", STEP, serde_json::Value::is_null);
         eventually("the deletion of the Pods", STEP, || {
             let remaining = names(&cluster.list("pods"));
-            remaining
-                .is_empty()
-                .then_some(())
-                .ok_or_else(|| format!("{remaining:?}"))
+            remaining.is_empty().then_some(()).ok_or_else(|| format!("{remaining:?}"))
         });
     };
     delete();
     // The members are not removed one by one, since no quorum has to be kept.
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     let seen = calls.seen();
-    assert!(
-        seen.iter().all(|call| call.name != "MemberRemove"),
-        "{seen:?}"
-    );
+    assert!(seen.iter().all(|call| call.name != "MemberRemove"), "{seen:?}");
     assert_eq!(names(&cluster.list("persistentvolumeclaims")), claims);
 
     cluster.apply(&cluster_spec);
@@ -240,9 +201,7 @@ fn a_new_cluster_of_the_same_name_has_new_data_unless_it_adopts() {
     delete();
     eventually("the deletion of all claims but the first", STEP, || {
         let remaining = names(&cluster.list("persistentvolumeclaims"));
-        (remaining == claims)
-            .then_some(())
-            .ok_or(format!("{remaining:?}"))
+        (remaining == claims).then_some(()).ok_or(format!("{remaining:?}"))
     });
 }
 
@@ -269,10 +228,8 @@ fn an_edit_during_an_operation_applies_after_it() {
     let object = cluster.until_ready(3, STEP * 3);
     assert_eq!(object["status"]["target"]["replicas"], 3);
     cluster.assert_only_objects_of(3);
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     calls.assert_one_at_a_time();
 }
 
@@ -284,21 +241,14 @@ fn options_roll_one_by_one_and_the_leader_is_last() {
     let cluster = Cluster::create(world, "roll", &spec(3));
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(3, STEP * 2);
-    let leader = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
+    let leader = object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
     let uids = |cluster: &Cluster| -> Vec<(String, String)> {
         cluster
             .list("pods")
             .iter()
             .map(|pod| {
-                let text = |path: &str| {
-                    pod["metadata"][path]
-                        .as_str()
-                        .unwrap_or_default()
-                        .to_owned()
-                };
+                let text =
+                    |path: &str| pod["metadata"][path].as_str().unwrap_or_default().to_owned();
                 (text("name"), text("uid"))
             })
             .collect()
@@ -373,32 +323,15 @@ fn a_protected_cluster_stays_and_a_deleted_one_can_be_adopted() {
     });
     assert_eq!(cluster.list("pods").len(), 3);
     assert!(cluster.member_list().contains_key("q-1"));
-    assert_eq!(
-        cluster
-            .etcdctl()
-            .ok(&["get", "kept", "--print-value-only"])
-            .trim(),
-        "yes"
-    );
+    assert_eq!(cluster.etcdctl().ok(&["get", "kept", "--print-value-only"]).trim(), "yes");
 
     cluster.patch(&json!({"deletionProtection": false}));
     cluster.until("the deletion", STEP, |object| object.is_null());
-    eventually(
-        "the deletion of all objects except volume claims",
-        STEP,
-        || {
-            let remaining = [
-                cluster.members(),
-                names(&cluster.list("pods")),
-                names(&cluster.list("services")),
-            ];
-            if remaining.iter().all(Vec::is_empty) {
-                Ok(())
-            } else {
-                Err(format!("{remaining:?}"))
-            }
-        },
-    );
+    eventually("the deletion of all objects except volume claims", STEP, || {
+        let remaining =
+            [cluster.members(), names(&cluster.list("pods")), names(&cluster.list("services"))];
+        if remaining.iter().all(Vec::is_empty) { Ok(()) } else { Err(format!("{remaining:?}")) }
+    });
     assert_eq!(cluster.list("persistentvolumeclaims").len(), 3);
 
     // A new cluster of the same name only takes the old data with `adopt`.
@@ -408,24 +341,14 @@ fn a_protected_cluster_stays_and_a_deleted_one_can_be_adopted() {
     cluster.apply(&cluster_spec);
     let object = cluster.until_ready(3, STEP * 2);
     assert_eq!(object["status"]["clusterID"], id);
-    assert_eq!(
-        cluster
-            .etcdctl()
-            .ok(&["get", "kept", "--print-value-only"])
-            .trim(),
-        "yes"
-    );
+    assert_eq!(cluster.etcdctl().ok(&["get", "kept", "--print-value-only"]).trim(), "yes");
 
     // With retention `Delete` the data is deleted too.
     cluster.kubectl(&["delete", "qc", "q", "--wait=false"]);
     cluster.until("the deletion", STEP, |object| object.is_null());
     eventually("the deletion of all objects", STEP, || {
         let remaining = names(&cluster.list("persistentvolumeclaims"));
-        if remaining.is_empty() {
-            Ok(())
-        } else {
-            Err(format!("{remaining:?}"))
-        }
+        if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
     });
 }
 
@@ -442,19 +365,13 @@ fn an_upgrade_restarts_one_member_at_a_time_and_a_downgrade_is_rejected() {
     let cluster = Cluster::create(world, "version", &cluster_spec);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(3, STEP * 2);
-    let leader = object["status"]["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
+    let leader = object["status"]["leader"].as_str().expect("the cluster has a leader").to_owned();
     for (version, message) in [
         (
             "0.3.0",
             "the version cannot change from 0.1.0 to 0.3.0: upgrade by one minor version at a time",
         ),
-        (
-            "0.0.9",
-            "the version cannot change from 0.1.0 to 0.0.9: downgrades are not supported",
-        ),
+        ("0.0.9", "the version cannot change from 0.1.0 to 0.0.9: downgrades are not supported"),
     ] {
         cluster.patch(&json!({"version": version}));
         cluster.until(message, STEP, |object| {
@@ -484,20 +401,11 @@ fn an_upgrade_restarts_one_member_at_a_time_and_a_downgrade_is_rejected() {
     let changed = eventually("a new Pod", STEP, || {
         let mut now = uids();
         now.retain(|pod| !before.contains(pod));
-        if now.is_empty() {
-            Err("the Pods are as before".to_owned())
-        } else {
-            Ok(now)
-        }
+        if now.is_empty() { Err("the Pods are as before".to_owned()) } else { Ok(now) }
     });
-    assert!(
-        changed.iter().all(|(name, _)| *name == failed),
-        "{changed:?}"
-    );
+    assert!(changed.iter().all(|(name, _)| *name == failed), "{changed:?}");
     world.kubelet.allow_start(&cluster.ns.name, &failed);
-    cluster.until("the new version", STEP * 3, |object| {
-        object["status"]["version"] == "0.2.0"
-    });
+    cluster.until("the new version", STEP * 3, |object| object["status"]["version"] == "0.2.0");
     // While the last member restarts, it counts with its old version.
     let created = operator.created_pods();
     assert_eq!(created.last(), Some(&leader), "{created:?}");
@@ -507,11 +415,7 @@ fn an_upgrade_restarts_one_member_at_a_time_and_a_downgrade_is_rejected() {
     cluster.until_ready(3, STEP);
     let (_, voters) = writer.check(world, &cluster);
     assert_eq!(voters, [3]);
-    assert_eq!(
-        downtime.max_down(),
-        1,
-        "members that were down at the same time"
-    );
+    assert_eq!(downtime.max_down(), 1, "members that were down at the same time");
 }
 
 #[test]
@@ -568,11 +472,8 @@ fn objects_of_an_earlier_version_cause_no_restart() {
     let object = cluster.until_ready(3, STEP * 2);
     cluster.until_event("Ready");
     let uids = || {
-        let mut uids: Vec<String> = cluster
-            .list("pods")
-            .iter()
-            .map(|pod| pod["metadata"]["uid"].to_string())
-            .collect();
+        let mut uids: Vec<String> =
+            cluster.list("pods").iter().map(|pod| pod["metadata"]["uid"].to_string()).collect();
         uids.sort();
         uids
     };
@@ -581,12 +482,7 @@ fn objects_of_an_earlier_version_cause_no_restart() {
         let mut events: Vec<String> = cluster
             .list("events")
             .iter()
-            .map(|one| {
-                format!(
-                    "{} {} {}",
-                    one["reason"], one["note"], one["series"]["count"]
-                )
-            })
+            .map(|one| format!("{} {} {}", one["reason"], one["note"], one["series"]["count"]))
             .collect();
         events.sort();
         events
@@ -622,21 +518,11 @@ fn objects_of_an_earlier_version_cause_no_restart() {
 
     // Remove every optional field that an earlier version may not have: in specs those with a
     // default, in statuses all except the cluster's own records.
-    let kept_fields = [
-        "clusterID",
-        "clusterToken",
-        "nextMember",
-        "nextOperation",
-        "target",
-    ];
+    let kept_fields = ["clusterID", "clusterToken", "nextMember", "nextOperation", "target"];
     let (key, mut old) = stored(world, "quorateclusters", &cluster, "q");
-    let status = old["status"]
-        .as_object_mut()
-        .expect("the object has a status");
+    let status = old["status"].as_object_mut().expect("the object has a status");
     status.retain(|name, _| kept_fields.contains(&name.as_str()));
-    let spec = old["spec"]
-        .as_object_mut()
-        .expect("the object has the field");
+    let spec = old["spec"].as_object_mut().expect("the object has the field");
     let optional = [
         "bootstrap",
         "deletionProtection",
@@ -652,9 +538,7 @@ fn objects_of_an_earlier_version_cause_no_restart() {
     for member in &members {
         let (key, mut old) = stored(world, "quoratemembers", &cluster, member);
         old["status"] = json!({});
-        let template = old["spec"]["template"]
-            .as_object_mut()
-            .expect("the object has the field");
+        let template = old["spec"]["template"].as_object_mut().expect("the object has the field");
         template.remove("options");
         template.remove("podTemplate");
         if let Some(image) = template["image"].as_object_mut() {
@@ -663,9 +547,7 @@ fn objects_of_an_earlier_version_cause_no_restart() {
         world.store.ok(&["put", &key, &old.to_string()]);
     }
     // The API server's watch cache has the change.
-    cluster.until("the stored object", STEP, |object| {
-        object["status"]["conditions"].is_null()
-    });
+    cluster.until("the stored object", STEP, |object| object["status"]["conditions"].is_null());
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     operator.until_first_reconcile();
     let now = cluster.until_ready(3, STEP);

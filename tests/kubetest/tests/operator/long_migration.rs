@@ -22,11 +22,7 @@ use crate::operator::{Operator, Options};
 use crate::world::{World, world};
 
 /// A lease would expire during a move if its renewals were lost.
-const LOAD: Load = Load {
-    write_pause: Duration::from_millis(30),
-    leases: 100,
-    ttl_s: 20,
-};
+const LOAD: Load = Load { write_pause: Duration::from_millis(30), leases: 100, ttl_s: 20 };
 
 const OLD: [&str; 3] = ["etcd-0", "etcd-1", "etcd-2"];
 
@@ -74,21 +70,13 @@ fn issue(cluster: &Cluster, source: &Source, valid_for: Duration) {
     let tls = crate::tls::tls_of(cluster, &json!({}));
     let addresses = tls["extraNames"].as_array().unwrap().iter();
     let peers = format!("{name}-peers.{namespace}.svc");
-    let names = [
-        format!("{name}.{namespace}.svc"),
-        format!("*.{peers}"),
-        peers,
-        "127.0.0.1".into(),
-    ];
+    let names =
+        [format!("{name}.{namespace}.svc"), format!("*.{peers}"), peers, "127.0.0.1".into()];
     let names = names.iter().map(String::as_str);
-    let hosts: Vec<&str> = names
-        .chain(addresses.map(|it| it.as_str().unwrap()))
-        .collect();
-    for (file, common_name) in [
-        ("members", "members"),
-        ("clients", "app"),
-        ("operator", crd::OPERATOR_USER),
-    ] {
+    let hosts: Vec<&str> = names.chain(addresses.map(|it| it.as_str().unwrap())).collect();
+    for (file, common_name) in
+        [("members", "members"), ("clients", "app"), ("operator", crd::OPERATOR_USER)]
+    {
         let hosts = if file == "members" { &hosts[..] } else { &[] };
         let files = source.authority.issue(&Request {
             file,
@@ -129,18 +117,14 @@ fn until_stalled(cluster: &Cluster, text: &str) {
 
 fn until_waiting_for(cluster: &Cluster, text: &str) {
     cluster.until(text, PATIENCE, |object| {
-        object["status"]["migration"]["waitingFor"]
-            .to_string()
-            .contains(text)
+        object["status"]["migration"]["waitingFor"].to_string().contains(text)
     });
 }
 
 fn until_service(cluster: &Cluster, taken: bool) {
     eventually("the selector of the Service", STEP, || {
         let service = service(cluster);
-        (is_taken(&service) == taken)
-            .then_some(())
-            .ok_or_else(|| service.to_string())
+        (is_taken(&service) == taken).then_some(()).ok_or_else(|| service.to_string())
     });
 }
 
@@ -150,10 +134,8 @@ fn measure(what: &str, clients: &Clients, work: impl FnOnce()) {
     let began = Instant::now();
     work();
     let (took, gaps) = (began.elapsed(), clients.take_gaps());
-    let figure = format!(
-        "{what}: {took:.0?}; longest write gap {:.0?} (target 200ms)\n",
-        gaps.all_writers
-    );
+    let figure =
+        format!("{what}: {took:.0?}; longest write gap {:.0?} (target 200ms)\n", gaps.all_writers);
     // The harness captures only the macros for printing.
     std::io::stderr().write_all(figure.as_bytes()).unwrap();
     clients.check();
@@ -164,9 +146,7 @@ fn in_back_and_in_again(test: &str, program: &str, access: Access) {
         return;
     };
     let megabytes = std::env::var("QUORATE_MIGRATION_MB").map_or(1000, |it| it.parse().unwrap());
-    source
-        .dialer
-        .fill(&source.endpoint(), megabytes * 20, 50_000);
+    source.dialer.fill(&source.endpoint(), megabytes * 20, 50_000);
     let clients = source.start_clients(LOAD);
     let operator = Operator::start(cluster.world(), &Options::of(&cluster.ns.name));
     let what = |step: &str| format!("{program}, {access:?}, {megabytes} MB, {step}");
@@ -179,10 +159,7 @@ fn in_back_and_in_again(test: &str, program: &str, access: Access) {
 
     source.pods().is_manual = true;
     let pods = source.pods();
-    let members = pods
-        .members
-        .iter()
-        .map(|it| json!({"name": it.name, "peerURL": it.peer_url}));
+    let members = pods.members.iter().map(|it| json!({"name": it.name, "peerURL": it.peer_url}));
     let to =
         json!({"from": null, "to": {"members": members.collect::<Value>()}, "until": "Joined"});
     drop(pods);
@@ -233,10 +210,7 @@ fn an_api_server_on_the_source_keeps_serving() {
     let Some((cluster, source)) = prepare(test, "etcd-last-release", Access::Open) else {
         return;
     };
-    let dir = cluster
-        .world()
-        .dir()
-        .join(format!("api-{}", cluster.ns.name));
+    let dir = cluster.world().dir().join(format!("api-{}", cluster.ns.name));
     let servers = format!("--etcd-servers={}", source.service_url());
     let mut api = Control::start_api_server(&dir, vec![servers]);
     api.kubectl(&["create", "namespace", "writes"]).unwrap();
@@ -287,18 +261,11 @@ fn kill_in_every_step(test: &str, hits_new: bool) {
         seen.push(object["status"]["migration"]["steps"][0].clone());
         let own = cluster.world().kubelet.processes(&cluster.ns.name);
         let mut pods = source.pods();
-        let mut old: Vec<_> = pods
-            .members
-            .iter_mut()
-            .filter(|it| it.is_running())
-            .collect();
+        let mut old: Vec<_> = pods.members.iter_mut().filter(|it| it.is_running()).collect();
         let turn = seen.len();
         match (own.len(), old.len()) {
             (count @ 1.., old) if old == 0 || hits_new => {
-                cluster
-                    .world()
-                    .kubelet
-                    .kill(&cluster.ns.name, &own[turn % count].0);
+                cluster.world().kubelet.kill(&cluster.ns.name, &own[turn % count].0);
             }
             (_, count) => old[turn % count].kill(),
         }
@@ -310,12 +277,7 @@ fn kill_in_every_step(test: &str, hits_new: bool) {
 
 /// What the operator has achieved, without the parts of the status that each start rewrites.
 fn achieved(cluster: &Cluster) -> Value {
-    let objects = [
-        "pods",
-        "persistentvolumeclaims",
-        "quoratemembers",
-        "services",
-    ];
+    let objects = ["pods", "persistentvolumeclaims", "quoratemembers", "services"];
     let objects = objects.into_iter().flat_map(|kind| cluster.list(kind));
     let objects =
         objects.map(|it| json!([it["metadata"]["labels"], it["metadata"]["name"], it["spec"]]));
@@ -333,11 +295,9 @@ fn achieved(cluster: &Cluster) -> Value {
 /// the next one gets one change more.
 #[test]
 fn the_operator_is_killed_again_and_again() {
-    let Some((cluster, source)) = prepare(
-        "the_operator_is_killed_again_and_again",
-        "etcd",
-        Access::Open,
-    ) else {
+    let Some((cluster, source)) =
+        prepare("the_operator_is_killed_again_and_again", "etcd", Access::Open)
+    else {
         return;
     };
     let clients = source.start_clients(LIGHT_LOAD);
@@ -353,13 +313,8 @@ fn the_operator_is_killed_again_and_again() {
             change = if seen.contains(&now) { change + 1 } else { 1 };
             seen.push(now);
             let cut = Some(Cut::After(change));
-            let operator = Operator::start(
-                cluster.world(),
-                &Options {
-                    cut,
-                    ..Options::of(&cluster.ns.name)
-                },
-            );
+            let operator =
+                Operator::start(cluster.world(), &Options { cut, ..Options::of(&cluster.ns.name) });
             cluster.until("the last change", PATIENCE, |it| {
                 operator.proxy.changes() >= change || is_in(it, phase)
             });
@@ -398,10 +353,7 @@ fn the_source_serves_while_all_new_members_hang_and_after_a_deletion() {
     };
     let signal_all = |signal| {
         for member in cluster.members() {
-            cluster
-                .world()
-                .kubelet
-                .signal(&cluster.ns.name, &member, signal);
+            cluster.world().kubelet.signal(&cluster.ns.name, &member, signal);
         }
     };
     until_service(&cluster, true);
@@ -426,11 +378,7 @@ fn the_hook_and_the_pods_of_bitnami_do_not_stop_a_migration() {
     };
     // As `helm upgrade` does. The operator may add its next member meanwhile.
     let etcdctl = source.pods().etcdctl();
-    for line in etcdctl
-        .ok(&["member", "list"])
-        .lines()
-        .filter(|line| line.contains(", q-"))
-    {
+    for line in etcdctl.ok(&["member", "list"]).lines().filter(|line| line.contains(", q-")) {
         eventually("the removal by the hook", STEP, || {
             let output = etcdctl.run(&["member", "remove", line.split(',').next().unwrap()]);
             let is_gone =
@@ -446,10 +394,7 @@ fn the_hook_and_the_pods_of_bitnami_do_not_stop_a_migration() {
     });
 
     // Without the StatefulSet in the spec, a removed Pod comes back.
-    set(
-        &cluster,
-        &json!({"until": "Replaced", "from": {"statefulSetName": null}}),
-    );
+    set(&cluster, &json!({"until": "Replaced", "from": {"statefulSetName": null}}));
     until_stalled(&cluster, "has added itself again");
     set(&cluster, &json!({"from": {"statefulSetName": "etcd"}}));
     until_phase(&cluster, "Replaced");
@@ -462,18 +407,13 @@ fn the_hook_and_the_pods_of_bitnami_do_not_stop_a_migration() {
 
 #[test]
 fn a_source_that_cannot_move_stays_as_it_is() {
-    let Some((cluster, source)) = prepare(
-        "a_source_that_cannot_move_stays_as_it_is",
-        "etcd-3.5.35",
-        Access::Bitnami,
-    ) else {
+    let Some((cluster, source)) =
+        prepare("a_source_that_cannot_move_stays_as_it_is", "etcd-3.5.35", Access::Bitnami)
+    else {
         return;
     };
     let _operator = Operator::start(cluster.world(), &Options::of(&cluster.ns.name));
-    let (fitting, etcdctl) = (
-        joining(&cluster, &source, "Joined"),
-        source.pods().etcdctl(),
-    );
+    let (fitting, etcdctl) = (joining(&cluster, &source, "Joined"), source.pods().etcdctl());
     let mut attempt = 0;
     let mut assert_stalls = |change: Value, text: &str| {
         // Another generation starts another check.
@@ -501,10 +441,7 @@ fn a_source_that_cannot_move_stays_as_it_is() {
         json!({"migration": {"from": {"endpoints": ["http://127.0.0.1:1"]}}}),
         "does not answer",
     );
-    assert_stalls(
-        json!({"migration": {"services": ["other"]}}),
-        "there is no Service other",
-    );
+    assert_stalls(json!({"migration": {"services": ["other"]}}), "there is no Service other");
     assert_stalls(
         json!({"migration": {"from": {"statefulSetName": "other"}}}),
         "StatefulSet other",
@@ -516,31 +453,18 @@ fn a_source_that_cannot_move_stays_as_it_is() {
     cluster.patch(&json!({"migration": {"paused": true}}));
     source.pods().is_manual = false;
     let learner = eventually("a learner", STEP, || {
-        let output = etcdctl.run(&[
-            "member",
-            "add",
-            "x",
-            "--learner",
-            "--peer-urls=http://127.0.0.1:1",
-        ]);
-        let id = String::from_utf8_lossy(&output.stdout)
-            .split_whitespace()
-            .nth(1)
-            .map(str::to_owned);
+        let output =
+            etcdctl.run(&["member", "add", "x", "--learner", "--peer-urls=http://127.0.0.1:1"]);
+        let id =
+            String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).map(str::to_owned);
         id.ok_or(format!("{output:?}"))
     });
     assert_stalls(json!({}), "has never started");
     etcdctl.ok(&["member", "remove", &learner]);
-    let alarm = api::etcdserverpb::AlarmRequest {
-        action: 1,
-        member_id: 1,
-        alarm: 1,
-    };
+    let alarm = api::etcdserverpb::AlarmRequest { action: 1, member_id: 1, alarm: 1 };
     let path = "/etcdserverpb.Maintenance/Alarm";
-    let _: api::etcdserverpb::AlarmResponse = source
-        .dialer
-        .call(&source.endpoint(), path, &alarm)
-        .unwrap();
+    let _: api::etcdserverpb::AlarmResponse =
+        source.dialer.call(&source.endpoint(), path, &alarm).unwrap();
     assert_stalls(json!({}), "NOSPACE");
     etcdctl.ok(&["alarm", "disarm"]);
     assert_eq!(source.member_names(), OLD);
@@ -591,29 +515,15 @@ fn a_second_migration_and_a_new_member_of_the_source_are_reported() {
             .map(|first| names(&clusters)[first].clone())
             .ok_or(format!("{clusters:?}"))
     });
-    assert!(
-        cluster
-            .members()
-            .iter()
-            .all(|name| name.starts_with(&first))
-    );
+    assert!(cluster.members().iter().all(|name| name.starts_with(&first)));
     cluster.kubectl(&["delete", "qc", if first == "q" { "r" } else { "q" }]);
     cluster.name = first;
 
     let etcdctl = source.pods().etcdctl();
     eventually("a learner", STEP, || {
-        let output = etcdctl.run(&[
-            "member",
-            "add",
-            "x",
-            "--learner",
-            "--peer-urls=http://127.0.0.1:1",
-        ]);
-        output
-            .status
-            .success()
-            .then_some(())
-            .ok_or(format!("{output:?}"))
+        let output =
+            etcdctl.run(&["member", "add", "x", "--learner", "--peer-urls=http://127.0.0.1:1"]);
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
     });
     set(&cluster, &json!({"until": "Replaced"}));
     until_stalled(&cluster, "was not added by the operator");
@@ -628,10 +538,7 @@ fn certificates_that_expire_halfway_stop_the_migration_until_they_are_renewed() 
     let Some((cluster, source)) = prepare(test, "etcd", Access::Tls) else {
         return;
     };
-    let (clients, spec) = (
-        source.start_clients(LIGHT_LOAD),
-        joining(&cluster, &source, "Joined"),
-    );
+    let (clients, spec) = (source.start_clients(LIGHT_LOAD), joining(&cluster, &source, "Joined"));
     let lifetime = Duration::from_secs(90);
     issue(&cluster, &source, lifetime);
     let issued = Instant::now();
@@ -645,10 +552,7 @@ fn certificates_that_expire_halfway_stop_the_migration_until_they_are_renewed() 
     let _operator = start();
     set(&cluster, &json!({"until": "Replaced"}));
     until_stalled(&cluster, "is valid only from");
-    assert_eq!(
-        cluster.status()["migration"]["record"]["stage"],
-        "Reversible"
-    );
+    assert_eq!(cluster.status()["migration"]["record"]["stage"], "Reversible");
     clients.check();
     issue(&cluster, &source, 100 * lifetime);
     set(&cluster, &json!({"services": ["etcd"]}));

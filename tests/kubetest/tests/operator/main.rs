@@ -21,10 +21,7 @@ mod bench;
 mod charts;
 mod client_service;
 #[path = "../kube/control.rs"]
-#[expect(
-    dead_code,
-    reason = "the other tests of this package use the rest of it"
-)]
+#[expect(dead_code, reason = "the other tests of this package use the rest of it")]
 mod control;
 mod member_proxy;
 

@@ -112,20 +112,12 @@ impl MemberProxy {
 
     /// Records the calls of an operator process in its API proxy.
     pub(crate) fn attach(&self, process: u32, gate: Arc<Gate>) {
-        self.shared
-            .gates
-            .lock()
-            .expect("the mutex is not poisoned")
-            .insert(process, gate);
+        self.shared.gates.lock().expect("the mutex is not poisoned").insert(process, gate);
     }
 
     /// Recorded calls, in order.
     pub(crate) fn seen(&self) -> Vec<Call> {
-        self.shared
-            .calls
-            .lock()
-            .expect("the mutex is not poisoned")
-            .clone()
+        self.shared.calls.lock().expect("the mutex is not poisoned").clone()
     }
 
     /// Listens in front of a member, and returns the arguments with which the member is started
@@ -142,9 +134,7 @@ impl MemberProxy {
         }
         let front = format!("--listen-client-urls=http://{address}:{PROXY_PORT}");
         let behind = format!("--listen-client-urls=http://{address}:{MEMBER_PORT}");
-        args.into_iter()
-            .map(|word| if word == front { behind.clone() } else { word })
-            .collect()
+        args.into_iter().map(|word| if word == front { behind.clone() } else { word }).collect()
     }
 
     fn membership_calls(&self) -> Vec<Call> {
@@ -163,10 +153,7 @@ impl MemberProxy {
             assert!(one.learners <= learners_max, "{one:?} of {after:?}");
         }
         for pair in after.windows(2) {
-            assert!(
-                pair[0].voters.abs_diff(pair[1].voters) <= 1,
-                "{pair:?} of {after:?}"
-            );
+            assert!(pair[0].voters.abs_diff(pair[1].voters) <= 1, "{pair:?} of {after:?}");
         }
         after
     }
@@ -229,15 +216,9 @@ async fn copy(mut one: TcpStream, mut other: TcpStream) {
 impl Shared {
     /// Returns the operator whose process has the other end of a connection open.
     fn caller(&self, from: SocketAddr, to: SocketAddr) -> Option<(u32, Arc<Gate>)> {
-        let gates = self
-            .gates
-            .lock()
-            .expect("the mutex is not poisoned")
-            .clone();
+        let gates = self.gates.lock().expect("the mutex is not poisoned").clone();
         let socket = format!("socket:[{}]", inode(from, to)?);
-        gates
-            .into_iter()
-            .find(|(process, _)| has_open(*process, &socket))
+        gates.into_iter().find(|(process, _)| has_open(*process, &socket))
     }
 
     async fn forward(
@@ -284,11 +265,7 @@ impl Shared {
         // An Alarm request without a body after the five bytes of the frame only lists alarms.
         let disarms = name == "Alarm" && body.len() > 5;
         let changes = membership || disarms || OTHER_CHANGES.contains(&name.as_str());
-        let method = if changes {
-            http::Method::POST
-        } else {
-            http::Method::GET
-        };
+        let method = if changes { http::Method::POST } else { http::Method::GET };
         if gate.record(&method, &path, Bytes::new(), changes).is_none() {
             return Ok(unavailable());
         }
@@ -296,9 +273,7 @@ impl Shared {
         // The caller may disconnect before the response.
         let _ended = number.map(|number| Ended(self, number));
         let body = Full::new(body).map_err(never).boxed_unsync();
-        let response = sender
-            .send_request(Request::from_parts(parts, body))
-            .await?;
+        let response = sender.send_request(Request::from_parts(parts, body)).await?;
         let Some(number) = number else {
             return Ok(response.map(BodyExt::boxed_unsync));
         };
@@ -309,11 +284,7 @@ impl Shared {
             .and_then(|trailers| trailers.get("grpc-status"))
             .or_else(|| parts.headers.get("grpc-status"));
         let ok = status.is_some_and(|status| status == "0");
-        let after = if membership {
-            self.after(address).await
-        } else {
-            None
-        };
+        let after = if membership { self.after(address).await } else { None };
         {
             let mut calls = self.calls.lock().expect("the mutex is not poisoned");
             let call = &mut calls[number];
@@ -322,10 +293,7 @@ impl Shared {
         if ok && gate.finish_change() {
             return Ok(unavailable());
         }
-        Ok(Response::from_parts(
-            parts,
-            body.map_err(never).boxed_unsync(),
-        ))
+        Ok(Response::from_parts(parts, body.map_err(never).boxed_unsync()))
     }
 
     fn record_call(&self, name: &str, from: u32, to: &str) -> usize {
@@ -344,16 +312,13 @@ impl Shared {
 
     /// `None` if the member cannot report it, for example because it has just removed itself.
     async fn after(&self, address: &str) -> Option<Membership> {
-        let members = tokio::time::timeout(REQUEST_TIMEOUT, members(address))
-            .await
-            .ok()
-            .flatten()?;
+        let members =
+            tokio::time::timeout(REQUEST_TIMEOUT, members(address)).await.ok().flatten()?;
         let budgets: Api<PodDisruptionBudget> =
             Api::namespaced(self.client.clone(), &self.namespace);
         let budgets = budgets.list(&ListParams::default()).await.ok()?.items;
-        let min_available = budgets
-            .first()
-            .and_then(|budget| budget.spec.as_ref()?.min_available.clone());
+        let min_available =
+            budgets.first().and_then(|budget| budget.spec.as_ref()?.min_available.clone());
         let voters: Vec<&pb::Member> = members.iter().filter(|one| !one.is_learner).collect();
         let checks = voters.iter().map(|voter| is_healthy(voter));
         let healthy = futures::future::join_all(checks).await;
@@ -392,20 +357,14 @@ async fn is_healthy(member: &pb::Member) -> bool {
         let mut client = MaintenanceClient::new(connect(address).await?);
         Some(client.status(pb::StatusRequest {}).await.ok()?.into_inner())
     };
-    let status = tokio::time::timeout(REQUEST_TIMEOUT, status)
-        .await
-        .ok()
-        .flatten();
+    let status = tokio::time::timeout(REQUEST_TIMEOUT, status).await.ok().flatten();
     status.is_some_and(|status| status.leader != 0)
 }
 
 async fn members(address: &str) -> Option<Vec<pb::Member>> {
     let channel = connect(address).await?;
     let request = pb::MemberListRequest { linearizable: true };
-    let list = ClusterClient::new(channel)
-        .member_list(request)
-        .await
-        .ok()?;
+    let list = ClusterClient::new(channel).member_list(request).await.ok()?;
     Some(list.into_inner().members)
 }
 

@@ -43,9 +43,8 @@ fn healthy_operations_cause_no_warning() {
     let events = cluster.list("events").into_iter();
     let warnings = events
         .filter(|one| one["type"] == "Warning" && one["regarding"]["kind"] == "QuorateCluster");
-    let warnings: Vec<String> = warnings
-        .map(|one| format!("{} {}", one["reason"], one["note"]))
-        .collect();
+    let warnings: Vec<String> =
+        warnings.map(|one| format!("{} {}", one["reason"], one["note"])).collect();
     assert_eq!(warnings, [""; 0]);
 }
 
@@ -54,16 +53,10 @@ fn a_member_that_cannot_start_gets_the_corrected_default_image() {
     let Some(world) = world("a_member_that_cannot_start_gets_the_corrected_default_image") else {
         return;
     };
-    let cluster = Cluster::create(
-        world,
-        "default-image",
-        &with(spec(1), &json!({"image": null})),
-    );
+    let cluster = Cluster::create(world, "default-image", &with(spec(1), &json!({"image": null})));
     let operator = |repository: &str| {
         let mut options = Options::of(&cluster.ns.name);
-        options
-            .flags
-            .push(format!("--image-repository=registry.invalid/{repository}"));
+        options.flags.push(format!("--image-repository=registry.invalid/{repository}"));
         Operator::start(world, &options)
     };
     let wrong = operator("typo");
@@ -125,18 +118,11 @@ fn unused_claims_and_an_outdated_status_are_shown() {
     assert_eq!(user.ok(&["quorate", "claims"]), "");
     let second = install_again(&with(spec(1), &json!({"storage": {"retention": "Delete"}})));
     let note = second["status"]["waiting"].to_string();
-    assert!(
-        note.contains("data-q-0") && note.contains("spec.bootstrap.adopt"),
-        "{note}"
-    );
+    assert!(note.contains("data-q-0") && note.contains("spec.bootstrap.adopt"), "{note}");
     cluster.until_event("VolumesLeftAlone");
     let claims: Value =
         serde_json::from_str(&user.ok(&["quorate", "claims", "q", "-ojson"])).unwrap();
-    assert_eq!(
-        claims["claims"].as_array().map(Vec::len),
-        Some(1),
-        "{claims}"
-    );
+    assert_eq!(claims["claims"].as_array().map(Vec::len), Some(1), "{claims}");
     assert_eq!(claims["claims"][0]["name"], "data-q-0");
 
     // The advice of the note works, and the field can be left out afterwards.

@@ -23,11 +23,8 @@ use crate::world::world;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
 /// No lease expires because the machine is busy.
-pub(crate) const LIGHT_LOAD: Load = Load {
-    write_pause: Duration::from_millis(500),
-    leases: 2,
-    ttl_s: 300,
-};
+pub(crate) const LIGHT_LOAD: Load =
+    Load { write_pause: Duration::from_millis(500), leases: 2, ttl_s: 300 };
 
 /// For the clients, which must not delay the fake kubelet.
 fn runtime() -> &'static tokio::runtime::Runtime {
@@ -37,9 +34,7 @@ fn runtime() -> &'static tokio::runtime::Runtime {
 
 pub(crate) fn service(cluster: &Cluster) -> Value {
     let mut services = cluster.list("services").into_iter();
-    services
-        .find(|it| it["metadata"]["name"] == "etcd")
-        .unwrap()
+    services.find(|it| it["metadata"]["name"] == "etcd").unwrap()
 }
 
 /// Starts each member of etcd with the flags that the status has for it, until the hand-over waits
@@ -52,10 +47,7 @@ pub(crate) fn start_requested_members(cluster: &Cluster, source: &Source) {
         let flags: Vec<String> = flags.map(str::to_owned).collect();
         let mut pods = source.pods();
         let is_named = |it: &testkit::Member| flags.contains(&format!("--name={}", it.name));
-        let requested = pods
-            .members
-            .iter()
-            .position(|it| is_named(it) && !it.is_running());
+        let requested = pods.members.iter().position(|it| is_named(it) && !it.is_running());
         if let Some(index) = requested.filter(|_| message.starts_with("start etcd")) {
             let _ = std::fs::remove_dir_all(&pods.members[index].data_dir);
             pods.spawn(index, &flags);
@@ -86,10 +78,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     page.replace("replicas: 3", small);
 
     let shown = page.run("Dry run");
-    assert!(
-        shown.contains("Checked") && shown.contains(". stop and remove etcd-0"),
-        "{shown}"
-    );
+    assert!(shown.contains("Checked") && shown.contains(". stop and remove etcd-0"), "{shown}");
     assert_eq!(source.member_names(), ["etcd-0"]);
     let remove = r#"{"spec": {"migration": null}}"#;
     let removed = world.control.kubectl(&[
@@ -105,15 +94,9 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     assert!(removed.unwrap_err().contains("before it is complete"));
 
     let shown = page.run("Join");
-    assert!(
-        shown.contains("Joined") && shown.contains("Held version:   3.5"),
-        "{shown}"
-    );
+    assert!(shown.contains("Joined") && shown.contains("Held version:   3.5"), "{shown}");
     assert_eq!(source.member_names(), ["etcd-0", "store-0"]);
-    assert_eq!(
-        cluster.list("quoratebackups")[0]["status"]["phase"],
-        "Completed"
-    );
+    assert_eq!(cluster.list("quoratebackups")[0]["status"]["phase"], "Completed");
 
     let shown = page.run("Pause and roll back");
     assert!(shown.contains("RolledBack"), "{shown}");
@@ -138,15 +121,8 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     page.finish();
     cluster.until_ready(1, STEP);
     eventually("the new cluster version", STEP, || {
-        let found = cluster
-            .endpoints()
-            .first()
-            .map(|_| version())
-            .unwrap_or_default();
-        found
-            .contains(r#""etcdcluster":"3.7.0""#)
-            .then_some(())
-            .ok_or(found)
+        let found = cluster.endpoints().first().map(|_| version()).unwrap_or_default();
+        found.contains(r#""etcdcluster":"3.7.0""#).then_some(()).ok_or(found)
     });
     clients.check();
     assert_eq!(cluster.status()["migration"], Value::Null);
@@ -157,10 +133,7 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     cluster.patch(&json!({"auth": {"roles": [{"name": "reader"}]}}));
     cluster.until_ready(1, STEP);
     let as_root = |password: &str| {
-        cluster
-            .etcdctl()
-            .flag("--dial-timeout", "30s")
-            .flag("--user", &format!("root:{password}"))
+        cluster.etcdctl().flag("--dial-timeout", "30s").flag("--user", &format!("root:{password}"))
     };
     assert_eq!(as_root("other").ok(&["role", "list"]), "reader\n");
     assert!(!as_root(PASSWORD).run(&["role", "list"]).status.success());
@@ -183,25 +156,13 @@ fn a_cluster_is_handed_over_with_the_commands_of_the_page() {
     cluster.etcdctl().ok(&["put", "kept", "yes"]);
 
     let mut page = open(&cluster, "hand-over-to-etcd.md");
-    page.replace(
-        "http://etcd-0.example:2380",
-        &source.pods().members[0].peer_url,
-    );
+    page.replace("http://etcd-0.example:2380", &source.pods().members[0].peer_url);
     let shown = page.run("Add the members of etcd");
-    assert!(
-        shown.contains("start etcd on an empty data directory"),
-        "{shown}"
-    );
+    assert!(shown.contains("start etcd on an empty data directory"), "{shown}");
     start_requested_members(&cluster, &source);
     page.run("Remove the members of the operator");
     let object = cluster.until_waiting("HandedOver", STEP);
-    assert_eq!(
-        (
-            reasons(&object).len(),
-            names(&cluster.list("quoratemembers")).len()
-        ),
-        (1, 0)
-    );
+    assert_eq!((reasons(&object).len(), names(&cluster.list("quoratemembers")).len()), (1, 0));
     page.run("Remove the members of the operator");
     page.finish();
     assert_eq!(source.member_names(), ["etcd-0"]);

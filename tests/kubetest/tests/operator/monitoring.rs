@@ -32,10 +32,7 @@ fn every_alert_has_a_fault_and_is_documented() {
     for alert in alerts {
         let has_fault = include_str!("monitoring.rs").contains(&format!("{alert:?}"));
         assert!(has_fault, "no test in this file causes {alert}");
-        assert!(
-            page.contains(&format!("| `{alert}`")),
-            "docs/monitoring.md lacks {alert}"
-        );
+        assert!(page.contains(&format!("| `{alert}`")), "docs/monitoring.md lacks {alert}");
     }
 }
 
@@ -56,19 +53,11 @@ fn failing_members_fire_alerts_and_the_dashboard_has_data() {
         for (id, _) in cluster.member_list().values().cycle().take(7) {
             testkit::eventually("another leader", STEP, || {
                 let output = cluster.etcdctl().run(&["move-leader", &format!("{id:x}")]);
-                output
-                    .status
-                    .success()
-                    .then_some(())
-                    .ok_or(format!("{output:?}"))
+                output.status.success().then_some(()).ok_or(format!("{output:?}"))
             });
         }
     });
-    drop(
-        prometheus.assert_fires(&["etcdMemberCommunicationSlow"], || {
-            throttle(&cluster, "q-2")
-        }),
-    );
+    drop(prometheus.assert_fires(&["etcdMemberCommunicationSlow"], || throttle(&cluster, "q-2")));
     world.kubelet.signal(n, "q-2", libc::SIGCONT);
 
     // A pending Pod is no target, so only the other members show that it is missing.
@@ -127,11 +116,7 @@ fn a_slow_disk_fires_alerts() {
     let (cluster, operator) = start(world, "alerts-disk", &wanted);
     let _client = write(&cluster, 1, 1, STEP);
     let prometheus = Prometheus::start(&cluster, &operator);
-    let alerts = [
-        "etcdHighFsyncDurations",
-        "etcdHighCommitDurations",
-        "etcdGRPCRequestsSlow",
-    ];
+    let alerts = ["etcdHighFsyncDurations", "etcdHighCommitDurations", "etcdGRPCRequestsSlow"];
     prometheus.assert_fires(&alerts, || {
         let written = delay_ms.write_all_at(&1100_i64.to_ne_bytes(), 0);
         written.expect("the file is writable");
@@ -151,22 +136,13 @@ fn a_full_database_fires_alerts() {
     cluster.patch(&json!({"paused": true}));
     let etcdctl = cluster.etcdctl();
     let prometheus = Prometheus::start(&cluster, &operator);
-    let full = [
-        "etcdDatabaseQuotaLowSpace",
-        "QuorateAlarmRaised",
-        "etcdHighNumberOfFailedGRPCRequests",
-    ];
+    let full =
+        ["etcdDatabaseQuotaLowSpace", "QuorateAlarmRaised", "etcdHighNumberOfFailedGRPCRequests"];
     // These alerts must come while there is still space.
     let early = ["etcdExcessiveDatabaseGrowth", "QuorateHistoryFillsDatabase"];
     prometheus.assert_fires(&early, || {
         let endpoints = format!("--endpoints={}", cluster.endpoints()[0]);
-        let load = [
-            "bench",
-            "put",
-            &endpoints,
-            "--total=100",
-            "--val-size=100000",
-        ];
+        let load = ["bench", "put", &endpoints, "--total=100", "--val-size=100000"];
         run(Command::new(testkit::quorate()).args(load));
     });
     drop(prometheus.assert_fires(&full, || write(&cluster, 2, 200_000, STEP)));
@@ -299,10 +275,7 @@ fn write(cluster: &Cluster, clients: usize, value_bytes: usize, deadline: Durati
 fn throttle(cluster: &Cluster, member: &'static str) -> JoinSet<()> {
     let (world, namespace) = (cluster.world(), cluster.ns.name.clone());
     let pulses = async move {
-        for (signal, ms) in [(libc::SIGSTOP, 700), (libc::SIGCONT, 50)]
-            .into_iter()
-            .cycle()
-        {
+        for (signal, ms) in [(libc::SIGSTOP, 700), (libc::SIGCONT, 50)].into_iter().cycle() {
             world.kubelet.signal(&namespace, member, signal);
             sleep(Duration::from_millis(ms)).await;
         }
@@ -317,9 +290,7 @@ fn add_image_with_slow_disk(world: &World) -> File {
     let [library, delay, program] =
         ["so", "ms", "sh"].map(|extension| world.dir().join("slow-disk").with_extension(extension));
     let source = workspace().join("tests/e2e/testdata/sync.c");
-    run(Command::new("cc")
-        .args(["-shared", "-fPIC", "-o"])
-        .args([&library, &source]));
+    run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]));
     let script = format!(
         "#!/bin/sh\nexport LD_PRELOAD='{}' SYNC_DELAY_FILE='{}' SYNC_DELAY_OF=\nexec '{}' \"$@\"\n",
         library.display(),
@@ -329,9 +300,7 @@ fn add_image_with_slow_disk(world: &World) -> File {
     fs::write(&program, script)
         .and_then(|()| fs::set_permissions(&program, fs::Permissions::from_mode(0o755)))
         .expect("the test directory is writable");
-    world
-        .kubelet
-        .add_image(concat!("slow-disk:", env!("CARGO_PKG_VERSION")), program);
+    world.kubelet.add_image(concat!("slow-disk:", env!("CARGO_PKG_VERSION")), program);
     let file = File::create(delay).expect("the test directory is writable");
     file.set_len(8).expect("the file is writable");
     file

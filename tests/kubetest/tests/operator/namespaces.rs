@@ -24,8 +24,7 @@ fn a_namespace_is_deleted_together_with_its_only_operator() {
     // The operator's Pod would be deleted with those of the members.
     cluster.until("the deletion of the Pods", STEP * 2, |_| {
         let pods = cluster.list("pods");
-        pods.iter()
-            .all(|pod| pod["metadata"]["deletionTimestamp"].is_string())
+        pods.iter().all(|pod| pod["metadata"]["deletionTimestamp"].is_string())
     });
     operator.kill();
     until_deleted(world, n);
@@ -39,11 +38,7 @@ fn several_namespaces_are_managed_and_one_can_be_deleted() {
     };
     let [kept, deleted, unwatched] =
         ["listed", "listed-too", "unlisted"].map(|word| Cluster::create(world, word, &spec(1)));
-    let operator = install(
-        world,
-        &unwatched.ns.name,
-        &[&kept.ns.name, &deleted.ns.name],
-    );
+    let operator = install(world, &unwatched.ns.name, &[&kept.ns.name, &deleted.ns.name]);
     for cluster in [&kept, &deleted] {
         cluster.until_ready(1, STEP);
         cluster.kubectl(&["get", "lease", "quorate-operator-of-namespace"]);
@@ -56,9 +51,7 @@ fn several_namespaces_are_managed_and_one_can_be_deleted() {
     deleted.patch(&json!({"paused": true}));
     world.kubectl(&["delete", "namespace", &deleted.ns.name, "--wait=false"]);
     until_deleted(world, &deleted.ns.name);
-    kept.until("the loss of the other lease", STEP, |_| {
-        operator.log().contains("lost the lease")
-    });
+    kept.until("the loss of the other lease", STEP, |_| operator.log().contains("lost the lease"));
     hibernate(&kept);
     let metrics = operator.metrics();
     assert!(
@@ -73,19 +66,11 @@ fn install(world: &World, namespace: &str, watched: &[&str]) -> Operator {
     let watched = format!("--set=watchNamespaces={{{}}}", watched.join(","));
     let narrow = "--set=crds.install=false,rbac.clusterReads=false,deletionPolicy.enabled=false";
     let name = "quorate-operator";
-    helm(
-        world,
-        &["install", name, &path, "-n", namespace, &watched, narrow],
-    );
+    helm(world, &["install", name, &path, "-n", namespace, &watched, narrow]);
     let arguments = "--output=jsonpath={.spec.template.spec.containers[0].args[*]}";
     let arguments = world.kubectl(&["-n", namespace, "get", "deployment", name, arguments]);
-    let flags = arguments
-        .split(' ')
-        .filter(|flag| !flag.starts_with("--metrics-bind-address"));
-    let sooner = [
-        "--leader-elect-renew-deadline=8",
-        "--leader-elect-retry-period=1",
-    ];
+    let flags = arguments.split(' ').filter(|flag| !flag.starts_with("--metrics-bind-address"));
+    let sooner = ["--leader-elect-renew-deadline=8", "--leader-elect-retry-period=1"];
     let options = Options {
         flags: flags.chain(sooner).map(str::to_owned).collect(),
         account: Some((namespace.to_owned(), name.to_owned())),

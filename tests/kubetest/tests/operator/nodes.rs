@@ -22,9 +22,7 @@ fn a_single_member_is_evicted_and_restarted_by_default() {
     cluster.etcdctl().ok(&["put", "kept", "yes"]);
     let created = operator.created_pods().len();
     eventually("an allowed eviction", STEP, || evict(&cluster, "q-0"));
-    cluster.until("a new Pod", STEP, |_| {
-        operator.created_pods().len() > created
-    });
+    cluster.until("a new Pod", STEP, |_| operator.created_pods().len() > created);
     cluster.until_ready(1, STEP);
 
     cluster
@@ -65,10 +63,7 @@ fn a_cluster_wakes_when_the_zone_of_its_volume_has_a_node_again() {
         conditions.contains("no node in zone b for the volume of q-0")
     });
     let status = object["status"].to_string();
-    assert!(
-        !status.contains("QuorumLost") && !status.contains("Stalled"),
-        "{status}"
-    );
+    assert!(!status.contains("QuorumLost") && !status.contains("Stalled"), "{status}");
     assert_eq!(condition(&object, "VersionCurrent"), "Unknown");
 
     world.kubelet.make_schedulable(n, "q-0");

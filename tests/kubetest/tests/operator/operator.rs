@@ -89,18 +89,12 @@ impl Operator {
         });
         let kubeconfig = world.dir().join(format!("operator-{number}.kubeconfig"));
         write_kubeconfig(&kubeconfig, &proxy.url);
-        let log = world
-            .dir()
-            .join(format!("operator-{}-{number}.log", options.namespace));
+        let log = world.dir().join(format!("operator-{}-{number}.log", options.namespace));
         let child = spawn(&kubeconfig, &log, options);
         if let Some(calls) = world.kubelet.member_proxy(&options.namespace) {
             calls.attach(child.id(), proxy.gate());
         }
-        Self {
-            proxy,
-            child: Some(child),
-            log,
-        }
+        Self { proxy, child: Some(child), log }
     }
 
     /// kill -9.
@@ -143,22 +137,15 @@ impl Operator {
         .map(|seen| {
             let pod: serde_json::Value =
                 serde_json::from_slice(&seen.body).expect("the Pod is valid");
-            pod["metadata"]["name"]
-                .as_str()
-                .expect("the Pod has a name")
-                .to_owned()
+            pod["metadata"]["name"].as_str().expect("the Pod has a name").to_owned()
         })
         .collect()
     }
 
     /// Asserts that no request was forbidden, so the shipped permissions suffice.
     pub(crate) fn assert_permissions_suffice(&self) {
-        let forbidden: Vec<_> = self
-            .proxy
-            .seen()
-            .into_iter()
-            .filter(|seen| seen.status == 403)
-            .collect();
+        let forbidden: Vec<_> =
+            self.proxy.seen().into_iter().filter(|seen| seen.status == 403).collect();
         assert!(forbidden.is_empty(), "{forbidden:?}");
     }
 
@@ -219,11 +206,7 @@ impl Operator {
     pub(crate) fn until_first_reconcile(&self) {
         testkit::eventually("the first reconcile", START_TIMEOUT, || {
             let log = self.log();
-            if log.contains("reconciling clusters") {
-                Ok(())
-            } else {
-                Err(log)
-            }
+            if log.contains("reconciling clusters") { Ok(()) } else { Err(log) }
         });
     }
 
@@ -253,10 +236,7 @@ fn program() -> PathBuf {
         return path.into();
     }
     let here = std::env::current_exe().expect("the path of the test program is known");
-    let folder = here
-        .ancestors()
-        .nth(2)
-        .expect("a test program is in <profile>/deps");
+    let folder = here.ancestors().nth(2).expect("a test program is in <profile>/deps");
     let path = folder.join("quorate-operator");
     assert!(
         path.exists(),
@@ -283,11 +263,7 @@ fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options)
             .env("KUBECONFIG", kubeconfig)
             .env(
                 "QUORATE_LOG",
-                if options.default_log_level {
-                    "info"
-                } else {
-                    "info,quorate_operator=debug"
-                },
+                if options.default_log_level { "info" } else { "info,quorate_operator=debug" },
             )
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the descriptor can be duplicated"))
@@ -304,17 +280,13 @@ const ACCOUNTS: [&str; 2] = ["quorate-operator", "quorate-operator-narrow"];
 fn kubeconfig_of_operator(world: &World, namespaced: bool) -> PathBuf {
     static CREATED: std::sync::Mutex<[Option<PathBuf>; 2]> = std::sync::Mutex::new([None, None]);
     let mut created = CREATED.lock().expect("the mutex is not poisoned");
-    let (created, account) = (
-        &mut created[usize::from(namespaced)],
-        ACCOUNTS[usize::from(namespaced)],
-    );
+    let (created, account) =
+        (&mut created[usize::from(namespaced)], ACCOUNTS[usize::from(namespaced)]);
     if let Some(path) = &*created {
         return path.clone();
     }
     install_permissions(world, account, namespaced);
-    created
-        .insert(kubeconfig_of(world, OPERATOR_NAMESPACE, account))
-        .clone()
+    created.insert(kubeconfig_of(world, OPERATOR_NAMESPACE, account)).clone()
 }
 
 fn kubeconfig_of(world: &World, namespace: &str, account: &str) -> PathBuf {
@@ -335,9 +307,7 @@ fn kubeconfig_of(world: &World, namespace: &str, account: &str) -> PathBuf {
         "users": [{"name": "operator", "user": {"token": token.trim()}}],
         "contexts": [{"name": "test", "context": {"cluster": "test", "user": "operator"}}],
     });
-    let path = world
-        .dir()
-        .join(format!("{namespace}.{account}.kubeconfig"));
+    let path = world.dir().join(format!("{namespace}.{account}.kubeconfig"));
     fs::write(&path, config.to_string()).expect("the test directory is writable");
     path
 }
@@ -345,19 +315,13 @@ fn kubeconfig_of(world: &World, namespace: &str, account: &str) -> PathBuf {
 /// Creates the ServiceAccount with the permissions from which the chart's roles are generated.
 fn install_permissions(world: &World, account: &str, namespaced: bool) {
     use manifests::rbac::{GRANTS, Scope};
-    let ok = |object: serde_json::Value| {
-        world
-            .apply(&object)
-            .unwrap_or_else(|error| panic!("{error}"))
-    };
+    let ok =
+        |object: serde_json::Value| world.apply(&object).unwrap_or_else(|error| panic!("{error}"));
     ok(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": OPERATOR_NAMESPACE}}));
     ok(json!({"apiVersion": "v1", "kind": "ServiceAccount",
         "metadata": {"name": account, "namespace": OPERATOR_NAMESPACE}}));
-    let scopes: &[Scope] = if namespaced {
-        &[Scope::Watched]
-    } else {
-        &[Scope::Watched, Scope::Cluster]
-    };
+    let scopes: &[Scope] =
+        if namespaced { &[Scope::Watched] } else { &[Scope::Watched, Scope::Cluster] };
     let rules = |wanted: &[Scope]| -> Vec<serde_json::Value> {
         GRANTS
             .iter()
@@ -371,14 +335,10 @@ fn install_permissions(world: &World, account: &str, namespaced: bool) {
     let version = format!("{group}/v1");
     let subjects =
         json!([{"kind": "ServiceAccount", "name": account, "namespace": OPERATOR_NAMESPACE}]);
-    ok(
-        json!({"apiVersion": version, "kind": "ClusterRole", "metadata": {"name": account},
-        "rules": rules(scopes)}),
-    );
-    ok(
-        json!({"apiVersion": version, "kind": "ClusterRoleBinding", "metadata": {"name": account},
-        "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": account}, "subjects": subjects}),
-    );
+    ok(json!({"apiVersion": version, "kind": "ClusterRole", "metadata": {"name": account},
+        "rules": rules(scopes)}));
+    ok(json!({"apiVersion": version, "kind": "ClusterRoleBinding", "metadata": {"name": account},
+        "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": account}, "subjects": subjects}));
     ok(
         json!({"apiVersion": version, "kind": "Role", "metadata": {"name": account, "namespace": OPERATOR_NAMESPACE},
         "rules": rules(&[Scope::Own])}),
@@ -403,12 +363,8 @@ pub(crate) fn get(address: &str, path: &str) -> String {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).expect("the server listens");
     let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
-        .expect("the request is sent");
+    stream.write_all(request.as_bytes()).expect("the request is sent");
     let mut response = String::new();
-    stream
-        .read_to_string(&mut response)
-        .expect("the response is text");
+    stream.read_to_string(&mut response).expect("the response is text");
     response
 }

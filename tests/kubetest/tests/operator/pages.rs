@@ -86,10 +86,7 @@ impl Page {
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let stderr = String::from_utf8_lossy(&output.stderr);
         let file = &self.file;
-        assert!(
-            output.status.success(),
-            "{file}:\n{commands}\n{stdout}{stderr}"
-        );
+        assert!(output.status.success(), "{file}:\n{commands}\n{stdout}{stderr}");
         stdout
     }
 

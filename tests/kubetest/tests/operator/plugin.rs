@@ -57,10 +57,7 @@ impl User {
         let links = [
             (testkit::quorate(), "quorate"),
             (plugin.clone(), "kubectl-quorate"),
-            (
-                plugin.with_file_name("kubectl_complete-quorate"),
-                "kubectl_complete-quorate",
-            ),
+            (plugin.with_file_name("kubectl_complete-quorate"), "kubectl_complete-quorate"),
         ];
         for (program, name) in links {
             assert!(program.exists(), "{} is not built", program.display());
@@ -140,9 +137,7 @@ fn plugin() -> PathBuf {
     }
     let here = std::env::current_exe().expect("the path of the test program is known");
     let folder = here.ancestors().nth(2).map(Path::to_owned);
-    let path = folder
-        .expect("a test program is in <profile>/deps")
-        .join("kubectl-quorate");
+    let path = folder.expect("a test program is in <profile>/deps").join("kubectl-quorate");
     assert!(
         path.exists(),
         "{} does not exist; build it with `cargo build -p kubectl-quorate`, or set QUORATE_PLUGIN_BIN",
@@ -170,10 +165,7 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
     let output = user.ok(&["quorate", "status"]);
     let ready = format!("q, namespace {}: ready\n", cluster.ns.name);
     assert!(output.starts_with(&ready), "{output}");
-    assert!(
-        output.contains("1 voter, 1 healthy, 1 needed: tolerates no failure"),
-        "{output}"
-    );
+    assert!(output.contains("1 voter, 1 healthy, 1 needed: tolerates no failure"), "{output}");
     // A note about the single voter.
     assert!(output.contains("    EvictionsRefused (for "), "{output}");
 
@@ -213,10 +205,7 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
     cluster.scale(3);
     cluster.until("a learner with a Pod", STEP, |_| {
         cluster.list("pods").len() > 1
-            && cluster
-                .member_list()
-                .values()
-                .any(|(_, is_learner)| *is_learner)
+            && cluster.member_list().values().any(|(_, is_learner)| *is_learner)
     });
     operator.kill();
     let endpoints = format!("--endpoints={}:2379", cluster.address("q-0"));
@@ -231,16 +220,10 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
         }
     });
     assert!(output.contains("is promoted: q has 2 voters"), "{output}");
-    assert_eq!(
-        user.expect_error(&promote),
-        "error: q-1 is already a voter\n"
-    );
+    assert_eq!(user.expect_error(&promote), "error: q-1 is already a voter\n");
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let object = cluster.until_ready(3, STEP * 2);
-    let id = object["status"]["clusterID"]
-        .as_str()
-        .expect("the value is a string")
-        .to_owned();
+    let id = object["status"]["clusterID"].as_str().expect("the value is a string").to_owned();
 
     // A voter is down, and the cluster is scaled up.
     world.kubelet.stop(&cluster.ns.name, "q-2");
@@ -252,15 +235,12 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
         object["status"]["blocked"]["reason"] == "QuorumUnsafe"
     });
     let output = user.ok(&["quorate", "status", "q"]);
-    for words in [
-        "3 voters, 2 healthy, 2 needed: tolerates no failure",
-        "blocked\n    QuorumUnsafe",
-    ] {
+    for words in
+        ["3 voters, 2 healthy, 2 needed: tolerates no failure", "blocked\n    QuorumUnsafe"]
+    {
         assert!(output.contains(words), "{output}");
     }
-    let row = output
-        .lines()
-        .find(|line| line.trim_start().starts_with("q-2 "));
+    let row = output.lines().find(|line| line.trim_start().starts_with("q-2 "));
     assert!(row.is_some_and(|row| !row.contains("healthy")), "{output}");
     let status: Value = serde_json::from_str(&user.ok(&["quorate", "status", "q", "-ojson"]))
         .expect("the text is valid JSON");
@@ -269,33 +249,14 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
 
     // The members report the same if the command runs on one of them.
     let output = user.ok(&["quorate", "explain", "q"]);
-    assert!(
-        output.contains("3 voters, 2 healthy, 2 needed: tolerates no failure"),
-        "{output}"
-    );
-    assert!(
-        output.contains("what looks wrong, and what to do"),
-        "{output}"
-    );
+    assert!(output.contains("3 voters, 2 healthy, 2 needed: tolerates no failure"), "{output}");
+    assert!(output.contains("what looks wrong, and what to do"), "{output}");
     let log = user.log();
-    let leader = cluster.status()["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
-    assert!(
-        log.contains(&format!("exec {leader} -c quorate -- quorate explain ")),
-        "{log}"
-    );
+    let leader = cluster.status()["leader"].as_str().expect("the cluster has a leader").to_owned();
+    assert!(log.contains(&format!("exec {leader} -c quorate -- quorate explain ")), "{log}");
 
     // With a quorum neither the plugin nor the operator starts a recovery.
-    let recover = [
-        "quorate",
-        "recover",
-        "q",
-        "--survivor=q-0",
-        "--cluster-id",
-        &id,
-    ];
+    let recover = ["quorate", "recover", "q", "--survivor=q-0", "--cluster-id", &id];
     let output = user.expect_error(&recover);
     assert!(
         output.contains("the quorum of q is not reported as lost; nothing was changed"),
@@ -304,9 +265,7 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
     assert!(annotation(&cluster.object()).is_null());
     let annotation_value = format!("quorate.dev/recover-from={id}/q-0");
     user.ok(&["annotate", "qc", "q", &annotation_value]);
-    cluster.until("the removal of the annotation", STEP, |object| {
-        annotation(object).is_null()
-    });
+    cluster.until("the removal of the annotation", STEP, |object| annotation(object).is_null());
     cluster.until_event("RecoveryRefused");
     operator.assert_permissions_suffice();
 }

@@ -149,10 +149,7 @@ impl<'a> Prometheus<'a> {
         let named = all.filter(|rule| alerts.is_empty() || alerts.contains(&text(&rule["name"])));
         let rules: Vec<Value> = named.cloned().collect();
         for alert in alerts {
-            assert!(
-                rules.iter().any(|rule| rule["name"] == *alert),
-                "no rule {alert}"
-            );
+            assert!(rules.iter().any(|rule| rule["name"] == *alert), "no rule {alert}");
         }
         rules
     }
@@ -181,10 +178,7 @@ impl<'a> Prometheus<'a> {
             else {
                 continue;
             };
-            for pod in pods
-                .iter()
-                .filter(|pod| selects(&service["spec"]["selector"], pod))
-            {
+            for pod in pods.iter().filter(|pod| selects(&service["spec"]["selector"], pod)) {
                 let mut labels =
                     json!({"namespace": self.cluster.ns.name, "pod": pod["metadata"]["name"]});
                 for label in items(&monitor["targetLabels"]).map(text) {
@@ -228,24 +222,15 @@ fn shortened(mut file: Value) -> Value {
 /// Prometheus expands a label that the alert does not have to nothing.
 fn assert_description_is_complete(rule: &Value) {
     let alert = &rule["alerts"][0];
-    for rest in text(&rule["annotations"]["description"])
-        .split("$labels.")
-        .skip(1)
-    {
+    for rest in text(&rule["annotations"]["description"]).split("$labels.").skip(1) {
         let label = rest.split(' ').next().unwrap_or_default();
-        assert!(
-            alert["labels"][label].is_string(),
-            "no label {label}: {alert}"
-        );
+        assert!(alert["labels"][label].is_string(), "no label {label}: {alert}");
     }
     assert!(!alert.to_string().contains("error expanding"), "{alert}");
 }
 
 fn none_of(rules: &[Value]) -> Result<(), String> {
-    rules
-        .is_empty()
-        .then_some(())
-        .ok_or_else(|| json!(rules).to_string())
+    rules.is_empty().then_some(()).ok_or_else(|| json!(rules).to_string())
 }
 
 fn selects(selector: &Value, object: &Value) -> bool {

@@ -11,10 +11,7 @@ impl Rng {
 
     /// `QUORATE_SEED_FIRST`, or a fixed seed. Tests print it.
     pub(crate) fn seed() -> u64 {
-        std::env::var("QUORATE_SEED_FIRST")
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(1)
+        std::env::var("QUORATE_SEED_FIRST").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
     }
 
     fn next(&mut self) -> u64 {

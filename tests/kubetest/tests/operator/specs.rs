@@ -134,9 +134,7 @@ fn value(rng: &mut Rng, schema: &Value, path: &str) -> Option<Value> {
 }
 
 fn fields(rng: &mut Rng, schema: &Value, path: &str) -> Map<String, Value> {
-    let properties = schema["properties"]
-        .as_object()
-        .expect("the schema has properties");
+    let properties = schema["properties"].as_object().expect("the schema has properties");
     let required = schema["required"].as_array().cloned().unwrap_or_default();
     let mut fields = Map::new();
     for (name, field) in properties {
@@ -144,11 +142,7 @@ fn fields(rng: &mut Rng, schema: &Value, path: &str) -> Map<String, Value> {
         if !needed && rng.one_in(3) {
             continue;
         }
-        let path = if path.is_empty() {
-            name.clone()
-        } else {
-            format!("{path}.{name}")
-        };
+        let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
         if let Some(value) = value(rng, field, &path) {
             fields.insert(name.clone(), value);
         }
@@ -158,9 +152,7 @@ fn fields(rng: &mut Rng, schema: &Value, path: &str) -> Map<String, Value> {
 
 fn word(rng: &mut Rng) -> String {
     let length = 1 + rng.below(9);
-    (0..length)
-        .map(|_| *rng.pick(&['a', 'b', 'c', 'x', 'y', 'z']))
-        .collect()
+    (0..length).map(|_| *rng.pick(&['a', 'b', 'c', 'x', 'y', 'z'])).collect()
 }
 
 /// Fields that are immutable, or whose change needs a storage driver.

@@ -49,19 +49,12 @@ fn stale_reads_cause_no_wrong_action() {
     operator.until_more_reconciles(reconciles);
     operator.proxy.serve_stale_reads(&[]);
     cluster.until_ready(5, STEP * 3);
-    assert_eq!(
-        cluster.object()["status"]["clusterID"],
-        before["status"]["clusterID"]
-    );
+    assert_eq!(cluster.object()["status"]["clusterID"], before["status"]["clusterID"]);
     for member in &members {
         assert!(cluster.members().contains(member), "{member} was removed");
     }
     cluster.assert_only_objects_of(5);
-    assert_eq!(
-        cluster.status()["nextMember"],
-        5,
-        "a member was created twice"
-    );
+    assert_eq!(cluster.status()["nextMember"], 5, "a member was created twice");
 
     // Scaling down removes members, while the operator still reads a Pod that was deleted.
     serve_stale_reads();
@@ -72,11 +65,7 @@ fn stale_reads_cause_no_wrong_action() {
     operator.proxy.serve_stale_reads(&[]);
     cluster.until_ready(3, STEP * 3);
     cluster.assert_only_objects_of(3);
-    assert_eq!(
-        cluster.status()["nextMember"],
-        5,
-        "a member was created again"
-    );
+    assert_eq!(cluster.status()["nextMember"], 5, "a member was created again");
     let mut seen = operator.proxy.seen();
     seen.retain(|one| one.at > since);
     assert_deletions_name_their_object(&seen);
@@ -127,15 +116,9 @@ fn conflicts_and_errors_of_the_api_server_only_cause_retries() {
     let seen = operator.proxy.seen();
     assert_deletions_name_their_object(&seen);
     let faults = operator.log().matches("injected by the test").count();
-    assert!(
-        faults > 0,
-        "no fault was injected in {} requests",
-        seen.len()
-    );
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    assert!(faults > 0, "no fault was injected in {} requests", seen.len());
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     calls.assert_one_at_a_time();
     assert_eq!(names(&cluster.list("pods")).len(), 3);
     assert_eq!(cluster.status()["nextMember"], goal);

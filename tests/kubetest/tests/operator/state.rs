@@ -33,11 +33,8 @@ const PLACEMENT_SELECTORS: [&str; 2] = [
 ];
 
 /// Start parameters of a member, which a member with data ignores.
-const START_FLAGS: [&str; 3] = [
-    "--initial-cluster=",
-    "--initial-cluster-state=",
-    "--initial-cluster-token=",
-];
+const START_FLAGS: [&str; 3] =
+    ["--initial-cluster=", "--initial-cluster-state=", "--initial-cluster-token="];
 
 /// Objects, command line options, member list and status, with members numbered from 0.
 pub(crate) fn end_state(cluster: &Cluster) -> Value {
@@ -93,11 +90,7 @@ fn number(member: &str) -> u64 {
 }
 
 fn comparable_objects(mut all: Vec<Value>) -> Value {
-    all.sort_by_key(|one| {
-        names(std::slice::from_ref(one))
-            .pop()
-            .map(|name| (number(&name), name))
-    });
+    all.sort_by_key(|one| names(std::slice::from_ref(one)).pop().map(|name| (number(&name), name)));
     Value::Array(all.into_iter().map(comparable).collect())
 }
 

@@ -44,10 +44,7 @@ pub(crate) fn resize_offline(cluster: &Cluster, size: &str) {
     claims.retain(|one| one["spec"]["resources"]["requests"] != one["status"]["capacity"]);
     assert!(claims.len() <= 1, "{:?} grow together", names(&claims));
     let pods = names(&cluster.list("pods"));
-    assert!(
-        pods.len() + 1 >= cluster.members().len(),
-        "only {pods:?} run"
-    );
+    assert!(pods.len() + 1 >= cluster.members().len(), "only {pods:?} run");
     let Some(claim) = names(&claims).pop() else {
         return;
     };
@@ -66,23 +63,12 @@ fn report_grown_device(cluster: &Cluster, claim: &str) {
 }
 
 fn report_capacity(cluster: &Cluster, claim: &str, size: &str) {
-    report(
-        cluster,
-        claim,
-        &json!({"conditions": null, "capacity": {"storage": size}}),
-    );
+    report(cluster, claim, &json!({"conditions": null, "capacity": {"storage": size}}));
 }
 
 fn report(cluster: &Cluster, claim: &str, status: &Value) {
     let patch = format!("--patch={}", json!({"status": status}));
-    cluster.kubectl(&[
-        "patch",
-        "pvc",
-        claim,
-        "--subresource=status",
-        "--type=merge",
-        &patch,
-    ]);
+    cluster.kubectl(&["patch", "pvc", claim, "--subresource=status", "--type=merge", &patch]);
 }
 
 /// Creates `standard`, whose volumes can grow, and `local-ssd`.
@@ -155,9 +141,7 @@ fn volumes_grow_and_are_replaced_one_at_a_time() {
         || cluster.etcdctl().json(&["endpoint", "status"])[0]["Status"]["dbSizeQuota"].clone();
     page.run("Raise the quota");
     cluster.until("advice", STEP, |object| {
-        object["status"]["blocked"]
-            .to_string()
-            .contains("expansion to Replace")
+        object["status"]["blocked"].to_string().contains("expansion to Replace")
     });
     assert_eq!(quota(), 2_i64 << 30);
     page.run("Classes without expansion");
@@ -190,9 +174,7 @@ fn a_cluster_without_claims_keeps_its_data_while_pods_are_replaced() {
         cluster.until_ready(3, STEP * 2);
         while_writing(&cluster, 3, "lost Pod", || {
             cluster.kubectl(&["delete", "pod", "q-1"]);
-            cluster.until("a replacement", STEP, |_| {
-                cluster.members() == ["q-2", "q-3", "q-4"]
-            });
+            cluster.until("a replacement", STEP, |_| cluster.members() == ["q-2", "q-3", "q-4"]);
         });
     }
     assert_eq!(cluster.etcdctl().ok(&["get", "first"]), "first\nkept\n");

@@ -82,10 +82,7 @@ enum Failure {
 impl From<client::Error> for Failure {
     fn from(error: client::Error) -> Self {
         match error {
-            client::Error::Status {
-                code: UNAVAILABLE,
-                text,
-            } => Self::Unavailable(text),
+            client::Error::Status { code: UNAVAILABLE, text } => Self::Unavailable(text),
             other => Self::Rejected(other.to_string()),
         }
     }
@@ -214,9 +211,7 @@ impl Application {
                 eventually(&format!("the current {key} of {name}"), STEP, || {
                     let mounted = std::fs::read_to_string(dir.join(key)).unwrap_or_default();
                     let is_current = mounted == secret(cluster, name, key);
-                    is_current
-                        .then_some(())
-                        .ok_or(format!("{} has another", dir.display()))
+                    is_current.then_some(()).ok_or(format!("{} has another", dir.display()))
                 });
             }
         }
@@ -261,8 +256,7 @@ impl Client {
             value: bytes::Bytes::from(number.to_string()),
             ..pb::PutRequest::default()
         };
-        self.connection
-            .take_if(|_| number.is_multiple_of(WRITES_PER_CONNECTION));
+        self.connection.take_if(|_| number.is_multiple_of(WRITES_PER_CONNECTION));
         let mut failures = Vec::new();
         while begin.elapsed() < TIMEOUT {
             match self.send(&request, failures.len()).await {
@@ -304,9 +298,7 @@ impl Client {
         let connected = Connection::open_with(&endpoint, &security);
         match tokio::time::timeout(Duration::from_secs(1), connected).await {
             Ok(connected) => Ok(connected?),
-            Err(_) => Err(Failure::Unavailable(format!(
-                "{endpoint}: no connection in time"
-            ))),
+            Err(_) => Err(Failure::Unavailable(format!("{endpoint}: no connection in time"))),
         }
     }
 }
@@ -346,10 +338,7 @@ fn until_secret(cluster: &Cluster, name: &str, key: &str, holds: impl Fn(&str) -
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(500));
-        Err(format!(
-            "it has not changed: {}",
-            cluster.status()["blocked"]
-        ))
+        Err(format!("it has not changed: {}", cluster.status()["blocked"]))
     });
 }
 
@@ -380,10 +369,7 @@ pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
     let endpoints = cluster.until_endpoints().into_iter();
     let endpoints: Vec<String> = endpoints.map(|one| format!("https://{one}")).collect();
     let etcdctl = testkit::Etcdctl::new(&endpoints).expect("etcdctl was found before");
-    etcdctl
-        .flag("--cacert", &ca)
-        .flag("--cert", &cert)
-        .flag("--key", &key)
+    etcdctl.flag("--cacert", &ca).flag("--cert", &cert).flag("--key", &key)
 }
 
 /// Writes the Secrets `server`, `shop` and `quorate-operator` with certificates of a new authority.
@@ -392,17 +378,9 @@ fn give_certificates(cluster: &Cluster, authority: &str) {
     let authority = testkit::pki::Authority::new(dir.path(), authority);
     let addresses = &tls_of(cluster, &json!({}))["extraNames"];
     let names = ["q", "q-peers", "*.q-peers"].map(|name| format!("{name}.{namespace}.svc"));
-    let addresses = addresses
-        .as_array()
-        .expect("a list")
-        .iter()
-        .filter_map(|one| one.as_str());
+    let addresses = addresses.as_array().expect("a list").iter().filter_map(|one| one.as_str());
     let of_members: Vec<&str> = addresses.chain(names.iter().map(String::as_str)).collect();
-    for (name, hosts) in [
-        ("server", &of_members[..]),
-        ("shop", &[]),
-        ("quorate-operator", &[]),
-    ] {
+    for (name, hosts) in [("server", &of_members[..]), ("shop", &[]), ("quorate-operator", &[])] {
         let files = authority.issue(&testkit::pki::Request {
             common_name: name,
             hosts,
@@ -467,17 +445,12 @@ fn a_new_cluster_with_tls_accepts_only_clients_with_its_certificate() {
             assert!(url.starts_with("https://"), "{member}");
         }
     }
-    let plain = cluster
-        .etcdctl()
-        .run(&["--command-timeout=1s", "get", "key"]);
+    let plain = cluster.etcdctl().run(&["--command-timeout=1s", "get", "key"]);
     assert!(!plain.status.success(), "a client without TLS was served");
 
     let user = crate::plugin::User::of(world, &cluster.ns.name);
     let report = user.ok(&["quorate", "status", "q"]);
-    assert!(
-        report.contains("q, namespace") && report.contains(": ready"),
-        "{report}"
-    );
+    assert!(report.contains("q, namespace") && report.contains(": ready"), "{report}");
     operator.assert_permissions_suffice();
 }
 
@@ -568,12 +541,8 @@ fn an_adoption_with_the_wrong_tls_setting_can_be_corrected() {
         cluster.apply(&spec);
         cluster.until("three running Pods without a quorum", STEP, |object| {
             let pods = cluster.list("pods").into_iter();
-            pods.filter(|pod| pod["status"]["phase"] == "Running")
-                .count()
-                == 3
-                && object["status"]["waiting"]
-                    .to_string()
-                    .contains("spec.tls.enabled")
+            pods.filter(|pod| pod["status"]["phase"] == "Running").count() == 3
+                && object["status"]["waiting"].to_string().contains("spec.tls.enabled")
         });
         cluster.patch(&json!({"tls": {"enabled": had_tls}}));
         until_transport(&cluster, if had_tls { "TLS" } else { "Plain" });
@@ -583,11 +552,7 @@ fn an_adoption_with_the_wrong_tls_setting_can_be_corrected() {
 
 /// Waits until all members accept these connections, and the cluster is ready.
 pub(crate) fn until_transport(cluster: &Cluster, transport: &str) {
-    let expected = if transport == "Plain" {
-        Value::Null
-    } else {
-        json!(transport)
-    };
+    let expected = if transport == "Plain" { Value::Null } else { json!(transport) };
     cluster.until(&format!("the transport {transport}"), STEP * 5, |object| {
         let pods = cluster.list("pods");
         let runs =

@@ -53,9 +53,7 @@ impl World {
 
     /// Runs kubectl, which must succeed.
     pub(crate) fn kubectl(&self, words: &[&str]) -> String {
-        self.control
-            .kubectl(words)
-            .unwrap_or_else(|error| panic!("{error}"))
+        self.control.kubectl(words).unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Applies an object. Returns the output of kubectl, or its error.
@@ -92,14 +90,8 @@ pub(crate) fn apply(kubeconfig: &Path, object: &serde_json::Value) -> Result<Str
 /// skipped.
 pub(crate) fn world(test: &str) -> Option<&'static World> {
     static WORLD: OnceLock<World> = OnceLock::new();
-    let needed = [
-        "etcd",
-        "etcdctl",
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kubectl",
-        "kubeload",
-    ];
+    let needed =
+        ["etcd", "etcdctl", "kube-apiserver", "kube-controller-manager", "kubectl", "kubeload"];
     if let Some(missing) = needed.iter().find(|program| tool(program).is_none()) {
         report_skipped_test(test, &format!("{missing} is missing; run `make tools`"));
         return None;
@@ -132,11 +124,7 @@ pub(crate) fn run_on_spawner<T: Send + 'static>(job: impl FnOnce() -> T + Send +
 fn start() -> World {
     let (cluster, control) = run_on_spawner(|| {
         let on_quorate = std::env::var("QUORATE_KUBE_STORE").is_ok_and(|value| value == "quorate");
-        let spec = if on_quorate {
-            Spec::of(Kind::Quorate, 3)
-        } else {
-            Spec::of(Kind::Etcd, 1)
-        };
+        let spec = if on_quorate { Spec::of(Kind::Quorate, 3) } else { Spec::of(Kind::Etcd, 1) };
         let cluster = Cluster::start(&spec).expect("the tools were found before");
         // The garbage collector rarely discovers new CRDs, so they are installed before it starts.
         let control = Control::start_with(&cluster, Cache::Default, CONTROLLERS, install_crds);
@@ -155,14 +143,7 @@ fn start() -> World {
         .expect("the runtime can be created");
     let client = runtime.block_on(client_of(&control.kubeconfig));
     let kubelet = Kubelet::start(&runtime, client.clone(), dir.join("kubelet"));
-    World {
-        client,
-        kubelet,
-        control,
-        store: store_client,
-        runtime,
-        dir,
-    }
+    World { client, kubelet, control, store: store_client, runtime, dir }
 }
 
 /// A client with the permissions of a kubeconfig.
@@ -179,9 +160,7 @@ fn install_crds(kubeconfig: &Path) {
     if !crds.exists() {
         return;
     }
-    let output = run(kubectl(kubeconfig)
-        .args(["apply", "--server-side", "-f"])
-        .arg(&crds));
+    let output = run(kubectl(kubeconfig).args(["apply", "--server-side", "-f"]).arg(&crds));
     assert!(output.contains("quorateclusters"), "{output}");
     eventually("the CRDs", Duration::from_secs(20), || {
         let output = kubectl(kubeconfig)
@@ -242,11 +221,7 @@ impl Ns {
         let mut name = format!("{word}-{}", std::process::id());
         // Several tests may choose the same word.
         static USED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-        while !USED
-            .lock()
-            .expect("the mutex is not poisoned")
-            .insert(name.clone())
-        {
+        while !USED.lock().expect("the mutex is not poisoned").insert(name.clone()) {
             name.push('x');
         }
         Self::named(world, name)
@@ -260,24 +235,16 @@ impl Ns {
             .wait(namespaces.patch(&name, &PatchParams::apply("kubectl"), &Patch::Apply(object)))
             .expect("the namespace is accepted");
         let accounts = Api::<ServiceAccount>::namespaced(world.client.clone(), &name);
-        eventually(
-            "the default ServiceAccount",
-            Duration::from_secs(20),
-            || {
-                world
-                    .wait(accounts.get("default"))
-                    .map_err(|error| error.to_string())
-            },
-        );
+        eventually("the default ServiceAccount", Duration::from_secs(20), || {
+            world.wait(accounts.get("default")).map_err(|error| error.to_string())
+        });
         Self { name, world }
     }
 
     /// Does not wait, because the control plane stops with the last test.
     async fn delete(&self) -> kube::Result<()> {
         let client = &self.world.client;
-        Api::<Namespace>::all(client.clone())
-            .delete(&self.name, &DeleteParams::default())
-            .await?;
+        Api::<Namespace>::all(client.clone()).delete(&self.name, &DeleteParams::default()).await?;
         // Objects with the finalizer of a stopped operator would never be deleted, and the namespace
         // controller would retry without end, which adds up with a hundred namespaces.
         let patch = Patch::Merge(serde_json::json!({"metadata": {"finalizers": null}}));
@@ -289,9 +256,7 @@ impl Ns {
             let api = Api::<DynamicObject>::namespaced_with(client.clone(), &self.name, &kind);
             for object in api.list(&ListParams::default()).await? {
                 // It may have been deleted since.
-                let _ = api
-                    .patch(&object.name_any(), &PatchParams::default(), &patch)
-                    .await;
+                let _ = api.patch(&object.name_any(), &PatchParams::default(), &patch).await;
             }
         }
         Ok(())

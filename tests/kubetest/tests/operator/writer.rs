@@ -69,17 +69,9 @@ impl Writer {
             Arc::clone(&stop),
             Arc::clone(&count),
         ));
-        let voters = world.handle().spawn(count_voters(
-            world.kubelet.clone(),
-            namespace,
-            Arc::clone(&stop),
-        ));
-        Self {
-            stop,
-            count,
-            task,
-            voters,
-        }
+        let voters =
+            world.handle().spawn(count_voters(world.kubelet.clone(), namespace, Arc::clone(&stop)));
+        Self { stop, count, task, voters }
     }
 
     /// Waits for more acknowledged writes, so that an earlier outage is over and was measured.
@@ -87,11 +79,7 @@ impl Writer {
         let goal = self.count.load(Ordering::Relaxed) + writes;
         testkit::eventually("more acknowledged writes", RECOVERY_TIMEOUT, || {
             let count = self.count.load(Ordering::Relaxed);
-            if count >= goal {
-                Ok(())
-            } else {
-                Err(format!("{count} of {goal} writes"))
-            }
+            if count >= goal { Ok(()) } else { Err(format!("{count} of {goal} writes")) }
         });
     }
 
@@ -122,10 +110,7 @@ impl Writer {
                 .trim()
                 .parse()
                 .unwrap_or_else(|_| panic!("{key} is {found:?}, {value} was acknowledged"));
-            assert!(
-                found >= *value,
-                "{key} is {found}, {value} was acknowledged"
-            );
+            assert!(found >= *value, "{key} is {found}, {value} was acknowledged");
         }
         (written, voters)
     }

@@ -97,12 +97,7 @@ impl Clients {
                 runtime().spawn(one.run(stop.clone()))
             })
             .collect();
-        Self {
-            began,
-            stop,
-            history,
-            tasks,
-        }
+        Self { began, stop, history, tasks }
     }
 
     /// The current time on the clock of the history.
@@ -149,10 +144,7 @@ impl Client {
                 _ => self.swap(client, key, value).await,
             };
             let known = operation.known;
-            self.history
-                .lock()
-                .expect("no client panicked")
-                .push(operation);
+            self.history.lock().expect("no client panicked").push(operation);
             tokio::time::sleep(if known { PAUSE } else { 10 * PAUSE }).await;
         }
     }
@@ -186,10 +178,7 @@ impl Client {
         if let Ok(response) = client.put(put).await {
             operation.known = true;
             operation.found = true;
-            operation.revision = response
-                .into_inner()
-                .header
-                .map_or(0, |header| header.revision);
+            operation.revision = response.into_inner().header.map_or(0, |header| header.revision);
             operation.end = self.now();
         }
         operation
@@ -197,10 +186,7 @@ impl Client {
 
     async fn get(&self, mut client: KvClient<Channel>, key: String) -> Operation {
         let mut operation = self.operation(key.clone(), "get", String::new());
-        let range = pb::RangeRequest {
-            key: key.into_bytes().into(),
-            ..Default::default()
-        };
+        let range = pb::RangeRequest { key: key.into_bytes().into(), ..Default::default() };
         if let Ok(response) = client.range(range).await {
             operation.known = true;
             operation.end = self.now();
@@ -245,11 +231,7 @@ impl Client {
                 ..Default::default()
             },
         };
-        let put = pb::PutRequest {
-            key: bytes,
-            value: bytes_of(&value),
-            ..Default::default()
-        };
+        let put = pb::PutRequest { key: bytes, value: bytes_of(&value), ..Default::default() };
         let txn = pb::TxnRequest {
             compare: vec![compare],
             success: vec![pb::RequestOp {

@@ -121,10 +121,7 @@ async fn write_static_keys(client: &mut KvClient<Channel>) {
 async fn compact(mut client: KvClient<Channel>, stop: Arc<AtomicBool>) -> Result<[u64; 3], String> {
     let (mut count, mut compacted) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
-        let range = pb::RangeRequest {
-            key: key_name(0).into(),
-            ..Default::default()
-        };
+        let range = pb::RangeRequest { key: key_name(0).into(), ..Default::default() };
         let response = client.range(range).await;
         let response = response.map_err(|e| format!("a read of the current revision: {e}"))?;
         let revision = response.into_inner().header.unwrap_or_default().revision;
@@ -132,10 +129,7 @@ async fn compact(mut client: KvClient<Channel>, stop: Arc<AtomicBool>) -> Result
         if revision == compacted {
             continue;
         }
-        let request = pb::CompactionRequest {
-            revision,
-            ..Default::default()
-        };
+        let request = pb::CompactionRequest { revision, ..Default::default() };
         let response = client.compact(request).await;
         response
             .map_err(|e| format!("a compaction at {revision} after one at {compacted}: {e}"))?;
@@ -212,16 +206,9 @@ async fn read_all(
             ..Default::default()
         })),
     };
-    let static_keys = pb::Compare {
-        key: "s/".into(),
-        range_end: "s0".into(),
-        ..compare(0)
-    };
+    let static_keys = pb::Compare { key: "s/".into(), range_end: "s0".into(), ..compare(0) };
     let txn = pb::TxnRequest {
-        compare: [static_keys]
-            .into_iter()
-            .chain((0..KEYS).map(compare))
-            .collect(),
+        compare: [static_keys].into_iter().chain((0..KEYS).map(compare)).collect(),
         success: (0..KEYS).map(range).collect(),
         failure: vec![],
     };
@@ -237,10 +224,7 @@ async fn read_all(
         let Some(pb::response_op::Response::ResponseRange(range)) = &one.response else {
             return Err(format!("key {key} has no range in the response"));
         };
-        let value = range
-            .kvs
-            .first()
-            .map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
+        let value = range.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
         value
             .and_then(|value| value.parse().ok())
             .ok_or_else(|| format!("key {key} is missing at revision {revision}"))

@@ -120,10 +120,7 @@ async fn hold_lease(shared: Arc<Shared>, mut rng: u64) {
 
 /// Returns the ID and the TTL.
 async fn grant(channel: Channel) -> Result<(i64, i64), Status> {
-    let request = pb::LeaseGrantRequest {
-        id: 0,
-        ttl: TTL_SECONDS,
-    };
+    let request = pb::LeaseGrantRequest { id: 0, ttl: TTL_SECONDS };
     let granted = LeaseClient::new(channel).lease_grant(request).await?;
     let granted = granted.into_inner();
     Ok((granted.id, granted.ttl))

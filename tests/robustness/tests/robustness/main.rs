@@ -89,9 +89,7 @@ fn a_history_under_kills_is_linearizable_and_watches_are_complete() {
         leaderless[leaderless.len() / 2] <= LEADERLESS_MAX,
         "seed {seed}: elections take too long: {leaderless:?}"
     );
-    let renewed = holders
-        .finish()
-        .unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
+    let renewed = holders.finish().unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
     assert!(renewed > 20, "only {renewed} leases were renewed");
 
     let events = watcher.finish(&endpoints);
@@ -100,14 +98,12 @@ fn a_history_under_kills_is_linearizable_and_watches_are_complete() {
     }
     check_linearizable(&checker, &history, seed, cluster.dir());
     for endpoint in &endpoints {
-        eventually(
-            "expiry of all leases",
-            Duration::from_secs(30),
-            || match leases::count(endpoint) {
+        eventually("expiry of all leases", Duration::from_secs(30), || {
+            match leases::count(endpoint) {
                 Ok(0) => Ok(()),
                 count => Err(format!("{endpoint} has {count:?}")),
-            },
-        );
+            }
+        });
     }
 }
 
@@ -148,18 +144,10 @@ fn detects_a_long_time_without_a_leader() {
         end,
     };
     // One write was in flight at the kill, and one got no response.
-    let history = [
-        write(1, 5, true),
-        write(3, 6, false),
-        write(4, 90, true),
-        write(50, 80, true),
-    ];
+    let history = [write(1, 5, true), write(3, 6, false), write(4, 90, true), write(50, 80, true)];
     let found = leaderless(&history, &[2, 40, 70]);
     assert_eq!(found[..2], [40, 78].map(Duration::from_nanos));
-    assert!(
-        found[2] > LEADERLESS_MAX,
-        "there is no write after the last time"
-    );
+    assert!(found[2] > LEADERLESS_MAX, "there is no write after the last time");
 }
 
 /// Checks the events of two watches: one that ran during the kills, and one over the finished
@@ -168,10 +156,7 @@ fn detects_a_long_time_without_a_leader() {
 fn check_watch(events: &Watched, history: &[Operation]) -> Result<(), String> {
     // No other client writes here, and each write changes one key, so the revisions are
     // consecutive.
-    for (which, events) in [
-        ("during the kills", &events.during),
-        ("afterwards", &events.after),
-    ] {
+    for (which, events) in [("during the kills", &events.during), ("afterwards", &events.after)] {
         for pair in events.windows(2) {
             let (expected, found) = (pair[0].revision + 1, pair[1].revision);
             let what = match found.cmp(&expected) {
@@ -201,9 +186,7 @@ fn check_watch(events: &Watched, history: &[Operation]) -> Result<(), String> {
     let mut values = std::collections::HashMap::new();
     for event in &events.after {
         if let Some(first) = values.insert(event.value.as_str(), event) {
-            return Err(format!(
-                "a write was applied twice: {first:?}, and again {event:?}"
-            ));
+            return Err(format!("a write was applied twice: {first:?}, and again {event:?}"));
         }
     }
     let written: std::collections::HashMap<(&str, i64), &str> = events
@@ -236,10 +219,7 @@ fn check_linearizable(
         writeln!(file, "{}", operation.to_json()).expect("the file is writable");
     }
     file.into_inner().expect("the file is writable");
-    let output = Command::new(checker)
-        .arg(&path)
-        .output()
-        .expect("historycheck starts");
+    let output = Command::new(checker).arg(&path).output().expect("historycheck starts");
     let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
         let kept = std::env::temp_dir().join(format!("quorate-history-{seed}.jsonl"));
@@ -276,10 +256,7 @@ fn detects_gaps_duplicates_and_a_wrong_order_in_watches() {
     let history: Vec<Operation> = (2..8).map(put).collect();
     let correct: Vec<Event> = (2..8).map(event).collect();
     let check = |during: &[Event], after: &[Event]| {
-        let seen = Watched {
-            during: during.to_vec(),
-            after: after.to_vec(),
-        };
+        let seen = Watched { during: during.to_vec(), after: after.to_vec() };
         check_watch(&seen, &history)
     };
     assert_eq!(check(&correct, &correct), Ok(()));
@@ -296,11 +273,7 @@ fn detects_gaps_duplicates_and_a_wrong_order_in_watches() {
             changed(|events| drop(events.remove(0))),
             "where the later one received",
         ),
-        (
-            "no last event",
-            changed(|events| drop(events.pop())),
-            "5 events, the later one 6",
-        ),
+        ("no last event", changed(|events| drop(events.pop())), "5 events, the later one 6"),
         (
             "a duplicate",
             changed(|events| events.insert(3, events[2].clone())),
@@ -326,10 +299,7 @@ fn detects_gaps_duplicates_and_a_wrong_order_in_watches() {
 
     // Both watches agree, but one write was applied again after the others.
     let mut twice = correct.clone();
-    twice.push(Event {
-        revision: 8,
-        ..correct[1].clone()
-    });
+    twice.push(Event { revision: 8, ..correct[1].clone() });
     let error = check(&twice, &twice).expect_err("a write that was applied twice");
     assert!(error.contains("applied twice"), "{error}");
 }
@@ -364,48 +334,21 @@ fn historycheck_detects_a_stale_read_and_a_lost_write() {
         let path = dir.join("h.jsonl");
         let lines: Vec<String> = history.iter().map(Operation::to_json).collect();
         std::fs::write(&path, lines.join("\n")).expect("the directory is writable");
-        let code = Command::new(&checker)
-            .arg(&path)
-            .output()
-            .expect("historycheck starts")
-            .status
-            .code();
+        let code =
+            Command::new(&checker).arg(&path).output().expect("historycheck starts").status.code();
         std::fs::remove_dir_all(&dir).expect("the directory is writable");
         code
     };
-    assert_eq!(
-        check(&[put("a", 1, 2), put("b", 3, 4), get("b", 5, 6)]),
-        Some(0)
-    );
-    assert_eq!(
-        check(&[put("a", 1, 2), put("b", 3, 4), get("a", 5, 6)]),
-        Some(1),
-        "a stale read"
-    );
-    assert_eq!(
-        check(&[put("a", 1, 2), get("", 3, 4)]),
-        Some(1),
-        "a lost write"
-    );
-    let unknown = Operation {
-        known: false,
-        ..put("b", 3, 4)
-    };
-    assert_eq!(
-        check(&[put("a", 1, 2), unknown.clone(), get("a", 5, 6)]),
-        Some(0)
-    );
-    assert_eq!(
-        check(&[put("a", 1, 2), unknown, get("b", 5, 6), get("a", 7, 8)]),
-        Some(1)
-    );
+    assert_eq!(check(&[put("a", 1, 2), put("b", 3, 4), get("b", 5, 6)]), Some(0));
+    assert_eq!(check(&[put("a", 1, 2), put("b", 3, 4), get("a", 5, 6)]), Some(1), "a stale read");
+    assert_eq!(check(&[put("a", 1, 2), get("", 3, 4)]), Some(1), "a lost write");
+    let unknown = Operation { known: false, ..put("b", 3, 4) };
+    assert_eq!(check(&[put("a", 1, 2), unknown.clone(), get("a", 5, 6)]), Some(0));
+    assert_eq!(check(&[put("a", 1, 2), unknown, get("b", 5, 6), get("a", 7, 8)]), Some(1));
 }
 
 fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(default)
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 /// splitmix64. The same seed gives the same kills.

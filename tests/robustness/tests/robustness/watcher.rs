@@ -38,11 +38,7 @@ impl Watcher {
         let until = Arc::new(AtomicI64::new(i64::MAX));
         let channels: Vec<Channel> = endpoints.iter().map(|one| channel(one)).collect();
         let task = runtime().spawn(watch_until(channels, events.clone(), until.clone()));
-        Self {
-            events,
-            until,
-            task,
-        }
+        Self { events, until, task }
     }
 
     /// Waits until the watch has received all events, then watches everything again from the first
@@ -62,12 +58,7 @@ impl Watcher {
             };
             runtime()
                 .block_on(client.put(put))
-                .map(|response| {
-                    response
-                        .into_inner()
-                        .header
-                        .map_or(0, |header| header.revision)
-                })
+                .map(|response| response.into_inner().header.map_or(0, |header| header.revision))
                 .map_err(|status| status.to_string())
         });
         self.until.store(last, Ordering::Relaxed);
@@ -76,11 +67,7 @@ impl Watcher {
 
         let again: Arc<Mutex<Vec<Event>>> = Arc::default();
         let one = vec![channel(&endpoints[endpoints.len() - 1])];
-        runtime().block_on(watch_until(
-            one,
-            again.clone(),
-            Arc::new(AtomicI64::new(last)),
-        ));
+        runtime().block_on(watch_until(one, again.clone(), Arc::new(AtomicI64::new(last))));
         let after = std::mem::take(&mut *again.lock().expect("not poisoned"));
         Watched { during, after }
     }
@@ -98,11 +85,7 @@ async fn watch_until(
         let channel = channels[next_channel % channels.len()].clone();
         next_channel += 1;
         let _ = one_stream(channel, &events, &until).await;
-        let seen = events
-            .lock()
-            .expect("not poisoned")
-            .last()
-            .map_or(0, |event| event.revision);
+        let seen = events.lock().expect("not poisoned").last().map_or(0, |event| event.revision);
         if seen >= until.load(Ordering::Relaxed) {
             return;
         }
@@ -115,11 +98,7 @@ async fn one_stream(
     events: &Mutex<Vec<Event>>,
     until: &AtomicI64,
 ) -> Result<(), tonic::Status> {
-    let next = events
-        .lock()
-        .expect("not poisoned")
-        .last()
-        .map_or(1, |event| event.revision + 1);
+    let next = events.lock().expect("not poisoned").last().map_or(1, |event| event.revision + 1);
     let create = pb::WatchCreateRequest {
         key: b"r/".to_vec().into(),
         range_end: b"r0".to_vec().into(),
@@ -132,10 +111,7 @@ async fn one_stream(
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     let _ = requests.send(request).await;
     let outgoing = tokio_stream::wrappers::ReceiverStream::new(receiver);
-    let mut stream = WatchClient::new(channel)
-        .watch(outgoing)
-        .await?
-        .into_inner();
+    let mut stream = WatchClient::new(channel).watch(outgoing).await?.into_inner();
     loop {
         // A stream to a member that is cut off may stay silent, so switch to another one after a
         // while.

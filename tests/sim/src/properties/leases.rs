@@ -23,10 +23,7 @@ impl Leases {
     /// Called when a holder receives a response. The lease must exist until `until_us`.
     pub(super) fn valid_until(&mut self, lease: i64, until_us: u64) -> Checked {
         if self.revoked.contains(&lease) {
-            return Err(violation(
-                lease,
-                "was renewed after its revoke was committed",
-            ));
+            return Err(violation(lease, "was renewed after its revoke was committed"));
         }
         let until = self.until_us.entry(lease).or_default();
         *until = until_us.max(*until);

@@ -68,10 +68,7 @@ pub(super) struct Linearizability {
 
 impl Linearizability {
     pub(super) fn send_request(&mut self, request: ClientRequest) -> Operation {
-        Operation {
-            request,
-            floor: self.received_max,
-        }
+        Operation { request, floor: self.received_max }
     }
 
     pub(super) fn check_response(
@@ -94,10 +91,7 @@ impl Linearizability {
             }
             CheckedResponse::Read { revision, value } => {
                 let ClientRequest::Get { key } = &operation.request else {
-                    return wrong(format!(
-                        "{:?} got the response of a read",
-                        operation.request
-                    ));
+                    return wrong(format!("{:?} got the response of a read", operation.request));
                 };
                 let expected = model.value(key, *revision);
                 if expected != value.as_ref() {

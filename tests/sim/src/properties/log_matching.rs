@@ -28,12 +28,7 @@ pub(crate) struct Mirror {
 
 impl Mirror {
     pub(super) fn new(begin: u64, begin_chain: u64) -> Mirror {
-        Mirror {
-            begin,
-            begin_chain,
-            links: Vec::new(),
-            published: begin,
-        }
+        Mirror { begin, begin_chain, links: Vec::new(), published: begin }
     }
 
     /// The link at `index`; `None` if the log does not contain it.
@@ -81,9 +76,7 @@ impl LogMatching {
                 ));
             };
             let link = link(before, entry);
-            mirror
-                .links
-                .truncate((entry.index - mirror.begin - 1) as usize);
+            mirror.links.truncate((entry.index - mirror.begin - 1) as usize);
             mirror.links.push((entry.term, link));
             mirror.published = mirror.published.min(entry.index - 1);
         }

@@ -36,10 +36,7 @@ pub struct Violation {
 
 impl Violation {
     pub fn new(property: &'static str, description: impl Into<String>) -> Violation {
-        Violation {
-            property,
-            description: description.into(),
-        }
+        Violation { property, description: description.into() }
     }
 }
 

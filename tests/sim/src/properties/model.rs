@@ -22,11 +22,7 @@ pub(crate) struct Model {
 
 impl Default for Model {
     fn default() -> Model {
-        Model {
-            revision: FIRST_REVISION,
-            keys: BTreeMap::new(),
-            writes: BTreeMap::new(),
-        }
+        Model { revision: FIRST_REVISION, keys: BTreeMap::new(), writes: BTreeMap::new() }
     }
 }
 

@@ -45,8 +45,5 @@ impl StateMachineSafety {
 
 fn digest_of(entry: &Entry) -> u64 {
     let head = digest(&entry.term.to_le_bytes());
-    digest_on(
-        digest_on(head, &entry.entry_type.to_le_bytes()),
-        &entry.data,
-    )
+    digest_on(digest_on(head, &entry.entry_type.to_le_bytes()), &entry.data)
 }

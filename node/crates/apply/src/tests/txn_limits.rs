@@ -13,9 +13,7 @@ use crate::check::{
 };
 
 fn op(request: Request) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
-    }
+    pb::RequestOp { request: Some(request) }
 }
 
 /// A transaction with `depth` levels around `inner`.
@@ -45,10 +43,7 @@ fn all_modified(result: CompareResult, revision: i64) -> pb::Compare {
 }
 
 fn request(txn: pb::TxnRequest) -> InternalRaftRequest {
-    InternalRaftRequest {
-        txn: Some(txn),
-        ..InternalRaftRequest::default()
-    }
+    InternalRaftRequest { txn: Some(txn), ..InternalRaftRequest::default() }
 }
 
 /// An etcd member with a large `--max-txn-ops` accepts this. The data of all members must be equal.
@@ -145,11 +140,7 @@ fn the_keys_that_a_transaction_visits_are_limited() {
     assert_eq!(check(compares(1)), Ok(TXN_VISITED_KEYS_MAX / 2 + 1));
     let error = check(nested(3, compares(2))).expect_err("too many keys");
     assert_eq!(error.without_reason(), &api::Error::TooManyOps);
-    assert_eq!(
-        check(compares(2)),
-        Ok(TXN_VISITED_KEYS_MAX + 2),
-        "read-only"
-    );
+    assert_eq!(check(compares(2)), Ok(TXN_VISITED_KEYS_MAX + 2), "read-only");
     let mut counts = with_put("k");
     let count = op(Request::RequestRange(pb::RangeRequest {
         key: "a".into(),
@@ -200,25 +191,13 @@ fn a_comparison_over_a_range_holds_for_every_key_and_stops_at_the_first_that_fai
     let mvcc = node.applier.mvcc().clone();
     let compare = |compare: pb::Compare| {
         let pairs = Pairs::default();
-        let txn = pb::TxnRequest {
-            compare: vec![compare],
-            ..pb::TxnRequest::default()
-        };
-        let view = MeteredView {
-            view: &*mvcc,
-            meter: &pairs,
-        };
+        let txn = pb::TxnRequest { compare: vec![compare], ..pb::TxnRequest::default() };
+        let view = MeteredView { view: &*mvcc, meter: &pairs };
         let succeeded = read_only_txn(&view, &txn).expect("a read").succeeded;
         (succeeded, pairs.0.get() as i64)
     };
-    assert_eq!(
-        compare(all_modified(CompareResult::Greater, 1)),
-        (true, KEYS)
-    );
-    assert_eq!(
-        compare(all_modified(CompareResult::Less, last)),
-        (false, KEYS)
-    );
+    assert_eq!(compare(all_modified(CompareResult::Greater, 1)), (true, KEYS));
+    assert_eq!(compare(all_modified(CompareResult::Less, last)), (false, KEYS));
     let (succeeded, visited) = compare(all_modified(CompareResult::Greater, 2));
     assert!(!succeeded && visited <= 64, "{visited} keys were read");
     // Values and leases are not in the index.

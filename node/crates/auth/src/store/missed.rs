@@ -18,10 +18,7 @@ pub(super) fn are_all_visible(old: &State, new: &State) -> bool {
 
 /// A lower bound: no change may be counted twice, or it could hide another one.
 fn user_changes(old: &State, new: &State) -> usize {
-    let deleted = old
-        .users
-        .keys()
-        .filter(|name| !new.users.contains_key(*name));
+    let deleted = old.users.keys().filter(|name| !new.users.contains_key(*name));
     let mut changes = deleted.count();
     // The deletion of a role revokes it from any number of users, so all revokes count as one.
     let mut has_revoke = false;
@@ -36,11 +33,7 @@ fn user_changes(old: &State, new: &State) -> usize {
             }
         }
         let known: BTreeSet<&String> = before.iter().flat_map(|user| &user.record.roles).collect();
-        let granted = after
-            .record
-            .roles
-            .iter()
-            .filter(|role| !known.contains(role));
+        let granted = after.record.roles.iter().filter(|role| !known.contains(role));
         changes += granted.count();
     }
     changes + usize::from(has_revoke)
@@ -51,10 +44,7 @@ fn role_changes(old: &State, new: &State) -> usize {
     fn range(permission: &Permission) -> (&[u8], &[u8]) {
         (&permission.key, &permission.range_end)
     }
-    let deleted = old
-        .roles
-        .keys()
-        .filter(|name| !new.roles.contains_key(*name));
+    let deleted = old.roles.keys().filter(|name| !new.roles.contains_key(*name));
     let mut changes = deleted.count();
     for (name, after) in &new.roles {
         let Some(before) = old.roles.get(name) else {
@@ -63,9 +53,7 @@ fn role_changes(old: &State, new: &State) -> usize {
         };
         let known = before.iter().map(|known| (range(known), known.perm_type));
         let known: BTreeSet<_> = known.collect();
-        let granted = after
-            .iter()
-            .filter(|kept| !known.contains(&(range(kept), kept.perm_type)));
+        let granted = after.iter().filter(|kept| !known.contains(&(range(kept), kept.perm_type)));
         // A role that is deleted and added again loses any number of ranges.
         let kept: BTreeSet<_> = after.iter().map(range).collect();
         let has_revoke = before.iter().any(|known| !kept.contains(&range(known)));

@@ -11,19 +11,12 @@ use super::*;
 const LETTERS: &str = "abcdefghijklmnop";
 
 fn database() -> (Backend, Writer, Committer) {
-    let options = Options {
-        growth_bytes: 1 << 16,
-        map_bytes: 1 << 20,
-        ..Options::default()
-    };
+    let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
     Backend::open(Arc::new(MemDisk::new()), Path::new("db"), options).expect("a new database")
 }
 
 fn config() -> Config {
-    Config {
-        simple_token_ttl: Some(Duration::from_secs(300)),
-        bcrypt_cost: 4,
-    }
+    Config { simple_token_ttl: Some(Duration::from_secs(300)), bcrypt_cost: 4 }
 }
 
 fn add(name: &str) -> pb::AuthUserAddRequest {
@@ -43,10 +36,7 @@ fn permission(key: &str, range_end: &str, kind: permission::Type) -> Permission 
 }
 
 fn identity(auth: &Auth, user: &str) -> Identity {
-    Identity {
-        user: user.to_owned(),
-        revision: auth.revision(),
-    }
+    Identity { user: user.to_owned(), revision: auth.revision() }
 }
 
 /// A store with the users `root` and `alice`; `alice` may write the key `a`.
@@ -58,10 +48,8 @@ fn enabled(writer: &mut Writer) -> Auth {
     auth.user_grant_role(ROOT, ROOT, writer).expect("a role");
     auth.user_add(&add("alice"), writer).expect("a user");
     auth.role_add("writer", writer).expect("a role");
-    auth.role_grant_permission("writer", Some(&write), writer)
-        .expect("a permission");
-    auth.user_grant_role("alice", "writer", writer)
-        .expect("a role");
+    auth.role_grant_permission("writer", Some(&write), writer).expect("a permission");
+    auth.user_grant_role("alice", "writer", writer).expect("a role");
     auth.enable(writer).expect("a root user");
     auth
 }
@@ -72,10 +60,7 @@ fn permissions_are_checked_only_while_authentication_is_enabled() {
     let auth = enabled(&mut writer);
     let alice = identity(&auth, "alice");
     assert_eq!(auth.check(&alice).write(b"a", b""), Ok(()));
-    assert_eq!(
-        auth.check(&alice).read(b"a", b""),
-        Err(Error::PermissionDenied)
-    );
+    assert_eq!(auth.check(&alice).read(b"a", b""), Err(Error::PermissionDenied));
     assert_eq!(auth.check(&alice).root(), Err(Error::PermissionDenied));
     let nobody = Identity::default();
     assert_eq!(auth.check(&nobody).read(b"a", b""), Err(Error::UserEmpty));
@@ -91,17 +76,10 @@ fn a_change_of_permissions_requires_a_new_login() {
     let (_backend, mut writer, _committer) = database();
     let auth = enabled(&mut writer);
     let alice = identity(&auth, "alice");
-    auth.role_revoke_permission("writer", b"a", b"", &mut writer)
-        .expect("a permission");
-    assert_eq!(
-        auth.check(&alice).write(b"a", b""),
-        Err(Error::AuthOldRevision)
-    );
+    auth.role_revoke_permission("writer", b"a", b"", &mut writer).expect("a permission");
+    assert_eq!(auth.check(&alice).write(b"a", b""), Err(Error::AuthOldRevision));
     let alice = identity(&auth, "alice");
-    assert_eq!(
-        auth.check(&alice).write(b"a", b""),
-        Err(Error::PermissionDenied)
-    );
+    assert_eq!(auth.check(&alice).write(b"a", b""), Err(Error::PermissionDenied));
 }
 
 #[test]
@@ -122,13 +100,9 @@ fn tokens_of_a_user_end_with_its_password() {
         hashed_password: BASE64.encode("other"),
         ..Default::default()
     };
-    auth.user_change_password(&change, &mut writer)
-        .expect("a user");
+    auth.user_change_password(&change, &mut writer).expect("a user");
     assert_eq!(auth.token_user(&token, now), None);
-    assert_eq!(
-        &auth.password_hash("alice").expect("a hash").0[..],
-        b"other"
-    );
+    assert_eq!(&auth.password_hash("alice").expect("a hash").0[..], b"other");
 }
 
 /// `base64` wraps its output, and Go accepts that.
@@ -136,10 +110,8 @@ fn tokens_of_a_user_end_with_its_password() {
 fn a_password_hash_may_contain_line_breaks() {
     let (_backend, mut writer, _committer) = database();
     let auth = Auth::load(&writer.view(), config()).expect("an empty store");
-    let wrapped = pb::AuthUserAddRequest {
-        hashed_password: "aGFz\r\naB==\n".to_owned(),
-        ..add("alice")
-    };
+    let wrapped =
+        pb::AuthUserAddRequest { hashed_password: "aGFz\r\naB==\n".to_owned(), ..add("alice") };
     auth.user_add(&wrapped, &mut writer).expect("a valid hash");
     let record = writer.get(Bucket::AuthUsers, b"alice").expect("a record");
     let record = Record::decode(record.expect("a user")).expect("a valid record");
@@ -152,29 +124,21 @@ fn a_password_hash_may_contain_line_breaks() {
 fn permissions_have_the_order_of_etcd() {
     let (_backend, mut writer, _committer) = database();
     let auth = Auth::load(&writer.view(), config()).expect("an empty store");
-    for (number, line) in include_str!("../../testdata/grants.txt")
-        .lines()
-        .enumerate()
-    {
+    for (number, line) in include_str!("../../testdata/grants.txt").lines().enumerate() {
         let (grants, expected) = line.split_once(" = ").expect("grants and a result");
         let role = format!("role{number}");
         auth.role_add(&role, &mut writer).expect("a new role");
         for grant in grants.split(' ') {
             let (key, range_end) = grant.split_once('-').expect("a range");
             let new = permission(key, range_end, permission::Type::Read);
-            auth.role_grant_permission(&role, Some(&new), &mut writer)
-                .expect("a valid range");
+            auth.role_grant_permission(&role, Some(&new), &mut writer).expect("a valid range");
         }
         let permissions = auth.role_permissions(&role).expect("the role");
         let ranges = permissions.iter().map(|permission| {
             let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
             format!("{}-{}", text(&permission.key), text(&permission.range_end))
         });
-        assert_eq!(
-            ranges.collect::<Vec<_>>().join(" "),
-            expected,
-            "line {number}"
-        );
+        assert_eq!(ranges.collect::<Vec<_>>().join(" "), expected, "line {number}");
     }
 }
 
@@ -224,10 +188,7 @@ fn the_database_has_the_same_content_as_the_memory() {
         }
         let loaded = Auth::load(&writer.view(), config()).expect("a valid database");
         assert_eq!(loaded.revision(), auth.revision());
-        assert_eq!(
-            (loaded.users(), loaded.roles()),
-            (auth.users(), auth.roles())
-        );
+        assert_eq!((loaded.users(), loaded.roles()), (auth.users(), auth.roles()));
         for user in auth.users() {
             assert_eq!(loaded.user_roles(&user), auth.user_roles(&user));
             let identity = identity(&auth, &user);
@@ -254,9 +215,7 @@ fn a_received_snapshot_ends_only_the_tokens_that_its_changes_have_ended() {
             simple_token: LETTERS.to_owned(),
             ..Default::default()
         };
-        follower
-            .login(&login, index, Duration::ZERO)
-            .expect("a login")
+        follower.login(&login, index, Duration::ZERO).expect("a login")
     });
     let valid_after_snapshot = |writer: &mut Writer| {
         follower.reload(&writer.view()).expect("a valid store");
@@ -271,16 +230,10 @@ fn a_received_snapshot_ends_only_the_tokens_that_its_changes_have_ended() {
         hashed_password: BASE64.encode("another hash"),
         ..Default::default()
     };
-    leader
-        .user_change_password(&new_password, &mut writer)
-        .expect("a user");
+    leader.user_change_password(&new_password, &mut writer).expect("a user");
     let read = permission("a", "b", permission::Type::Read);
-    leader
-        .role_grant_permission("other", Some(&read), &mut writer)
-        .expect("a role");
-    leader
-        .user_grant_role("bob", "other", &mut writer)
-        .expect("a role");
+    leader.role_grant_permission("other", Some(&read), &mut writer).expect("a role");
+    leader.user_grant_role("bob", "other", &mut writer).expect("a role");
     leader.role_delete("writer", &mut writer).expect("a role");
     assert_eq!(valid_after_snapshot(&mut writer), [true, false, false]);
     leader.disable(&mut writer);
@@ -367,18 +320,14 @@ fn a_planned_grant_leaves_its_range_with_only_its_type() {
                     .expect("a permission");
             }
             if plan != Some(GrantPlan::Nothing) {
-                auth.role_grant_permission("writer", Some(&new), &mut writer)
-                    .expect("a role");
+                auth.role_grant_permission("writer", Some(&new), &mut writer).expect("a role");
             }
             let types = types();
             let is_alone = types.iter().all(|kind| *kind == new.perm_type);
             assert_eq!(auth.has_conflict("writer", &new), !is_alone);
             assert!(is_alone || auth.roles_with_conflicts() == ["writer"]);
             if plan.is_some() {
-                assert!(
-                    is_alone && (1..=before.max(1)).contains(&types.len()),
-                    "{types:?}"
-                );
+                assert!(is_alone && (1..=before.max(1)).contains(&types.len()), "{types:?}");
             }
         }
     }
@@ -391,8 +340,7 @@ fn a_user_and_a_role_have_a_limited_size() {
     let half = |letter: &str| letter.repeat(RECORD_BYTES_MAX / 2);
     let first = permission(&half("a"), "", permission::Type::Read);
     assert_eq!(auth.plan_grant("writer", &first), Ok(GrantPlan::Grant));
-    auth.role_grant_permission("writer", Some(&first), &mut writer)
-        .expect("a role");
+    auth.role_grant_permission("writer", Some(&first), &mut writer).expect("a role");
     let second = permission(&half("b"), "", permission::Type::Read);
     let error = auth.plan_grant("writer", &second).expect_err("no room");
     assert!(error.text().contains("at most 16777216"), "{error}");

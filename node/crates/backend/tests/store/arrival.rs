@@ -12,10 +12,7 @@ type Taken = Vec<(usize, Vec<u8>, Vec<u8>)>;
 /// The bytes in use and the elements of all buckets; `None` for a damaged file. Also the number of
 /// elements that were not read again.
 fn read(file: &[u8], arrived: &Arc<Leaves>, taken: &Taken) -> Option<((u64, Vec<Taken>), usize)> {
-    let options = Options {
-        defer_check_bytes: 0,
-        ..options(4096)
-    };
+    let options = Options { defer_check_bytes: 0, ..options(4096) };
     let opened = Backend::open(Arc::new(disk_with(file)), Path::new(PATH), options);
     let (backend, _, mut committer) = opened.ok()?;
     let check = committer.page_check().unwrap();

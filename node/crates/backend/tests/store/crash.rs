@@ -23,18 +23,9 @@ fn after_a_power_failure_a_batch_is_complete_or_missing() {
                 view = None;
             }
             let operation = [FaultOperation::Write, FaultOperation::Sync][rng.below(2) as usize];
-            let after = rng.below(if operation == FaultOperation::Write {
-                8
-            } else {
-                3
-            });
+            let after = rng.below(if operation == FaultOperation::Write { 8 } else { 3 });
             let forever = rng.one_in(2);
-            disk.inject(Fault {
-                operation,
-                after,
-                forever,
-                os_error: 5,
-            });
+            disk.inject(Fault { operation, after, forever, os_error: 5 });
             let result = store.committer.commit();
             disk.clear_faults();
             match result {
@@ -105,12 +96,7 @@ fn a_retry_after_a_failed_sync_of_the_meta_page_survives_a_power_failure() {
             views.clear();
         }
         let operation = [FaultOperation::Write, FaultOperation::Sync][rng.below(2) as usize];
-        disk.inject(Fault {
-            operation,
-            after: rng.below(4),
-            forever: true,
-            os_error: 5,
-        });
+        disk.inject(Fault { operation, after: rng.below(4), forever: true, os_error: 5 });
         let _ = store.committer.commit();
         disk.clear_faults();
         check_either(&disk.crashed(&mut rng), 4096, &before, &store.model);
@@ -151,12 +137,7 @@ fn a_commit_that_was_never_synced_survives_a_restart_and_then_a_power_failure() 
         for _ in 0..2 {
             next.random_entry(&mut rng, false);
             let operation = [FaultOperation::Write, FaultOperation::Sync][rng.below(2) as usize];
-            disk.inject(Fault {
-                operation,
-                after: 1 + rng.below(3),
-                forever: true,
-                os_error: 5,
-            });
+            disk.inject(Fault { operation, after: 1 + rng.below(3), forever: true, os_error: 5 });
             let _ = next.committer.commit();
             disk.clear_faults();
         }
@@ -173,17 +154,9 @@ fn a_file_whose_creation_was_interrupted_by_a_power_failure_can_be_opened() {
     for seed in seeds(60) {
         let mut rng = SeededRng::new(seed);
         let disk = MemDisk::new();
-        let operation = [
-            FaultOperation::Write,
-            FaultOperation::Sync,
-            FaultOperation::SyncDir,
-        ][rng.below(3) as usize];
-        disk.inject(Fault {
-            operation,
-            after: rng.below(3),
-            forever: true,
-            os_error: 5,
-        });
+        let operation = [FaultOperation::Write, FaultOperation::Sync, FaultOperation::SyncDir]
+            [rng.below(3) as usize];
+        disk.inject(Fault { operation, after: rng.below(3), forever: true, os_error: 5 });
         let _ = Store::open(&disk, 4096, Model::new());
         disk.clear_faults();
         disk.crash(&mut rng);
@@ -207,10 +180,7 @@ fn a_commit_that_failed_on_a_full_disk_can_be_retried() {
     store.end_entry();
     for _ in 0..3 {
         let error = store.committer.commit().unwrap_err();
-        assert!(
-            matches!(error, Error::Full { .. }) && error.can_be_retried(),
-            "{error}"
-        );
+        assert!(matches!(error, Error::Full { .. }) && error.can_be_retried(), "{error}");
         assert_content(&store.backend.view(), &store.model);
         let crashed = Store::open(&disk.crashed(&mut rng), 4096, Model::new()).unwrap();
         assert_content(&crashed.backend.view(), &before);
@@ -263,11 +233,7 @@ fn behind_a_slow_commit_the_spare_room_ends_long_before_the_room() {
 #[test]
 fn with_a_full_disk_has_room_becomes_false_but_the_writer_does_not_block() {
     let disk = MemDisk::new();
-    let options = Options {
-        batch_bytes: 1000,
-        pending_bytes_max: 5000,
-        ..options(4096)
-    };
+    let options = Options { batch_bytes: 1000, pending_bytes_max: 5000, ..options(4096) };
     let (backend, mut writer, mut committer) =
         Backend::open(Arc::new(disk.clone()), Path::new(PATH), options).unwrap();
     disk.set_capacity(Some(disk.used_bytes()));

@@ -19,9 +19,7 @@ fn a_locked_database_cannot_be_opened_again() {
 #[test]
 fn invalid_files_are_rejected_with_a_reason() {
     let open = |bytes: &[u8]| {
-        Store::open(&disk_with(bytes), 4096, Model::new())
-            .err()
-            .map(|error| error.to_string())
+        Store::open(&disk_with(bytes), 4096, Model::new()).err().map(|error| error.to_string())
     };
     let disk = MemDisk::new();
     let mut rng = SeededRng::new(1);
@@ -35,16 +33,10 @@ fn invalid_files_are_rejected_with_a_reason() {
     assert_eq!(open(&good), None);
 
     let text = open(&b"hello, this is not a database. ".repeat(500)).unwrap();
-    assert!(
-        text.starts_with("db is not a bolt database: magic 0x6120746f"),
-        "{text}"
-    );
+    assert!(text.starts_with("db is not a bolt database: magic 0x6120746f"), "{text}");
 
     let text = open(&good[..8 * 4096]).unwrap();
-    assert!(
-        text.starts_with("database db is truncated: it has 32768 bytes"),
-        "{text}"
-    );
+    assert!(text.starts_with("database db is truncated: it has 32768 bytes"), "{text}");
 
     let mut version = good.clone();
     version[20] = 3;
@@ -56,10 +48,7 @@ fn invalid_files_are_rejected_with_a_reason() {
     metas[60] ^= 1;
     metas[4096 + 60] ^= 1;
     let text = open(&metas).unwrap();
-    assert!(
-        text.starts_with("database db has no valid meta page: page 0: checksum"),
-        "{text}"
-    );
+    assert!(text.starts_with("database db has no valid meta page: page 0: checksum"), "{text}");
 
     // The next commit would overflow this ID.
     let mut last = good.clone();
@@ -193,17 +182,10 @@ fn a_consistent_index_that_was_damaged_while_running_fails_the_commit() {
     assert!(places > 0, "the file must contain the index");
     let file = disk.open(Path::new(PATH), OpenMode::ReadWrite).unwrap();
     file.write_all_at(&bytes, 0).unwrap();
-    store
-        .writer
-        .put(Bucket::Meta, b"another", Bytes::from_static(b"value"));
+    store.writer.put(Bucket::Meta, b"another", Bytes::from_static(b"value"));
     store.writer.end_local();
     let error = store.committer.commit().unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("meta/consistent_index reads back as "),
-        "{error}"
-    );
+    assert!(error.to_string().contains("meta/consistent_index reads back as "), "{error}");
     assert_eq!(store.backend.committed_index(), index);
     let error = store.committer.defragment().unwrap_err();
     assert!(error.to_string().contains("is damaged"), "{error}");
@@ -222,9 +204,7 @@ pub(super) fn use_everything(mut store: Store, rng: &mut SeededRng) {
     for index in 0..10u32 {
         let key = (index * 311).to_be_bytes();
         if rng.one_in(2) {
-            store
-                .writer
-                .put(Bucket::Key, &key, Bytes::from_static(b"new"));
+            store.writer.put(Bucket::Key, &key, Bytes::from_static(b"new"));
         } else {
             store.writer.delete(Bucket::Key, &key);
         }

@@ -8,11 +8,7 @@ fn a_defragmentation_keeps_views_snapshots_and_pending_changes_valid() {
     let disk = MemDisk::new();
     let mut store = Store::open(&disk, 4096, Model::new()).unwrap();
     for index in 0..20_000u32 {
-        store.put(
-            Bucket::Key,
-            &index.to_be_bytes(),
-            vec![index as u8; 200].into(),
-        );
+        store.put(Bucket::Key, &index.to_be_bytes(), vec![index as u8; 200].into());
     }
     store.random_entry(&mut rng, true);
     store.commit();
@@ -29,21 +25,15 @@ fn a_defragmentation_keeps_views_snapshots_and_pending_changes_valid() {
     let model = store.model.clone();
     let snapshot = store.backend.snapshot();
     store.random_entry(&mut rng, true);
-    let Defragmented {
-        size_bytes_before,
-        size_bytes_after,
-        ..
-    } = store.committer.defragment().unwrap();
+    let Defragmented { size_bytes_before, size_bytes_after, .. } =
+        store.committer.defragment().unwrap();
     assert!(
         size_bytes_after * 4 < size_bytes_before,
         "{size_bytes_before} to {size_bytes_after} bytes"
     );
     assert_eq!(store.backend.size_bytes(), size_bytes_after);
     assert_content(&before, &model);
-    assert_content(
-        &store.backend.view(),
-        &without_applied(&store.model, &store.backend.view()),
-    );
+    assert_content(&store.backend.view(), &without_applied(&store.model, &store.backend.view()));
     store.commit();
     let crashed = Store::open(&disk.crashed(&mut rng), 4096, Model::new()).unwrap();
     assert_content(&crashed.backend.view(), &store.model);
@@ -67,22 +57,14 @@ fn a_failed_defragmentation_keeps_the_old_file_in_use() {
             FaultOperation::SyncDir,
             FaultOperation::Name,
         ][rng.below(4) as usize];
-        disk.inject(Fault {
-            operation,
-            after: rng.below(12),
-            forever: rng.one_in(2),
-            os_error: 5,
-        });
+        disk.inject(Fault { operation, after: rng.below(12), forever: rng.one_in(2), os_error: 5 });
         let result = store.committer.defragment();
         let crashed = disk.crashed(&mut rng);
         // After the power failure, the disk works again.
         crashed.clear_faults();
         disk.clear_faults();
         assert_content(
-            &Store::open(&crashed, 4096, Model::new())
-                .unwrap()
-                .backend
-                .view(),
+            &Store::open(&crashed, 4096, Model::new()).unwrap().backend.view(),
             &store.model,
         );
         assert_content(&store.backend.view(), &store.model);
@@ -101,17 +83,9 @@ fn a_failed_defragmentation_keeps_the_old_file_in_use() {
 fn batches_committed_during_a_defragmentation_are_in_the_copy() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("db");
-    let options = Options {
-        batch_changes: 20,
-        pending_bytes_max: 4 << 20,
-        ..options(4096)
-    };
+    let options = Options { batch_changes: 20, pending_bytes_max: 4 << 20, ..options(4096) };
     let (backend, writer, mut committer) = open_real(&path, options.clone());
-    let mut store = SharedStore {
-        writer,
-        model: Model::new(),
-        index: 0,
-    };
+    let mut store = SharedStore { writer, model: Model::new(), index: 0 };
     let mut rng = SeededRng::new(4);
     for _ in 0..5 {
         store.random_entry(&mut rng, 200);
@@ -122,10 +96,7 @@ fn batches_committed_during_a_defragmentation_are_in_the_copy() {
     // enough such batches.
     let (mut during, mut copies) = (0, 0);
     while copies < 12 || during <= 12 {
-        assert!(
-            copies < 120,
-            "only {during} commits during {copies} defragmentations"
-        );
+        assert!(copies < 120, "only {during} commits during {copies} defragmentations");
         copies += 1;
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::spawn({
@@ -150,10 +121,7 @@ fn batches_committed_during_a_defragmentation_are_in_the_copy() {
         }
         (store, rng) = thread.join().unwrap();
         while committer.commit().unwrap() < store.index {}
-        assert_content(
-            &backend.view(),
-            &without_applied(&store.model, &backend.view()),
-        );
+        assert_content(&backend.view(), &without_applied(&store.model, &backend.view()));
     }
     let model = store.model.clone();
     drop((store, backend, committer));
@@ -180,10 +148,7 @@ impl SharedStore {
             } else {
                 let value = Bytes::from(vec![rng.next_u64() as u8; rng.below(60_000) as usize]);
                 self.writer.put(bucket, &key, value.clone());
-                self.model
-                    .entry(bucket)
-                    .or_default()
-                    .insert(key.to_vec(), value);
+                self.model.entry(bucket).or_default().insert(key.to_vec(), value);
             }
         }
         self.index += 1;
@@ -226,11 +191,7 @@ fn densely_filled(disk: &MemDisk, bucket: Bucket, free_one_in: u32) -> Store {
         store.end_entry();
         store.commit();
     }
-    store.put(
-        Bucket::Lease,
-        b"large",
-        vec![1; 4096 * 300 / free_one_in as usize].into(),
-    );
+    store.put(Bucket::Lease, b"large", vec![1; 4096 * 300 / free_one_in as usize].into());
     store.end_entry();
     store.commit();
     store.delete(Bucket::Lease, b"large");
@@ -258,28 +219,17 @@ fn an_automatic_defragmentation_does_not_spread_revisions_over_more_pages() {
 fn an_automatic_defragmentation_is_given_up_if_it_would_take_the_room_for_writes() {
     let disk = MemDisk::new();
     let mut store = densely_filled(&disk, Bucket::AuthRoles, 1);
-    let sizes = |store: &Store| {
-        (
-            store.backend.size_bytes(),
-            store.backend.size_in_use_bytes(),
-        )
-    };
+    let sizes = |store: &Store| (store.backend.size_bytes(), store.backend.size_in_use_bytes());
     let before = sizes(&store);
     let reclaimed = reclaim(&mut store, before.1 + 10 * 4096);
-    assert!(
-        matches!(reclaimed, Err(Error::CopyTooLarge { .. })),
-        "{reclaimed:?}"
-    );
+    assert!(matches!(reclaimed, Err(Error::CopyTooLarge { .. })), "{reclaimed:?}");
     assert_eq!(sizes(&store), before);
     assert_eq!(disk.read_dir(Path::new(".")).unwrap(), ["db"]);
 
     reclaim(&mut store, u64::MAX).unwrap();
     assert!(store.backend.size_bytes() < before.0);
     let again = reclaim(&mut store, u64::MAX);
-    assert!(
-        matches!(again, Err(Error::CopyTooLarge { .. })),
-        "{again:?}"
-    );
+    assert!(matches!(again, Err(Error::CopyTooLarge { .. })), "{again:?}");
 }
 
 #[test]

@@ -13,10 +13,7 @@ fn tools(test: &str) -> Option<PathBuf> {
     if tools.join("bbolt").exists() && tools.join("etcdutl").exists() {
         return Some(tools);
     }
-    let reason = format!(
-        "no bbolt and etcdutl in {}; run `make tools`",
-        tools.display()
-    );
+    let reason = format!("no bbolt and etcdutl in {}; run `make tools`", tools.display());
     let all = std::env::var("QUORATE_TESTS").is_ok_and(|tests| tests == "all");
     assert!(!all, "{test}: {reason}");
     report_skipped_test(test, &reason);
@@ -34,10 +31,7 @@ fn report_skipped_test(test: &str, reason: &str) {
 }
 
 fn run(program: PathBuf, arguments: &[&dyn AsRef<std::ffi::OsStr>]) -> String {
-    let output = std::process::Command::new(&program)
-        .args(arguments)
-        .output()
-        .unwrap();
+    let output = std::process::Command::new(&program).args(arguments).output().unwrap();
     let text = [output.stdout, output.stderr]
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         .concat();
@@ -57,13 +51,7 @@ fn bbolt_and_quorate_can_read_each_others_files() {
         let path = directory.path().join("db");
         let open = || open_real(&path, options(page_bytes));
         let (backend, writer, committer) = open();
-        let mut store = Store {
-            backend,
-            writer,
-            committer,
-            model: Model::new(),
-            index: 0,
-        };
+        let mut store = Store { backend, writer, committer, model: Model::new(), index: 0 };
         let mut views = Vec::new();
         for _ in 0..40 {
             for _ in 0..5 {
@@ -82,13 +70,7 @@ fn bbolt_and_quorate_can_read_each_others_files() {
         }
         let sent = directory.path().join("sent");
         std::fs::write(&sent, copy_out(&store.backend.snapshot())).unwrap();
-        let Store {
-            backend,
-            writer,
-            committer,
-            model,
-            ..
-        } = store;
+        let Store { backend, writer, committer, model, .. } = store;
         drop((backend, writer, committer, views));
         for file in [&path, &sent] {
             assert_eq!(run(tools.join("bbolt"), &[&"check", file]).trim(), "OK");
@@ -99,13 +81,7 @@ fn bbolt_and_quorate_can_read_each_others_files() {
         std::fs::rename(&compacted, &path).unwrap();
         let (backend, writer, committer) = open();
         let index = backend.committed_index();
-        let mut store = Store {
-            backend,
-            writer,
-            committer,
-            model,
-            index,
-        };
+        let mut store = Store { backend, writer, committer, model, index };
         assert_content(&store.backend.view(), &store.model);
         for _ in 0..5 {
             store.random_entry(&mut rng, true);
@@ -126,24 +102,13 @@ fn etcdutl_reads_a_snapshot_and_defragments_a_file() {
     std::fs::create_dir_all(directory.path().join("member/snap")).unwrap();
     let path = directory.path().join("member/snap/db");
     let (backend, writer, committer) = open_real(&path, Options::default());
-    let mut store = Store {
-        backend,
-        writer,
-        committer,
-        model: Model::new(),
-        index: 0,
-    };
+    let mut store = Store { backend, writer, committer, model: Model::new(), index: 0 };
     for revision in 2..1500u64 {
         let key = [&revision.to_be_bytes()[..], b"_", &0u64.to_be_bytes()].concat();
         // mvccpb.KeyValue: a key (field 1) of 2 bytes and a value (field 5) of 300.
         let user_key = (revision as u16).to_be_bytes();
-        let value = [
-            &[0x0A, 2][..],
-            &user_key,
-            &[0x2A, 0xAC, 0x02],
-            &[revision as u8; 300],
-        ]
-        .concat();
+        let value =
+            [&[0x0A, 2][..], &user_key, &[0x2A, 0xAC, 0x02], &[revision as u8; 300]].concat();
         store.put(Bucket::Key, &key, value.into());
         store.end_entry();
         if revision % 400 == 0 {
@@ -153,31 +118,17 @@ fn etcdutl_reads_a_snapshot_and_defragments_a_file() {
     store.commit();
     let sent = directory.path().join("sent");
     std::fs::write(&sent, copy_out(&store.backend.snapshot())).unwrap();
-    let status = run(
-        tools.join("etcdutl"),
-        &[&"snapshot", &"status", &"--write-out=json", &sent],
-    );
-    let expected = format!(
-        "\"revision\":1499,\"totalKey\":1498,\"totalSize\":{}",
-        store.backend.size_bytes()
-    );
+    let status = run(tools.join("etcdutl"), &[&"snapshot", &"status", &"--write-out=json", &sent]);
+    let expected =
+        format!("\"revision\":1499,\"totalKey\":1498,\"totalSize\":{}", store.backend.size_bytes());
     assert!(status.contains(&expected), "{expected} expected, {status}");
     // Defragmented by etcd's own code, without a freelist, as a member does.
     let model = store.model.clone();
     drop(store);
-    run(
-        tools.join("etcdutl"),
-        &[&"defrag", &"--data-dir", &directory.path()],
-    );
+    run(tools.join("etcdutl"), &[&"defrag", &"--data-dir", &directory.path()]);
     let (backend, writer, committer) = open_real(&path, Options::default());
     let index = backend.committed_index();
-    let mut store = Store {
-        backend,
-        writer,
-        committer,
-        model,
-        index,
-    };
+    let mut store = Store { backend, writer, committer, model, index };
     assert_content(&store.backend.view(), &store.model);
     store.put(Bucket::Alarm, b"alarm", Bytes::new());
     store.end_entry();
@@ -196,35 +147,17 @@ const ETCD_DB: &[u8] = include_bytes!("../../testdata/etcd-3.7.3.db");
 fn a_database_of_etcd_can_be_read_and_written() {
     let disk = disk_with(ETCD_DB);
     let mut store = Store::open(&disk, 4096, Model::new()).unwrap();
-    assert_eq!(
-        (
-            store.backend.committed_index(),
-            store.backend.committed().term
-        ),
-        (57, 2)
-    );
+    assert_eq!((store.backend.committed_index(), store.backend.committed().term), (57, 2));
     // The sizes that etcd reported.
     assert_eq!(store.backend.size_bytes(), 151_552);
     assert_eq!(store.backend.size_in_use_bytes(), 151_552 - 5 * 4096);
     let view = store.backend.view();
     let text = |bucket, key: &[u8]| {
-        view.get(bucket, key)
-            .unwrap()
-            .map(|value| value.escape_ascii().to_string())
+        view.get(bucket, key).unwrap().map(|value| value.escape_ascii().to_string())
     };
-    assert_eq!(
-        text(Bucket::Cluster, b"clusterVersion").as_deref(),
-        Some("3.7.0")
-    );
-    assert_eq!(
-        text(Bucket::Meta, b"storageVersion").as_deref(),
-        Some("3.7.0")
-    );
-    assert!(
-        text(Bucket::Members, b"bdae9bbc11dd390d")
-            .unwrap()
-            .contains("fixture")
-    );
+    assert_eq!(text(Bucket::Cluster, b"clusterVersion").as_deref(), Some("3.7.0"));
+    assert_eq!(text(Bucket::Meta, b"storageVersion").as_deref(), Some("3.7.0"));
+    assert!(text(Bucket::Members, b"bdae9bbc11dd390d").unwrap().contains("fixture"));
     assert!(
         text(Bucket::AuthUsers, b"alice").is_some() && text(Bucket::AuthRoles, b"reader").is_some()
     );

@@ -18,11 +18,7 @@ fn a_changed_database_is_rejected_or_can_be_used() {
         let is_used = |page: &&mut [u8]| page.iter().any(|byte| *byte != 0);
         let mut pages: Vec<&mut [u8]> = bytes.chunks_mut(*page_bytes).filter(is_used).collect();
         for _ in 0..=rng.below(4) {
-            let number = if rng.one_in(8) {
-                below(rng, 2)
-            } else {
-                below(rng, pages.len())
-            };
+            let number = if rng.one_in(8) { below(rng, 2) } else { below(rng, pages.len()) };
             // Most of the structure of a page is at its start.
             let part = *pick(rng, &[16, META_BYTES, 256, *page_bytes]);
             overwrite(rng, &mut pages[number][..part]);
@@ -42,11 +38,9 @@ fn a_changed_database_is_rejected_or_can_be_used() {
 
 /// Makes the checksum of a meta page match its fields.
 pub(super) fn set_checksum(meta: &mut [u8]) {
-    let checksum = meta[16..META_BYTES]
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-        });
+    let checksum = meta[16..META_BYTES].iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    });
     meta[META_BYTES..META_BYTES + 8].copy_from_slice(&checksum.to_le_bytes());
 }
 

@@ -51,21 +51,12 @@ impl Store {
         let (backend, writer, committer) =
             Backend::open(Arc::new(disk.clone()), Path::new(PATH), options(page_bytes))?;
         let index = backend.committed_index();
-        Ok(Store {
-            backend,
-            writer,
-            committer,
-            model,
-            index,
-        })
+        Ok(Store { backend, writer, committer, model, index })
     }
 
     fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         self.writer.put(bucket, key, value.clone());
-        self.model
-            .entry(bucket)
-            .or_default()
-            .insert(key.to_vec(), value);
+        self.model.entry(bucket).or_default().insert(key.to_vec(), value);
     }
 
     fn delete(&mut self, bucket: Bucket, key: &[u8]) {
@@ -82,10 +73,7 @@ impl Store {
             backend::CONSISTENT_INDEX_KEY.to_vec(),
             Bytes::copy_from_slice(&self.index.to_be_bytes()),
         );
-        meta.insert(
-            backend::TERM_KEY.to_vec(),
-            Bytes::copy_from_slice(&7u64.to_be_bytes()),
-        );
+        meta.insert(backend::TERM_KEY.to_vec(), Bytes::copy_from_slice(&7u64.to_be_bytes()));
     }
 
     fn commit(&mut self) {
@@ -99,12 +87,8 @@ impl Store {
             let bucket = Bucket::ALL[rng.below(10) as usize];
             if bucket == Bucket::Key && rng.one_in(2) {
                 // Revisions ascend.
-                let key = [
-                    &self.index.to_be_bytes()[..],
-                    b"_",
-                    &rng.next_u64().to_be_bytes(),
-                ]
-                .concat();
+                let key =
+                    [&self.index.to_be_bytes()[..], b"_", &rng.next_u64().to_be_bytes()].concat();
                 let value = random_value(rng, large);
                 self.put(bucket, &key, value);
             } else if rng.one_in(3) {
@@ -129,13 +113,8 @@ impl Store {
         }
         if rng.one_in(40) {
             let bucket = Bucket::ALL[rng.below(10) as usize];
-            let keys: Vec<Vec<u8>> = self
-                .model
-                .get(&bucket)
-                .into_iter()
-                .flatten()
-                .map(|(key, _)| key.clone())
-                .collect();
+            let keys: Vec<Vec<u8>> =
+                self.model.get(&bucket).into_iter().flatten().map(|(key, _)| key.clone()).collect();
             for key in keys {
                 self.delete(bucket, &key);
             }
@@ -202,11 +181,7 @@ fn assert_content(view: &View, model: &Model) {
                 expected_key.escape_ascii().to_string(),
                 "in {bucket:?}"
             );
-            assert!(
-                value == expected_value,
-                "value of {} in {bucket:?}",
-                key.escape_ascii()
-            );
+            assert!(value == expected_value, "value of {} in {bucket:?}", key.escape_ascii());
         }
     }
 }
@@ -299,13 +274,7 @@ fn random_batches_match_a_naive_model() {
                     store.commit();
                     held.clear();
                     snapshots.clear();
-                    let Store {
-                        backend,
-                        writer,
-                        committer,
-                        model,
-                        ..
-                    } = store;
+                    let Store { backend, writer, committer, model, .. } = store;
                     drop((backend, writer, committer));
                     store = Store::open(&disk, page_bytes, model).unwrap();
                     assert_content(&store.backend.view(), &store.model);
@@ -414,22 +383,14 @@ fn scans_and_gets_match_a_naive_model() {
 fn changes_are_visible_at_once_but_committed_only_with_their_whole_entry() {
     let disk = MemDisk::new();
     let mut store = Store::open(&disk, 4096, Model::new()).unwrap();
-    store
-        .writer
-        .put(Bucket::Key, b"a", Bytes::from_static(b"1"));
+    store.writer.put(Bucket::Key, b"a", Bytes::from_static(b"1"));
     let view = store.backend.view();
-    assert_eq!(
-        view.get(Bucket::Key, b"a").unwrap().as_deref(),
-        Some(&b"1"[..])
-    );
+    assert_eq!(view.get(Bucket::Key, b"a").unwrap().as_deref(), Some(&b"1"[..]));
     // Within an entry there is nothing to commit.
     store.backend.request_commit();
     assert!(!store.committer.wait(Duration::ZERO));
     assert_eq!(store.committer.commit().unwrap(), 0);
-    assert_eq!(
-        store.writer.get(Bucket::Key, b"a").unwrap().as_deref(),
-        Some(&b"1"[..])
-    );
+    assert_eq!(store.writer.get(Bucket::Key, b"a").unwrap().as_deref(), Some(&b"1"[..]));
     store.writer.end_entry(9, 2);
     assert!(
         store.committer.wait(Duration::ZERO),
@@ -442,15 +403,7 @@ fn changes_are_visible_at_once_but_committed_only_with_their_whole_entry() {
     assert_eq!(store.backend.committed().term, 2);
     assert_eq!(store.backend.view().get(Bucket::Key, b"a").unwrap(), None);
     let crashed = Store::open(&disk.crashed(&mut SeededRng::new(1)), 4096, Model::new()).unwrap();
-    assert_eq!(
-        crashed
-            .backend
-            .view()
-            .get(Bucket::Key, b"a")
-            .unwrap()
-            .as_deref(),
-        Some(&b"1"[..])
-    );
+    assert_eq!(crashed.backend.view().get(Bucket::Key, b"a").unwrap().as_deref(), Some(&b"1"[..]));
     assert_eq!(crashed.writer.applied(), crashed.backend.committed());
     store.writer.end_entry(10, 2);
     // An entry with a lower index was applied before.
@@ -463,27 +416,15 @@ fn changes_are_visible_at_once_but_committed_only_with_their_whole_entry() {
     assert!(store.committer.wait(Duration::ZERO));
     store.commit_to(11);
     // Changes outside of entries do not change the index.
-    store.writer.put(
-        Bucket::Meta,
-        b"storageVersion",
-        Bytes::from_static(b"3.7.0"),
-    );
+    store.writer.put(Bucket::Meta, b"storageVersion", Bytes::from_static(b"3.7.0"));
     store.writer.end_local();
     store.commit_to(11);
     assert_eq!(
-        store
-            .backend
-            .view()
-            .get(Bucket::Meta, b"storageVersion")
-            .unwrap()
-            .as_deref(),
+        store.backend.view().get(Bucket::Meta, b"storageVersion").unwrap().as_deref(),
         Some(&b"3.7.0"[..])
     );
     store.backend.request_commit();
-    assert!(
-        !store.committer.wait(Duration::ZERO),
-        "there is nothing to commit"
-    );
+    assert!(!store.committer.wait(Duration::ZERO), "there is nothing to commit");
 }
 
 impl Store {
@@ -495,11 +436,7 @@ impl Store {
 #[test]
 fn due_batches_are_handed_over_and_the_writer_can_wait_for_the_committer() {
     let disk = MemDisk::new();
-    let options = Options {
-        batch_changes: 10,
-        pending_bytes_max: 5000,
-        ..options(4096)
-    };
+    let options = Options { batch_changes: 10, pending_bytes_max: 5000, ..options(4096) };
     let (backend, mut writer, mut committer) =
         Backend::open(Arc::new(disk), Path::new(PATH), options).unwrap();
     let entries = 2000u64;
@@ -516,20 +453,14 @@ fn due_batches_are_handed_over_and_the_writer_can_wait_for_the_committer() {
         committer.wait(Duration::from_secs(10));
     }
     drop(thread.join().unwrap());
-    assert_eq!(
-        scan_all(&backend.view(), Bucket::Key, &[], None).len() as u64,
-        entries
-    );
+    assert_eq!(scan_all(&backend.view(), Bucket::Key, &[], None).len() as u64, entries);
     assert!(backend.commits() > 50, "{} commits", backend.commits());
 }
 
 #[test]
 fn readers_writer_and_committer_can_run_concurrently() {
     let directory = tempfile::tempdir().unwrap();
-    let options = Options {
-        batch_changes: 50,
-        ..options(4096)
-    };
+    let options = Options { batch_changes: 50, ..options(4096) };
     let path = directory.path().join("db");
     let (backend, mut writer, mut committer) = open_real(&path, options);
     let entries = 3000u64;
@@ -594,11 +525,7 @@ fn readers_writer_and_committer_can_run_concurrently() {
     }
     drop(committer.join().unwrap());
     // There are a hundred keys of half a KiB, so freed pages must have been reused.
-    assert!(
-        backend.size_bytes() < 1 << 20,
-        "{} bytes",
-        backend.size_bytes()
-    );
+    assert!(backend.size_bytes() < 1 << 20, "{} bytes", backend.size_bytes());
 }
 
 #[test]
@@ -631,14 +558,8 @@ fn large_values_and_many_keys_are_stored_compactly() {
     }
     store.end_entry();
     store.commit();
-    assert_eq!(
-        scan_all(&store.backend.view(), Bucket::Lease, &[], None).len(),
-        100_000
-    );
-    assert_eq!(
-        scan_all(&store.backend.view(), Bucket::Key, &[], None).len(),
-        4
-    );
+    assert_eq!(scan_all(&store.backend.view(), Bucket::Lease, &[], None).len(), 100_000);
+    assert_eq!(scan_all(&store.backend.view(), Bucket::Key, &[], None).len(), 4);
 }
 
 #[test]
@@ -662,10 +583,7 @@ fn appended_revisions_fill_their_pages_and_take_few_writes() {
         assert!(writes <= 12, "{writes} writes for one commit");
     }
     let in_use = store.backend.size_in_use_bytes() as usize;
-    assert!(
-        in_use < bytes * 100 / 80,
-        "{in_use} bytes in use for {bytes}"
-    );
+    assert!(in_use < bytes * 100 / 80, "{in_use} bytes in use for {bytes}");
 }
 
 #[test]
@@ -683,11 +601,7 @@ fn a_long_running_reader_keeps_only_its_own_pages_in_use() {
     let mut rng = SeededRng::new(1);
     for _ in 0..300 {
         for _ in 0..3 {
-            store.put(
-                Bucket::Lease,
-                &(rng.below(2000) as u32).to_be_bytes(),
-                vec![2; 100].into(),
-            );
+            store.put(Bucket::Lease, &(rng.below(2000) as u32).to_be_bytes(), vec![2; 100].into());
         }
         store.end_entry();
         store.commit();
@@ -696,13 +610,7 @@ fn a_long_running_reader_keeps_only_its_own_pages_in_use() {
     let size = store.backend.size_bytes();
     assert!(size < start * 5 / 2, "{size} bytes after {start}");
     let copy = disk_with(&copy_out(&snapshot));
-    assert_content(
-        &Store::open(&copy, 4096, Model::new())
-            .unwrap()
-            .backend
-            .view(),
-        &model,
-    );
+    assert_content(&Store::open(&copy, 4096, Model::new()).unwrap().backend.view(), &model);
     drop(snapshot);
     store.put(Bucket::Lease, b"x", Bytes::new());
     store.end_entry();

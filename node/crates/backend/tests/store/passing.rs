@@ -38,19 +38,9 @@ impl Cold {
         committer.commit().unwrap();
         drop((writer, committer));
         // The check at open would map pages, which could then not be evicted from here.
-        let options = Options {
-            defer_check_bytes: 0,
-            ..options
-        };
+        let options = Options { defer_check_bytes: 0, ..options };
         let (backend, writer, committer) = open_real(&path, options);
-        let cold = Cold {
-            backend,
-            writer,
-            committer,
-            path,
-            keys,
-            _directory: directory,
-        };
+        let cold = Cold { backend, writer, committer, path, keys, _directory: directory };
         cold.mapping().evict(0..u64::MAX);
         if cold.cached(HOT) == HOT.end - HOT.start {
             eprintln!("left out: {:?} is not on a disk", cold.path);
@@ -89,11 +79,7 @@ impl Cold {
                 next += 1;
                 ControlFlow::Continue(())
             };
-            (self
-                .backend
-                .view()
-                .scan_values(Bucket::Key, &from, Some(&end), &mut visit))
-            .unwrap();
+            (self.backend.view().scan_values(Bucket::Key, &from, Some(&end), &mut visit)).unwrap();
         }
     }
 
@@ -182,8 +168,7 @@ fn a_copy_that_fits_stays_in_memory_although_its_original_does_not() {
             return;
         };
         let check = cold.committer.page_check().unwrap();
-        cold.committer
-            .add_free(check.run(&Default::default()).unwrap());
+        cold.committer.add_free(check.run(&Default::default()).unwrap());
         let deleted = 0..cold.keys / 4 * 3;
         deleted.for_each(|key| cold.writer.delete(Bucket::Key, &key.to_be_bytes()));
         cold.writer.end_local();

@@ -37,10 +37,8 @@ impl Application {
         let (Event::Request { stream, .. }
         | Event::Data { stream, .. }
         | Event::Reset { stream, .. }) = event;
-        let call = self
-            .calls
-            .iter_mut()
-            .find(|call| call.is_open && call.stream.slot() == stream.slot());
+        let call =
+            self.calls.iter_mut().find(|call| call.is_open && call.stream.slot() == stream.slot());
         match (event, call) {
             (Event::Request { end, .. }, None) => {
                 let is_open = rng.one_in(2) || server.check_http(stream);
@@ -63,11 +61,7 @@ impl Application {
 
     pub(super) fn act(&mut self, server: &mut Connection, rng: &mut SeededRng) {
         while let Some(stream) = server.next_drained() {
-            let call = self
-                .calls
-                .iter_mut()
-                .find(|call| call.stream == stream)
-                .unwrap();
+            let call = self.calls.iter_mut().find(|call| call.stream == stream).unwrap();
             assert!(
                 call.is_open && std::mem::take(&mut call.is_waiting) && server.queued(stream) == 0
             );
@@ -101,11 +95,7 @@ impl Application {
             _ => return,
         }
         assert!(!fits || server.queued(stream) == 0);
-        call.sent_bytes += if call.is_open && action < 6 {
-            length
-        } else {
-            0
-        };
+        call.sent_bytes += if call.is_open && action < 6 { length } else { 0 };
         call.is_open &= !end;
         call.is_waiting = server.queued(stream) > 0;
     }
@@ -132,8 +122,7 @@ impl Observer {
             *self.increments.entry(header.id).or_default() += i64::from(number(payload) & U31_MAX);
         } else if header.kind == kind::SETTINGS && !header.has(flag::ACK) {
             let window = payload.chunks_exact(6).rfind(|entry| entry[..2] == [0, 4]);
-            self.settings
-                .push_back(window.map(|entry| number(&entry[2..]).into()));
+            self.settings.push_back(window.map(|entry| number(&entry[2..]).into()));
         }
     }
 
@@ -149,10 +138,7 @@ impl Observer {
     /// After all output: no byte is lost, and none waits although it has a window.
     pub(super) fn finish(&self, server: &Connection, application: &Application) {
         assert!(self.unread.is_empty());
-        for Call {
-            stream, sent_bytes, ..
-        } in &application.calls
-        {
+        for Call { stream, sent_bytes, .. } in &application.calls {
             let Some(state) = server.streams.get(*stream) else {
                 continue;
             };
@@ -172,8 +158,7 @@ impl Observer {
         match header.kind {
             kind::DATA | kind::HEADERS => {
                 assert!(id % 2 == 1 && !self.ended.contains(&id), "{header:?}");
-                self.ended
-                    .extend(header.has(flag::END_STREAM).then_some(id));
+                self.ended.extend(header.has(flag::END_STREAM).then_some(id));
                 if header.kind == kind::DATA && length > 0 {
                     assert!(
                         payload == pattern(id, *self.data_bytes.entry(id).or_default(), length)
@@ -183,18 +168,14 @@ impl Observer {
                         *bytes += length;
                         let allowed =
                             initial.unwrap_or(65_535) + self.increments.get(&id).unwrap_or(&0);
-                        assert!(
-                            *bytes as i64 <= allowed,
-                            "{header:?} exceeds the window of {id}"
-                        );
+                        assert!(*bytes as i64 <= allowed, "{header:?} exceeds the window of {id}");
                     }
                 }
             }
             kind::RST_STREAM => {
                 assert!(id != 0 && length == 4);
                 // A stream that has not been started yet can still be started.
-                self.ended
-                    .extend(self.data_bytes.contains_key(&id).then_some(id));
+                self.ended.extend(self.data_bytes.contains_key(&id).then_some(id));
             }
             kind::SETTINGS if header.has(flag::ACK) => {
                 self.window_initial = self.settings.pop_front().unwrap().or(self.window_initial);
@@ -260,29 +241,19 @@ impl Table {
     fn get(&self, index: usize) -> Option<Field> {
         match index {
             0 => None,
-            1..=61 => Some((
-                STATIC_TABLE[index - 1].0.into(),
-                STATIC_TABLE[index - 1].1.into(),
-            )),
+            1..=61 => Some((STATIC_TABLE[index - 1].0.into(), STATIC_TABLE[index - 1].1.into())),
             _ => self.fields.get(index - 62).cloned(),
         }
     }
 }
 
 pub(super) fn bytes(fields: &[Field]) -> usize {
-    fields
-        .iter()
-        .map(|(name, value)| name.len() + value.len() + 32)
-        .sum()
+    fields.iter().map(|(name, value)| name.len() + value.len() + 32).sum()
 }
 
 pub(super) fn is_malformed(fields: &[Field]) -> bool {
-    let (pseudo, regular) = fields.split_at(
-        fields
-            .iter()
-            .take_while(|(name, _)| name.starts_with(b":"))
-            .count(),
-    );
+    let (pseudo, regular) =
+        fields.split_at(fields.iter().take_while(|(name, _)| name.starts_with(b":")).count());
     let is_known = |name: &[u8]| match name {
         b":status" => pseudo.len() == 1,
         b":authority" | b":method" | b":path" | b":scheme" | b":protocol" => {
@@ -296,9 +267,7 @@ pub(super) fn is_malformed(fields: &[Field]) -> bool {
             || b"\"(),/:;<=>?@[\\]{}".contains(byte)
     };
     !pseudo.iter().all(|(name, _)| is_known(name))
-        || regular
-            .iter()
-            .any(|(name, _)| name.is_empty() || name.iter().any(is_odd))
+        || regular.iter().any(|(name, _)| name.is_empty() || name.iter().any(is_odd))
         || fields
             .iter()
             .flat_map(|(_, value)| value)

@@ -12,10 +12,7 @@ use crate::Close;
 #[test]
 fn h2_receives_what_it_has_sent() {
     ::fuzz::run("h2 as client", 40, |rng| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .build()
-            .unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let session = async { tokio::time::timeout(Duration::from_secs(100), session(rng)).await };
         runtime.block_on(session).expect("the calls end")
     });
@@ -30,15 +27,9 @@ async fn session(rng: &mut SeededRng) -> bool {
         strict: rng.one_in(2),
         ..CONFIG
     };
-    let (pipe_bytes, window) = (
-        *pick(rng, &[7, 1000, 1 << 20]),
-        *pick(rng, &[1, 300, 65_535, 1 << 22]),
-    );
-    let bytes_max = if window == 1 {
-        40
-    } else {
-        400 * pipe_bytes.min(window).min(1000)
-    };
+    let (pipe_bytes, window) =
+        (*pick(rng, &[7, 1000, 1 << 20]), *pick(rng, &[1, 300, 65_535, 1 << 22]));
+    let bytes_max = if window == 1 { 40 } else { 400 * pipe_bytes.min(window).min(1000) };
     let (near, far) = tokio::io::duplex(pipe_bytes);
     let server = tokio::spawn(serve(far, config, SeededRng::new(rng.next_u64())));
     let (client, connection) = h2::client::Builder::new()
@@ -52,36 +43,21 @@ async fn session(rng: &mut SeededRng) -> bool {
         .unwrap();
     let connection = tokio::spawn(connection);
     let calls: Vec<_> = (0..=rng.below(12))
-        .map(|_| {
-            tokio::spawn(call(
-                client.clone(),
-                bytes_max,
-                SeededRng::new(rng.next_u64()),
-            ))
-        })
+        .map(|_| tokio::spawn(call(client.clone(), bytes_max, SeededRng::new(rng.next_u64()))))
         .collect();
     for call in calls {
         call.await.unwrap();
     }
     if rng.one_in(2) {
         let request = http::Request::delete("http://a/").body(()).unwrap();
-        let (response, _) = client
-            .clone()
-            .ready()
-            .await
-            .unwrap()
-            .send_request(request, true)
-            .unwrap();
+        let (response, _) =
+            client.clone().ready().await.unwrap().send_request(request, true).unwrap();
         assert_eq!(response.await.unwrap().status(), 200);
     } else {
         connection.abort();
     }
     // h2 may close the connection before it has answered the ping of the shutdown.
-    server
-        .await
-        .unwrap()
-        .inspect(|close| assert_eq!(*close, Close::Drained))
-        .is_some()
+    server.await.unwrap().inspect(|close| assert_eq!(*close, Close::Drained)).is_some()
 }
 
 async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng: SeededRng) {
@@ -91,12 +67,8 @@ async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng:
     let request = http::Request::post("http://a/")
         .header("authorization", "token")
         .header("x-echo", &value[..]);
-    let (response, mut sender) = client
-        .ready()
-        .await
-        .unwrap()
-        .send_request(request.body(()).unwrap(), false)
-        .unwrap();
+    let (response, mut sender) =
+        client.ready().await.unwrap().send_request(request.body(()).unwrap(), false).unwrap();
     let mut sent = Vec::new();
     for _ in 0..rng.below(4) {
         let bound = *pick(rng, &[20, bytes_max]);
@@ -110,11 +82,7 @@ async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng:
     }
     let response = response.await.unwrap();
     assert_eq!(response.headers()["x-echo"].as_bytes(), value);
-    let cancel_at = if rng.one_in(4) {
-        below(rng, sent.len())
-    } else {
-        usize::MAX
-    };
+    let cancel_at = if rng.one_in(4) { below(rng, sent.len()) } else { usize::MAX };
     let (mut body, mut received) = (response.into_body(), Vec::new());
     while let Some(part) = body.data().await {
         let part = part.unwrap();
@@ -125,16 +93,8 @@ async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng:
             return sender.send_reset(h2::Reason::CANCEL);
         }
     }
-    assert!(
-        received == sent,
-        "{} bytes, expected {}",
-        received.len(),
-        sent.len()
-    );
-    assert_eq!(
-        body.trailers().await.unwrap().unwrap()["x-length"],
-        sent.len().to_string()
-    );
+    assert!(received == sent, "{} bytes, expected {}", received.len(), sent.len());
+    assert_eq!(body.trailers().await.unwrap().unwrap()["x-length"], sent.len().to_string());
 }
 
 async fn serve(pipe: DuplexStream, config: Config, mut rng: SeededRng) -> Option<Close> {
@@ -178,9 +138,8 @@ fn echo(
         Event::Request { stream, end } => {
             assert!(server.check_http(stream));
             let echoed = server.fields().filter(|(name, _)| *name == b"x-echo");
-            let block = echoed.fold(Block::status(200), |block, (name, value)| {
-                block.with(name, value)
-            });
+            let block =
+                echoed.fold(Block::status(200), |block, (name, value)| block.with(name, value));
             server.send_headers(stream, &block, end);
             if end {
                 server.shut_down(Duration::ZERO);

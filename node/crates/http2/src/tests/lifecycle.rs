@@ -9,13 +9,8 @@ fn seconds(count: u64) -> Duration {
 }
 
 fn with_policy() -> Client {
-    let policy = PingPolicy {
-        interval_min: seconds(5),
-    };
-    Client::new(Config {
-        ping_policy: Some(policy),
-        ..CONFIG
-    })
+    let policy = PingPolicy { interval_min: seconds(5) };
+    Client::new(Config { ping_policy: Some(policy), ..CONFIG })
 }
 
 /// Sends `count` pings, and returns whether the connection is still open.
@@ -95,14 +90,8 @@ fn only_frequent_probes_of_the_bandwidth_wait_for_their_answer() {
 
 #[test]
 fn a_silent_client_gets_a_ping_and_is_then_closed() {
-    let keepalive = Keepalive {
-        interval: seconds(10),
-        timeout: seconds(25),
-    };
-    let mut client = Client::new(Config {
-        keepalive: Some(keepalive),
-        ..CONFIG
-    });
+    let keepalive = Keepalive { interval: seconds(10), timeout: seconds(25) };
+    let mut client = Client::new(Config { keepalive: Some(keepalive), ..CONFIG });
     let mut pings = Vec::new();
     while let Some(deadline) = client.server.deadline() {
         client.now = deadline;
@@ -126,19 +115,12 @@ fn a_shutdown_accepts_the_streams_that_were_under_way() {
     assert_eq!(client.read(), ["goaway 2147483647 0 graceful_stop", "ping"]);
     let stream = client.open(1, true);
     assert_eq!(
-        client.send(
-            &[
-                frame(kind::PING, flag::ACK, 0, GOAWAY_PING),
-                headers(3, POST, true)
-            ]
-            .concat()
-        ),
+        client
+            .send(&[frame(kind::PING, flag::ACK, 0, GOAWAY_PING), headers(3, POST, true)].concat()),
         []
     );
     assert_eq!(client.read(), ["goaway 1 0 graceful_stop", "reset 3 7"]);
-    client
-        .server
-        .send_data(stream, vec![0; 65_536].into(), true);
+    client.server.send_data(stream, vec![0; 65_536].into(), true);
     assert_eq!(client.server.closed(), None);
     client.send(&[window_update(0, 1), window_update(1, 1)].concat());
     assert_eq!(client.server.closed(), Some(Close::Drained));
@@ -150,10 +132,7 @@ fn a_shutdown_does_not_wait_long_for_the_answer() {
     let mut client = Client::new(CONFIG);
     client.server.shut_down(seconds(1));
     client.server.tick(seconds(5));
-    assert_eq!(
-        (client.server.closed(), client.server.deadline()),
-        (None, Some(seconds(6)))
-    );
+    assert_eq!((client.server.closed(), client.server.deadline()), (None, Some(seconds(6))));
     client.server.tick(seconds(6));
     assert_eq!(client.server.closed(), Some(Close::Drained));
 }

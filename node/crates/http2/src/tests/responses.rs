@@ -16,20 +16,13 @@ fn many_small_responses_are_one_slice() {
     let mut client = Client::new(CONFIG);
     for id in [1, 3] {
         let stream = client.open(id, true);
-        client
-            .server
-            .send_headers(stream, &Block::status(200), false);
-        client
-            .server
-            .send_with(stream, |buffer| buffer.extend(b"abc"));
+        client.server.send_headers(stream, &Block::status(200), false);
+        client.server.send_with(stream, |buffer| buffer.extend(b"abc"));
         client.server.send_data(stream, zeros(100), true);
         assert_eq!(stream.slot(), 0);
     }
     assert_eq!(client.server.output(&mut [IoSlice::new(&[]); 4]), 1);
-    assert_eq!(
-        client.read()[3..],
-        ["headers 3 1", "data 3 3", "data 3 100 end"]
-    );
+    assert_eq!(client.read()[3..], ["headers 3 1", "data 3 3", "data 3 100 end"]);
 }
 
 #[test]
@@ -39,9 +32,7 @@ fn each_part_has_its_own_frame_also_after_a_wait_for_the_window() {
     client.read();
     let stream = client.open(1, true);
     for _ in 0..3 {
-        client
-            .server
-            .send_with(stream, |buffer| buffer.extend([0; 10]));
+        client.server.send_with(stream, |buffer| buffer.extend([0; 10]));
         client.server.send_data(stream, zeros(20), false);
     }
     assert_eq!(client.read(), ["data 1 10", "data 1 20", "data 1 5"]);
@@ -54,9 +45,7 @@ fn each_part_has_its_own_frame_also_after_a_wait_for_the_window() {
 fn large_data_is_dropped_when_it_has_been_written() {
     let mut client = Client::new(CONFIG);
     let (stream, owner) = (client.open(1, true), Arc::<[u8]>::from([7; 30_000]));
-    client
-        .server
-        .send_data(stream, Bytes::from_owner(owner.clone()), true);
+    client.server.send_data(stream, Bytes::from_owner(owner.clone()), true);
     write(&mut client.server, 30_000 + 2 * HEADER_BYTES - 1);
     assert_eq!(Arc::strong_count(&owner), 2);
     write(&mut client.server, 1);
@@ -69,35 +58,17 @@ fn a_stream_without_a_window_holds_back_no_other() {
     client.send(&settings(setting::INITIAL_WINDOW_SIZE, 10));
     let (slow, other) = (client.open(1, true), client.open(3, true));
     client.server.send_data(slow, zeros(15), false);
-    assert_eq!(
-        (client.server.queued(slow), client.server.can_send(slow, 0)),
-        (5, false)
-    );
+    assert_eq!((client.server.queued(slow), client.server.can_send(slow, 0)), (5, false));
     assert!(client.server.can_send(other, 10) && !client.server.can_send(other, 11));
     client.server.send_data(other, zeros(10), true);
-    assert_eq!(
-        client.read(),
-        ["settings ack", "data 1 10", "data 3 10 end"]
-    );
+    assert_eq!(client.read(), ["settings ack", "data 1 10", "data 3 10 end"]);
 
     // The window becomes -8.
-    client.send(
-        &[
-            settings(setting::INITIAL_WINDOW_SIZE, 2),
-            window_update(1, 9),
-        ]
-        .concat(),
-    );
+    client.send(&[settings(setting::INITIAL_WINDOW_SIZE, 2), window_update(1, 9)].concat());
     assert_eq!(client.server.next_drained(), None);
     client.send(&settings(setting::INITIAL_WINDOW_SIZE, 6));
-    assert_eq!(
-        client.read(),
-        ["settings ack", "data 1 1", "settings ack", "data 1 4"]
-    );
-    assert_eq!(
-        [client.server.next_drained(), client.server.next_drained()],
-        [Some(slow), None]
-    );
+    assert_eq!(client.read(), ["settings ack", "data 1 1", "settings ack", "data 1 4"]);
+    assert_eq!([client.server.next_drained(), client.server.next_drained()], [Some(slow), None]);
 }
 
 #[test]
@@ -131,13 +102,7 @@ fn the_window_opens_for_padding_and_for_released_data() {
     assert_eq!(client.read(), ["window 0 26214"; 2]);
     client.server.release(stream, 1);
     assert_eq!(client.read(), ["window 1 1"]);
-    assert_eq!(
-        client.send(&cancel(1)),
-        [Event::Reset {
-            stream,
-            code: Code::CANCEL
-        }]
-    );
+    assert_eq!(client.send(&cancel(1)), [Event::Reset { stream, code: Code::CANCEL }]);
     client.server.release(stream, 100);
     assert_eq!(client.read(), [""; 0]);
 }
@@ -161,25 +126,16 @@ fn the_window_of_a_stream_grows_for_one_expected_message() {
 
 #[test]
 fn a_request_that_has_been_answered_is_stopped() {
-    let mut client = Client::new(Config {
-        strict: true,
-        ..CONFIG
-    });
+    let mut client = Client::new(Config { strict: true, ..CONFIG });
     let grpc = client.open(1, false);
     client.server.send_headers(grpc, &Block::status(200), true);
-    assert_eq!(
-        client.send(&[data(1, b"late", false), headers(1, b"", true)].concat()),
-        []
-    );
+    assert_eq!(client.send(&[data(1, b"late", false), headers(1, b"", true)].concat()), []);
     assert_eq!(client.read(), ["headers 1 1 end", "reset 1 0"]);
 
     let http = client.open(3, false);
     assert!(client.server.check_http(http));
     client.server.send_headers(http, &Block::status(404), true);
-    assert_eq!(
-        (client.read().join(", "), client.server.streams()),
-        ("headers 3 1 end".into(), 0)
-    );
+    assert_eq!((client.read().join(", "), client.server.streams()), ("headers 3 1 end".into(), 0));
     assert_eq!(client.send(&data(3, &[0; 16_384], false).repeat(16)), []);
     assert_eq!(client.read(), ["reset 3 0"]);
 }
@@ -189,19 +145,10 @@ fn long_headers_are_continued_and_a_smaller_table_is_confirmed_once() {
     let mut client = Client::new(CONFIG);
     client.send(&settings(setting::HEADER_TABLE_SIZE, 0));
     let stream = client.open(1, true);
-    client
-        .server
-        .send_headers(stream, &Block::status(200), false);
-    client
-        .server
-        .send_headers(stream, &Block::default().with("a", [b'b'; 20_000]), true);
+    client.server.send_headers(stream, &Block::status(200), false);
+    client.server.send_headers(stream, &Block::default().with("a", [b'b'; 20_000]), true);
     assert_eq!(
         client.read(),
-        [
-            "settings ack",
-            "headers 1 2",
-            "headers 1 16384 end",
-            "continuation 1 3623"
-        ]
+        ["settings ack", "headers 1 2", "headers 1 16384 end", "continuation 1 3623"]
     );
 }

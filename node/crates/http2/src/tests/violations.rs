@@ -37,10 +37,7 @@ fn both_servers_of_go_end_the_connection() {
         (frame(kind::HEADERS, flag::PRIORITY, 7, b"1234"), 6),
         (frame(kind::CONTINUATION, flag::END_HEADERS, 5, b""), 1),
         ([unfinished.clone(), ping()].concat(), 1),
-        (
-            [unfinished, frame(kind::CONTINUATION, 0, 9, b"")].concat(),
-            1,
-        ),
+        ([unfinished, frame(kind::CONTINUATION, 0, 9, b"")].concat(), 1),
         (frame(kind::PRIORITY, 0, 5, b"1234"), 6),
         (cancel(0), 1),
         (frame(kind::RST_STREAM, 0, 5, b"123"), 6),
@@ -54,11 +51,7 @@ fn both_servers_of_go_end_the_connection() {
         (window_update(0, 0), 1),
     ] {
         for strict in [false, true] {
-            assert_eq!(
-                reaction(strict, &input),
-                format!("close {code}"),
-                "{input:x?}"
-            );
+            assert_eq!(reaction(strict, &input), format!("close {code}"), "{input:x?}");
         }
     }
 }
@@ -79,15 +72,7 @@ fn the_fault_of_a_stream_ends_the_stream() {
         (headers(7, &post_with(":path", "/"), true), "reset 7 1"),
         (headers(7, &post_with(":status", "200"), true), "reset 7 1"),
         (headers(7, b"\x90\x83", true), "reset 7 1"),
-        (
-            frame(
-                kind::HEADERS,
-                flag::END_HEADERS | flag::PADDED,
-                7,
-                b"\x02\x83",
-            ),
-            "reset 7 1",
-        ),
+        (frame(kind::HEADERS, flag::END_HEADERS | flag::PADDED, 7, b"\x02\x83"), "reset 7 1"),
     ] {
         for strict in [false, true] {
             assert_eq!(reaction(strict, &input), expected, "{input:x?}");
@@ -97,12 +82,8 @@ fn the_fault_of_a_stream_ends_the_stream() {
 
 #[test]
 fn grpc_go_ignores_more_than_the_http_server() {
-    let own_parent = frame(
-        kind::HEADERS,
-        flag::END_HEADERS | flag::PRIORITY,
-        7,
-        b"\0\0\0\x07\0\x83",
-    );
+    let own_parent =
+        frame(kind::HEADERS, flag::END_HEADERS | flag::PRIORITY, 7, b"\0\0\0\x07\0\x83");
     for (input, lenient, strict) in [
         (data(1, b"a", false), "", "reset 1 5"),
         (data(7, b"a", false), "", "close 1"),
@@ -111,22 +92,10 @@ fn grpc_go_ignores_more_than_the_http_server() {
         (window_update(0, U31_MAX), "", "close 3"),
         (window_update(5, U31_MAX), "", "reset 5 3"),
         (own_parent, "", "reset 7 1"),
-        (
-            frame(kind::PRIORITY, 0, 5, b"\0\0\0\x05\0"),
-            "",
-            "reset 5 1",
-        ),
-        (
-            frame(kind::PUSH_PROMISE, flag::END_HEADERS, 5, b"\0\0\0\x02"),
-            "",
-            "close 1",
-        ),
+        (frame(kind::PRIORITY, 0, 5, b"\0\0\0\x05\0"), "", "reset 5 1"),
+        (frame(kind::PUSH_PROMISE, flag::END_HEADERS, 5, b"\0\0\0\x02"), "", "close 1"),
         (settings(setting::ENABLE_PUSH, 2), "settings ack", "close 1"),
-        (
-            settings(setting::MAX_FRAME_SIZE, 1),
-            "settings ack",
-            "close 1",
-        ),
+        (settings(setting::MAX_FRAME_SIZE, 1), "settings ack", "close 1"),
         (frame(0x16, 0xff, 9, b"unknown"), "", ""),
         (frame(kind::GOAWAY, 0, 0, &[0; 8]), "", ""),
     ] {
@@ -140,32 +109,19 @@ fn grpc_go_ignores_more_than_the_http_server() {
 
 #[test]
 fn a_connection_starts_with_the_preface_and_settings() {
-    for input in [
-        b"GET / HTTP/1.1\r\n".to_vec(),
-        [PREFACE, &ping()[..]].concat(),
-    ] {
+    for input in [b"GET / HTTP/1.1\r\n".to_vec(), [PREFACE, &ping()[..]].concat()] {
         let mut server = Connection::new(CONFIG, Duration::ZERO);
         assert_eq!(server.receive(&mut &input[..], Duration::ZERO), None);
-        assert!(matches!(
-            server.closed(),
-            Some(Close::Violation(Code::PROTOCOL_ERROR, _))
-        ));
+        assert!(matches!(server.closed(), Some(Close::Violation(Code::PROTOCOL_ERROR, _))));
     }
 }
 
 #[test]
 fn odd_authorities_and_schemes_reach_the_caller() {
     for authority in ["", "#initially=[a:1;b:2]", "a:2379/", "unix:///run/x"] {
-        let fields = [
-            (":authority", authority),
-            (":scheme", "1 odd"),
-            ("te", "gzip"),
-        ];
-        let block = fields
-            .iter()
-            .fold(Block::default(), |block, (name, value)| {
-                block.with(name, value)
-            });
+        let fields = [(":authority", authority), (":scheme", "1 odd"), ("te", "gzip")];
+        let block =
+            fields.iter().fold(Block::default(), |block, (name, value)| block.with(name, value));
         let (mut client, input) = (Client::new(CONFIG), headers(1, &block.0, true));
         assert!(matches!(
             client.server.receive(&mut &input[..], client.now),
@@ -201,13 +157,8 @@ fn the_rules_of_http_apply_on_request() {
         else {
             panic!("{block:x?}");
         };
-        assert_eq!(
-            client.server.check_http(stream),
-            expected.starts_with("headers")
-        );
-        client
-            .server
-            .send_headers(stream, &Block::status(404), true);
+        assert_eq!(client.server.check_http(stream), expected.starts_with("headers"));
+        client.server.send_headers(stream, &Block::status(404), true);
         assert_eq!(client.send(&data(1, body.as_bytes(), true)), []);
         assert_eq!(client.read().join(", "), expected, "{block:x?} {body}");
         assert_eq!(client.server.streams.len(), 0);
@@ -216,15 +167,8 @@ fn the_rules_of_http_apply_on_request() {
 
 #[test]
 fn a_stream_beyond_a_limit_is_answered_without_the_caller() {
-    let mut client = Client::new(Config {
-        streams_max: 1,
-        header_list_bytes_max: 200,
-        ..CONFIG
-    });
-    assert_eq!(
-        client.send(&headers(1, &post_with("a", &"b".repeat(100)), true)),
-        []
-    );
+    let mut client = Client::new(Config { streams_max: 1, header_list_bytes_max: 200, ..CONFIG });
+    assert_eq!(client.send(&headers(1, &post_with("a", &"b".repeat(100)), true)), []);
     client.open(3, true);
     assert_eq!(client.send(&headers(5, POST, true)), []);
     assert_eq!(client.read(), ["headers 1 5 end", "reset 5 7"]);

@@ -77,20 +77,13 @@ fn publish(member_id: u64) -> Entry {
         }),
         ..InternalRaftRequest::default()
     };
-    Entry {
-        data: request.encode_to_vec().into(),
-        ..Entry::default()
-    }
+    Entry { data: request.encode_to_vec().into(), ..Entry::default() }
 }
 
 impl Directory {
     /// Also checks that the result is stored, and that the next start has the same one.
     fn open(&self) -> Result<Membership, Error> {
-        let options = Options {
-            growth_bytes: 1 << 16,
-            map_bytes: 1 << 20,
-            ..Options::default()
-        };
+        let options = Options { growth_bytes: 1 << 16, map_bytes: 1 << 20, ..Options::default() };
         let (backend, mut writer, _committer) =
             Backend::open(Arc::new(MemDisk::new()), Path::new("db"), options).unwrap();
         for member in members(self.bucket_removed) {
@@ -119,10 +112,7 @@ impl Directory {
             }),
         };
         let entries = (index + 1..).zip(self.applied.iter().chain(&self.unapplied));
-        let entries = entries.map(|(index, entry)| Entry {
-            index,
-            ..entry.clone()
-        });
+        let entries = entries.map(|(index, entry)| Entry { index, ..entry.clone() });
         let history = History {
             snapshot: &snapshot,
             entries: &entries.collect::<Vec<_>>(),
@@ -144,10 +134,7 @@ impl Directory {
         let found = self.open().unwrap();
         let role = |member: &Member| (member.id.0, member.is_learner);
         let roles: Vec<_> = found.members().map(role).collect();
-        assert_eq!(
-            roles,
-            members(expected).iter().map(role).collect::<Vec<_>>()
-        );
+        assert_eq!(roles, members(expected).iter().map(role).collect::<Vec<_>>());
         let voters: Vec<u64> = found.voters().map(|voter| voter.id.0).collect();
         assert_eq!(found.conf_state().voters, voters);
         found
@@ -157,12 +144,8 @@ impl Directory {
 #[test]
 fn a_stale_conf_state_has_no_effect_even_if_a_snapshot_has_it() {
     for raft in ["1 2 3", "1", "1 2 3 4 5", "1 2 3l"] {
-        let directory = Directory {
-            bucket: "1 2 3",
-            v2_store: "1 2 3",
-            raft,
-            ..Directory::default()
-        };
+        let directory =
+            Directory { bucket: "1 2 3", v2_store: "1 2 3", raft, ..Directory::default() };
         directory.has("1 2 3");
     }
 }
@@ -194,13 +177,7 @@ fn urls_and_names_are_taken_from_the_log_before_version_3_6() {
     for (has_storage_version, url) in [(false, "http://new:1"), (true, "http://2:1")] {
         let directory = Directory {
             bucket: "1 2",
-            applied: vec![
-                add("1"),
-                add("2"),
-                publish(2),
-                update(2, "new"),
-                update(2, "1"),
-            ],
+            applied: vec![add("1"), add("2"), publish(2), update(2, "new"), update(2, "1")],
             has_storage_version,
             ..Directory::default()
         };
@@ -250,13 +227,7 @@ fn changes_that_were_rejected_stay_without_effect() {
 fn a_rejected_addition_counts_if_the_member_has_started() {
     let directory = Directory {
         bucket: "1 2l",
-        applied: vec![
-            add("1"),
-            add("2l"),
-            add_at("3l", "2"),
-            promote(3),
-            add("4l"),
-        ],
+        applied: vec![add("1"), add("2l"), add_at("3l", "2"), promote(3), add("4l")],
         unapplied: vec![publish(3)],
         ..Directory::default()
     };
@@ -279,15 +250,8 @@ fn members_whose_addition_is_not_applied_are_left_to_the_log() {
 
 #[test]
 fn a_database_that_does_not_belong_to_the_log_is_rejected() {
-    let other = |v2_store| Directory {
-        bucket: "7 8",
-        raft: "1 2",
-        v2_store,
-        ..Directory::default()
-    };
-    assert!(matches!(
-        other("1 2").open(),
-        Err(Error::OtherMembers { .. })
-    ));
+    let other =
+        |v2_store| Directory { bucket: "7 8", raft: "1 2", v2_store, ..Directory::default() };
+    assert!(matches!(other("1 2").open(), Err(Error::OtherMembers { .. })));
     assert_eq!(other("").open(), Err(Error::MemberMissing(MemberId(1))));
 }

@@ -86,9 +86,7 @@ fn disk(disk: &Disk, cluster: &Cluster, findings: &mut Findings) {
 
 fn v2(cluster: &Cluster, findings: &mut Findings) {
     let shows = |v2: V2| cluster.statuses().any(|status| status.v2 == v2);
-    let mut versions = cluster
-        .old_statuses()
-        .filter_map(|status| Version::parse(&status.version));
+    let mut versions = cluster.old_statuses().filter_map(|status| Version::parse(&status.version));
     if shows(V2::HasKeys) {
         findings.add(
             Code::V2Keys,

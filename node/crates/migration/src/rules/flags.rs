@@ -132,9 +132,8 @@ fn to_copy(status: &Status, findings: &mut Findings) {
     }
     let flags = settings.iter();
     let flags = flags.map(|(name, value)| format!("--{name}={}", quoted(value)));
-    let flags: Vec<String> = flags
-        .chain(has_jwt.then(|| "and the same --auth-token".to_owned()))
-        .collect();
+    let flags: Vec<String> =
+        flags.chain(has_jwt.then(|| "and the same --auth-token".to_owned())).collect();
     if !settings.is_empty() {
         findings.add(
             Code::SettingsToCopy,

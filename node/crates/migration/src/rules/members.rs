@@ -141,10 +141,7 @@ fn of_alarm(alarm: &Alarm, findings: &mut Findings) {
             Code::AlarmCorrupt,
             "replace the member whose data differs, so that it is not copied; then run `etcdctl alarm disarm`",
         ),
-        _ => (
-            Code::Alarm,
-            "find its cause in the member's log; then run `etcdctl alarm disarm`",
-        ),
+        _ => (Code::Alarm, "find its cause in the member's log; then run `etcdctl alarm disarm`"),
     };
     let member = Some(alarm.member).filter(|id| id.0 != 0);
     let message = format!("the alarm {} is active", alarm.kind);
@@ -183,10 +180,6 @@ fn entry(list: &[&Listed], id: MemberId) -> String {
     };
     let mut urls = listed.peer_urls.clone();
     urls.sort();
-    let role = if listed.is_learner {
-        "learner"
-    } else {
-        "voter"
-    };
+    let role = if listed.is_learner { "learner" } else { "voter" };
     format!("a {role} at {}", urls.join(","))
 }

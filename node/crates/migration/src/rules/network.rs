@@ -33,9 +33,8 @@ fn client_urls(observed: &Observed, cluster: &Cluster, findings: &mut Findings) 
     for endpoint in &observed.endpoints {
         let url = &endpoint.url;
         let members = cluster.members.iter();
-        let owners: Vec<&Member> = members
-            .filter(|member| member.listed.client_urls.contains(url))
-            .collect();
+        let owners: Vec<&Member> =
+            members.filter(|member| member.listed.client_urls.contains(url)).collect();
         let message = match &endpoint.answer {
             Ok(status) => {
                 if status.cluster == cluster.id {
@@ -162,11 +161,7 @@ fn round_trip(member: &Member, findings: &mut Findings) {
 }
 
 fn new_member(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
-    let NewMember {
-        peer_urls,
-        certificate,
-        ..
-    } = &observed.new_member;
+    let NewMember { peer_urls, certificate, .. } = &observed.new_member;
     let listed = || cluster.members.iter().map(|member| &member.listed);
     for url in peer_urls {
         if let Some(owner) = listed().find(|listed| listed.peer_urls.contains(url)) {
@@ -199,14 +194,8 @@ fn new_member(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
         );
     }
     for (what, not_after_s) in [
-        (
-            "the certificate of the new member",
-            Some(certificate.not_after_s),
-        ),
-        (
-            "the authority of the new member",
-            certificate.authorities_not_after_s,
-        ),
+        ("the certificate of the new member", Some(certificate.not_after_s)),
+        ("the authority of the new member", certificate.authorities_not_after_s),
     ] {
         expiry(what, None, not_after_s, observed, findings);
     }

@@ -198,11 +198,7 @@ fn an_old_cache_shows_the_stale_records_in_every_state_of_the_compactions() {
         let expected: Vec<_> = stale.iter().map(|(record, _)| **record).collect();
         assert_eq!(compare(&store, &file).unwrap().stale, expected, "{state}");
         if let Ok(indexed) = load(&store, &file) {
-            assert_eq!(
-                indexed.compare(&read_bytes).unwrap().stale,
-                expected,
-                "{state}"
-            );
+            assert_eq!(indexed.compare(&read_bytes).unwrap().stale, expected, "{state}");
             assert!(indexed.differs_from_records().unwrap(), "{state}");
         } else {
             assert!(state.contains("passed") || state.contains("backwards"));
@@ -283,11 +279,9 @@ fn an_arriving_file_gives_the_index_of_its_tree_and_not_of_its_free_pages() {
             offset += len as u64;
         }
         let arrived = arriving.finish();
-        let used = arrived
-            .leaves
-            .scan(&backend.view(), Bucket::Key, &mut |_, _| {
-                panic!("seed {seed}: a leaf is read again")
-            });
+        let used = arrived.leaves.scan(&backend.view(), Bucket::Key, &mut |_, _| {
+            panic!("seed {seed}: a leaf is read again")
+        });
         let used = used.unwrap().into_iter().filter(|it| *it).count();
         assert!(used < arrived.leaves.count(), "seed {seed}: no free leaves");
         let indexed = arrived.index(backend, &AtomicU64::new(0)).unwrap();

@@ -86,10 +86,7 @@ impl Queue {
     }
 
     pub(super) fn put_back(&mut self, stage: Stage) {
-        assert!(
-            matches!(self.stage, Stage::Taken),
-            "only work that was taken out is put back"
-        );
+        assert!(matches!(self.stage, Stage::Taken), "only work that was taken out is put back");
         self.stage = stage;
     }
 
@@ -102,16 +99,9 @@ impl Queue {
     /// Drops all compactions for a database that was opened, and restarts the one that is
     /// unfinished there, if any.
     pub(crate) fn restart(&mut self, finished: i64, compacted: i64) {
-        *self = Self {
-            epoch: self.epoch + 1,
-            ..Self::default()
-        };
+        *self = Self { epoch: self.epoch + 1, ..Self::default() };
         if finished < compacted {
-            self.push(Scheduled {
-                previous: finished,
-                revision: compacted,
-                stores_hash: false,
-            });
+            self.push(Scheduled { previous: finished, revision: compacted, stores_hash: false });
         }
     }
 }

@@ -49,10 +49,7 @@ impl Index {
     }
 
     pub(super) fn built(builder: Builder, last_main: i64) -> Index {
-        let mut index = Index {
-            root: builder.finish(),
-            ..Index::default()
-        };
+        let mut index = Index { root: builder.finish(), ..Index::default() };
         index.restored(last_main);
         index
     }
@@ -71,10 +68,7 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     pub(crate) fn new(compaction: Option<i64>) -> Decoder {
-        Decoder {
-            compaction,
-            ..Decoder::default()
-        }
+        Decoder { compaction, ..Decoder::default() }
     }
 
     /// `None`: the block is malformed.

@@ -28,11 +28,7 @@ pub(super) struct Change {
 impl Changes {
     pub(super) fn push(&mut self, key: &[u8], main: i64, live: i8) {
         self.key_bytes += key.len();
-        self.log.push_back(Change {
-            key: key.into(),
-            main,
-            live,
-        });
+        self.log.push_back(Change { key: key.into(), main, live });
         while self.log.len() > CHANGES_MAX || self.key_bytes > KEY_BYTES_MAX {
             let Some(dropped) = self.log.pop_front() else {
                 break;
@@ -44,10 +40,8 @@ impl Changes {
 
     /// Returns the changes above revision `at`, or `None` if one of them was dropped.
     pub(super) fn since(&self, at: i64) -> Option<impl ExactSizeIterator<Item = &Change>> {
-        (at >= self.floor).then(|| {
-            self.log
-                .range(self.log.partition_point(|change| change.main <= at)..)
-        })
+        (at >= self.floor)
+            .then(|| self.log.range(self.log.partition_point(|change| change.main <= at)..))
     }
 
     /// Marks the log as incomplete up to revision `main`.

@@ -90,13 +90,7 @@ pub(super) struct Put {
 impl Entry {
     /// A key with its first put.
     pub(super) fn create(put: Put) -> Self {
-        Self::restore(
-            put,
-            Origin {
-                created: put.main,
-                version: 1,
-            },
-        )
+        Self::restore(put, Origin { created: put.main, version: 1 })
     }
 
     /// A key that has this put as its first record.
@@ -108,12 +102,7 @@ impl Entry {
 
     /// A key that has this tombstone as its first record.
     pub(super) fn restore_tombstone(main: i64, sub: u32) -> Self {
-        Self {
-            history: History::with_capacity(0, sub),
-            main,
-            created: 0,
-            state: TOMBSTONE,
-        }
+        Self { history: History::with_capacity(0, sub), main, created: 0, state: TOMBSTONE }
     }
 
     pub(super) fn is_live(&self) -> bool {
@@ -122,24 +111,16 @@ impl Entry {
 
     /// The last revision, if the key is live.
     pub(super) fn current(&self) -> Option<Prior> {
-        self.is_live().then(|| Prior {
-            modified: self.modified(),
-            leased: self.state & LEASED != 0,
-        })
+        self.is_live()
+            .then(|| Prior { modified: self.modified(), leased: self.state & LEASED != 0 })
     }
 
     /// The create revision and version that a put at revision `main` gets.
     pub(super) fn next_origin(&self, main: i64) -> Origin {
         if self.is_live() {
-            Origin {
-                created: self.created,
-                version: self.version() + 1,
-            }
+            Origin { created: self.created, version: self.version() + 1 }
         } else {
-            Origin {
-                created: main,
-                version: 1,
-            }
+            Origin { created: main, version: 1 }
         }
     }
 
@@ -159,21 +140,14 @@ impl Entry {
         if self.main <= at {
             return self.is_live().then(|| Located {
                 modified: self.modified(),
-                origin: Some(Origin {
-                    created: self.created,
-                    version: self.version(),
-                }),
+                origin: Some(Origin { created: self.created, version: self.version() }),
             });
         }
         let older = self.history.revisions();
-        let place = older
-            .partition_point(|revision| revision.main <= at)
-            .checked_sub(1)?;
+        let place = older.partition_point(|revision| revision.main <= at).checked_sub(1)?;
         let found = older[place];
-        (!found.is_tombstone()).then(|| Located {
-            modified: found.revision(),
-            origin: self.origin_of(place),
-        })
+        (!found.is_tombstone())
+            .then(|| Located { modified: found.revision(), origin: self.origin_of(place) })
     }
 
     /// Removes the revisions that no read at `at` or later needs and appends them to `removed`,
@@ -258,12 +232,7 @@ impl Entry {
         let older = history.revisions();
         let mains = older.iter().map(|older| older.main).chain([main]);
         let is_sorted = [1].into_iter().chain(mains).is_sorted();
-        is_sorted.then_some(Entry {
-            history,
-            main,
-            created,
-            state,
-        })
+        is_sorted.then_some(Entry { history, main, created, state })
     }
 
     #[cfg(test)]
@@ -272,10 +241,7 @@ impl Entry {
     }
 
     pub(super) fn modified(&self) -> Revision {
-        Revision {
-            main: self.main,
-            sub: i64::from(self.history.last_sub()),
-        }
+        Revision { main: self.main, sub: i64::from(self.history.last_sub()) }
     }
 
     fn version(&self) -> i64 {
@@ -285,14 +251,10 @@ impl Entry {
     /// The record at `place`; the last revision follows the older ones.
     fn record(&self, place: usize) -> RecordKey {
         match self.history.revisions().get(place) {
-            Some(older) => RecordKey {
-                revision: older.revision(),
-                tombstone: older.is_tombstone(),
-            },
-            None => RecordKey {
-                revision: self.modified(),
-                tombstone: !self.is_live(),
-            },
+            Some(older) => {
+                RecordKey { revision: older.revision(), tombstone: older.is_tombstone() }
+            }
+            None => RecordKey { revision: self.modified(), tombstone: !self.is_live() },
         }
     }
 
@@ -324,22 +286,14 @@ impl Entry {
         }
         let version = i64::from(version);
         // The first put of the generation, if it is still in the list.
-        if let Some(start) = (place as i64)
-            .checked_sub(version - 1)
-            .filter(|start| *start >= 0)
-        {
-            return Some(Origin {
-                created: older[start as usize].main,
-                version,
-            });
+        if let Some(start) = (place as i64).checked_sub(version - 1).filter(|start| *start >= 0) {
+            return Some(Origin { created: older[start as usize].main, version });
         }
         // Otherwise take it from the last revision, if that belongs to the same generation. It does
         // exactly if the version grew by one with every revision in between.
         let distance = (older.len() - place) as i64;
-        (self.is_live() && self.version() - version == distance).then_some(Origin {
-            created: self.created,
-            version,
-        })
+        (self.is_live() && self.version() - version == distance)
+            .then_some(Origin { created: self.created, version })
     }
 }
 
@@ -349,10 +303,7 @@ impl Older {
     }
 
     fn revision(self) -> Revision {
-        Revision {
-            main: self.main,
-            sub: i64::from(self.sub),
-        }
+        Revision { main: self.main, sub: i64::from(self.sub) }
     }
 }
 

@@ -80,13 +80,7 @@ impl History {
 
     pub(super) fn revisions(&self) -> Revisions<'_> {
         match *self {
-            History::One {
-                main_high,
-                main_low,
-                sub,
-                state,
-                ..
-            } => Revisions::One(Older {
+            History::One { main_high, main_low, sub, state, .. } => Revisions::One(Older {
                 main: i64::from(main_high) << 32 | i64::from(main_low),
                 sub: sub.into(),
                 state,

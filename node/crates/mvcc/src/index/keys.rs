@@ -22,10 +22,7 @@ pub(super) enum KeyList {
 
 impl Default for KeyList {
     fn default() -> Self {
-        Self::Packed {
-            bytes: Vec::new(),
-            ends: Vec::new(),
-        }
+        Self::Packed { bytes: Vec::new(), ends: Vec::new() }
     }
 }
 
@@ -141,9 +138,7 @@ impl KeyList {
 
     fn into_boxed(self) -> Vec<Box<[u8]>> {
         match self {
-            Self::Packed { .. } => (0..self.len())
-                .map(|place| self.get(place).into())
-                .collect(),
+            Self::Packed { .. } => (0..self.len()).map(|place| self.get(place).into()).collect(),
             Self::Boxed(keys) => keys,
         }
     }
@@ -158,10 +153,7 @@ impl KeyList {
             end += key.len() as u16;
             end
         });
-        Self::Packed {
-            ends: ends.collect(),
-            bytes: keys.concat(),
-        }
+        Self::Packed { ends: ends.collect(), bytes: keys.concat() }
     }
 
     /// The sizes of its allocations.
@@ -179,9 +171,7 @@ impl KeyList {
 
 /// Where the key at `place` starts.
 fn start(ends: &[u16], place: usize) -> usize {
-    place
-        .checked_sub(1)
-        .map_or(0, |before| usize::from(ends[before]))
+    place.checked_sub(1).map_or(0, |before| usize::from(ends[before]))
 }
 
 #[cfg(test)]

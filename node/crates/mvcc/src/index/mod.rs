@@ -42,11 +42,7 @@ pub(crate) struct Index {
 
 impl Default for Index {
     fn default() -> Self {
-        Self {
-            root: Node::new(),
-            changes: Changes::default(),
-            last_main: 0,
-        }
+        Self { root: Node::new(), changes: Changes::default(), last_main: 0 }
     }
 }
 
@@ -78,25 +74,13 @@ pub(crate) struct Keys<'a> {
 impl Index {
     /// Records a put. Revisions must be ascending.
     pub(crate) fn put(&mut self, key: &[u8], revision: Revision, leased: bool) -> Inserted {
-        let put = Put {
-            main: revision.main,
-            sub: sub_of(revision),
-            leased,
-        };
-        let mut inserted = Inserted {
-            origin: Origin {
-                created: put.main,
-                version: 1,
-            },
-            prior: None,
-        };
+        let put = Put { main: revision.main, sub: sub_of(revision), leased };
+        let mut inserted =
+            Inserted { origin: Origin { created: put.main, version: 1 }, prior: None };
         let (live, split) = self.root.upsert(
             key,
             &mut |entry| {
-                inserted = Inserted {
-                    origin: entry.next_origin(put.main),
-                    prior: entry.current(),
-                };
+                inserted = Inserted { origin: entry.next_origin(put.main), prior: entry.current() };
                 entry.put(put, inserted.origin);
                 isize::from(inserted.prior.is_none())
             },
@@ -139,11 +123,7 @@ impl Index {
         origin: Origin,
         leased: bool,
     ) {
-        let put = Put {
-            main: revision.main,
-            sub: sub_of(revision),
-            leased,
-        };
+        let put = Put { main: revision.main, sub: sub_of(revision), leased };
         let (_, split) = self.root.upsert(
             key,
             &mut |entry| {
@@ -191,12 +171,9 @@ impl Index {
         at: i64,
         visitor: &mut dyn FnMut(&'a [u8], Option<Located>) -> ControlFlow<()>,
     ) {
-        let _ = self.root.visit(
-            keys.from,
-            keys.end,
-            at >= self.last_main,
-            &mut |key, entry| visitor(key, entry.locate(at)),
-        );
+        let _ = self.root.visit(keys.from, keys.end, at >= self.last_main, &mut |key, entry| {
+            visitor(key, entry.locate(at))
+        });
     }
 
     /// Whether a key has this record, and whether a compaction at `at` keeps it.
@@ -240,17 +217,13 @@ impl Index {
         if keys.end.is_some_and(|end| end <= keys.from) {
             return Some(0);
         }
-        let above = keys
-            .end
-            .map_or_else(|| self.root.live(), |end| self.root.rank(end));
+        let above = keys.end.map_or_else(|| self.root.live(), |end| self.root.rank(end));
         let current = above - self.root.rank(keys.from);
         if at >= self.last_main {
             return Some(current);
         }
-        let changes = self
-            .changes
-            .since(at)
-            .filter(|changes| changes.len() <= current.max(WALK_MIN))?;
+        let changes =
+            self.changes.since(at).filter(|changes| changes.len() <= current.max(WALK_MIN))?;
         let corrected = changes.fold(current as i64, |count, change| {
             let inside = *change.key >= *keys.from && keys.end.is_none_or(|end| *change.key < *end);
             count - if inside { i64::from(change.live) } else { 0 }

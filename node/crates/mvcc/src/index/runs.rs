@@ -145,10 +145,7 @@ fn in_order(
 ) {
     let mut readers = BinaryHeap::new();
     for run in runs {
-        let mut reader = Box::new(Reader {
-            run,
-            ..Reader::default()
-        });
+        let mut reader = Box::new(Reader { run, ..Reader::default() });
         readers.extend(reader.advance(is_used).map(|()| Reverse(reader)));
     }
     while let Some(mut first) = readers.peek_mut() {
@@ -304,31 +301,19 @@ mod tests {
         let key = |number: i64| format!("{:03}{}", number % KEYS, "k".repeat(997));
         let mut runs = Runs::default();
         for main in 1..=KEYS * 50 {
-            let at = RecordKey {
-                revision: Revision::new(main, 0),
-                tombstone: false,
-            };
+            let at = RecordKey { revision: Revision::new(main, 0), tombstone: false };
             let key = key(main);
-            let head = RecordHead {
-                key: key.as_bytes(),
-                ..RecordHead::default()
-            };
+            let head = RecordHead { key: key.as_bytes(), ..RecordHead::default() };
             runs.push(at, &head, main as usize);
             let bytes: usize = runs.sorted.iter().flatten().map(|it| it.len()).sum();
             assert_eq!(runs.bytes(), bytes);
-            assert!(
-                bytes < 3 * 200_000 + 50 * main as usize,
-                "{bytes} at {main}"
-            );
+            assert!(bytes < 3 * 200_000 + 50 * main as usize, "{bytes} at {main}");
         }
         let (index, last, _) = Runs::merge(vec![runs], &|source| source % 7 != 0);
         assert_eq!(last, KEYS * 50);
         for main in 1..=last {
             let found = index.get(key(main).as_bytes(), main);
-            assert_eq!(
-                found.is_some_and(|it| it.modified.main == main),
-                main % 7 != 0
-            );
+            assert_eq!(found.is_some_and(|it| it.modified.main == main), main % 7 != 0);
         }
     }
 }

@@ -19,65 +19,36 @@ struct Known {
 
 impl Model {
     fn locate(&self, key: &[u8], at: i64) -> Option<(Revision, Origin)> {
-        let known = self
-            .keys
-            .get(key)?
-            .iter()
-            .rev()
-            .find(|known| known.revision.main <= at)?;
+        let known = self.keys.get(key)?.iter().rev().find(|known| known.revision.main <= at)?;
         Some((known.revision, known.origin?))
     }
 
     fn range(&self, from: &[u8], end: Option<&[u8]>, at: i64) -> Vec<(Vec<u8>, Revision)> {
-        let inside = self
-            .keys
-            .keys()
-            .filter(|key| &key[..] >= from && end.is_none_or(|end| &key[..] < end));
-        inside
-            .filter_map(|key| Some((key.clone(), self.locate(key, at)?.0)))
-            .collect()
+        let inside =
+            self.keys.keys().filter(|key| &key[..] >= from && end.is_none_or(|end| &key[..] < end));
+        inside.filter_map(|key| Some((key.clone(), self.locate(key, at)?.0))).collect()
     }
 
     fn put(&mut self, key: &[u8], revision: Revision, leased: bool) -> Inserted {
         let list = self.keys.entry(key.to_vec()).or_default();
         let last = list.last().copied();
         let origin = match last.and_then(|last| last.origin) {
-            Some(Origin { created, version }) => Origin {
-                created,
-                version: version + 1,
-            },
-            None => Origin {
-                created: revision.main,
-                version: 1,
-            },
+            Some(Origin { created, version }) => Origin { created, version: version + 1 },
+            None => Origin { created: revision.main, version: 1 },
         };
-        list.push(Known {
-            revision,
-            origin: Some(origin),
-            leased,
-        });
+        list.push(Known { revision, origin: Some(origin), leased });
         let prior = last.filter(|last| last.origin.is_some());
         Inserted {
             origin,
-            prior: prior.map(|last| Prior {
-                modified: last.revision,
-                leased: last.leased,
-            }),
+            prior: prior.map(|last| Prior { modified: last.revision, leased: last.leased }),
         }
     }
 
     fn tombstone(&mut self, key: &[u8], revision: Revision) -> Option<Prior> {
         let list = self.keys.get_mut(key)?;
         let last = list.last().copied().filter(|last| last.origin.is_some())?;
-        list.push(Known {
-            revision,
-            origin: None,
-            leased: false,
-        });
-        Some(Prior {
-            modified: last.revision,
-            leased: last.leased,
-        })
+        list.push(Known { revision, origin: None, leased: false });
+        Some(Prior { modified: last.revision, leased: last.leased })
     }
 
     /// etcd's rule: of the records at or below `at` only the newest stays, and not even that if it
@@ -134,24 +105,14 @@ fn compare(
         let at = compacted + rng.below((current - compacted + 2) as u64) as i64;
         let key = key_of(rng.next());
         let (located, expected) = (index.get(&key, at), model.locate(&key, at));
-        assert_eq!(
-            located.map(|located| located.modified),
-            expected.map(|expected| expected.0)
-        );
-        if let Some(Located {
-            origin: Some(origin),
-            ..
-        }) = located
-        {
+        assert_eq!(located.map(|located| located.modified), expected.map(|expected| expected.0));
+        if let Some(Located { origin: Some(origin), .. }) = located {
             assert_eq!(Some(origin), expected.map(|expected| expected.1));
         }
         if at >= current
             && let Some(located) = located
         {
-            assert!(
-                located.origin.is_some(),
-                "the origin must be known at the current revision"
-            );
+            assert!(located.origin.is_some(), "the origin must be known at the current revision");
         }
         let (mut from, mut end) = (key_of(rng.next()), Some(key_of(rng.next())));
         match rng.below(4) {
@@ -160,10 +121,7 @@ fn compare(
             _ => {}
         }
         let expected = model.range(&from, end.as_deref(), at);
-        let keys = Keys {
-            from: &from,
-            end: end.as_deref(),
-        };
+        let keys = Keys { from: &from, end: end.as_deref() };
         let limit = 1 + rng.below(20) as usize;
         let mut visited = Vec::new();
         index.visit(keys, at, &mut |key, located| {
@@ -171,11 +129,7 @@ fn compare(
                 return ControlFlow::Continue(());
             };
             visited.push((key.to_vec(), located.modified));
-            if visited.len() == limit {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
+            if visited.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         assert_eq!(visited, expected[..limit.min(expected.len())]);
         assert_eq!(
@@ -200,15 +154,9 @@ fn run(seed: u64, rounds: u64, key_space: u64) {
             let (key, revision) = (key_of(rng.next()), Revision::new(current, sub));
             let leased = rng.below(3) == 0;
             if delete {
-                assert_eq!(
-                    index.tombstone(&key, revision),
-                    model.tombstone(&key, revision)
-                );
+                assert_eq!(index.tombstone(&key, revision), model.tombstone(&key, revision));
             } else {
-                assert_eq!(
-                    index.put(&key, revision, leased),
-                    model.put(&key, revision, leased)
-                );
+                assert_eq!(index.put(&key, revision, leased), model.put(&key, revision, leased));
             }
         }
         if rng.below(50) == 0 {
@@ -251,51 +199,17 @@ fn a_large_tree_keeps_its_invariants() {
                 1 => total - 1 - number,
                 _ => number.wrapping_mul(7919) % total,
             };
-            index.put(
-                format!("{number:08}").as_bytes(),
-                Revision::new(2, 0),
-                false,
-            );
+            index.put(format!("{number:08}").as_bytes(), Revision::new(2, 0), false);
         }
         assert_eq!(index.check(), total as usize);
-        assert_eq!(
-            count(
-                &index,
-                Keys {
-                    from: b"00005000",
-                    end: Some(b"00005017")
-                },
-                2
-            ),
-            17
-        );
+        assert_eq!(count(&index, Keys { from: b"00005000", end: Some(b"00005017") }, 2), 17);
         for number in 0..total {
             if number % 100 != 0 {
                 index.tombstone(format!("{number:08}").as_bytes(), Revision::new(3, 0));
             }
         }
-        assert_eq!(
-            count(
-                &index,
-                Keys {
-                    from: b"",
-                    end: None
-                },
-                2
-            ),
-            total as usize
-        );
-        assert_eq!(
-            count(
-                &index,
-                Keys {
-                    from: b"",
-                    end: None
-                },
-                3
-            ),
-            200
-        );
+        assert_eq!(count(&index, Keys { from: b"", end: None }, 2), total as usize);
+        assert_eq!(count(&index, Keys { from: b"", end: None }, 3), 200);
         let (mut removed, mut from) = (Vec::new(), Some(Box::<[u8]>::default()));
         while let Some(at) = from {
             from = index.compact_leaf(4, &at, usize::MAX, &mut removed).next;
@@ -309,16 +223,9 @@ fn a_large_tree_keeps_its_invariants() {
 fn counts_at_earlier_revisions_are_corrected_within_the_log_of_changes() {
     let mut index = Index::default();
     for main in 2..20_002 {
-        index.put(
-            format!("{main:05}").as_bytes(),
-            Revision::new(main, 0),
-            false,
-        );
+        index.put(format!("{main:05}").as_bytes(), Revision::new(main, 0), false);
     }
-    let all = Keys {
-        from: b"",
-        end: None,
-    };
+    let all = Keys { from: b"", end: None };
     assert_eq!(index.count(all, 11_000), None);
     assert_eq!(index.count(all, 19_000), Some(18_999));
     for at in [1, 2, 100, 11_000, 19_000, 20_001, 30_000] {
@@ -347,11 +254,7 @@ fn the_index_stays_within_its_memory_budget() {
             let mut index = Index::default();
             for revision in 0..8u64 {
                 for number in 0..keys {
-                    let number = if order == 0 {
-                        number
-                    } else {
-                        number.wrapping_mul(7919) % keys
-                    };
+                    let number = if order == 0 { number } else { number.wrapping_mul(7919) % keys };
                     index.put(
                         format!("{number:0key_len$}").as_bytes(),
                         Revision::new(2 + revision as i64, 0),

@@ -124,10 +124,7 @@ impl Node {
             match node {
                 Node::Inner(inner) => {
                     let place = inner.child_of(key);
-                    rank += inner.children[..place]
-                        .iter()
-                        .map(|child| child.live)
-                        .sum::<usize>();
+                    rank += inner.children[..place].iter().map(|child| child.live).sum::<usize>();
                     node = &inner.children[place].node;
                 }
                 Node::Leaf(leaf) => return rank + live(&leaf.entries[..leaf.keys.below(key)]),
@@ -210,16 +207,10 @@ impl Node {
             return;
         };
         let left = std::mem::replace(self, Node::new());
-        let left = Child {
-            live: left.live(),
-            node: left,
-        };
+        let left = Child { live: left.live(), node: left };
         let mut separators = KeyList::default();
         separators.insert(0, &separator);
-        *self = Node::Inner(Box::new(Inner {
-            separators,
-            children: vec![left, right],
-        }));
+        *self = Node::Inner(Box::new(Inner { separators, children: vec![left, right] }));
     }
 
     /// Removes levels with a single child.
@@ -282,11 +273,7 @@ impl Node {
                 let mut total = (0, None);
                 for (place, child) in inner.children.iter().enumerate() {
                     assert_eq!(child.live, child.node.live());
-                    let low = if place == 0 {
-                        low
-                    } else {
-                        inner.separators.get(place - 1)
-                    };
+                    let low = if place == 0 { low } else { inner.separators.get(place - 1) };
                     let high = inner.end_of(place).or(high);
                     let (entries, depth) = child.node.check(low, high, false);
                     assert!(
@@ -336,13 +323,7 @@ impl Inner {
         let live = children.iter().map(|child| child.live).sum();
         Split {
             separator,
-            right: Child {
-                live,
-                node: Node::Inner(Box::new(Inner {
-                    separators,
-                    children,
-                })),
-            },
+            right: Child { live, node: Node::Inner(Box::new(Inner { separators, children })) },
         }
     }
 
@@ -352,11 +333,7 @@ impl Inner {
         if self.children[place].node.len() >= NODE_MIN || self.children.len() == 1 {
             return;
         }
-        let left = if place + 1 < self.children.len() {
-            place
-        } else {
-            place - 1
-        };
+        let left = if place + 1 < self.children.len() { place } else { place - 1 };
         let right = self.children.remove(left + 1);
         let separator = self.separators.remove(left);
         let into = &mut self.children[left];
@@ -399,17 +376,11 @@ impl Leaf {
     }
 
     fn split(&mut self, at: usize) -> Split {
-        let right = Leaf {
-            keys: self.keys.split_off(at),
-            entries: self.entries.split_off(at),
-        };
+        let right = Leaf { keys: self.keys.split_off(at), entries: self.entries.split_off(at) };
         self.entries.shrink_to_fit();
         Split {
             separator: separator(self.keys.get(at - 1), right.keys.get(0)),
-            right: Child {
-                live: live(&right.entries),
-                node: Node::Leaf(right),
-            },
+            right: Child { live: live(&right.entries), node: Node::Leaf(right) },
         }
     }
 
@@ -424,10 +395,7 @@ impl Leaf {
             match decide(entry) {
                 Retain::Keep => place += 1,
                 Retain::Remove => {
-                    assert!(
-                        !entry.is_live(),
-                        "a live key must not be removed from the index"
-                    );
+                    assert!(!entry.is_live(), "a live key must not be removed from the index");
                     self.entries.remove(place);
                     self.keys.remove(place);
                 }
@@ -457,10 +425,6 @@ fn split_point(place: usize, len: usize) -> usize {
 
 /// The shortest key above `left` and not above `right`.
 fn separator(left: &[u8], right: &[u8]) -> Box<[u8]> {
-    let common = left
-        .iter()
-        .zip(right)
-        .take_while(|(left, right)| left == right)
-        .count();
+    let common = left.iter().zip(right).take_while(|(left, right)| left == right).count();
     right[..common + 1].into()
 }

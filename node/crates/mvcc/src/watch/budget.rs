@@ -77,10 +77,7 @@ impl Budget {
     }
 
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        let mut charge = Charge {
-            budget: self.clone(),
-            bytes: 0,
-        };
+        let mut charge = Charge { budget: self.clone(), bytes: 0 };
         charge.resize(bytes);
         charge
     }

@@ -148,10 +148,7 @@ pub enum Response {
         revision: i64,
     },
     /// A watcher was cancelled because its next revision has been compacted.
-    Compacted {
-        watch_id: i64,
-        compact_revision: i64,
-    },
+    Compacted { watch_id: i64, compact_revision: i64 },
     /// A progress notification: all changes up to a revision have been sent.
     Progress {
         /// The watcher, or [`NO_WATCH_ID`] for all watchers of the stream.
@@ -186,10 +183,7 @@ impl Response {
     /// Whether both responses consist of the same single event.
     pub(super) fn has_the_event_of(&self, other: &Response) -> bool {
         let single = |response: &Response| match response {
-            Response::Events {
-                events: Events::One([event]),
-                ..
-            } => Some(Arc::as_ptr(event)),
+            Response::Events { events: Events::One([event]), .. } => Some(Arc::as_ptr(event)),
             _ => None,
         };
         single(self).is_some() && single(self) == single(other)
@@ -205,15 +199,10 @@ impl Response {
 
     /// The size of its events in a message, with the previous pairs, which it reads.
     pub fn events_bytes(&self, mvcc: &Mvcc) -> usize {
-        let Response::Events {
-            events, prev_kv, ..
-        } = self
-        else {
+        let Response::Events { events, prev_kv, .. } = self else {
             return 0;
         };
-        let sizes = events
-            .iter()
-            .map(|event| event.encoded_bytes(mvcc, *prev_kv));
+        let sizes = events.iter().map(|event| event.encoded_bytes(mvcc, *prev_kv));
         sizes.sum()
     }
 
@@ -242,14 +231,7 @@ impl Response {
         bytes_max: usize,
         send: impl FnOnce(&[&[u8]]) -> bool,
     ) -> Option<usize> {
-        let Response::Events {
-            watch_id,
-            revision,
-            events,
-            prev_kv,
-            ..
-        } = self
-        else {
+        let Response::Events { watch_id, revision, events, prev_kv, .. } = self else {
             return None;
         };
         header.revision = *revision;
@@ -276,12 +258,7 @@ impl Response {
     /// Converts the response to its message, and reads the previous pairs if requested. In the
     /// header only the revision is set.
     pub fn into_message(self, mvcc: &Mvcc) -> Result<pb::WatchResponse, Error> {
-        let header = |revision| {
-            Some(pb::ResponseHeader {
-                revision,
-                ..Default::default()
-            })
-        };
+        let header = |revision| Some(pb::ResponseHeader { revision, ..Default::default() });
         Ok(match self {
             Response::Created { watch_id, revision } => pb::WatchResponse {
                 header: header(revision),
@@ -303,28 +280,17 @@ impl Response {
                 canceled: true,
                 ..Default::default()
             },
-            Response::Compacted {
-                watch_id,
-                compact_revision,
-            } => pb::WatchResponse {
+            Response::Compacted { watch_id, compact_revision } => pb::WatchResponse {
                 header: header(0),
                 watch_id,
                 canceled: true,
                 compact_revision,
                 ..Default::default()
             },
-            Response::Progress { watch_id, revision } => pb::WatchResponse {
-                header: header(revision),
-                watch_id,
-                ..Default::default()
-            },
-            Response::Events {
-                watch_id,
-                revision,
-                events,
-                prev_kv,
-                ..
-            } => {
+            Response::Progress { watch_id, revision } => {
+                pb::WatchResponse { header: header(revision), watch_id, ..Default::default() }
+            }
+            Response::Events { watch_id, revision, events, prev_kv, .. } => {
                 let message = |event: &Arc<Event>| {
                     let decode = |prior: &Prior| record::decode(prior.at, prior.record.clone());
                     let prior = event.prior(mvcc, prev_kv)?.map(decode).transpose()?;

@@ -109,10 +109,7 @@ impl Group {
     /// Visits the watchers of a key.
     pub(super) fn visit(&self, key: &[u8], visitor: &mut dyn FnMut(WatcherKey)) {
         let mut visit = |set: &Watchers| {
-            set.first
-                .iter()
-                .chain(&set.others)
-                .for_each(|watcher| visitor(*watcher));
+            set.first.iter().chain(&set.others).for_each(|watcher| visitor(*watcher));
         };
         self.keys.get(key).into_iter().for_each(&mut visit);
         self.ranges.stab(key, &mut visit);

@@ -153,11 +153,7 @@ pub(super) struct Filter {
 
 impl Filter {
     pub(super) fn passes(&self, revision: i64, tombstone: bool) -> bool {
-        let filtered = if tombstone {
-            self.no_delete
-        } else {
-            self.no_put
-        };
+        let filtered = if tombstone { self.no_delete } else { self.no_put };
         revision >= self.min_revision && !filtered
     }
 }
@@ -260,11 +256,7 @@ impl WatchHub {
             streams: hub.streams.len(),
             watchers: hub.watchers.len(),
             slow: hub.unsynced.len(),
-            pending_events: hub
-                .streams
-                .values()
-                .map(|stream| stream.queue.events())
-                .sum(),
+            pending_events: hub.streams.values().map(|stream| stream.queue.events()).sum(),
         }
     }
 
@@ -274,11 +266,7 @@ impl WatchHub {
     }
 
     pub(crate) fn lock(&self) -> HubGuard<'_> {
-        HubGuard {
-            hub: Some(self.hub.lock()),
-            wakes: Wakes::default(),
-            owner: self,
-        }
+        HubGuard { hub: Some(self.hub.lock()), wakes: Wakes::default(), owner: self }
     }
 
     /// The store was replaced: all synced watchers catch up from the new one.
@@ -350,8 +338,7 @@ impl WatchHub {
             return;
         };
         hub.stalled.remove(&key);
-        self.has_streams
-            .store(!hub.streams.is_empty(), Ordering::Relaxed);
+        self.has_streams.store(!hub.streams.is_empty(), Ordering::Relaxed);
         for watcher in stream.watchers.into_values() {
             hub.remove_watcher(watcher);
         }
@@ -530,14 +517,7 @@ impl Hub {
             state: WatcherState::Synced,
             in_sync_queue: false,
         });
-        self.answer(
-            stream_key,
-            Response::Created {
-                watch_id: id,
-                revision: self.current,
-            },
-            wakes,
-        );
+        self.answer(stream_key, Response::Created { watch_id: id, revision: self.current }, wakes);
         if synced {
             self.synced.add(&watcher.watched, key);
             self.watchers.insert(key, watcher);
@@ -566,10 +546,8 @@ impl Hub {
     }
 
     fn refuse(&mut self, stream: StreamKey, refusal: &Refusal<'_>, wakes: &mut Wakes) {
-        let response = Response::Refused {
-            revision: self.current,
-            reason: refusal.reason().to_owned(),
-        };
+        let response =
+            Response::Refused { revision: self.current, reason: refusal.reason().to_owned() };
         self.answer(stream, response, wakes);
     }
 
@@ -594,9 +572,8 @@ impl Hub {
             [change] => {
                 let mut event = None;
                 synced.visit(&change.kv.key, &mut |key| {
-                    let watcher = watchers
-                        .get_mut(&key)
-                        .expect("the hub has all watchers of a group");
+                    let watcher =
+                        watchers.get_mut(&key).expect("the hub has all watchers of a group");
                     if watcher.filter.passes(revision, change.tombstone) {
                         let event = event.get_or_insert_with(|| Event::new(change.clone(), budget));
                         if !watcher.push(revision, Events::One([event.clone()]), wakes) {
@@ -622,9 +599,8 @@ impl Hub {
                             .get_or_insert_with(|| Event::new(changes[*place].clone(), budget))
                             .clone()
                     });
-                    let watcher = watchers
-                        .get_mut(&own[0].0)
-                        .expect("the hub has all watchers of a group");
+                    let watcher =
+                        watchers.get_mut(&own[0].0).expect("the hub has all watchers of a group");
                     if !watcher.push(revision, own_events.collect(), wakes) {
                         full.push(own[0].0);
                     }
@@ -632,10 +608,7 @@ impl Hub {
             }
         }
         for key in full {
-            let watcher = self
-                .watchers
-                .get_mut(&key)
-                .expect("the watcher was found above");
+            let watcher = self.watchers.get_mut(&key).expect("the watcher was found above");
             watcher.filter.min_revision = revision;
             self.synced.remove(&watcher.watched, key);
             if self.unsynced.is_empty() {
@@ -659,11 +632,7 @@ impl Hub {
 
     /// Queues an unsynced watcher for a sync step, if it is still in state `from`.
     pub(super) fn set_waiting(&mut self, key: WatcherKey, from: WatcherState) {
-        if self
-            .watchers
-            .get(&key)
-            .is_some_and(|watcher| watcher.state == from)
-        {
+        if self.watchers.get(&key).is_some_and(|watcher| watcher.state == from) {
             self.enqueue_sync(key);
         }
     }
@@ -702,13 +671,9 @@ impl Hub {
         let Some(watcher) = self.watchers.get_mut(&key) else {
             return true;
         };
-        if !wakes.push(
-            &watcher.queue,
-            Response::Compacted {
-                watch_id: watcher.id,
-                compact_revision,
-            },
-        ) {
+        if !wakes
+            .push(&watcher.queue, Response::Compacted { watch_id: watcher.id, compact_revision })
+        {
             return false;
         }
         self.unsynced.remove(&(watcher.filter.min_revision, key));
@@ -740,16 +705,8 @@ impl Watcher {
     /// Returns `false` if the queue is full.
     pub(super) fn push(&mut self, revision: i64, events: Events, wakes: &mut Wakes) -> bool {
         let (watch_id, prev_kv, fragment) = (self.id, self.prev_kv, self.fragment);
-        let pushed = wakes.push(
-            &self.queue,
-            Response::Events {
-                watch_id,
-                revision,
-                events,
-                prev_kv,
-                fragment,
-            },
-        );
+        let pushed = wakes
+            .push(&self.queue, Response::Events { watch_id, revision, events, prev_kv, fragment });
         self.quiet &= !pushed;
         pushed
     }
@@ -767,8 +724,6 @@ impl FromIterator<Arc<Event>> for Events {
 
 impl fmt::Debug for WatchHub {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WatchHub")
-            .field("hub", &self.hub)
-            .finish_non_exhaustive()
+        f.debug_struct("WatchHub").field("hub", &self.hub).finish_non_exhaustive()
     }
 }

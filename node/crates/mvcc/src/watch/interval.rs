@@ -81,10 +81,7 @@ fn is_below(key: &[u8], end: &End) -> bool {
 }
 
 fn stab<V>(link: &Link<V>, key: &[u8], visitor: &mut dyn FnMut(&V)) {
-    let Some(node) = link
-        .as_ref()
-        .filter(|node| is_below(key, &node.highest_end))
-    else {
+    let Some(node) = link.as_ref().filter(|node| is_below(key, &node.highest_end)) else {
         return;
     };
     stab(&node.left, key, visitor);
@@ -154,22 +151,14 @@ fn balance<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
     if lean > 1 {
         if let Some(left) = node.left.take() {
             let inner_is_higher = height(&left.right) > height(&left.left);
-            node.left = Some(if inner_is_higher {
-                rotate_left(left)
-            } else {
-                left
-            });
+            node.left = Some(if inner_is_higher { rotate_left(left) } else { left });
         }
         return rotate_right(node);
     }
     if lean < -1 {
         if let Some(right) = node.right.take() {
             let inner_is_higher = height(&right.left) > height(&right.right);
-            node.right = Some(if inner_is_higher {
-                rotate_right(right)
-            } else {
-                right
-            });
+            node.right = Some(if inner_is_higher { rotate_right(right) } else { right });
         }
         return rotate_left(node);
     }
@@ -178,10 +167,7 @@ fn balance<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
 }
 
 fn rotate_left<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
-    let mut top = node
-        .right
-        .take()
-        .expect("a node that leans right has a right child");
+    let mut top = node.right.take().expect("a node that leans right has a right child");
     node.right = top.left.take();
     node.update();
     top.left = Some(node);
@@ -190,10 +176,7 @@ fn rotate_left<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
 }
 
 fn rotate_right<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
-    let mut top = node
-        .left
-        .take()
-        .expect("a node that leans left has a left child");
+    let mut top = node.left.take().expect("a node that leans left has a left child");
     node.left = top.right.take();
     node.update();
     top.right = Some(node);
@@ -204,16 +187,13 @@ fn rotate_right<V>(mut node: Box<Node<V>>) -> Box<Node<V>> {
 impl<V> Node<V> {
     /// Compares a range with that of this node.
     fn order(&self, from: &Bytes, end: &End) -> Ordering {
-        from.cmp(&self.from)
-            .then_with(|| compare_ends(end, &self.end))
+        from.cmp(&self.from).then_with(|| compare_ends(end, &self.end))
     }
 
     fn update(&mut self) {
         self.height = 1 + height(&self.left).max(height(&self.right));
-        let children = [&self.left, &self.right]
-            .into_iter()
-            .flatten()
-            .map(|child| &child.highest_end);
+        let children =
+            [&self.left, &self.right].into_iter().flatten().map(|child| &child.highest_end);
         let highest = children.fold(&self.end, |highest, end| match compare_ends(end, highest) {
             Ordering::Greater => end,
             _ => highest,
@@ -249,10 +229,8 @@ mod tests {
             if rng.below(5) < 3 {
                 *tree.entry(&from, &end) = round;
                 model.insert((from, end), round);
-            } else if let Some((from, end)) = model
-                .keys()
-                .nth(rng.below(model.len() as u64 + 1) as usize)
-                .cloned()
+            } else if let Some((from, end)) =
+                model.keys().nth(rng.below(model.len() as u64 + 1) as usize).cloned()
             {
                 tree.remove(&from, &end);
                 model.remove(&(from, end));
@@ -263,11 +241,8 @@ mod tests {
             tree.stab(&probe, &mut |value| found.push(*value));
             found.sort_unstable();
             let inside = |(from, end): &(Bytes, End)| *from <= probe && is_below(&probe, end);
-            let mut expected: Vec<_> = model
-                .iter()
-                .filter(|(range, _)| inside(range))
-                .map(|(_, value)| *value)
-                .collect();
+            let mut expected: Vec<_> =
+                model.iter().filter(|(range, _)| inside(range)).map(|(_, value)| *value).collect();
             expected.sort_unstable();
             assert_eq!(found, expected);
         }

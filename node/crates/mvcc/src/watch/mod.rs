@@ -86,11 +86,7 @@ impl Mvcc {
     fn add_stream(self: &Arc<Self>, wake: Wake, sink: Option<Box<dyn Sink>>) -> WatchStream {
         let queue = Arc::new(Queue::new(wake, sink, &self.watch_hub().budget));
         let key = self.watch_hub().add_stream(queue.clone());
-        WatchStream {
-            mvcc: self.clone(),
-            key,
-            queue,
-        }
+        WatchStream { mvcc: self.clone(), key, queue }
     }
 }
 

@@ -15,19 +15,15 @@ impl WatchHub {
                 return;
             };
             for (watch_id, key) in &stream.watchers {
-                let watcher = hub
-                    .watchers
-                    .get_mut(key)
-                    .expect("the hub has all watchers of a stream");
+                let watcher =
+                    hub.watchers.get_mut(key).expect("the hub has all watchers of a stream");
                 if !watcher.progress_notify {
                     continue;
                 }
                 let is_synced = watcher.state == WatcherState::Synced;
                 if watcher.quiet && is_synced && watcher.start <= hub.current {
-                    let progress = Response::Progress {
-                        watch_id: *watch_id,
-                        revision: hub.current,
-                    };
+                    let progress =
+                        Response::Progress { watch_id: *watch_id, revision: hub.current };
                     wakes.push(&stream.queue, progress);
                 }
                 watcher.quiet = true;
@@ -71,10 +67,7 @@ impl Hub {
                 }
             }
         }
-        let progress = Response::Progress {
-            watch_id: NO_WATCH_ID,
-            revision: self.current,
-        };
+        let progress = Response::Progress { watch_id: NO_WATCH_ID, revision: self.current };
         let has_answer = latest_start.is_some_and(|start| start <= self.current);
         stream.wants_progress = has_answer && !wakes.push(&stream.queue, progress);
     }

@@ -108,11 +108,7 @@ impl Queue {
             flow: Flow::Sending,
             charge: budget.charge(0),
         };
-        Self {
-            state: Mutex::new(state),
-            wake,
-            sink,
-        }
+        Self { state: Mutex::new(state), wake, sink }
     }
 
     pub(super) fn wake(&self) {
@@ -312,8 +308,6 @@ impl State {
 
 impl fmt::Debug for Queue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queue")
-            .field("state", &self.state)
-            .finish_non_exhaustive()
+        f.debug_struct("Queue").field("state", &self.state).finish_non_exhaustive()
     }
 }

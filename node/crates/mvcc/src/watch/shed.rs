@@ -61,9 +61,7 @@ impl Hub {
         // By watch ID, the first revision that the watcher needs again.
         let mut lost: BTreeMap<i64, i64> = BTreeMap::new();
         stream.queue.shed(|response| match response {
-            Response::Events {
-                watch_id, events, ..
-            } => {
+            Response::Events { watch_id, events, .. } => {
                 if let (Entry::Vacant(entry), Some(first)) = (lost.entry(*watch_id), events.first())
                 {
                     entry.insert(first.change.kv.mod_revision);

@@ -17,14 +17,7 @@ const WITH_PRIORS_BYTES_MAX: usize = 4 << 20;
 impl Response {
     /// Returns the later revisions of a response whose previous pairs make it too large.
     pub(super) fn split_off(&mut self, mvcc: &Mvcc) -> Option<Response> {
-        let Response::Events {
-            watch_id,
-            revision,
-            events,
-            prev_kv: true,
-            fragment,
-        } = self
-        else {
+        let Response::Events { watch_id, revision, events, prev_kv: true, fragment } = self else {
             return None;
         };
         let mut bytes = 0;

@@ -102,8 +102,7 @@ impl Mvcc {
 impl Round {
     /// Chooses the watchers; `None` if none is waiting.
     pub(super) fn begin(mvcc: &Mvcc) -> Option<Self> {
-        mvcc.watch_hub()
-            .with(|hub, wakes| Self::choose(hub, mvcc.compact_revision(), wakes))
+        mvcc.watch_hub().with(|hub, wakes| Self::choose(hub, mvcc.compact_revision(), wakes))
     }
 
     /// Pushes the events that were read.
@@ -153,10 +152,7 @@ impl Round {
                 break (key, min_revision);
             }
         };
-        let candidates = hub
-            .unsynced
-            .range((first, WatcherKey(0))..)
-            .take(CANDIDATES_MAX);
+        let candidates = hub.unsynced.range((first, WatcherKey(0))..).take(CANDIDATES_MAX);
         let mut keys: Vec<_> = candidates
             .take_while(|(min_revision, _)| *min_revision <= hub.current)
             .map(|(_, key)| *key)
@@ -173,19 +169,10 @@ impl Round {
             epoch: hub.epoch,
         };
         for key in keys {
-            let watcher = hub
-                .watchers
-                .get_mut(&key)
-                .expect("the watcher was found above");
+            let watcher = hub.watchers.get_mut(&key).expect("the watcher was found above");
             watcher.state = WatcherState::Syncing;
-            round
-                .group
-                .add(&watcher.watched, WatcherKey(round.chosen.len() as u64));
-            round.chosen.push(Chosen {
-                key,
-                filter: watcher.filter,
-                batch: Batch::default(),
-            });
+            round.group.add(&watcher.watched, WatcherKey(round.chosen.len() as u64));
+            round.chosen.push(Chosen { key, filter: watcher.filter, batch: Batch::default() });
         }
         Some(round)
     }
@@ -201,81 +188,66 @@ impl Round {
         let budget = &mvcc.watch_hub().budget;
         let bytes_max = STEP_BYTES_MAX.min(budget.bytes_max() / STEP_SHARE);
         let (group, chosen) = (&self.group, &mut self.chosen);
-        mvcc.view()
-            .scan(Bucket::Key, &from, Some(&end), &mut |key, value| {
-                let RecordKey {
-                    revision,
-                    tombstone,
-                } = match RecordKey::from_bytes(key) {
-                    Ok(key) => key,
-                    Err(error) => {
-                        outcome = Err(error);
-                        return ControlFlow::Break(());
-                    }
-                };
-                if revision.main > reading
-                    && (records >= records_max || bytes >= bytes_max || open == 0)
-                {
-                    outcome = Ok(reading);
-                    return ControlFlow::Break(());
-                }
-                reading = revision.main;
-                records += 1;
-                let found = RecordHead::decode(revision, value).and_then(|head| {
-                    let mut event = None;
-                    let mut failed = Ok(());
-                    group.visit(head.key, &mut |place| {
-                        let Chosen { filter, batch, .. } = &mut chosen[place.0 as usize];
-                        if failed.is_err()
-                            || !filter.passes(revision.main, tombstone)
-                            || !batch.has_space(revision.main)
-                        {
-                            return;
-                        }
-                        let event = match &event {
-                            Some(event) => event,
-                            None => match read_event(revision, tombstone, value, budget) {
-                                Ok(read) => event.insert(read),
-                                Err(error) => {
-                                    failed = Err(error);
-                                    return;
-                                }
-                            },
-                        };
-                        batch.add(event.clone(), revision.main, value.len());
-                    });
-                    if event.is_some() {
-                        bytes += EVENT_BYTES + value.len();
-                    }
-                    failed
-                });
-                if let Err(error) = found {
+        mvcc.view().scan(Bucket::Key, &from, Some(&end), &mut |key, value| {
+            let RecordKey { revision, tombstone } = match RecordKey::from_bytes(key) {
+                Ok(key) => key,
+                Err(error) => {
                     outcome = Err(error);
                     return ControlFlow::Break(());
                 }
-                if open > 0 && records % OPEN_CHECK_RECORDS == 0 {
-                    open = chosen
-                        .iter()
-                        .filter(|chosen| chosen.batch.resume.is_none())
-                        .count();
+            };
+            if revision.main > reading
+                && (records >= records_max || bytes >= bytes_max || open == 0)
+            {
+                outcome = Ok(reading);
+                return ControlFlow::Break(());
+            }
+            reading = revision.main;
+            records += 1;
+            let found = RecordHead::decode(revision, value).and_then(|head| {
+                let mut event = None;
+                let mut failed = Ok(());
+                group.visit(head.key, &mut |place| {
+                    let Chosen { filter, batch, .. } = &mut chosen[place.0 as usize];
+                    if failed.is_err()
+                        || !filter.passes(revision.main, tombstone)
+                        || !batch.has_space(revision.main)
+                    {
+                        return;
+                    }
+                    let event = match &event {
+                        Some(event) => event,
+                        None => match read_event(revision, tombstone, value, budget) {
+                            Ok(read) => event.insert(read),
+                            Err(error) => {
+                                failed = Err(error);
+                                return;
+                            }
+                        },
+                    };
+                    batch.add(event.clone(), revision.main, value.len());
+                });
+                if event.is_some() {
+                    bytes += EVENT_BYTES + value.len();
                 }
-                ControlFlow::Continue(())
-            })?;
+                failed
+            });
+            if let Err(error) = found {
+                outcome = Err(error);
+                return ControlFlow::Break(());
+            }
+            if open > 0 && records % OPEN_CHECK_RECORDS == 0 {
+                open = chosen.iter().filter(|chosen| chosen.batch.resume.is_none()).count();
+            }
+            ControlFlow::Continue(())
+        })?;
         outcome
     }
 
     fn hand_out(self, hub: &mut Hub, through: i64, compacted: i64, wakes: &mut Wakes) {
         let current = hub.current;
-        let mut shared = SharedEvents {
-            events: BTreeMap::new(),
-            budget: hub.budget.clone(),
-        };
-        for Chosen {
-            key,
-            filter,
-            mut batch,
-        } in self.chosen
-        {
+        let mut shared = SharedEvents { events: BTreeMap::new(), budget: hub.budget.clone() };
+        for Chosen { key, filter, mut batch } in self.chosen {
             let Some(watcher) = hub.watchers.get_mut(&key) else {
                 continue;
             };
@@ -374,11 +346,6 @@ fn read_event(
         kv.mod_revision = revision.main;
         encoded.clear();
     }
-    let change = Change {
-        kv,
-        tombstone,
-        encoded,
-        replaced: None,
-    };
+    let change = Change { kv, tombstone, encoded, replaced: None };
     Ok(Event::new(change, budget))
 }

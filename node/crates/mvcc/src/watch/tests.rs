@@ -59,10 +59,7 @@ fn the_deletions_of_a_revoke_reach_every_kind_of_watcher() {
         let (stream, _) = stream(&store);
         stream.create(&request("other", "", 0));
         let create = || {
-            stream.create(&pb::WatchCreateRequest {
-                prev_kv: true,
-                ..request("b", "", start)
-            });
+            stream.create(&pb::WatchCreateRequest { prev_kv: true, ..request("b", "", start) });
         };
         is_early.then(create);
         let keys = ["a", "absent", "b"].map(|key| key.as_bytes().into());
@@ -98,13 +95,8 @@ fn a_watcher_is_created_before_its_events() {
         .iter()
         .map(|m| (m.watch_id, m.created, revision(m), m.events.len()))
         .collect();
-    let events = [
-        (0, false, 2, 1),
-        (1, false, 2, 1),
-        (1, false, 3, 1),
-        (0, false, 4, 1),
-        (1, false, 4, 1),
-    ];
+    let events =
+        [(0, false, 2, 1), (1, false, 2, 1), (1, false, 3, 1), (0, false, 4, 1), (1, false, 4, 1)];
     assert_eq!(got[..2], [(0, true, 1, 0), (1, true, 1, 0)]);
     assert_eq!(got[2..], events);
     store.put("z", "1");
@@ -118,14 +110,8 @@ fn invalid_requests_are_rejected_with_the_texts_of_etcd() {
     let (stream, _) = stream(&store);
     stream.create(&request("a", "", -1));
     stream.create(&request("b", "a", 0));
-    stream.create(&pb::WatchCreateRequest {
-        watch_id: 7,
-        ..request("a", "", 0)
-    });
-    stream.create(&pb::WatchCreateRequest {
-        watch_id: 7,
-        ..request("a", "", 0)
-    });
+    stream.create(&pb::WatchCreateRequest { watch_id: 7, ..request("a", "", 0) });
+    stream.create(&pb::WatchCreateRequest { watch_id: 7, ..request("a", "", 0) });
     stream.refuse("etcdserver: permission denied");
     assert_eq!(stream.waiting_answers(), 5);
     let got: Vec<_> = messages(&stream)
@@ -133,16 +119,10 @@ fn invalid_requests_are_rejected_with_the_texts_of_etcd() {
         .map(|m| (m.watch_id, m.created, m.canceled, m.cancel_reason))
         .collect();
     let refused = |reason: &str| (-1, true, true, reason.to_owned());
-    assert_eq!(
-        got[0],
-        refused("etcdserver: mvcc: required revision has been compacted")
-    );
+    assert_eq!(got[0], refused("etcdserver: mvcc: required revision has been compacted"));
     assert_eq!(got[1], refused("mvcc: watcher range is empty"));
     assert_eq!(got[2], (7, true, false, String::new()));
-    assert_eq!(
-        got[3],
-        refused("mvcc: duplicate watch ID provided on the WatchStream")
-    );
+    assert_eq!(got[3], refused("mvcc: duplicate watch ID provided on the WatchStream"));
     assert_eq!(got[4], refused("etcdserver: permission denied"));
     assert_eq!(stream.waiting_answers(), 0);
 }
@@ -151,35 +131,17 @@ fn invalid_requests_are_rejected_with_the_texts_of_etcd() {
 fn generated_watch_ids_skip_those_in_use() {
     let store = Fixture::new();
     let (stream, _) = stream(&store);
-    stream.create(&pb::WatchCreateRequest {
-        watch_id: 1,
-        ..request("a", "", 0)
-    });
+    stream.create(&pb::WatchCreateRequest { watch_id: 1, ..request("a", "", 0) });
     for _ in 0..3 {
         stream.create(&request("a", "", 0));
     }
     stream.cancel(2);
     stream.cancel(2);
-    stream.create(&pb::WatchCreateRequest {
-        watch_id: 2,
-        ..request("a", "", 0)
-    });
-    let got: Vec<_> = messages(&stream)
-        .iter()
-        .map(|m| (m.watch_id, m.created, m.canceled))
-        .collect();
+    stream.create(&pb::WatchCreateRequest { watch_id: 2, ..request("a", "", 0) });
+    let got: Vec<_> =
+        messages(&stream).iter().map(|m| (m.watch_id, m.created, m.canceled)).collect();
     let created = |id| (id, true, false);
-    assert_eq!(
-        got,
-        [
-            created(1),
-            created(0),
-            created(2),
-            created(3),
-            (2, false, true),
-            created(2)
-        ]
-    );
+    assert_eq!(got, [created(1), created(0), created(2), created(3), (2, false, true), created(2)]);
 }
 
 #[test]
@@ -201,22 +163,11 @@ fn a_watch_may_start_in_the_past_or_in_the_future() {
             (
                 m.watch_id,
                 revision(m),
-                m.events
-                    .iter()
-                    .map(|e| e.kv.as_ref().unwrap().mod_revision)
-                    .collect(),
+                m.events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision).collect(),
             )
         })
         .collect();
-    assert_eq!(
-        got,
-        [
-            (0, 4, vec![2, 4]),
-            (0, 5, vec![5]),
-            (0, 6, vec![6]),
-            (1, 6, vec![6])
-        ]
-    );
+    assert_eq!(got, [(0, 4, vec![2, 4]), (0, 5, vec![5]), (0, 6, vec![6]), (1, 6, vec![6])]);
 }
 
 #[test]
@@ -232,28 +183,15 @@ fn a_watch_below_the_compact_revision_is_cancelled_with_that_revision() {
     sync(&store);
     let got = messages(&stream);
     let compacted = got.iter().find(|m| m.canceled).unwrap();
-    assert_eq!(
-        (
-            compacted.watch_id,
-            compacted.compact_revision,
-            revision(compacted)
-        ),
-        (0, 4, 0)
-    );
+    assert_eq!((compacted.watch_id, compacted.compact_revision, revision(compacted)), (0, 4, 0));
     assert!(compacted.cancel_reason.is_empty() && !compacted.created);
     let events = got.iter().find(|m| !m.events.is_empty()).unwrap();
     assert_eq!((events.watch_id, events.events.len()), (1, 2));
     // The server has cancelled the watcher, but the client may still do so too.
-    stream.create(&pb::WatchCreateRequest {
-        watch_id: 9,
-        ..request("a", "", 0)
-    });
+    stream.create(&pb::WatchCreateRequest { watch_id: 9, ..request("a", "", 0) });
     stream.request_progress();
     stream.cancel(0);
-    let got: Vec<_> = messages(&stream)
-        .iter()
-        .map(|m| (m.watch_id, m.canceled))
-        .collect();
+    let got: Vec<_> = messages(&stream).iter().map(|m| (m.watch_id, m.canceled)).collect();
     assert_eq!(got, [(9, false), (-1, false), (0, true)]);
 }
 
@@ -261,43 +199,21 @@ fn a_watch_below_the_compact_revision_is_cancelled_with_that_revision() {
 fn watchers_get_previous_pairs_and_filtered_events() {
     let mut store = Fixture::new();
     let (stream, _) = stream(&store);
-    stream.create(&pb::WatchCreateRequest {
-        prev_kv: true,
-        ..request("a", "", 0)
-    });
-    stream.create(&pb::WatchCreateRequest {
-        filters: vec![0],
-        ..request("a", "", 0)
-    });
-    stream.create(&pb::WatchCreateRequest {
-        filters: vec![1, 77],
-        ..request("a", "", 0)
-    });
+    stream.create(&pb::WatchCreateRequest { prev_kv: true, ..request("a", "", 0) });
+    stream.create(&pb::WatchCreateRequest { filters: vec![0], ..request("a", "", 0) });
+    stream.create(&pb::WatchCreateRequest { filters: vec![1, 77], ..request("a", "", 0) });
     store.put("a", "1");
     store.put("a", "2");
     store.delete("a", "");
     store.put("a", "3");
     let got = messages(&stream);
-    let of = |id| {
-        got.iter()
-            .filter(move |m| m.watch_id == id)
-            .flat_map(|m| &m.events)
-    };
-    let priors: Vec<_> = of(0)
-        .map(|e| e.prev_kv.as_ref().map(|kv| kv.value.clone()))
-        .collect();
+    let of = |id| got.iter().filter(move |m| m.watch_id == id).flat_map(|m| &m.events);
+    let priors: Vec<_> = of(0).map(|e| e.prev_kv.as_ref().map(|kv| kv.value.clone())).collect();
     assert_eq!(priors, [None, Some("1".into()), Some("2".into()), None]);
     assert!(of(1).all(|e| e.r#type() == EventType::Delete) && of(1).count() == 1);
     assert!(of(2).all(|e| e.r#type() == EventType::Put) && of(2).count() == 3);
     let deleted = of(1).next().unwrap().kv.clone().unwrap();
-    assert_eq!(
-        (
-            deleted.mod_revision,
-            deleted.create_revision,
-            deleted.version
-        ),
-        (4, 0, 0)
-    );
+    assert_eq!((deleted.mod_revision, deleted.create_revision, deleted.version), (4, 0, 0));
 }
 
 #[test]
@@ -307,10 +223,7 @@ fn only_synced_watchers_get_progress_notifications() {
     let (stream, _) = stream(&store);
     stream.request_progress();
     assert!(stream.next().is_none(), "the stream has no watchers");
-    stream.create(&pb::WatchCreateRequest {
-        progress_notify: true,
-        ..request("a", "", 0)
-    });
+    stream.create(&pb::WatchCreateRequest { progress_notify: true, ..request("a", "", 0) });
     stream.create(&request("a", "", 1));
     stream.request_progress();
     stream.progress_tick();
@@ -335,20 +248,12 @@ fn only_synced_watchers_get_progress_notifications() {
     );
     store.put("a", "2");
     stream.progress_tick();
-    assert_eq!(
-        progress(&stream),
-        [],
-        "the watcher had an event in this interval"
-    );
+    assert_eq!(progress(&stream), [], "the watcher had an event in this interval");
     stream.progress_tick();
     assert_eq!(progress(&stream), [(0, 4)]);
     stream.create(&request("a", "", 100));
     stream.request_progress();
-    assert_eq!(
-        progress(&stream),
-        [],
-        "a watcher that starts in the future prevents progress"
-    );
+    assert_eq!(progress(&stream), [], "a watcher that starts in the future prevents progress");
 }
 
 #[test]
@@ -362,15 +267,8 @@ fn a_transaction_is_sent_in_one_response() {
     }
     txn.end().unwrap();
     let got = messages(&stream);
-    let keys: Vec<_> = got[1]
-        .events
-        .iter()
-        .map(|e| e.kv.as_ref().unwrap().key.clone())
-        .collect();
-    assert_eq!(
-        (got.len(), keys),
-        (2, vec![Bytes::from("a"), "b".into(), "a".into()])
-    );
+    let keys: Vec<_> = got[1].events.iter().map(|e| e.kv.as_ref().unwrap().key.clone()).collect();
+    assert_eq!((got.len(), keys), (2, vec![Bytes::from("a"), "b".into(), "a".into()]));
 }
 
 #[test]
@@ -388,10 +286,7 @@ fn a_slow_watcher_catches_up_after_its_client_reads() {
     let mut quick_events = 0;
     for number in 0..5000 {
         store.put("a", &number.to_string());
-        quick_events += messages(&quick)
-            .iter()
-            .map(|m| m.events.len())
-            .sum::<usize>();
+        quick_events += messages(&quick).iter().map(|m| m.events.len()).sum::<usize>();
     }
     assert_eq!(quick_events, 5000);
     assert_eq!(
@@ -433,10 +328,7 @@ fn fragments_stay_below_the_size_limit() {
     use prost::Message;
     let mut store = Fixture::new();
     let (stream, _) = stream(&store);
-    stream.create(&pb::WatchCreateRequest {
-        fragment: true,
-        ..request("a", "b", 0)
-    });
+    stream.create(&pb::WatchCreateRequest { fragment: true, ..request("a", "b", 0) });
     let mut txn = store.mvcc_writer.txn(&mut store.writer);
     for number in 0..30 {
         txn.put(
@@ -451,10 +343,7 @@ fn fragments_stay_below_the_size_limit() {
     let response = stream.next().unwrap();
     assert!(response.may_fragment());
     let whole = response.into_message(&store.mvcc).unwrap();
-    assert_eq!(
-        fragments(whole.clone(), 1 << 20),
-        std::slice::from_ref(&whole)
-    );
+    assert_eq!(fragments(whole.clone(), 1 << 20), std::slice::from_ref(&whole));
     let parts = fragments(whole.clone(), 300);
     assert!(parts.len() > 5);
     for (place, part) in parts.iter().enumerate() {
@@ -463,10 +352,7 @@ fn fragments_stay_below_the_size_limit() {
         if part.fragment && part.events.len() > 1 {
             let mut more = part.clone();
             more.events.push(parts[place + 1].events[0].clone());
-            assert!(
-                more.encoded_len() >= 300,
-                "a fragment must contain as many events as fit"
-            );
+            assert!(more.encoded_len() >= 300, "a fragment must contain as many events as fit");
         }
     }
     let events: Vec<_> = parts.into_iter().flat_map(|part| part.events).collect();
@@ -493,30 +379,17 @@ fn watchers_survive_a_received_snapshot() {
         ahead.put("a", &number.to_string());
     }
     let backend = ahead.writer.backend();
-    store
-        .mvcc_writer
-        .replace(crate::Indexed::read(backend).unwrap(), &mut ahead.writer)
-        .unwrap();
+    store.mvcc_writer.replace(crate::Indexed::read(backend).unwrap(), &mut ahead.writer).unwrap();
     round.finish(&store.mvcc, read).unwrap();
     sync(&store);
     store.writer = ahead.writer;
     store.put("a", "7");
     let got = messages(&stream);
-    for (watch_id, expected) in [
-        (0, &[4, 5, 6, 7][..]),
-        (1, &[2, 3, 4, 5, 6, 7]),
-        (2, &[5, 6, 7]),
-        (3, &[7]),
-    ] {
-        let of = got
-            .iter()
-            .filter(|m| m.watch_id == watch_id)
-            .flat_map(|m| &m.events);
-        assert_eq!(
-            of.map(|e| e.kv.as_ref().unwrap().mod_revision)
-                .collect::<Vec<_>>(),
-            expected
-        );
+    for (watch_id, expected) in
+        [(0, &[4, 5, 6, 7][..]), (1, &[2, 3, 4, 5, 6, 7]), (2, &[5, 6, 7]), (3, &[7])]
+    {
+        let of = got.iter().filter(|m| m.watch_id == watch_id).flat_map(|m| &m.events);
+        assert_eq!(of.map(|e| e.kv.as_ref().unwrap().mod_revision).collect::<Vec<_>>(), expected);
     }
     // Next, a snapshot with a compact revision above what the watchers need.
     let mut further = Fixture::new();
@@ -525,16 +398,9 @@ fn watchers_survive_a_received_snapshot() {
     }
     further.compact(15);
     let backend = further.writer.backend();
-    store
-        .mvcc_writer
-        .replace(crate::Indexed::read(backend).unwrap(), &mut further.writer)
-        .unwrap();
+    store.mvcc_writer.replace(crate::Indexed::read(backend).unwrap(), &mut further.writer).unwrap();
     sync(&store);
-    assert!(
-        messages(&stream)
-            .iter()
-            .all(|m| m.compact_revision == 15 && m.canceled)
-    );
+    assert!(messages(&stream).iter().all(|m| m.compact_revision == 15 && m.canceled));
     assert_eq!(store.mvcc.watch_hub().counts().slow, 0);
 }
 
@@ -554,11 +420,7 @@ struct Expected {
 
 impl Expected {
     fn wants(&self, key: &Bytes, revision: i64, tombstone: bool) -> bool {
-        let from = if self.start == 0 {
-            self.created + 1
-        } else {
-            self.start
-        };
+        let from = if self.start == 0 { self.created + 1 } else { self.start };
         revision >= from
             && self.watched.contains(key)
             && !self.filters.contains(&i32::from(tombstone))
@@ -580,9 +442,8 @@ fn run(seed: u64) {
     let key = |rng: &mut Rng| Bytes::from(format!("k{}", rng.below(12)));
     let mut history: Vec<(i64, Bytes, bool)> = Vec::new();
     let mut values: BTreeMap<(Bytes, i64), Option<Bytes>> = BTreeMap::new();
-    let mut streams: Vec<(WatchStream, BTreeMap<i64, Expected>)> = (0..3)
-        .map(|_| (stream(&store).0, BTreeMap::new()))
-        .collect();
+    let mut streams: Vec<(WatchStream, BTreeMap<i64, Expected>)> =
+        (0..3).map(|_| (stream(&store).0, BTreeMap::new())).collect();
     let mut rounds = Vec::new();
     // A few values of this size fill a queue.
     let large = vec![b'v'; 700_000];
@@ -594,8 +455,7 @@ fn run(seed: u64) {
                 // No transaction changes a key twice: clients cannot do that either.
                 if rng.below(3) == 0 {
                     let (from, end) = (key(&mut rng), key(&mut rng));
-                    txn.delete_range(&from, if rng.below(2) == 0 { b"" } else { &end })
-                        .unwrap();
+                    txn.delete_range(&from, if rng.below(2) == 0 { b"" } else { &end }).unwrap();
                 } else {
                     let keys: BTreeSet<_> = (0..1 + rng.below(3)).map(|_| key(&mut rng)).collect();
                     for key in keys {
@@ -630,11 +490,8 @@ fn run(seed: u64) {
                     1 => (current - rng.below(40) as i64).max(1),
                     _ => current + rng.below(5) as i64,
                 };
-                let filters: Vec<i32> = if rng.below(4) == 0 {
-                    vec![rng.below(2) as i32]
-                } else {
-                    vec![]
-                };
+                let filters: Vec<i32> =
+                    if rng.below(4) == 0 { vec![rng.below(2) as i32] } else { vec![] };
                 let prev_kv = rng.below(2) == 0;
                 let watch_id = 1 + round as i64;
                 streams[place].0.create(&pb::WatchCreateRequest {
@@ -660,10 +517,8 @@ fn run(seed: u64) {
             }
             9 => {
                 let (stream, watchers) = &mut streams[rng.below(3) as usize];
-                if let Some(id) = watchers
-                    .keys()
-                    .nth(rng.below(1 + watchers.len() as u64) as usize)
-                    .copied()
+                if let Some(id) =
+                    watchers.keys().nth(rng.below(1 + watchers.len() as u64) as usize).copied()
                 {
                     stream.cancel(id);
                     read(&store, stream, watchers, usize::MAX, &values);
@@ -672,10 +527,7 @@ fn run(seed: u64) {
                 }
             }
             10..12 => {
-                store
-                    .mvcc
-                    .sync_watchers(1 + rng.below(30) as usize)
-                    .unwrap();
+                store.mvcc.sync_watchers(1 + rng.below(30) as usize).unwrap();
             }
             12 => {
                 // Divide a sync step, so that other operations run before and after it reads.
@@ -746,18 +598,14 @@ fn read(
     values: &BTreeMap<(Bytes, i64), Option<Bytes>>,
 ) {
     for _ in 0..much {
-        let Some(message) = stream
-            .next()
-            .map(|response| response.into_message(&store.mvcc).unwrap())
+        let Some(message) =
+            stream.next().map(|response| response.into_message(&store.mvcc).unwrap())
         else {
             return;
         };
         if message.watch_id == NO_WATCH_ID {
             // Progress of the stream: all its watchers have seen everything up to this revision.
-            for expected in watchers
-                .values_mut()
-                .filter(|watcher| watcher.compacted.is_none())
-            {
+            for expected in watchers.values_mut().filter(|watcher| watcher.compacted.is_none()) {
                 assert!(expected.header <= revision(&message));
                 expected.header = revision(&message);
             }
@@ -790,18 +638,13 @@ fn read(
         for event in &message.events {
             let kv = event.kv.as_ref().unwrap();
             let tombstone = event.r#type() == EventType::Delete;
-            expected
-                .seen
-                .push((kv.mod_revision, kv.key.clone(), tombstone));
+            expected.seen.push((kv.mod_revision, kv.key.clone(), tombstone));
             if let Some(prior) = &event.prev_kv {
                 assert!(expected.prev_kv);
                 let before = values
                     .range((kv.key.clone(), 0)..(kv.key.clone(), kv.mod_revision))
                     .next_back();
-                assert_eq!(
-                    before.and_then(|(_, value)| value.clone()),
-                    Some(prior.value.clone())
-                );
+                assert_eq!(before.and_then(|(_, value)| value.clone()), Some(prior.value.clone()));
             }
         }
     }
@@ -820,12 +663,7 @@ fn check(expected: &Expected, history: &[(i64, Bytes, bool)], whole: bool) {
         assert_eq!(seen.len(), all.len());
     }
     if let Some(compacted) = expected.compacted {
-        assert!(
-            expected
-                .seen
-                .last()
-                .is_none_or(|(revision, ..)| *revision < compacted)
-        );
+        assert!(expected.seen.last().is_none_or(|(revision, ..)| *revision < compacted));
         assert!(expected.start < compacted);
     }
 }

@@ -49,11 +49,7 @@ impl<const N: usize> std::ops::Deref for Inline<N> {
 
 /// The fields of a response before its events: five numbers.
 pub(super) fn head(header: pb::ResponseHeader, watch_id: i64) -> Inline<64> {
-    let head = pb::WatchResponse {
-        header: Some(header),
-        watch_id,
-        ..Default::default()
-    };
+    let head = pb::WatchResponse { header: Some(header), watch_id, ..Default::default() };
     Inline::write(|buffer| head.encode_raw(buffer))
 }
 

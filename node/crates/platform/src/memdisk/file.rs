@@ -57,11 +57,7 @@ impl FileNode {
     }
 
     pub(super) fn read_at(&self, buffer: &mut [u8], offset: u64) -> usize {
-        let n = self
-            .live
-            .len
-            .saturating_sub(offset)
-            .min(buffer.len() as u64) as usize;
+        let n = self.live.len.saturating_sub(offset).min(buffer.len() as u64) as usize;
         let mut done = 0;
         while done < n {
             let (index, start, len) = piece(offset + done as u64, n - done);
@@ -84,10 +80,7 @@ impl FileNode {
         let mut done = 0;
         while done < data.len() {
             let (index, start, len) = piece(offset + done as u64, data.len() - done);
-            self.mark_dirty(
-                index,
-                start / SECTOR_BYTES..=(start + len - 1) / SECTOR_BYTES,
-            );
+            self.mark_dirty(index, start / SECTOR_BYTES..=(start + len - 1) / SECTOR_BYTES);
             self.live.chunk_mut(index)[start..start + len].copy_from_slice(&data[done..done + len]);
             done += len;
         }
@@ -115,20 +108,16 @@ impl FileNode {
     pub(super) fn sync(&mut self) {
         self.dirty.retain(|&index, dirty| {
             if dirty.lost == 0 {
-                self.durable
-                    .set_chunk(index, self.live.chunk(index).cloned());
+                self.durable.set_chunk(index, self.live.chunk(index).cloned());
                 return false;
             }
             for sector in 0..SECTORS {
                 if dirty.sectors & !dirty.lost & (1 << sector) != 0 {
-                    self.durable
-                        .set_sector(index, sector, &self.live.sector(index, sector));
+                    self.durable.set_sector(index, sector, &self.live.sector(index, sector));
                 }
             }
             dirty.sectors = dirty.lost;
-            dirty
-                .older
-                .retain(|(sector, _)| dirty.lost & (1 << sector) != 0);
+            dirty.older.retain(|(sector, _)| dirty.lost & (1 << sector) != 0);
             true
         });
         self.durable.len = self.live.len;
@@ -202,9 +191,7 @@ impl FileNode {
                 if dirty.older.len() == OLDER_VERSIONS_MAX {
                     dirty.older.remove(0);
                 }
-                dirty
-                    .older
-                    .push((sector, Box::new(self.live.sector(index, sector))));
+                dirty.older.push((sector, Box::new(self.live.sector(index, sector))));
             }
             dirty.sectors |= bit;
             dirty.lost &= !bit;
@@ -266,9 +253,5 @@ impl Content {
 /// and start and length within it.
 fn piece(offset: u64, len: usize) -> (usize, usize, usize) {
     let start = (offset % CHUNK_BYTES as u64) as usize;
-    (
-        (offset / CHUNK_BYTES as u64) as usize,
-        start,
-        len.min(CHUNK_BYTES - start),
-    )
+    ((offset / CHUNK_BYTES as u64) as usize, start, len.min(CHUNK_BYTES - start))
 }

@@ -28,10 +28,7 @@ fn synced_data_and_names_survive_a_crash() {
         let bytes = content(&disk, "a").expect("the name was synced");
         assert_eq!(bytes.len(), 10_100);
         assert!(bytes[..100].iter().all(|&b| b == 0) && bytes[100..].iter().all(|&b| b == 7));
-        assert!(
-            file.len().is_err(),
-            "a handle from before the crash must be invalid"
-        );
+        assert!(file.len().is_err(), "a handle from before the crash must be invalid");
     }
 }
 
@@ -48,17 +45,11 @@ fn unsynced_sectors_survive_in_every_combination() {
     for seed in 0..200 {
         let bytes = content(&disk.crashed(&mut SeededRng::new(seed)), "a").unwrap();
         for sector in bytes.chunks(512) {
-            assert!(
-                sector.iter().all(|&b| b == sector[0]),
-                "a sector must be written atomically"
-            );
+            assert!(sector.iter().all(|&b| b == sector[0]), "a sector must be written atomically");
         }
         seen.insert((bytes[0], bytes[512]));
     }
-    let all = [1, 2]
-        .iter()
-        .flat_map(|&a| [1, 2, 3].map(|b| (a, b)))
-        .collect();
+    let all = [1, 2].iter().flat_map(|&a| [1, 2, 3].map(|b| (a, b))).collect();
     assert_eq!(seen, all);
 }
 
@@ -86,12 +77,7 @@ fn unsynced_names_survive_in_every_combination() {
     assert_eq!(seen, expected.iter().map(|s| s.to_string()).collect());
     disk.sync_dir(path("/")).unwrap();
     for seed in 0..20 {
-        assert_eq!(
-            disk.crashed(&mut SeededRng::new(seed))
-                .read_dir(path("/"))
-                .unwrap(),
-            ["new"]
-        );
+        assert_eq!(disk.crashed(&mut SeededRng::new(seed)).read_dir(path("/")).unwrap(), ["new"]);
     }
 }
 
@@ -101,18 +87,12 @@ fn sync_dir_makes_the_parent_directories_durable() {
     disk.create_dir_all(path("/data/member/wal.tmp")).unwrap();
     create(&disk, "/data/member/wal.tmp/0").sync_all().unwrap();
     disk.sync_dir(path("/data/member/wal.tmp")).unwrap();
-    disk.rename(path("/data/member/wal.tmp"), path("/data/member/wal"))
-        .unwrap();
+    disk.rename(path("/data/member/wal.tmp"), path("/data/member/wal")).unwrap();
     let mut seen = BTreeSet::new();
     for seed in 0..40 {
         let after = disk.crashed(&mut SeededRng::new(seed));
         let names = after.read_dir(path("/data/member")).unwrap();
-        assert_eq!(
-            after
-                .read_dir(&path("/data/member").join(&names[0]))
-                .unwrap(),
-            ["0"]
-        );
+        assert_eq!(after.read_dir(&path("/data/member").join(&names[0])).unwrap(), ["0"]);
         seen.insert(names);
     }
     assert_eq!(
@@ -139,10 +119,7 @@ fn a_failed_sync_loses_the_unsynced_data() {
         forever: false,
         os_error: libc::EIO,
     });
-    assert_eq!(
-        file.sync_data().unwrap_err().raw_os_error(),
-        Some(libc::EIO)
-    );
+    assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(libc::EIO));
     file.sync_data().unwrap();
     let first = |seed| content(&disk.crashed(&mut SeededRng::new(seed)), "a").unwrap()[0];
     assert!(
@@ -163,21 +140,12 @@ fn a_full_disk_writes_the_part_that_fits() {
     let error = file.write_all_at(&[2; 8192], 4096).unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::ENOSPC));
     assert_eq!(file.len().unwrap(), 8192);
-    assert_eq!(
-        create(&disk, "b")
-            .allocate(0, 1)
-            .unwrap_err()
-            .raw_os_error(),
-        Some(libc::ENOSPC)
-    );
+    assert_eq!(create(&disk, "b").allocate(0, 1).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
     disk.remove_file(path("a")).unwrap();
     assert_eq!(disk.used_bytes(), 8192, "an open file keeps its space");
     drop(file);
     assert_eq!(disk.used_bytes(), 0);
-    disk.open(path("b"), OpenMode::ReadWrite)
-        .unwrap()
-        .allocate(0, 8192)
-        .unwrap();
+    disk.open(path("b"), OpenMode::ReadWrite).unwrap().allocate(0, 8192).unwrap();
 }
 
 #[test]
@@ -192,12 +160,7 @@ fn a_lock_excludes_another_handle_until_it_is_dropped() {
     assert!(second.try_lock_exclusive().unwrap());
     disk.kill();
     assert!(second.len().is_err());
-    assert!(
-        disk.open(path("a"), OpenMode::ReadWrite)
-            .unwrap()
-            .try_lock_exclusive()
-            .unwrap()
-    );
+    assert!(disk.open(path("a"), OpenMode::ReadWrite).unwrap().try_lock_exclusive().unwrap());
 }
 
 #[test]
@@ -227,14 +190,8 @@ fn a_mapping_sees_later_writes_and_checks_its_bounds() {
     assert_eq!(&*map.peek(1, 3).unwrap(), b"ell");
     file.write_all_at(b"J", 0).unwrap();
     assert_eq!(&*map.clone().slice(0, 5).unwrap(), b"Jello");
-    assert_eq!(
-        map.peek(0, 6).unwrap_err().kind(),
-        io::ErrorKind::UnexpectedEof
-    );
-    assert_eq!(
-        map.peek(4096, 1).unwrap_err().kind(),
-        io::ErrorKind::InvalidInput
-    );
+    assert_eq!(map.peek(0, 6).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    assert_eq!(map.peek(4096, 1).unwrap_err().kind(), io::ErrorKind::InvalidInput);
 }
 
 /// Compares the live content of a file with a model, a plain vector.

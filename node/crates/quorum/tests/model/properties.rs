@@ -79,13 +79,7 @@ impl State {
             changes: false,
             removes: false,
         });
-        State {
-            nodes: nodes.collect(),
-            adds: None,
-            new_term: false,
-            faults: 0,
-        }
-        .sorted()
+        State { nodes: nodes.collect(), adds: None, new_term: false, faults: 0 }.sorted()
     }
 
     pub(super) fn sorted(mut self) -> State {

@@ -30,10 +30,8 @@ fn the_queue_of_a_slow_reader_is_bounded() {
     );
     a.add_peer(&b);
     // A reader that opens the stream of appends and never reads it.
-    let dial = format!(
-        "GET /raft/stream/msgapp/2 HTTP/1.1\r\nX-Raft-To: 1\r\n{}\r\n",
-        headers("c1")
-    );
+    let dial =
+        format!("GET /raft/stream/msgapp/2 HTTP/1.1\r\nX-Raft-To: 1\r\n{}\r\n", headers("c1"));
     let mut lazy = TcpStream::connect(a.address).unwrap();
     lazy.write_all(dial.as_bytes()).unwrap();
     eventually("attached", || a.transport.peers()[0].msgapp_stream_attached);
@@ -43,10 +41,7 @@ fn the_queue_of_a_slow_reader_is_bounded() {
     while a.record.unreachable.load(Ordering::Relaxed) == 0 {
         sent += 1;
         a.transport.send(vec![append(a.id, b.id, sent, &data)]);
-        assert!(
-            sent < 1000,
-            "60 MiB are queued for a peer that does not read"
-        );
+        assert!(sent < 1000, "60 MiB are queued for a peer that does not read");
         std::thread::sleep(Duration::from_micros(200));
     }
     let failures = a.transport.peers()[0].stats.sent_failures;
@@ -57,10 +52,8 @@ fn the_queue_of_a_slow_reader_is_bounded() {
 fn the_connection_of_a_peer_that_stops_reading_is_closed() {
     let (a, b) = (Member::start(1), Member::start(2));
     a.add_peer(&b);
-    let dial = format!(
-        "GET /raft/stream/msgapp/2 HTTP/1.1\r\nX-Raft-To: 1\r\n{}\r\n",
-        headers("c1")
-    );
+    let dial =
+        format!("GET /raft/stream/msgapp/2 HTTP/1.1\r\nX-Raft-To: 1\r\n{}\r\n", headers("c1"));
     let mut lazy = TcpStream::connect(a.address).unwrap();
     lazy.write_all(dial.as_bytes()).unwrap();
     eventually("attached", || a.transport.peers()[0].msgapp_stream_attached);
@@ -104,9 +97,8 @@ fn broken_peer(bytes: &'static [u8]) -> (TcpListener, Arc<AtomicUsize>) {
 fn a_peer_with_invalid_frames_is_dialled_again_slowly() {
     const HUGE: &[u8] = &[2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     const INVALID: &[u8] = &[0x99; 64];
-    const SHORT_WITHOUT_MEMORY: &[u8] = &[
-        1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 4, 16, 1, 24, 9, 0, 0, 0, 0, 0, 0, 0, 0,
-    ];
+    const SHORT_WITHOUT_MEMORY: &[u8] =
+        &[1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 4, 16, 1, 24, 9, 0, 0, 0, 0, 0, 0, 0, 0];
     for bytes in [HUGE, INVALID, SHORT_WITHOUT_MEMORY] {
         let a = Member::start(1);
         let (listener, dials) = broken_peer(bytes);
@@ -135,11 +127,8 @@ fn messages_that_are_not_allowed_on_a_stream_do_not_reach_raft() {
     // From a removed member, over a's own stream.
     astray = message(Type::MsgVote, third, b.id);
     a.transport.send(vec![astray]);
-    a.transport
-        .send(vec![message(Type::MsgHeartbeat, a.id, b.id)]);
-    eventually("the valid message arrived", || {
-        b.record.received(Type::MsgHeartbeat) == 1
-    });
+    a.transport.send(vec![message(Type::MsgHeartbeat, a.id, b.id)]);
+    eventually("the valid message arrived", || b.record.received(Type::MsgHeartbeat) == 1);
     assert_eq!(b.record.received(Type::MsgVote), 0);
     assert!(b.transport.peers()[0].stats.received_failures >= 1);
     assert_eq!(
@@ -156,32 +145,23 @@ fn posts_are_bounded_each_and_together() {
         config.limits.posts_bytes_max = 150_000;
     });
     let post = |size: usize| {
-        let mut request = format!(
-            "POST /raft HTTP/1.1\r\nContent-Length: {size}\r\n{}\r\n",
-            headers("c1")
-        )
-        .into_bytes();
+        let mut request =
+            format!("POST /raft HTTP/1.1\r\nContent-Length: {size}\r\n{}\r\n", headers("c1"))
+                .into_bytes();
         request.resize(request.len() + size, 0xff);
         request
     };
     assert_eq!(parts(&raw(b.address, &post(100_001))).0, 413);
     assert_eq!(b.transport.rejected_requests(), [(413, 1)]);
     let unreadable = raw(b.address, &post(1000));
-    assert_eq!(
-        parts(&unreadable),
-        (400, "error unmarshalling raft message\n")
-    );
+    assert_eq!(parts(&unreadable), (400, "error unmarshalling raft message\n"));
     // The bytes of an incomplete POST count until it ends; the next one exceeds the limit.
     let whole = post(90_000);
     let mut half = TcpStream::connect(b.address).unwrap();
     half.write_all(&whole[..whole.len() - 10]).unwrap();
-    eventually("both together exceed the limit", || {
-        parts(&raw(b.address, &post(90_000))).0 == 503
-    });
+    eventually("both together exceed the limit", || parts(&raw(b.address, &post(90_000))).0 == 503);
     drop(half);
-    eventually("a POST is accepted again", || {
-        parts(&raw(b.address, &post(90_000))).0 == 400
-    });
+    eventually("a POST is accepted again", || parts(&raw(b.address, &post(90_000))).0 == 400);
 }
 
 #[test]
@@ -191,9 +171,7 @@ fn connections_are_bounded() {
         config.timeouts.read = Duration::from_secs(60);
     });
     assert!(b.transport.connections_available() >= 2);
-    let mut held: Vec<TcpStream> = (0..3)
-        .map(|_| TcpStream::connect(b.address).unwrap())
-        .collect();
+    let mut held: Vec<TcpStream> = (0..3).map(|_| TcpStream::connect(b.address).unwrap()).collect();
     let request = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n";
     for tcp in &mut held {
         tcp.write_all(request).unwrap();
@@ -203,19 +181,12 @@ fn connections_are_bounded() {
     }
     let mut waiting = TcpStream::connect(b.address).unwrap();
     waiting.write_all(request).unwrap();
-    waiting
-        .set_read_timeout(Some(Duration::from_millis(100)))
-        .unwrap();
+    waiting.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
     let mut first = [0; 12];
-    assert!(
-        waiting.read(&mut first).is_err(),
-        "a fourth connection is served, beyond the limit"
-    );
+    assert!(waiting.read(&mut first).is_err(), "a fourth connection is served, beyond the limit");
     assert_eq!(b.transport.connections_available(), 0);
     held.pop();
-    waiting
-        .set_read_timeout(Some(Duration::from_secs(10)))
-        .unwrap();
+    waiting.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     waiting.read_exact(&mut first).unwrap();
     assert_eq!(&first, b"HTTP/1.1 200");
 }
@@ -229,10 +200,7 @@ fn remotes_are_bounded() {
              X-PeerURLs: http://127.0.0.1:1,nonsense\r\n{}\r\n",
             headers("c1")
         );
-        assert_eq!(
-            parts(&raw(b.address, dial.as_bytes())),
-            (404, "error sender not found\n")
-        );
+        assert_eq!(parts(&raw(b.address, dial.as_bytes())), (404, "error sender not found\n"));
     }
     let noted: Vec<u64> = b.transport.peers().iter().map(|peer| peer.id.0).collect();
     assert_eq!(noted, [25, 26, 27, 28, 29], "the newest may become members");
@@ -250,11 +218,8 @@ fn a_remote_that_moved_is_answered_at_its_new_url() {
     };
     dial("http://127.0.0.1:1");
     dial(&format!("http://{}", a.address));
-    b.transport
-        .send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
-    eventually("a has the response", || {
-        a.record.received(Type::MsgVoteResp) == 1
-    });
+    b.transport.send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
+    eventually("a has the response", || a.record.received(Type::MsgVoteResp) == 1);
 }
 
 #[test]
@@ -265,13 +230,7 @@ fn random_requests_do_not_stop_the_listener() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33) as usize
     };
-    let paths = [
-        "/raft",
-        "/raft/snapshot",
-        "/raft/stream/msgapp/1",
-        "/leases",
-        "/members/hashkv",
-    ];
+    let paths = ["/raft", "/raft/snapshot", "/raft/stream/msgapp/1", "/leases", "/members/hashkv"];
     for _ in 0..200 {
         let path = paths[rng() % paths.len()];
         let method = ["GET", "POST", "PUT"][rng() % 3];

@@ -80,28 +80,20 @@ fn a_posted_message_that_was_written_is_not_sent_again() {
         config.timeouts.read = std::time::Duration::from_secs(20);
     });
     let (address, seen) = peer_that_answers(1);
-    a.transport
-        .add_peer(MemberId(2), &[format!("http://{address}")])
-        .unwrap();
+    a.transport.add_peer(MemberId(2), &[format!("http://{address}")]).unwrap();
     let posts = || -> Vec<usize> {
         let seen = seen.lock();
         let posts = seen.iter().filter(|(_, path)| path == "/raft");
         posts.map(|(number, _)| *number).collect()
     };
     let propose = || {
-        a.transport
-            .send(vec![message(Type::MsgProp, a.id, MemberId(2))]);
+        a.transport.send(vec![message(Type::MsgProp, a.id, MemberId(2))]);
     };
     propose();
-    eventually("the first is answered", || {
-        a.transport.peers()[0].stats.sent_bytes > 0
-    });
+    eventually("the first is answered", || a.transport.peers()[0].stats.sent_bytes > 0);
     propose();
     eventually("the second has failed", || {
-        a.record
-            .unreachable
-            .load(std::sync::atomic::Ordering::Relaxed)
-            > 0
+        a.record.unreachable.load(std::sync::atomic::Ordering::Relaxed) > 0
     });
     let posts_seen = posts();
     assert_eq!(posts_seen.len(), 2, "{posts_seen:?}");
@@ -118,9 +110,7 @@ fn promise_09_streams_pipeline_and_requests_have_separate_clients() {
         config.timeouts.read = std::time::Duration::from_secs(2);
     });
     let (address, seen) = peer();
-    a.transport
-        .add_peer(MemberId(2), &[format!("http://{address}")])
-        .unwrap();
+    a.transport.add_peer(MemberId(2), &[format!("http://{address}")]).unwrap();
     let posts = || -> Vec<usize> {
         let seen = seen.lock();
         let posts = seen.iter().filter(|(_, path)| path == "/raft");
@@ -128,8 +118,7 @@ fn promise_09_streams_pipeline_and_requests_have_separate_clients() {
     };
     let post = || {
         let before = posts().len();
-        a.transport
-            .send(vec![message(Type::MsgVote, a.id, MemberId(2))]);
+        a.transport.send(vec![message(Type::MsgVote, a.id, MemberId(2))]);
         eventually("posted", || posts().len() > before);
         // The connection is idle again after the response was read.
         eventually("answered", || {
@@ -144,10 +133,7 @@ fn promise_09_streams_pipeline_and_requests_have_separate_clients() {
     // After half of the read timeout, the peer may close the connection soon.
     std::thread::sleep(std::time::Duration::from_millis(1100));
     post();
-    assert!(
-        !first.contains(posts().last().unwrap()),
-        "an old connection was reused"
-    );
+    assert!(!first.contains(posts().last().unwrap()), "an old connection was reused");
     // Each stream and each probe had its own connection.
     eventually("streams and probes have arrived", || {
         let seen = seen.lock();
@@ -157,11 +143,7 @@ fn promise_09_streams_pipeline_and_requests_have_separate_clients() {
     let seen = seen.lock();
     for (number, path) in seen.iter().filter(|(_, path)| path != "/raft") {
         let others = seen.iter().filter(|(other, _)| other == number);
-        assert_eq!(
-            others.count(),
-            1,
-            "connection {number} of {path} was reused"
-        );
+        assert_eq!(others.count(), 1, "connection {number} of {path} was reused");
     }
 }
 
@@ -174,12 +156,9 @@ fn promise_04_clients_and_listeners_are_created_in_one_place_each() {
         let name = file.file_name().to_string_lossy().into_owned();
         let text = std::fs::read_to_string(file.path()).unwrap();
         let (text, _tests) = text.split_once("#[cfg(test)]").unwrap_or((&text, ""));
-        for maker in [
-            "TcpStream::connect",
-            "http1::handshake",
-            "TcpListener::bind",
-            "serve_connection",
-        ] {
+        for maker in
+            ["TcpStream::connect", "http1::handshake", "TcpListener::bind", "serve_connection"]
+        {
             if text.contains(maker) {
                 places.push((maker.to_owned(), name.clone()));
             }

@@ -64,24 +64,15 @@ impl Etcd {
     }
 
     fn start(&mut self) {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.path().join("log"))
-            .unwrap();
+        let log =
+            File::options().create(true).append(true).open(self.dir.path().join("log")).unwrap();
         let process = Command::new(self.tools.join("etcd"))
             .args(["--name", "theirs", "--data-dir"])
             .arg(self.dir.path().join("data"))
             .args(["--listen-peer-urls", &format!("http://{}", self.peer)])
-            .args([
-                "--initial-advertise-peer-urls",
-                &format!("http://{}", self.peer),
-            ])
+            .args(["--initial-advertise-peer-urls", &format!("http://{}", self.peer)])
             .args(["--listen-client-urls", &format!("http://{}", self.client)])
-            .args([
-                "--advertise-client-urls",
-                &format!("http://{}", self.client),
-            ])
+            .args(["--advertise-client-urls", &format!("http://{}", self.client)])
             .args(["--initial-cluster", &self.cluster])
             .arg("--strict-reconfig-check=false")
             .args(["--heartbeat-interval", "20", "--election-timeout", "200"])
@@ -107,12 +98,7 @@ impl Etcd {
     /// Starts a command of etcdctl; the follower must respond while it runs.
     fn ctl(&self, arguments: &[&str]) -> Child {
         Command::new(self.tools.join("etcdctl"))
-            .args([
-                "--endpoints",
-                &self.client.to_string(),
-                "--command-timeout",
-                "10s",
-            ])
+            .args(["--endpoints", &self.client.to_string(), "--command-timeout", "10s"])
             .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -176,22 +162,17 @@ impl<'a> Follower<'a> {
 
     fn answer(&mut self, request: &Message) -> Option<Message> {
         assert_eq!(request.from, self.theirs.0);
-        let reply = |kind| Message {
-            term: request.term,
-            ..message(kind, self.ours.id, self.theirs)
-        };
+        let reply =
+            |kind| Message { term: request.term, ..message(kind, self.ours.id, self.theirs) };
         match Type::try_from(request.msg_type).unwrap() {
             Type::MsgPreVote => Some(reply(Type::MsgPreVoteResp)),
             Type::MsgVote => Some(reply(Type::MsgVoteResp)),
-            Type::MsgHeartbeat => Some(Message {
-                context: request.context.clone(),
-                ..reply(Type::MsgHeartbeatResp)
-            }),
-            Type::MsgApp if self.lost_its_log && request.index > 0 => Some(Message {
-                reject: true,
-                index: request.index,
-                ..reply(Type::MsgAppResp)
-            }),
+            Type::MsgHeartbeat => {
+                Some(Message { context: request.context.clone(), ..reply(Type::MsgHeartbeatResp) })
+            }
+            Type::MsgApp if self.lost_its_log && request.index > 0 => {
+                Some(Message { reject: true, index: request.index, ..reply(Type::MsgAppResp) })
+            }
             Type::MsgApp => {
                 if let Some(entry) = request.entries.last() {
                     self.last = entry.index;
@@ -207,19 +188,9 @@ impl<'a> Follower<'a> {
             Type::MsgSnap => {
                 self.lost_its_log = false;
                 self.snapshots += 1;
-                let index = request
-                    .snapshot
-                    .as_ref()
-                    .unwrap()
-                    .metadata
-                    .as_ref()
-                    .unwrap()
-                    .index;
+                let index = request.snapshot.as_ref().unwrap().metadata.as_ref().unwrap().index;
                 self.last = index;
-                Some(Message {
-                    index,
-                    ..reply(Type::MsgAppResp)
-                })
+                Some(Message { index, ..reply(Type::MsgAppResp) })
             }
             _ => None,
         }
@@ -250,33 +221,21 @@ fn etcd_accepts_a_quorate_member() {
 
     // The IDs are those that etcd has computed.
     let client = Member::start(0xa);
-    let peer_client = PeerClient::new(
-        &Timeouts::default(),
-        &Limits::default(),
-        &tls::Connector::default(),
-    );
+    let peer_client =
+        PeerClient::new(&Timeouts::default(), &Limits::default(), &tls::Connector::default());
     let mut found = None;
     eventually("etcd serves its peer port", || {
-        found = client
-            .runtime
-            .block_on(peer_client.members(&etcd.url()))
-            .ok();
+        found = client.runtime.block_on(peer_client.members(&etcd.url())).ok();
         found.is_some()
     });
     let (members, cluster) = found.unwrap();
     let members: Vec<serde_json::Value> = serde_json::from_slice(&members).unwrap();
     let id_of = |name| {
-        let member = members
-            .iter()
-            .find(|member| member["name"] == name)
-            .unwrap();
+        let member = members.iter().find(|member| member["name"] == name).unwrap();
         MemberId(member["id"].as_u64().unwrap())
     };
     let (theirs, our_id) = (id_of("theirs"), id_of("ours"));
-    let versions = client
-        .runtime
-        .block_on(peer_client.version(&[etcd.url()]))
-        .unwrap();
+    let versions = client.runtime.block_on(peer_client.version(&[etcd.url()])).unwrap();
     assert_eq!(versions.server, "3.7.3");
 
     // Until this listener is served, etcd has no stream to this member, and messages are sent by
@@ -295,18 +254,12 @@ fn etcd_accepts_a_quorate_member() {
         assert_eq!(result, "OK\n");
     }
     let value = b"a value of etcd";
-    let seen = follower
-        .data
-        .windows(value.len())
-        .filter(|part| part == value);
+    let seen = follower.data.windows(value.len()).filter(|part| part == value);
     assert_eq!(seen.count(), 30);
     assert!(follower.last >= 30);
     assert_eq!(ours.record.unreachable.load(Ordering::Relaxed), 0);
     let log = etcd.log();
-    assert!(
-        log.contains("established TCP streaming connection"),
-        "etcd reads the streams"
-    );
+    assert!(log.contains("established TCP streaming connection"), "etcd reads the streams");
 
     both_answer_alike(&ours, &etcd, cluster, theirs);
     client_requests(&client, &peer_client, &etcd, cluster);
@@ -322,11 +275,7 @@ fn etcd_accepts_a_quorate_member() {
     {
         let databases = ours.record.databases.lock();
         let bytes = &databases[0].bytes;
-        assert_eq!(
-            bytes[16..20],
-            0xed0c_daed_u32.to_le_bytes(),
-            "bbolt's magic number"
-        );
+        assert_eq!(bytes[16..20], 0xed0c_daed_u32.to_le_bytes(), "bbolt's magic number");
         assert_eq!(bytes.len() % 4096, 0);
         assert!(databases[0].index >= 10);
         let events = ours.record.events.lock();
@@ -334,10 +283,7 @@ fn etcd_accepts_a_quorate_member() {
     }
     let result = follower.run(etcd.ctl(&["put", "after", "the snapshot"]));
     assert_eq!(result, "OK\n");
-    assert!(
-        etcd.log().contains("sent database snapshot"),
-        "204 counts as success"
-    );
+    assert!(etcd.log().contains("sent database snapshot"), "204 counts as success");
 
     // After its removal the member is informed by its streams and by POST.
     let hex = our_id.to_string();
@@ -347,17 +293,10 @@ fn etcd_accepts_a_quorate_member() {
         ours.record.removal_reports.load(Ordering::Relaxed) > 0
     });
     // Both reject a POST of a removed member.
-    let (etcds, our_own) = (
-        vote_post(cluster, theirs, our_id),
-        vote_post(cluster, our_id, theirs),
-    );
+    let (etcds, our_own) = (vote_post(cluster, theirs, our_id), vote_post(cluster, our_id, theirs));
     ours.record.removed.lock().push(theirs);
     let (a, b) = (raw(etcd.peer, &etcds), raw(ours.address, &our_own));
-    assert_eq!(
-        (parts(&a).0, parts(&b).0),
-        (500, 500),
-        "etcd: {a}\nours: {b}"
-    );
+    assert_eq!((parts(&a).0, parts(&b).0), (500, 500), "etcd: {a}\nours: {b}");
     assert!(a.contains(parts(&b).1), "etcd: {a}\nours: {b}");
 }
 
@@ -428,36 +367,20 @@ fn both_answer_alike(ours: &Member, etcd: &Etcd, cluster: ClusterId, theirs: Mem
         }
     }
     for (start, headers, rest) in requests {
-        let rest = if rest.contains("\r\n\r\n") {
-            rest
-        } else {
-            format!("{rest}\r\n")
-        };
+        let rest = if rest.contains("\r\n\r\n") { rest } else { format!("{rest}\r\n") };
         let request = format!("{start} HTTP/1.1\r\nHost: x\r\n{headers}{rest}");
-        let (a, b) = (
-            raw(etcd.peer, request.as_bytes()),
-            raw(ours.address, request.as_bytes()),
-        );
+        let (a, b) = (raw(etcd.peer, request.as_bytes()), raw(ours.address, request.as_bytes()));
         let (theirs_response, ours_response) = (parts(&a), parts(&b));
-        assert_eq!(
-            theirs_response.0, ours_response.0,
-            "{request}\netcd: {a}\nours: {b}"
-        );
+        assert_eq!(theirs_response.0, ours_response.0, "{request}\netcd: {a}\nours: {b}");
         if theirs_response.0 == 500 {
             // etcd closes the connection after the text, so its framing differs.
-            assert!(
-                theirs_response.1.contains(ours_response.1),
-                "{request}\netcd: {a}\nours: {b}"
-            );
+            assert!(theirs_response.1.contains(ours_response.1), "{request}\netcd: {a}\nours: {b}");
             continue;
         }
         let members = theirs_response.1.starts_with("[{") && ours_response.1.starts_with("[{");
         let versions = request.contains(" /version ");
         if !members && !versions {
-            assert_eq!(
-                theirs_response.1, ours_response.1,
-                "{request}\netcd: {a}\nours: {b}"
-            );
+            assert_eq!(theirs_response.1, ours_response.1, "{request}\netcd: {a}\nours: {b}");
         }
         for name in [
             "content-type",
@@ -480,11 +403,7 @@ fn both_answer_alike(ours: &Member, etcd: &Etcd, cluster: ClusterId, theirs: Mem
 /// Both must respond with 500 and the same text.
 fn same_refusal(etcd: &Etcd, ours: &Member, request: &[u8]) {
     let (a, b) = (raw(etcd.peer, request), raw(ours.address, request));
-    assert_eq!(
-        (parts(&a).0, parts(&b).0),
-        (500, 500),
-        "etcd: {a}\nours: {b}"
-    );
+    assert_eq!((parts(&a).0, parts(&b).0), (500, 500), "etcd: {a}\nours: {b}");
     assert!(a.contains(parts(&b).1), "etcd: {a}\nours: {b}");
 }
 
@@ -495,23 +414,13 @@ fn client_requests(client: &Member, peer_client: &PeerClient, etcd: &Etcd, clust
         Err(Error::Status { status, body, .. }) => (status, body),
         other => panic!("{other:?}"),
     };
-    let hash = client
-        .runtime
-        .block_on(peer_client.hash_kv(&url, cluster, 20))
-        .unwrap();
+    let hash = client.runtime.block_on(peer_client.hash_kv(&url, cluster, 20)).unwrap();
     assert_eq!((hash.hash_revision, hash.compact_revision), (20, -1));
     assert!(hash.hash != 0 && hash.revision >= 31);
-    let result = client
-        .runtime
-        .block_on(peer_client.hash_kv(&url, cluster, 1000));
+    let result = client.runtime.block_on(peer_client.hash_kv(&url, cluster, 1000));
     let (status, text) = run(result.map(|_| ()));
     assert_eq!(status, 400);
     assert!(text.contains("future revision"), "{text}");
-    let result = client
-        .runtime
-        .block_on(peer_client.hash_kv(&url, ClusterId(1), 20));
-    assert_eq!(
-        run(result.map(|_| ())),
-        (412, "cluster ID mismatch".to_owned())
-    );
+    let result = client.runtime.block_on(peer_client.hash_kv(&url, ClusterId(1), 20));
+    assert_eq!(run(result.map(|_| ())), (412, "cluster ID mismatch".to_owned()));
 }

@@ -16,10 +16,7 @@ fn messages_use_the_streams_and_arrive_in_order() {
     for index in 1..=500 {
         let batch = vec![
             append(a.id, b.id, index, &data),
-            Message {
-                commit: index,
-                ..message(Type::MsgHeartbeat, a.id, b.id)
-            },
+            Message { commit: index, ..message(Type::MsgHeartbeat, a.id, b.id) },
         ];
         a.transport.send(batch);
     }
@@ -30,10 +27,7 @@ fn messages_use_the_streams_and_arrive_in_order() {
     assert_eq!(appended, (1..=500).collect::<Vec<_>>());
     let commits: Vec<u64> = of(Type::MsgHeartbeat).map(|m| m.commit).collect();
     assert_eq!(commits, (1..=500).collect::<Vec<_>>());
-    assert_eq!(
-        of(Type::MsgApp).last(),
-        Some(&append(a.id, b.id, 500, &data))
-    );
+    assert_eq!(of(Type::MsgApp).last(), Some(&append(a.id, b.id, 500, &data)));
     assert_eq!(a.record.unreachable.load(Ordering::Relaxed), 0);
 }
 
@@ -57,24 +51,13 @@ fn a_remote_is_answered_by_post() {
     // The new member b has no membership yet; member a dials it.
     let (a, b) = (Member::start(1), Member::start(2));
     a.add_peer(&b);
-    eventually("b has added a as a remote", || {
-        b.transport.peers().iter().any(|peer| peer.remote)
-    });
-    b.transport
-        .send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
-    eventually("a has the response", || {
-        a.record.received(Type::MsgVoteResp) == 1
-    });
-    assert_eq!(
-        b.transport.active_since(a.id),
-        None,
-        "a remote is not a peer"
-    );
+    eventually("b has added a as a remote", || b.transport.peers().iter().any(|peer| peer.remote));
+    b.transport.send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
+    eventually("a has the response", || a.record.received(Type::MsgVoteResp) == 1);
+    assert_eq!(b.transport.active_since(a.id), None, "a remote is not a peer");
     // With the membership the remote becomes a peer and has streams.
     b.add_peer(&a);
-    eventually("the streams are open", || {
-        a.streams_attached(b.id) && b.streams_attached(a.id)
-    });
+    eventually("the streams are open", || a.streams_attached(b.id) && b.streams_attached(a.id));
     assert!(b.transport.peers().iter().all(|peer| !peer.remote));
 }
 
@@ -90,20 +73,14 @@ fn a_million_appends_arrive_in_order() {
     let mut next = 1;
     while next <= COUNT {
         let end = (next + BATCH).min(COUNT + 1);
-        a.transport.send(
-            (next..end)
-                .map(|index| append(a.id, b.id, index, &data))
-                .collect(),
-        );
+        a.transport.send((next..end).map(|index| append(a.id, b.id, index, &data)).collect());
         next = end;
         // Not more in flight than the queue can store.
         eventually("the stream keeps up", || {
             next - b.record.last_index.load(Ordering::Relaxed) <= 4096 - BATCH
         });
     }
-    eventually("the last one arrived", || {
-        b.record.entries.load(Ordering::Relaxed) == COUNT
-    });
+    eventually("the last one arrived", || b.record.entries.load(Ordering::Relaxed) == COUNT);
     assert_eq!(b.record.last_index.load(Ordering::Relaxed), COUNT);
     assert_eq!(a.record.unreachable.load(Ordering::Relaxed), 0);
     let cpu = cpu_time().saturating_sub(before);
@@ -117,12 +94,7 @@ fn a_million_appends_arrive_in_order() {
 /// User and system time of this process.
 fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    let fields: Vec<&str> = stat
-        .rsplit(')')
-        .next()
-        .unwrap()
-        .split_whitespace()
-        .collect();
+    let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
     let ticks: u64 = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
     Duration::from_millis(ticks * 10)
 }
@@ -137,10 +109,7 @@ fn promise_05_requests_after_idle_time_never_fail() {
             let versions = a.runtime.block_on(peer_client.version(&urls)).unwrap();
             assert_eq!(versions.server, "3.7.3", "round {round}, request {request}");
             // Also a request that may reuse an idle connection.
-            assert_eq!(
-                a.runtime.block_on(peer_client.lease_renew(&b.url(), 5)),
-                Ok(60)
-            );
+            assert_eq!(a.runtime.block_on(peer_client.lease_renew(&b.url(), 5)), Ok(60));
         }
         // The idle time is what is tested: three read timeouts of the listener.
         std::thread::sleep(quick().read * 3);
@@ -154,11 +123,9 @@ fn promise_05_a_listener_closes_idle_connections_and_no_others() {
     let (a, b) = pair();
     let mut idle = std::net::TcpStream::connect(b.address).unwrap();
     let mut slow = std::net::TcpStream::connect(b.address).unwrap();
-    slow.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n")
-        .unwrap();
+    slow.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n").unwrap();
     let mut kept = std::net::TcpStream::connect(b.address).unwrap();
-    kept.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
-        .unwrap();
+    kept.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
     let started = Instant::now();
     for tcp in [&mut idle, &mut slow, &mut kept] {
         tcp.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -179,9 +146,7 @@ fn a_restarted_peer_is_active_again() {
     let first = a.transport.active_since(b.id).unwrap();
     let (address, id) = (b.address, b.id);
     drop(b);
-    eventually("the peer is inactive", || {
-        a.transport.active_since(id).is_none()
-    });
+    eventually("the peer is inactive", || a.transport.active_since(id).is_none());
     let view = &a.transport.peers()[0];
     assert!(view.stats.disconnected >= 1);
     let listener = std::net::TcpListener::bind(address).unwrap();
@@ -255,9 +220,7 @@ fn a_restart_is_an_interruption_even_if_the_peer_connects_before_its_old_streams
             streams.push(tcp);
         }
     }
-    eventually("the peer is active", || {
-        a.transport.active_since(b.id).is_some()
-    });
+    eventually("the peer is active", || a.transport.active_since(b.id).is_some());
     let restart = Instant::now();
     b.add_peer(&a);
     eventually("the new process has connected", || a.streams_attached(b.id));
@@ -276,13 +239,9 @@ fn a_hanging_peer_becomes_inactive() {
     b.runtime.spawn(async move {
         let _ = sleep.recv();
     });
-    eventually("the peer is inactive", || {
-        a.transport.active_since(b.id).is_none()
-    });
+    eventually("the peer is inactive", || a.transport.active_since(b.id).is_none());
     wake.send(()).unwrap();
-    eventually("the peer is active again", || {
-        a.transport.active_since(b.id).is_some()
-    });
+    eventually("the peer is active again", || a.transport.active_since(b.id).is_some());
 }
 
 #[test]
@@ -290,25 +249,16 @@ fn a_paused_peer_exchanges_no_messages() {
     let (a, b) = pair();
     a.transport.pause(b.id);
     a.transport.send(vec![message(Type::MsgVote, a.id, b.id)]);
-    b.transport
-        .send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
-    eventually("b's message was sent", || {
-        b.transport.peers()[0].stats.sent_bytes > 0
-    });
+    b.transport.send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
+    eventually("b's message was sent", || b.transport.peers()[0].stats.sent_bytes > 0);
     a.transport.resume(b.id);
-    a.transport
-        .send(vec![message(Type::MsgHeartbeat, a.id, b.id)]);
-    b.transport
-        .send(vec![message(Type::MsgHeartbeatResp, b.id, a.id)]);
+    a.transport.send(vec![message(Type::MsgHeartbeat, a.id, b.id)]);
+    b.transport.send(vec![message(Type::MsgHeartbeatResp, b.id, a.id)]);
     eventually("later messages arrived", || {
         b.record.received(Type::MsgHeartbeat) == 1 && a.record.received(Type::MsgHeartbeatResp) == 1
     });
     assert_eq!(b.record.received(Type::MsgVote), 0);
-    assert_eq!(
-        a.record.unreachable.load(Ordering::Relaxed),
-        0,
-        "the loss is not reported"
-    );
+    assert_eq!(a.record.unreachable.load(Ordering::Relaxed), 0, "the loss is not reported");
 }
 
 #[test]
@@ -318,15 +268,9 @@ fn a_url_that_fails_is_replaced_by_the_next() {
     let urls = [format!("http://{unreachable}"), b.url()];
     a.transport.add_peer(b.id, &urls).unwrap();
     b.add_peer(&a);
-    eventually("the streams are open", || {
-        a.streams_attached(b.id) && b.streams_attached(a.id)
-    });
+    eventually("the streams are open", || a.streams_attached(b.id) && b.streams_attached(a.id));
     a.transport.update_peer(b.id, &[b.url()]).unwrap();
-    assert!(
-        a.transport
-            .update_peer(b.id, &["ftp://x:1".to_owned()])
-            .is_err()
-    );
+    assert!(a.transport.update_peer(b.id, &["ftp://x:1".to_owned()]).is_err());
     assert!(a.streams_attached(b.id));
 }
 
@@ -345,10 +289,7 @@ fn a_removed_member_is_informed() {
         a.record.unreachable.load(Ordering::Relaxed) > 0
     });
     assert_eq!(b.record.received(Type::MsgVote), 0);
-    assert!(
-        b.transport.peers().is_empty(),
-        "b does not add it as a remote"
-    );
+    assert!(b.transport.peers().is_empty(), "b does not add it as a remote");
 }
 
 #[test]
@@ -379,9 +320,7 @@ fn probes_measure_round_trip_time_and_clock() {
     drop(b);
     eventually("a probe has failed", || {
         let peers = a.transport.peers();
-        peers
-            .iter()
-            .any(|p| p.id == id && p.probe.failure.is_some())
+        peers.iter().any(|p| p.id == id && p.probe.failure.is_some())
     });
 }
 
@@ -390,29 +329,18 @@ fn promise_12_every_request_to_a_peer_returns_its_result_or_the_exact_reason() {
     let (a, b) = (Member::start(1), Member::start(2));
     let peer_client = a.peer_client();
     let url = b.url();
-    assert!(
-        a.runtime
-            .block_on(peer_client.promote(&url, MemberId(7), Some("secret")))
-            .is_ok()
-    );
+    assert!(a.runtime.block_on(peer_client.promote(&url, MemberId(7), Some("secret"))).is_ok());
     let (members, cluster) = a.runtime.block_on(peer_client.members(&url)).unwrap();
     assert_eq!(cluster, CLUSTER);
     assert!(members.starts_with(b"[{\"id\":1,") && members.ends_with(b"]\n"));
-    let hash = a
-        .runtime
-        .block_on(peer_client.hash_kv(&url, CLUSTER, 9))
-        .unwrap();
+    let hash = a.runtime.block_on(peer_client.hash_kv(&url, CLUSTER, 9)).unwrap();
     assert_eq!((hash.hash, hash.revision), (0xdead_beef, 100));
     assert_eq!((hash.compact_revision, hash.hash_revision), (-1, 9));
     assert_eq!(
-        a.runtime
-            .block_on(peer_client.downgrade_enabled(std::slice::from_ref(&url))),
+        a.runtime.block_on(peer_client.downgrade_enabled(std::slice::from_ref(&url))),
         Ok(true)
     );
-    let lease = a
-        .runtime
-        .block_on(peer_client.lease_time_to_live(&url, 5, true))
-        .unwrap();
+    let lease = a.runtime.block_on(peer_client.lease_time_to_live(&url, 5, true)).unwrap();
     assert_eq!((lease.id, lease.ttl, lease.granted_ttl), (5, 10, 60));
     assert_eq!(lease.keys, [Bytes::from_static(b"k")]);
 
@@ -421,50 +349,31 @@ fn promise_12_every_request_to_a_peer_returns_its_result_or_the_exact_reason() {
         other => panic!("{other:?}"),
     };
     let promote = |id, token| {
-        let result = a
-            .runtime
-            .block_on(peer_client.promote(&url, MemberId(id), token));
+        let result = a.runtime.block_on(peer_client.promote(&url, MemberId(id), token));
         status(result.map(|_| ()))
     };
     assert_eq!(promote(7, None).0, 500);
-    assert_eq!(
-        promote(8, None),
-        (
-            412,
-            "etcdserver: can only promote a learner member".to_owned()
-        )
-    );
+    assert_eq!(promote(8, None), (412, "etcdserver: can only promote a learner member".to_owned()));
     assert_eq!(promote(9, None).0, 404);
     let membership = |cluster, request| {
         let request = Bytes::from_static(request);
-        a.runtime
-            .block_on(peer_client.membership(&url, cluster, request))
+        a.runtime.block_on(peer_client.membership(&url, cluster, request))
     };
     assert_eq!(membership(CLUSTER, b"{}").unwrap(), "{\"code\":0}");
     assert_eq!(status(membership(CLUSTER, b"[").map(|_| ())).0, 400);
     let other = rafthttp::ClusterId(CLUSTER.0 + 1);
     assert_eq!(status(membership(other, b"{}").map(|_| ())).0, 412);
     let result = a.runtime.block_on(peer_client.lease_renew(&url, 6));
-    assert_eq!(
-        status(result.map(|_| ())),
-        (404, "lease not found".to_owned())
-    );
+    assert_eq!(status(result.map(|_| ())), (404, "lease not found".to_owned()));
     let result = a.runtime.block_on(peer_client.hash_kv(&url, CLUSTER, 101));
     let future = "mvcc: required revision is a future revision".to_owned();
     assert_eq!(status(result.map(|_| ())), (400, future));
-    let result = a
-        .runtime
-        .block_on(peer_client.hash_kv(&url, ClusterId(7), 1));
-    assert_eq!(
-        status(result.map(|_| ())),
-        (412, "cluster ID mismatch".to_owned())
-    );
+    let result = a.runtime.block_on(peer_client.hash_kv(&url, ClusterId(7), 1));
+    assert_eq!(status(result.map(|_| ())), (412, "cluster ID mismatch".to_owned()));
 
     let unreachable = format!("http://{}", listen().local_addr().unwrap());
-    let error = a
-        .runtime
-        .block_on(peer_client.version(std::slice::from_ref(&unreachable)))
-        .unwrap_err();
+    let error =
+        a.runtime.block_on(peer_client.version(std::slice::from_ref(&unreachable))).unwrap_err();
     let text = error.to_string();
     assert!(
         text.contains(&unreachable)
@@ -475,19 +384,9 @@ fn promise_12_every_request_to_a_peer_returns_its_result_or_the_exact_reason() {
     let silent = listen();
     let silent_url = format!("http://{}", silent.local_addr().unwrap());
     let short_timeout = peer_client.within(Duration::from_millis(50));
-    let error = a
-        .runtime
-        .block_on(short_timeout.members(&silent_url))
-        .unwrap_err();
+    let error = a.runtime.block_on(short_timeout.members(&silent_url)).unwrap_err();
     assert!(matches!(error, Error::Timeout { .. }), "{error}");
-    assert!(matches!(
-        a.runtime.block_on(peer_client.version(&[])),
-        Err(Error::NoUrl { .. })
-    ));
+    assert!(matches!(a.runtime.block_on(peer_client.version(&[])), Err(Error::NoUrl { .. })));
     // The first URL that answers is enough.
-    assert!(
-        a.runtime
-            .block_on(peer_client.version(&[unreachable, b.url()]))
-            .is_ok()
-    );
+    assert!(a.runtime.block_on(peer_client.version(&[unreachable, b.url()])).is_ok());
 }

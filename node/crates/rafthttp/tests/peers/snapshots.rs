@@ -12,11 +12,7 @@ fn snapshot_message(from: MemberId, to: MemberId, index: u64) -> Message {
     Message {
         snapshot: Some(Snapshot {
             data: vec![1, 2, 3].into(),
-            metadata: Some(SnapshotMetadata {
-                index,
-                term: 1,
-                ..SnapshotMetadata::default()
-            }),
+            metadata: Some(SnapshotMetadata { index, term: 1, ..SnapshotMetadata::default() }),
         }),
         ..message(Type::MsgSnap, from, to)
     }
@@ -29,9 +25,7 @@ fn send(from: &Member, to: MemberId, total: u64, end: End) {
 }
 
 fn report(member: &Member) -> Vec<(MemberId, bool)> {
-    eventually("the result of the snapshot is reported", || {
-        !member.record.reports().is_empty()
-    });
+    eventually("the result of the snapshot is reported", || !member.record.reports().is_empty());
     member.record.reports()
 }
 
@@ -103,9 +97,7 @@ fn a_saved_database_is_stepped_although_the_sender_has_disconnected() {
     );
     let mut tcp = std::net::TcpStream::connect(b.address).unwrap();
     tcp.write_all(&[head.as_bytes(), &body].concat()).unwrap();
-    eventually("the database is complete", || {
-        b.record.events.lock().contains(&"saving")
-    });
+    eventually("the database is complete", || b.record.events.lock().contains(&"saving"));
     // The listener closes its side as soon as it has noticed the disconnect.
     tcp.shutdown(std::net::Shutdown::Write).unwrap();
     assert_eq!(tcp.read(&mut [0; 1]).unwrap(), 0);
@@ -125,9 +117,7 @@ fn a_stalled_transfer_is_aborted() {
     b.add_peer(&a);
     send(&a, b.id, 1 << 20, End::Hangs);
     assert_eq!(report(&a), [(b.id, false)]);
-    eventually("b has discarded the database", || {
-        b.record.events.lock().contains(&"discarded")
-    });
+    eventually("b has discarded the database", || b.record.events.lock().contains(&"discarded"));
 }
 
 #[test]
@@ -146,9 +136,7 @@ fn every_snapshot_is_reported_exactly_once() {
     assert_eq!(a.record.reports()[2..], [(b.id, false)]);
     // To a peer that is removed during the transfer.
     send(&a, b.id, 1 << 20, End::Hangs);
-    eventually("the transfer has started", || {
-        b.record.events.lock().contains(&"receiving")
-    });
+    eventually("the transfer has started", || b.record.events.lock().contains(&"receiving"));
     a.transport.remove_peer(b.id);
     eventually("reported", || a.record.reports().len() == 4);
     // While the transport is stopping.

@@ -73,8 +73,7 @@ impl Raft for Record {
             return false;
         }
         for message in &batch {
-            self.entries
-                .fetch_add(message.entries.len() as u64, Ordering::Relaxed);
+            self.entries.fetch_add(message.entries.len() as u64, Ordering::Relaxed);
             if let Some(entry) = message.entries.last() {
                 self.last_index.store(entry.index, Ordering::Relaxed);
             }
@@ -124,18 +123,14 @@ impl PeerApi for Record {
         Box::pin(async move {
             match (member.0, token.as_deref()) {
                 (7, Some("secret")) => Ok(members),
-                (7, _) => Err(Refusal::json(
-                    StatusCode::INTERNAL_SERVER_ERROR,
-                    "Internal Server Error",
-                )),
+                (7, _) => {
+                    Err(Refusal::json(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"))
+                }
                 (8, _) => Err(Refusal::text(
                     StatusCode::PRECONDITION_FAILED,
                     "etcdserver: can only promote a learner member",
                 )),
-                _ => Err(Refusal::text(
-                    StatusCode::NOT_FOUND,
-                    "membership: ID not found",
-                )),
+                _ => Err(Refusal::text(StatusCode::NOT_FOUND, "membership: ID not found")),
             }
         })
     }
@@ -183,17 +178,8 @@ impl PeerApi for Record {
         keys: bool,
     ) -> BoxFuture<'static, Answer<LeaseTimeToLive>> {
         Box::pin(async move {
-            let keys = if keys {
-                vec![Bytes::from_static(b"k")]
-            } else {
-                vec![]
-            };
-            Ok(LeaseTimeToLive {
-                id: lease,
-                ttl: 10,
-                granted_ttl: 60,
-                keys,
-            })
+            let keys = if keys { vec![Bytes::from_static(b"k")] } else { vec![] };
+            Ok(LeaseTimeToLive { id: lease, ttl: 10, granted_ttl: 60, keys })
         })
     }
 }
@@ -206,22 +192,13 @@ impl SnapshotStore for Disk {
         &self,
         message: &Message,
     ) -> BoxFuture<'static, io::Result<Box<dyn SnapshotWriter>>> {
-        let metadata = message
-            .snapshot
-            .clone()
-            .and_then(|snapshot| snapshot.metadata);
-        let database = Database {
-            index: metadata.map_or(0, |metadata| metadata.index),
-            bytes: Vec::new(),
-        };
+        let metadata = message.snapshot.clone().and_then(|snapshot| snapshot.metadata);
+        let database =
+            Database { index: metadata.map_or(0, |metadata| metadata.index), bytes: Vec::new() };
         let record = self.0.clone();
         Box::pin(async move {
             record.events.lock().push("receiving");
-            let writer = Writer {
-                record,
-                database,
-                finished: false,
-            };
+            let writer = Writer { record, database, finished: false };
             Ok(Box::new(writer) as Box<dyn SnapshotWriter>)
         })
     }
@@ -361,22 +338,14 @@ impl Member {
         let (give, take) = mpsc::channel();
         let theirs = record.clone();
         let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .unwrap();
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let disk = Arc::new(Disk(theirs.clone()));
             let handle = runtime.handle().clone();
             let workers = workers::Workers::start(0, 2 << 20, handle.clone()).unwrap();
-            let transport = Transport::start(
-                config,
-                theirs.clone(),
-                theirs,
-                disk,
-                handle.clone(),
-                workers,
-            )
-            .unwrap();
+            let transport =
+                Transport::start(config, theirs.clone(), theirs, disk, handle.clone(), workers)
+                    .unwrap();
             give.send((transport.clone(), handle)).unwrap();
             runtime.block_on(async {
                 let listener = tls::Listener::from_std(listener).unwrap();
@@ -384,14 +353,7 @@ impl Member {
             });
         });
         let (transport, runtime) = take.recv().unwrap();
-        Member {
-            id,
-            address,
-            record,
-            transport,
-            runtime,
-            thread: Some(thread),
-        }
+        Member { id, address, record, transport, runtime, thread: Some(thread) }
     }
 
     pub(crate) fn url(&self) -> String {
@@ -430,20 +392,12 @@ pub(crate) fn pair() -> (Member, Member) {
     let (a, b) = (Member::start(1), Member::start(2));
     a.add_peer(&b);
     b.add_peer(&a);
-    eventually("all streams are open", || {
-        a.streams_attached(b.id) && b.streams_attached(a.id)
-    });
+    eventually("all streams are open", || a.streams_attached(b.id) && b.streams_attached(a.id));
     (a, b)
 }
 
 pub(crate) fn message(kind: MessageType, from: MemberId, to: MemberId) -> Message {
-    Message {
-        msg_type: kind as i32,
-        from: from.0,
-        to: to.0,
-        term: 1,
-        ..Message::default()
-    }
+    Message { msg_type: kind as i32, from: from.0, to: to.0, term: 1, ..Message::default() }
 }
 
 pub(crate) fn append(from: MemberId, to: MemberId, index: u64, data: &Bytes) -> Message {
@@ -451,12 +405,7 @@ pub(crate) fn append(from: MemberId, to: MemberId, index: u64, data: &Bytes) -> 
         log_term: 1,
         index: index - 1,
         commit: index - 1,
-        entries: vec![Entry {
-            term: 1,
-            index,
-            data: data.clone(),
-            ..Entry::default()
-        }],
+        entries: vec![Entry { term: 1, index, data: data.clone(), ..Entry::default() }],
         ..message(MessageType::MsgApp, from, to)
     }
 }
@@ -483,9 +432,7 @@ fn answer_is_whole(answer: &[u8]) -> bool {
     let Some((head, body)) = text.split_once("\r\n\r\n") else {
         return false;
     };
-    let length = head
-        .lines()
-        .find_map(|line| line.strip_prefix("content-length: "));
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     match length {
         Some(length) => body.len() >= length.trim().parse::<usize>().unwrap(),
         None => true,
@@ -494,10 +441,7 @@ fn answer_is_whole(answer: &[u8]) -> bool {
 
 /// Status and body of a response.
 pub(crate) fn parts(answer: &str) -> (u16, &str) {
-    let status = answer
-        .split(' ')
-        .nth(1)
-        .and_then(|status| status.parse().ok());
+    let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
     let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
     (status.unwrap_or(0), body)
 }

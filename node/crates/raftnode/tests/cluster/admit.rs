@@ -57,10 +57,7 @@ fn random_messages_in_every_role_do_not_panic() {
                 at = 4;
             }
             _ => {
-                let learner = raftpb::conf::Member {
-                    is_learner: true,
-                    ..member(4)
-                };
+                let learner = raftpb::conf::Member { is_learner: true, ..member(4) };
                 cluster.join(4);
                 cluster.change(1, &raftpb::conf::Change::AddLearner(learner));
                 at = 1 + 3 * rng.below(2);
@@ -102,12 +99,7 @@ fn random_messages_in_every_role_do_not_panic() {
     let all = rounds * MESSAGES;
     assert!(passed > all / 10, "{passed} of {all} accepted");
     assert!(refused > all / 10, "{refused} of {all} rejected");
-    for role in [
-        Role::Follower,
-        Role::PreCandidate,
-        Role::Candidate,
-        Role::Leader,
-    ] {
+    for role in [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader] {
         assert!(roles[role as usize] > 100, "{role:?} in {roles:?}");
     }
 }
@@ -126,36 +118,17 @@ fn near(rng: &mut SeededRng, numbers: &[u64]) -> u64 {
         14..16 => base.saturating_add(rng.below(5)),
         16..18 => rng.below(base.saturating_add(3)),
         18 => 0,
-        _ => pick(
-            rng,
-            &[
-                u64::MAX,
-                u64::MAX - 1,
-                u64::MAX >> 1,
-                (u64::MAX >> 1) + 1,
-                1 << 40,
-            ],
-        ),
+        _ => pick(rng, &[u64::MAX, u64::MAX - 1, u64::MAX >> 1, (u64::MAX >> 1) + 1, 1 << 40]),
     }
 }
 
 fn random_message(rng: &mut SeededRng, cluster: &mut Cluster, at: u64) -> Message {
     let status = cluster.node(at).raft.status();
-    let indexes = [
-        status.committed,
-        status.last_index,
-        status.first_index,
-        status.persisted,
-    ];
+    let indexes = [status.committed, status.last_index, status.first_index, status.persisted];
     let terms = [status.term, status.term, status.term, status.term + 1];
-    let likely = [
-        2, 3, 3, 3, 4, 4, 5, 6, 6, 7, 8, 8, 9, 14, 15, 16, 17, 18, 18,
-    ];
-    let msg_type = if rng.one_in(12) {
-        rng.below(30) as i32 - 2
-    } else {
-        pick(rng, &likely) as i32
-    };
+    let likely = [2, 3, 3, 3, 4, 4, 5, 6, 6, 7, 8, 8, 9, 14, 15, 16, 17, 18, 18];
+    let msg_type =
+        if rng.one_in(12) { rng.below(30) as i32 - 2 } else { pick(rng, &likely) as i32 };
     let index = near(rng, &indexes);
     let has_no_term = msg_type == 2 || msg_type == 15;
     let term = match (has_no_term, rng.one_in(10)) {
@@ -171,11 +144,7 @@ fn random_message(rng: &mut SeededRng, cluster: &mut Cluster, at: u64) -> Messag
     let known_term = |cluster: &mut Cluster, index: u64| {
         cluster.node(at).raft.term_of(index).unwrap_or(status.term)
     };
-    let log_term = if rng.one_in(4) {
-        near(rng, &terms)
-    } else {
-        known_term(cluster, index)
-    };
+    let log_term = if rng.one_in(4) { near(rng, &terms) } else { known_term(cluster, index) };
     let is_snapshot = msg_type == i32::from(MessageType::MsgSnap);
     Message {
         msg_type,
@@ -205,19 +174,11 @@ fn random_entries(rng: &mut SeededRng, after: u64, terms: &[u64], msg_type: i32)
     for n in 0..count {
         let is_valid = !rng.one_in(8);
         let change = raftpb::conf::Change::Add(member(rng.below(6))).to_entry(1);
-        let entry_type = if rng.one_in(6) {
-            rng.below(4) as i32
-        } else {
-            0
-        };
+        let entry_type = if rng.one_in(6) { rng.below(4) as i32 } else { 0 };
         entries.push(Entry {
             entry_type,
             term: if is_valid { term } else { near(rng, terms) },
-            index: if is_valid {
-                after.saturating_add(1 + n)
-            } else {
-                near(rng, &[after])
-            },
+            index: if is_valid { after.saturating_add(1 + n) } else { near(rng, &[after]) },
             data: match rng.below(5) {
                 0 => change.data,
                 1 => vec![0xff; rng.below(80) as usize].into(),
@@ -237,11 +198,7 @@ fn random_snapshot(rng: &mut SeededRng, indexes: &[u64], terms: &[u64], at: u64)
         3 => vec![1, 3],
         _ => vec![1, 2, at.max(3)],
     };
-    let learners = if rng.one_in(4) {
-        vec![pick(rng, &[1, 5, at])]
-    } else {
-        vec![]
-    };
+    let learners = if rng.one_in(4) { vec![pick(rng, &[1, 5, at])] } else { vec![] };
     let conf_state = ConfState {
         voters,
         learners,
@@ -271,54 +228,25 @@ fn messages_on_which_raft_panics_are_rejected() {
         term,
         ..Message::default()
     };
-    let entry = |index, term| Entry {
-        index,
-        term,
-        ..Entry::default()
-    };
+    let entry = |index, term| Entry { index, term, ..Entry::default() };
     let snapshot = |voters: Vec<u64>, learners: Vec<u64>, index, term| Snapshot {
         data: bytes::Bytes::new(),
         metadata: Some(SnapshotMetadata {
-            conf_state: Some(ConfState {
-                voters,
-                learners,
-                ..ConfState::default()
-            }),
+            conf_state: Some(ConfState { voters, learners, ..ConfState::default() }),
             index,
             term,
         }),
     };
-    let leader_at_2 = |msg_type| Message {
-        from: 1,
-        ..base(msg_type, 2)
-    };
+    let leader_at_2 = |msg_type| Message { from: 1, ..base(msg_type, 2) };
     let cases: Vec<(u64, Message)> = vec![
         (1, base(MessageType::MsgReadIndex, 0)),
         (1, base(MessageType::MsgProp, 0)),
         (2, base(MessageType::MsgProp, 0)),
         (1, base(MessageType::MsgVote, 0)),
         (2, base(MessageType::MsgPreVote, 0)),
-        (
-            2,
-            Message {
-                commit: last + 1,
-                ..base(MessageType::MsgHeartbeat, 3)
-            },
-        ),
-        (
-            2,
-            Message {
-                entries: vec![entry(0, 0)],
-                ..base(MessageType::MsgProp, 2)
-            },
-        ),
-        (
-            2,
-            Message {
-                entries: vec![entry(0, 0)],
-                ..base(MessageType::MsgReadIndex, 2)
-            },
-        ),
+        (2, Message { commit: last + 1, ..base(MessageType::MsgHeartbeat, 3) }),
+        (2, Message { entries: vec![entry(0, 0)], ..base(MessageType::MsgProp, 2) }),
+        (2, Message { entries: vec![entry(0, 0)], ..base(MessageType::MsgReadIndex, 2) }),
         (2, base(MessageType::MsgTransferLeader, 2)),
         (
             2,
@@ -347,29 +275,9 @@ fn messages_on_which_raft_panics_are_rejected() {
                 ..leader_at_2(MessageType::MsgApp)
             },
         ),
-        (
-            1,
-            Message {
-                index: u64::MAX,
-                ..base(MessageType::MsgAppResp, 2)
-            },
-        ),
-        (
-            1,
-            Message {
-                index: last + 1,
-                ..base(MessageType::MsgAppResp, 2)
-            },
-        ),
-        (
-            1,
-            Message {
-                reject: true,
-                index: 1,
-                reject_hint: 2,
-                ..base(MessageType::MsgAppResp, 2)
-            },
-        ),
+        (1, Message { index: u64::MAX, ..base(MessageType::MsgAppResp, 2) }),
+        (1, Message { index: last + 1, ..base(MessageType::MsgAppResp, 2) }),
+        (1, Message { reject: true, index: 1, reject_hint: 2, ..base(MessageType::MsgAppResp, 2) }),
         (
             2,
             Message {
@@ -407,27 +315,9 @@ fn messages_on_which_raft_panics_are_rejected() {
         (1, base(MessageType::MsgCheckQuorum, 2)),
         (1, base(MessageType::MsgStorageAppend, 2)),
         (1, base(MessageType::MsgForgetLeader, 2)),
-        (
-            1,
-            Message {
-                msg_type: 99,
-                ..base(MessageType::MsgHup, 2)
-            },
-        ),
-        (
-            1,
-            Message {
-                from: 1,
-                ..base(MessageType::MsgHeartbeatResp, 2)
-            },
-        ),
-        (
-            1,
-            Message {
-                from: 8,
-                ..base(MessageType::MsgHeartbeatResp, 2)
-            },
-        ),
+        (1, Message { msg_type: 99, ..base(MessageType::MsgHup, 2) }),
+        (1, Message { from: 1, ..base(MessageType::MsgHeartbeatResp, 2) }),
+        (1, Message { from: 8, ..base(MessageType::MsgHeartbeatResp, 2) }),
         (2, base(MessageType::MsgVote, u64::MAX)),
     ];
     for (at, message) in cases {
@@ -439,9 +329,6 @@ fn messages_on_which_raft_panics_are_rejected() {
         assert_eq!(cluster.node(at).refused.len(), before + 1, "{text}");
         assert_eq!(cluster.node(at).raft.status().term, 2, "{text}");
     }
-    let not_for_us = Refusal::NotForUs {
-        to: 5.into(),
-        id: 1.into(),
-    };
+    let not_for_us = Refusal::NotForUs { to: 5.into(), id: 1.into() };
     assert_eq!(not_for_us.to_string(), "message is for 5, this member is 1");
 }

@@ -74,11 +74,7 @@ impl Machine {
             let ids = self.members.iter().filter(move |(_, l)| **l == learner);
             ids.map(|(id, _)| *id).collect()
         };
-        ConfState {
-            voters: of(false),
-            learners: of(true),
-            ..ConfState::default()
-        }
+        ConfState { voters: of(false), learners: of(true), ..ConfState::default() }
     }
 
     fn apply(&mut self, entry: &Entry) -> Option<ConfResult> {
@@ -98,10 +94,7 @@ impl Machine {
         }
         let Ok(Some((conf_change, change))) = raftpb::conf::check_conf_change(entry) else {
             // Only possible with an invalid leader: the API rejects such a change.
-            return Some(ConfResult {
-                index: entry.index,
-                change: None,
-            });
+            return Some(ConfResult { index: entry.index, change: None });
         };
         self.log.push(format!("{}:{change:?}", entry.index));
         let id = change.id().0;
@@ -112,10 +105,7 @@ impl Machine {
         };
         let is_bootstrap = entry.term == 1;
         if fails && !is_bootstrap {
-            return Some(ConfResult {
-                index: entry.index,
-                change: None,
-            });
+            return Some(ConfResult { index: entry.index, change: None });
         }
         match &change {
             Change::Add(_) | Change::Promote(_) => drop(self.members.insert(id, false)),
@@ -126,10 +116,7 @@ impl Machine {
             }
             Change::Update { .. } => {}
         }
-        Some(ConfResult {
-            index: entry.index,
-            change: Some(conf_change),
-        })
+        Some(ConfResult { index: entry.index, change: Some(conf_change) })
     }
 
     pub(crate) fn to_snapshot(&self) -> Snapshot {
@@ -243,11 +230,7 @@ impl Cluster {
             ..Change::Add(member(id)).to_entry(0)
         });
         let disk = Disk {
-            hard_state: HardState {
-                term: 1,
-                vote: 0,
-                commit: voters.len() as u64,
-            },
+            hard_state: HardState { term: 1, vote: 0, commit: voters.len() as u64 },
             entries: added.map(|entry| (entry.index, entry)).collect(),
             ..Disk::default()
         };
@@ -262,18 +245,14 @@ impl Cluster {
     }
 
     pub(crate) fn node(&mut self, id: u64) -> &mut Node {
-        self.nodes
-            .get_mut(&id)
-            .unwrap_or_else(|| panic!("n{id} runs"))
+        self.nodes.get_mut(&id).unwrap_or_else(|| panic!("n{id} runs"))
     }
 
     /// Returns the running leader with the highest term.
     pub(crate) fn leader(&self) -> Option<u64> {
         let leads = |node: &&Node| node.raft.status().role == Role::Leader;
         let leaders = self.nodes.values().filter(leads);
-        leaders
-            .max_by_key(|node| node.raft.status().term)
-            .map(|node| node.id)
+        leaders.max_by_key(|node| node.raft.status().term).map(|node| node.id)
     }
 
     /// Ticks one node until it is the leader.
@@ -310,10 +289,7 @@ impl Cluster {
     pub(crate) fn propose(&mut self, id: u64, payload: Payload) -> u64 {
         self.next_tag += 1;
         let tag = self.next_tag;
-        self.node(id)
-            .inputs
-            .proposals
-            .push(Proposal { tag, payload });
+        self.node(id).inputs.proposals.push(Proposal { tag, payload });
         tag
     }
 
@@ -347,18 +323,12 @@ impl Cluster {
 
     /// Crashes before the first commit of the database: everything applied since the start is lost.
     pub(crate) fn crash_before_commit(&mut self, id: u64) {
-        let node = self
-            .nodes
-            .remove(&id)
-            .unwrap_or_else(|| panic!("n{id} is not running"));
+        let node = self.nodes.remove(&id).unwrap_or_else(|| panic!("n{id} is not running"));
         self.down.insert(id, (node.disk, node.seed + 100));
     }
 
     pub(crate) fn restart(&mut self, id: u64) {
-        let (disk, seed) = self
-            .down
-            .remove(&id)
-            .unwrap_or_else(|| panic!("n{id} is not stopped"));
+        let (disk, seed) = self.down.remove(&id).unwrap_or_else(|| panic!("n{id} is not stopped"));
         self.nodes.insert(id, Node::start(id, seed, disk));
         self.settle();
     }
@@ -419,10 +389,7 @@ impl Cluster {
             }
         }
         let last = self.trace.len().saturating_sub(40);
-        panic!(
-            "the cluster does not become idle: {:#?}",
-            &self.trace[last..]
-        );
+        panic!("the cluster does not become idle: {:#?}", &self.trace[last..]);
     }
 
     /// Executes one turn of a node with its queued inputs. Returns false if it had no inputs and no
@@ -441,23 +408,11 @@ impl Cluster {
 
     fn execute(&mut self, id: u64, effects: Effects) -> bool {
         let is_idle = format!("{effects:?}") == format!("{:?}", Effects::default());
-        let Cluster {
-            nodes,
-            wire,
-            trace,
-            show_messages,
-            hold_snapshots,
-            ..
-        } = self;
+        let Cluster { nodes, wire, trace, show_messages, hold_snapshots, .. } = self;
         let node = nodes.get_mut(&id).expect("the node is running");
         if let Some(state) = effects.soft_state {
-            let leader = state
-                .leader
-                .map_or("none".to_owned(), |id| format!("n{id}"));
-            trace.push(format!(
-                "n{id} {:?} term {} leader {leader}",
-                state.role, state.term
-            ));
+            let leader = state.leader.map_or("none".to_owned(), |id| format!("n{id}"));
+            trace.push(format!("n{id} {:?} term {} leader {leader}", state.role, state.term));
         }
         for message in effects.messages {
             if *show_messages {
@@ -535,10 +490,9 @@ impl Cluster {
         for peer in effects.snapshots_wanted {
             trace.push(format!("n{id} requests a snapshot for n{peer}"));
             if !*hold_snapshots {
-                node.inputs.snapshots_ready.push(SnapshotReady {
-                    peer,
-                    snapshot: Some(node.machine.to_snapshot()),
-                });
+                node.inputs
+                    .snapshots_ready
+                    .push(SnapshotReady { peer, snapshot: Some(node.machine.to_snapshot()) });
             }
         }
         for fetch in effects.fetches {
@@ -556,8 +510,7 @@ impl Cluster {
             });
         }
         for refused in effects.refused {
-            node.refused
-                .push(format!("{}: {}", refused.from, refused.reason));
+            node.refused.push(format!("{}: {}", refused.from, refused.reason));
         }
         if let Some(stop) = effects.stop
             && node.stopped.is_none()

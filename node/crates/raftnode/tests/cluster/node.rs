@@ -27,20 +27,11 @@ fn learner(id: u64) -> Change {
 
 /// A conf change that is not forwarded.
 fn local_change(change: &ConfChange, condition: Option<u64>) -> Payload {
-    Payload::ConfChangeHere {
-        change: change.clone(),
-        condition,
-    }
+    Payload::ConfChangeHere { change: change.clone(), condition }
 }
 
 fn message(msg_type: MessageType, from: u64, to: u64, term: u64) -> Message {
-    Message {
-        msg_type: msg_type.into(),
-        from,
-        to,
-        term,
-        ..Message::default()
-    }
+    Message { msg_type: msg_type.into(), from, to, term, ..Message::default() }
 }
 
 fn config(id: u64) -> Config {
@@ -52,10 +43,8 @@ fn etcds_conf_changes_reach_the_log_and_every_member_unchanged() {
     let mut cluster = three();
     cluster.change(2, &learner(9)); // through a follower
     cluster.change(1, &Change::Promote(MemberId(9)));
-    let update = Change::Update {
-        id: MemberId(3),
-        peer_urls: vec!["http://other:2380".to_owned()],
-    };
+    let update =
+        Change::Update { id: MemberId(3), peer_urls: vec!["http://other:2380".to_owned()] };
     cluster.change(1, &update);
     for id in [1, 2, 3] {
         let log = &cluster.node(id).machine.log;
@@ -66,10 +55,7 @@ fn etcds_conf_changes_reach_the_log_and_every_member_unchanged() {
         let conf_state = cluster.node(id).raft.conf_state();
         assert_eq!(conf_state.voters, [1, 2, 3, 9], "an update keeps the roles");
         let stored = &cluster.node(id).disk.entries;
-        let bytes: Vec<_> = stored
-            .values()
-            .filter(|e| e.entry_type == 1 && e.term > 1)
-            .collect();
+        let bytes: Vec<_> = stored.values().filter(|e| e.entry_type == 1 && e.term > 1).collect();
         assert_eq!(bytes.len(), 3);
         for entry in bytes {
             raftpb::conf::check_conf_change(entry).expect("etcd's own bytes are on disk");
@@ -120,24 +106,10 @@ fn a_leaders_decision_is_appended_in_its_term_or_dropped() {
 fn an_invalid_conf_change_is_rejected_before_it_is_proposed() {
     let mut cluster = three();
     let changes = [
-        ConfChange {
-            change_type: 7,
-            node_id: 4,
-            ..ConfChange::default()
-        },
-        ConfChange {
-            node_id: 0,
-            ..ConfChange::default()
-        },
-        ConfChange {
-            node_id: 4,
-            context: b"{".to_vec().into(),
-            ..ConfChange::default()
-        },
-        ConfChange {
-            node_id: 4,
-            ..learner(5).to_conf_change(1)
-        },
+        ConfChange { change_type: 7, node_id: 4, ..ConfChange::default() },
+        ConfChange { node_id: 0, ..ConfChange::default() },
+        ConfChange { node_id: 4, context: b"{".to_vec().into(), ..ConfChange::default() },
+        ConfChange { node_id: 4, ..learner(5).to_conf_change(1) },
         ConfChange {
             context: b"x".to_vec().into(),
             ..Change::Remove(MemberId(3)).to_conf_change(1)
@@ -240,19 +212,12 @@ fn one_needs_a_snapshot() -> Cluster {
 }
 
 fn snapshot_requests(cluster: &Cluster) -> usize {
-    cluster
-        .trace
-        .iter()
-        .filter(|line| line.contains("requests a snapshot for n3"))
-        .count()
+    cluster.trace.iter().filter(|line| line.contains("requests a snapshot for n3")).count()
 }
 
 fn deliver_snapshot(cluster: &mut Cluster) {
     let snapshot = Some(cluster.node(1).machine.to_snapshot());
-    let ready = SnapshotReady {
-        peer: MemberId(3),
-        snapshot,
-    };
+    let ready = SnapshotReady { peer: MemberId(3), snapshot };
     cluster.node(1).inputs.snapshots_ready.push(ready);
     cluster.settle();
     cluster.tick(1, 2);
@@ -270,14 +235,7 @@ fn promise_07_nothing_waits_while_a_snapshot_is_created() {
     assert_eq!(cluster.node(2).machine.keys.len(), 25);
     cluster.read(1);
     cluster.settle();
-    assert!(
-        cluster
-            .trace
-            .iter()
-            .any(|line| line.starts_with("n1 read ok")),
-        "{:?}",
-        cluster.trace
-    );
+    assert!(cluster.trace.iter().any(|line| line.starts_with("n1 read ok")), "{:?}", cluster.trace);
     deliver_snapshot(&mut cluster);
     assert_eq!(cluster.node(3).machine.keys.len(), 25);
 }
@@ -300,25 +258,13 @@ fn promise_11_a_snapshot_is_temporarily_unavailable_until_it_is_created() {
 fn the_result_of_an_older_snapshot_does_not_affect_a_newer_one() {
     let mut cluster = one_needs_a_snapshot();
     let snapshot = Some(cluster.node(1).machine.to_snapshot());
-    let ready = SnapshotReady {
-        peer: MemberId(3),
-        snapshot,
-    };
+    let ready = SnapshotReady { peer: MemberId(3), snapshot };
     cluster.node(1).inputs.snapshots_ready.push(ready);
     cluster.turn(1);
     // The harness reports the result immediately; this removes the report.
-    let newer = cluster
-        .node(1)
-        .inputs
-        .snapshots_sent
-        .pop()
-        .expect("the snapshot was sent");
+    let newer = cluster.node(1).inputs.snapshots_sent.pop().expect("the snapshot was sent");
     for ok in [false, true] {
-        let older = SnapshotSent {
-            index: newer.index - 1,
-            ok,
-            ..newer
-        };
+        let older = SnapshotSent { index: newer.index - 1, ok, ..newer };
         cluster.node(1).inputs.snapshots_sent.push(older);
         cluster.turn(1);
         let status = cluster.node(1).raft.status();
@@ -342,14 +288,7 @@ fn no_tick_campaigns_while_a_snapshot_is_being_installed() {
     cluster.node(3).inputs.messages.push(timeout_now);
     cluster.tick(3, 5 * ELECTION_TICKS);
     assert_eq!(cluster.node(3).raft.status().role, Role::Follower);
-    assert!(
-        cluster
-            .node(3)
-            .refused
-            .last()
-            .unwrap()
-            .contains("cannot process the message now")
-    );
+    assert!(cluster.node(3).refused.last().unwrap().contains("cannot process the message now"));
     cluster.node(3).slow_disk = false;
     cluster.sync(3);
     assert_eq!(cluster.node(3).machine.keys.len(), 5);
@@ -469,51 +408,22 @@ fn a_wal_that_ends_before_the_applied_index_is_rejected() {
         ..Recovered::default()
     };
     let error = RaftNode::new(config(2), recovered).unwrap_err();
-    assert!(
-        matches!(
-            error,
-            Error::LogEndsEarly {
-                last_index: 3,
-                applied: 5,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert!(matches!(error, Error::LogEndsEarly { last_index: 3, applied: 5, .. }), "{error}");
     assert!(error.to_string().contains("ends at 3"), "{error}");
 }
 
 #[test]
 fn a_log_with_a_gap_is_rejected() {
-    let entry = |index, term| Entry {
-        index,
-        term,
-        ..Entry::default()
-    };
-    for entries in [
-        vec![entry(2, 1)],
-        vec![entry(1, 1), entry(3, 1)],
-        vec![entry(1, 2), entry(2, 1)],
-    ] {
-        let recovered = Recovered {
-            entries,
-            ..Recovered::default()
-        };
-        assert!(matches!(
-            RaftNode::new(config(1), recovered),
-            Err(Error::LogGap { .. })
-        ));
+    let entry = |index, term| Entry { index, term, ..Entry::default() };
+    for entries in
+        [vec![entry(2, 1)], vec![entry(1, 1), entry(3, 1)], vec![entry(1, 2), entry(2, 1)]]
+    {
+        let recovered = Recovered { entries, ..Recovered::default() };
+        assert!(matches!(RaftNode::new(config(1), recovered), Err(Error::LogGap { .. })));
     }
-    let recovered = Recovered {
-        snapshot_index: 5,
-        snapshot_term: 1,
-        applied: 4,
-        ..Recovered::default()
-    };
-    assert!(matches!(
-        RaftNode::new(config(1), recovered),
-        Err(Error::AppliedBeforeLog { .. })
-    ));
+    let recovered =
+        Recovered { snapshot_index: 5, snapshot_term: 1, applied: 4, ..Recovered::default() };
+    assert!(matches!(RaftNode::new(config(1), recovered), Err(Error::AppliedBeforeLog { .. })));
 }
 
 #[test]
@@ -521,11 +431,7 @@ fn a_node_starts_in_the_term_of_entries_whose_hard_state_was_lost() {
     let mut cluster = three();
     cluster.crash(3);
     let (disk, _) = cluster.down.get_mut(&3).unwrap();
-    disk.hard_state = HardState {
-        term: 1,
-        vote: 3,
-        commit: 3,
-    };
+    disk.hard_state = HardState { term: 1, vote: 3, commit: 3 };
     cluster.restart(3);
     let status = cluster.node(3).raft.status();
     assert_eq!((status.term, status.vote), (2, None));
@@ -608,25 +514,14 @@ fn a_read_index_response_from_before_a_restart_is_ignored() {
 fn the_leader_returns_the_read_context_of_a_peer_unchanged() {
     let mut cluster = three();
     let mut ask = message(MessageType::MsgReadIndex, 2, 1, 0);
-    ask.entries = vec![Entry {
-        data: b"any bytes".to_vec().into(),
-        ..Entry::default()
-    }];
+    ask.entries = vec![Entry { data: b"any bytes".to_vec().into(), ..Entry::default() }];
     let entries = ask.entries.clone();
     cluster.node(1).inputs.messages.push(ask);
     cluster.turn(1);
     let heartbeats: Vec<Message> = cluster.wire.drain(..).collect();
-    assert!(
-        heartbeats.iter().all(|m| m.context.len() == 8),
-        "{heartbeats:?}"
-    );
+    assert!(heartbeats.iter().all(|m| m.context.len() == 8), "{heartbeats:?}");
     for heartbeat in heartbeats {
-        let mut answer = message(
-            MessageType::MsgHeartbeatResp,
-            heartbeat.to,
-            1,
-            heartbeat.term,
-        );
+        let mut answer = message(MessageType::MsgHeartbeatResp, heartbeat.to, 1, heartbeat.term);
         answer.context = heartbeat.context;
         cluster.node(1).inputs.messages.push(answer);
     }
@@ -651,16 +546,10 @@ fn answer_to_a_read(cluster: &mut Cluster, reader: u64) -> Vec<MessageType> {
 #[test]
 fn the_request_of_a_follower_confirms_the_leader_if_both_are_a_majority() {
     let mut cluster = three();
-    assert_eq!(
-        answer_to_a_read(&mut cluster, 2),
-        [MessageType::MsgReadIndexResp]
-    );
+    assert_eq!(answer_to_a_read(&mut cluster, 2), [MessageType::MsgReadIndexResp]);
     let mut five = Cluster::new(&[1, 2, 3, 4, 5], 1);
     five.elect(1);
-    assert_eq!(
-        answer_to_a_read(&mut five, 2),
-        [MessageType::MsgHeartbeat; 4]
-    );
+    assert_eq!(answer_to_a_read(&mut five, 2), [MessageType::MsgHeartbeat; 4]);
 }
 
 #[test]
@@ -672,10 +561,7 @@ fn the_request_of_a_follower_of_a_later_term_does_not_confirm_an_old_leader() {
     cluster.put(2, "a=2");
     assert_eq!(cluster.node(1).raft.status().role, Role::Leader);
     cluster.cut.clear();
-    assert_eq!(
-        answer_to_a_read(&mut cluster, 3),
-        [MessageType::MsgHeartbeat; 2]
-    );
+    assert_eq!(answer_to_a_read(&mut cluster, 3), [MessageType::MsgHeartbeat; 2]);
 }
 
 #[test]
@@ -685,11 +571,7 @@ fn many_reads_share_one_round() {
     cluster.turn(1);
     assert_eq!(cluster.wire.len(), 2, "one heartbeat to each follower");
     cluster.settle();
-    let answered = cluster
-        .trace
-        .iter()
-        .filter(|line| line.contains("read ok"))
-        .count();
+    let answered = cluster.trace.iter().filter(|line| line.contains("read ok")).count();
     assert_eq!(answered, 1000);
 }
 
@@ -701,11 +583,7 @@ fn reads_fail_without_a_quorum() {
     cluster.read(1);
     cluster.tick(1, 100);
     let failure = ReadFailure::TimedOut.to_string();
-    assert!(
-        cluster.trace.iter().any(|line| line.ends_with(&failure)),
-        "{:?}",
-        cluster.trace
-    );
+    assert!(cluster.trace.iter().any(|line| line.ends_with(&failure)), "{:?}", cluster.trace);
 }
 
 #[test]
@@ -725,10 +603,7 @@ fn heartbeats_are_answered_while_the_disk_hangs_if_the_term_is_durable() {
     let mut heartbeat = message(MessageType::MsgHeartbeat, 1, 2, 2);
     cluster.node(2).inputs.messages.push(heartbeat.clone());
     cluster.turn(2);
-    let answer = cluster
-        .wire
-        .pop_front()
-        .expect("the response is sent immediately");
+    let answer = cluster.wire.pop_front().expect("the response is sent immediately");
     assert_eq!(answer.msg_type, i32::from(MessageType::MsgHeartbeatResp));
     heartbeat.term = 9;
     heartbeat.from = 3;
@@ -773,10 +648,7 @@ fn the_loss_of_acknowledged_entries_stops_the_member() {
     let stopped = cluster.node(2).stopped.clone();
     // Either the append restored the entries first, or the heartbeat proved the loss.
     if let Some(stop) = stopped {
-        assert!(
-            matches!(stop, Stop::LostEntries { last_index: 5, .. }),
-            "{stop}"
-        );
+        assert!(matches!(stop, Stop::LostEntries { last_index: 5, .. }), "{stop}");
     } else {
         assert_eq!(cluster.node(2).machine.keys.len(), 4);
     }
@@ -830,26 +702,16 @@ fn a_snapshot_that_could_not_be_created_is_requested_again() {
     cluster.restart(3);
     cluster.tick(1, 5);
     let wanted = |cluster: &Cluster| {
-        cluster
-            .trace
-            .iter()
-            .filter(|line| line.contains("requests a snapshot"))
-            .count()
+        cluster.trace.iter().filter(|line| line.contains("requests a snapshot")).count()
     };
     assert_eq!(wanted(&cluster), 1, "requested once");
     // It could not be created, so it is requested again.
-    let failed = SnapshotReady {
-        peer: MemberId(3),
-        snapshot: None,
-    };
+    let failed = SnapshotReady { peer: MemberId(3), snapshot: None };
     cluster.node(1).inputs.snapshots_ready.push(failed);
     cluster.tick(1, 2);
     assert_eq!(wanted(&cluster), 2);
     cluster.hold_snapshots = false;
-    let failed = SnapshotReady {
-        peer: MemberId(3),
-        snapshot: None,
-    };
+    let failed = SnapshotReady { peer: MemberId(3), snapshot: None };
     cluster.node(1).inputs.snapshots_ready.push(failed);
     cluster.tick(1, 3);
     assert_eq!(cluster.node(3).machine.keys.len(), 5);
@@ -869,11 +731,7 @@ fn entries_that_are_no_longer_in_memory_are_read_from_the_wal() {
     cluster.tick(1, 2 * ELECTION_TICKS); // the stopped follower no longer counts as connected
     cluster.put(1, "last=1");
     let status = cluster.node(1).raft.status();
-    assert!(
-        status.log_bytes < raftnode::LOG_BYTES_MAX + 400_000,
-        "{}",
-        status.log_bytes
-    );
+    assert!(status.log_bytes < raftnode::LOG_BYTES_MAX + 400_000, "{}", status.log_bytes);
     assert_eq!(status.first_index, 1, "nothing was compacted");
     cluster.restart(3);
     cluster.tick(1, 2);
@@ -890,12 +748,7 @@ fn entries_that_are_no_longer_in_memory_are_read_from_the_wal() {
     cluster.put(1, "more=1");
     cluster.tick(1, 3);
     assert_eq!(cluster.node(3).machine.keys.len(), 62);
-    assert!(
-        cluster
-            .trace
-            .iter()
-            .any(|line| line.contains("requests a snapshot"))
-    );
+    assert!(cluster.trace.iter().any(|line| line.contains("requests a snapshot")));
 }
 
 #[test]
@@ -1021,10 +874,7 @@ fn the_status_has_the_progress_and_last_contact_of_each_member() {
 fn a_turn_without_inputs_has_no_effects() {
     let mut cluster = three();
     let effects = cluster.node(1).raft.turn(Inputs::default());
-    assert_eq!(
-        format!("{effects:?}"),
-        format!("{:?}", raftnode::Effects::default())
-    );
+    assert_eq!(format!("{effects:?}"), format!("{:?}", raftnode::Effects::default()));
 }
 
 #[test]
@@ -1032,10 +882,7 @@ fn a_message_is_forwarded_only_once() {
     let mut cluster = three();
     for (msg_type, at) in [(MessageType::MsgProp, 2), (MessageType::MsgReadIndex, 3)] {
         let mut to_a_follower = message(msg_type, 5 - at, at, 0);
-        to_a_follower.entries = vec![Entry {
-            data: b"k=v".to_vec().into(),
-            ..Entry::default()
-        }];
+        to_a_follower.entries = vec![Entry { data: b"k=v".to_vec().into(), ..Entry::default() }];
         cluster.node(at).inputs.messages.push(to_a_follower);
         cluster.turn(at);
         let mut forwarded = cluster.wire.pop_front().expect("a message to the leader");
@@ -1081,10 +928,7 @@ fn a_local_conf_change_is_not_forwarded() {
     let change = learner(4).to_conf_change(1);
     cluster.propose(2, local_change(&change, None));
     cluster.settle();
-    assert_eq!(
-        cluster.trace,
-        ["n2 drops proposal: this member is not the leader"]
-    );
+    assert_eq!(cluster.trace, ["n2 drops proposal: this member is not the leader"]);
     cluster.propose(1, local_change(&change, None));
     cluster.settle();
     assert_eq!(cluster.node(3).raft.conf_state().learners, [4]);
@@ -1123,11 +967,7 @@ fn a_dropped_conf_change_is_returned_with_its_condition() {
     let second = local_change(&learner(9).to_conf_change(2), Some(6));
     cluster.propose(1, second.clone());
     cluster.settle();
-    let dropped = cluster
-        .node(1)
-        .dropped
-        .pop()
-        .expect("the first one is not applied");
+    let dropped = cluster.node(1).dropped.pop().expect("the first one is not applied");
     assert_eq!(dropped.reason, DropReason::ConfChangePending);
     assert_eq!(dropped.payload, second);
     for id in [2, 3] {
@@ -1138,11 +978,7 @@ fn a_dropped_conf_change_is_returned_with_its_condition() {
     assert_eq!(cluster.node(1).raft.conf_state().learners, [8]);
     cluster.propose(1, dropped.payload);
     cluster.settle();
-    let dropped = cluster
-        .node(1)
-        .dropped
-        .pop()
-        .expect("the proposal is dropped");
+    let dropped = cluster.node(1).dropped.pop().expect("the proposal is dropped");
     let refused = DropReason::Refused("expected 6, found 7".to_owned());
     assert_eq!(dropped.reason, refused);
     assert_eq!(cluster.node(1).raft.conf_state().learners, [8]);
@@ -1184,10 +1020,7 @@ fn the_last_voter_learns_that_the_removal_of_its_leader_is_committed() {
     cluster.put(2, "a=1");
     assert_eq!(cluster.node(2).machine.keys.len(), 1);
     cluster.tick(1, 8);
-    assert!(matches!(
-        cluster.node(1).stopped,
-        Some(Stop::Removed { index: 4 })
-    ));
+    assert!(matches!(cluster.node(1).stopped, Some(Stop::Removed { index: 4 })));
 }
 
 #[test]
@@ -1196,10 +1029,7 @@ fn a_removed_member_votes_for_a_voter_that_has_not_applied_the_removal() {
         let mut cluster = removed_leader_of_two_voters();
         cluster.crash(2);
         cluster.tick(1, 3 * ELECTION_TICKS);
-        assert!(matches!(
-            cluster.node(1).stopped,
-            Some(Stop::Removed { .. })
-        ));
+        assert!(matches!(cluster.node(1).stopped, Some(Stop::Removed { .. })));
         if removed_restarts {
             cluster.crash(1);
             cluster.restart(1);
@@ -1228,11 +1058,7 @@ fn a_removed_member_neither_campaigns_nor_accepts_requests() {
     cluster.tick(1, 20 * ELECTION_TICKS);
     assert_eq!(cluster.trace, [""; 0]);
     cluster.put(1, "a=1");
-    let dropped = cluster
-        .node(1)
-        .dropped
-        .pop()
-        .expect("the proposal is dropped");
+    let dropped = cluster.node(1).dropped.pop().expect("the proposal is dropped");
     assert_eq!(dropped.reason, DropReason::Removed);
     let status = cluster.node(1).raft.status();
     assert!(status.removed && status.role == Role::Follower && status.term == term);

@@ -48,10 +48,7 @@ fn scripts_produce_the_expected_traces() {
             std::fs::write(&path, format!("{commands}---\n{trace}")).expect("a writable folder");
             continue;
         }
-        let name = path
-            .file_name()
-            .expect("a path from `read_dir`")
-            .to_string_lossy();
+        let name = path.file_name().expect("a path from `read_dir`").to_string_lossy();
         writeln!(wrong, "{name}\nexpected\n{expected}\nfound\n{trace}")
             .expect("writing to a string");
     }
@@ -66,10 +63,7 @@ fn run(commands: &str) -> String {
             command(&mut cluster, line);
         }
     }
-    cluster
-        .trace
-        .iter()
-        .fold(String::new(), |text, line| text + line + "\n")
+    cluster.trace.iter().fold(String::new(), |text, line| text + line + "\n")
 }
 
 fn command(cluster: &mut Cluster, line: &str) {
@@ -154,7 +148,5 @@ fn make(cluster: &mut Cluster, words: &[&str]) {
 }
 
 fn list(text: &str) -> Vec<u64> {
-    text.split(',')
-        .map(|id| id.parse().expect("a number"))
-        .collect()
+    text.split(',').map(|id| id.parse().expect("a number")).collect()
 }

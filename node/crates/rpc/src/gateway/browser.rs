@@ -96,9 +96,6 @@ mod tests {
             assert!(!passes(headers, &["https://ui.example"]), "{headers}");
             assert!(passes(headers, &["*"]), "{headers}");
         }
-        assert!(passes(
-            "origin: https://ui.example",
-            &["https://ui.example"]
-        ));
+        assert!(passes("origin: https://ui.example", &["https://ui.example"]));
     }
 }

@@ -70,12 +70,7 @@ pub(super) async fn run(
     let mut counted = Counted::start(route.counters, metadata, client.remote, config, began);
     let span = counted.trace(metadata, client.local);
     let result = {
-        let front = Gateway {
-            metadata,
-            reader,
-            payload,
-            logged: &counted.request,
-        };
+        let front = Gateway { metadata, reader, payload, logged: &counted.request };
         let answer = pin!(async {
             // A certificate never identifies the user of the gateway.
             let call = metadata.call(None, client.remote, span.clone())?;

@@ -51,9 +51,7 @@ pub(super) async fn convert(
         let _until_converted = (permit, held);
         to_protobuf(descriptor, &object.text)
     });
-    let converted = converted
-        .await
-        .map_err(|_| Status::from(api::Error::Stopped))?;
+    let converted = converted.await.map_err(|_| Status::from(api::Error::Stopped))?;
     converted.map_err(Rejected::Invalid)
 }
 

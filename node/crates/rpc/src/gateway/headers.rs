@@ -41,18 +41,11 @@ pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(value.as_bytes());
-    let nanos = text
-        .split_at_checked(text.len() - 1)
-        .and_then(|(digits, unit)| {
-            let unit = i64::try_from(unit_nanos(unit)?).ok()?;
-            Some(digits.parse::<i64>().ok()?.saturating_mul(unit))
-        });
-    let invalid = || {
-        Status::new(
-            Code::InvalidArgument,
-            format!("invalid grpc-timeout: {text}"),
-        )
-    };
+    let nanos = text.split_at_checked(text.len() - 1).and_then(|(digits, unit)| {
+        let unit = i64::try_from(unit_nanos(unit)?).ok()?;
+        Some(digits.parse::<i64>().ok()?.saturating_mul(unit))
+    });
+    let invalid = || Status::new(Code::InvalidArgument, format!("invalid grpc-timeout: {text}"));
     let nanos = nanos.ok_or_else(invalid)?;
     Ok((nanos != 0).then(|| Duration::from_nanos(nanos.try_into().unwrap_or(0))))
 }
@@ -70,10 +63,7 @@ pub(super) fn overrides_method(headers: &HeaderMap) -> bool {
 /// Writes the headers of a response with messages.
 pub(super) fn write_success(headers: &mut HeaderMap, digest: Option<Digest>) {
     headers.insert(header::CONTENT_TYPE, JSON);
-    headers.insert(
-        GRPC_CONTENT_TYPE,
-        HeaderValue::from_static("application/grpc"),
-    );
+    headers.insert(GRPC_CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let Some(digest) = digest else {
         return;
     };

@@ -101,9 +101,7 @@ impl Reader {
             }
         };
         match object {
-            Some(object) => from_json::convert(&self.route.request, object)
-                .await
-                .map(Some),
+            Some(object) => from_json::convert(&self.route.request, object).await.map(Some),
             None => Ok(None),
         }
     }
@@ -118,10 +116,9 @@ impl Reader {
             }
             return match self.splitter.is_within_object() {
                 // Go's text.
-                true => Err(Rejected::Invalid(Status::new(
-                    Code::InvalidArgument,
-                    "unexpected EOF",
-                ))),
+                true => {
+                    Err(Rejected::Invalid(Status::new(Code::InvalidArgument, "unexpected EOF")))
+                }
                 false => Ok(None),
             };
         }
@@ -161,17 +158,12 @@ impl Requests for Reader {
             Ok(Some(payload)) => {
                 self.has_read_one = true;
                 let request = Q::decode(self.admit(payload)?);
-                request
-                    .map(Some)
-                    .map_err(|_| Status::undecodable_in_stream())
+                request.map(Some).map_err(|_| Status::undecodable_in_stream())
             }
             Ok(None) => Ok(None),
             // As in etcd, the watches of the stream continue: clients send text to keep it open.
             Err(Rejected::Invalid(status)) if self.has_read_one => {
-                tracing::debug!(
-                    error = status.message,
-                    "ignoring the rest of a stream's requests"
-                );
+                tracing::debug!(error = status.message, "ignoring the rest of a stream's requests");
                 self.splitter = Splitter::default();
                 // A watch outlasts its requests, and hyper reports only to the reader of an open body
                 // that the client has disconnected.

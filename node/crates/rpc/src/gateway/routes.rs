@@ -93,8 +93,7 @@ pub(super) fn not_found() -> Status {
 }
 
 fn after_prefix(path: &str) -> Option<&str> {
-    path.strip_prefix("/v3/")
-        .or_else(|| path.strip_prefix("/v3beta/"))
+    path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
 /// The route of a path that has one.

@@ -74,9 +74,7 @@ fn integer(number: &str) -> Option<String> {
         i64::from(exponent.parse::<i32>().ok()?) + whole.len() as i64 - significant.len() as i64;
     let factor = 10_i128.checked_pow(zeros.try_into().ok()?)?;
     let value = significant.parse::<i128>().ok()?.checked_mul(factor)?;
-    (i128::from(i64::MIN)..=u64::MAX.into())
-        .contains(&value)
-        .then(|| value.to_string())
+    (i128::from(i64::MIN)..=u64::MAX.into()).contains(&value).then(|| value.to_string())
 }
 
 #[cfg(test)]
@@ -86,15 +84,9 @@ mod tests {
     #[test]
     fn a_number_keeps_its_exact_value_or_becomes_a_fraction() {
         for (json, expected) in [
-            (
-                "[7.5878e+18,9007199254740993.0]",
-                "[7587800000000000000,9007199254740993]",
-            ),
+            ("[7.5878e+18,9007199254740993.0]", "[7587800000000000000,9007199254740993]"),
             ("[-100e-2, 0.05e2, -0e999, -0]", "[-1, 5, 0, 0]"),
-            (
-                "[1.00000000000000000001,1e999,-9223372036854775809]",
-                "[0.5,0.5,0.5]",
-            ),
+            ("[1.00000000000000000001,1e999,-9223372036854775809]", "[0.5,0.5,0.5]"),
             (r#"["\"1.0","\\",1.0]"#, r#"["\"1.0","\\",1]"#),
             ("[1.,01.0,1e,-]", "[1.,01.0,1e,-]"),
         ] {

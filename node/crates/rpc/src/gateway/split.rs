@@ -87,11 +87,7 @@ pub(super) fn too_large(max: usize) -> Status {
 
 impl Splitter {
     pub(crate) fn new(bytes_max: usize, values_max: usize) -> Self {
-        Self {
-            bytes_max,
-            values_max,
-            ..Self::default()
-        }
+        Self { bytes_max, values_max, ..Self::default() }
     }
 
     /// Whether an object has begun and not ended.

@@ -41,9 +41,7 @@ struct Level {
 impl Json {
     /// `message` was encoded by prost, which keeps the items of a list together.
     pub(super) fn new(descriptor: &MessageDescriptor, message: Bytes) -> Self {
-        Self {
-            levels: vec![Level::new(descriptor.clone(), message)],
-        }
+        Self { levels: vec![Level::new(descriptor.clone(), message)] }
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -108,11 +106,7 @@ enum Step {
 
 impl Level {
     fn new(descriptor: MessageDescriptor, rest: Bytes) -> Self {
-        Self {
-            descriptor,
-            rest,
-            last: None,
-        }
+        Self { descriptor, rest, last: None }
     }
 
     fn write_some(&mut self, text: &mut Vec<u8>) -> Result<Step, Failure> {
@@ -274,10 +268,7 @@ mod tests {
             keys: vec![Bytes::from_static(b"a key of a lease"); 20_000],
             ..Default::default()
         };
-        for pieces in [
-            pieces("/v3/kv/txn", &nested),
-            pieces("/v3/lease/timetolive", &lease),
-        ] {
+        for pieces in [pieces("/v3/kv/txn", &nested), pieces("/v3/lease/timetolive", &lease)] {
             assert!(pieces.len() > 3);
             assert!(pieces.iter().all(|piece| piece.len() < 8 * PIECE_BYTES));
         }
@@ -286,9 +277,6 @@ mod tests {
     #[test]
     fn the_text_of_an_error_is_escaped() {
         let line = error_line(&Status::new(api::Code::NotFound, "\"a\"\n"));
-        assert_eq!(
-            line,
-            concat!(r#"{"error":{"code":5,"message":"\"a\"\n"}}"#, "\n")
-        );
+        assert_eq!(line, concat!(r#"{"error":{"code":5,"message":"\"a\"\n"}}"#, "\n"));
     }
 }

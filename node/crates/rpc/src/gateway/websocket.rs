@@ -109,10 +109,7 @@ pub(super) fn accept(
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::UPGRADE, "websocket")
         .header(header::CONNECTION, "Upgrade")
-        .header(
-            header::SEC_WEBSOCKET_ACCEPT,
-            BASE64_STANDARD.encode(hash.finalize()),
-        );
+        .header(header::SEC_WEBSOCKET_ACCEPT, BASE64_STANDARD.encode(hash.finalize()));
     let protocol = head.headers.get(header::SEC_WEBSOCKET_PROTOCOL);
     if protocol.is_some_and(|protocol| protocol.as_bytes().starts_with(b"Bearer")) {
         response = response.header(header::SEC_WEBSOCKET_PROTOCOL, "Bearer");
@@ -144,9 +141,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookie = items(headers, header::COOKIE, ';').find_map(|pair| pair.strip_prefix("token="));
     let protocols = items(headers, header::SEC_WEBSOCKET_PROTOCOL, ',');
     let protocol = || protocols.skip_while(|item| *item != "Bearer").nth(1);
-    let token = cookie
-        .map(|value| value.trim_matches('"'))
-        .or_else(protocol)?;
+    let token = cookie.map(|value| value.trim_matches('"')).or_else(protocol)?;
     HeaderValue::try_from(format!("Bearer {token}")).ok()
 }
 
@@ -242,13 +237,8 @@ async fn receive(
     client: &Weak<Activity>,
 ) -> Result<(), Status> {
     let unfinished = AtomicUsize::new(0);
-    let metered = Metered {
-        input,
-        unfinished: &unfinished,
-        held: Held::default(),
-        client,
-        closable: None,
-    };
+    let metered =
+        Metered { input, unfinished: &unfinished, held: Held::default(), client, closable: None };
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
         .write_buffer_size(0)
@@ -312,10 +302,7 @@ async fn send_close(output: &Output, code: CloseCode) -> io::Result<()> {
 }
 
 async fn send(output: &Output, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
-    let header = FrameHeader {
-        opcode,
-        ..FrameHeader::default()
-    };
+    let header = FrameHeader { opcode, ..FrameHeader::default() };
     let mut formatted = Vec::new();
     (header.format(payload.len() as u64, &mut formatted)).map_err(io::Error::other)?;
     // One write for both, and so one TLS record.
@@ -373,10 +360,7 @@ mod tests {
             token(&headers)
         };
         assert_eq!(add(header::COOKIE, "my_token=a.1"), None);
-        assert_eq!(
-            add(header::SEC_WEBSOCKET_PROTOCOL, "Bearer, b.2").unwrap(),
-            "Bearer b.2"
-        );
+        assert_eq!(add(header::SEC_WEBSOCKET_PROTOCOL, "Bearer, b.2").unwrap(), "Bearer b.2");
         assert_eq!(add(header::COOKIE, "x=y; token=c.3").unwrap(), "Bearer c.3");
     }
 }

@@ -113,11 +113,7 @@ impl Head {
         let is_grpc = subtype.is_some();
         let subtype = subtype.flatten();
         let refuse = |http, code, text: String| {
-            Err(Refusal::status(
-                http,
-                &Status::new(code, text),
-                subtype.as_deref(),
-            ))
+            Err(Refusal::status(http, &Status::new(code, text), subtype.as_deref()))
         };
         if is_grpc_go && hosts > 1 {
             let text = format!(
@@ -130,11 +126,7 @@ impl Head {
         }
         if !is_grpc {
             let text = format!("invalid gRPC request content-type {:?}", lossy(bad_type));
-            return refuse(
-                StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                Code::InvalidArgument,
-                text,
-            );
+            return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, Code::InvalidArgument, text);
         }
         if let Some(status) = invalid {
             return refuse(StatusCode::BAD_REQUEST, status.code, status.message);
@@ -213,10 +205,7 @@ fn check_binary(name: &[u8], value: &[u8]) -> Result<(), Status> {
 
 /// grpc-go's error for a path without service and method.
 pub(super) fn malformed_path(path: &str) -> Status {
-    Status::new(
-        Code::Unimplemented,
-        format!("malformed method name: {path:?}"),
-    )
+    Status::new(Code::Unimplemented, format!("malformed method name: {path:?}"))
 }
 
 /// `grpc-timeout`: how long the client waits.
@@ -227,10 +216,7 @@ fn timeout(value: &[u8]) -> Result<Duration, Status> {
     let text = str::from_utf8(value).ok().filter(|text| text.is_ascii());
     let text = text.unwrap_or_default();
     let malformed = |why: String| {
-        Status::new(
-            Code::Internal,
-            format!("malformed grpc-timeout: transport: {why}"),
-        )
+        Status::new(Code::Internal, format!("malformed grpc-timeout: transport: {why}"))
     };
     if text.len() < 2 {
         return Err(malformed(format!("timeout string is too short: {text:?}")));
@@ -273,10 +259,7 @@ mod tests {
         assert_eq!(of("99999999H"), Ok(Duration::from_nanos(u64::MAX)));
         for bad in ["", "S", "100000000n", "10x", "xxS", "-1S", "1é"] {
             let error = of(bad).expect_err(bad);
-            assert!(
-                error.message.starts_with("malformed grpc-timeout: "),
-                "{error:?}"
-            );
+            assert!(error.message.starts_with("malformed grpc-timeout: "), "{error:?}");
         }
     }
 

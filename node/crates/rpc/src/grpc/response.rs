@@ -159,9 +159,7 @@ fn compressed(message: &Bytes) -> Bytes {
     }
     let mut out = vec![0; PREFIX_BYTES];
     let mut encoder = flate2::write::GzEncoder::new(&mut out, flate2::Compression::default());
-    let written = encoder
-        .write_all(&message[PREFIX_BYTES..])
-        .and_then(|()| encoder.try_finish());
+    let written = encoder.write_all(&message[PREFIX_BYTES..]).and_then(|()| encoder.try_finish());
     drop(encoder);
     if written.is_err() {
         return message.clone();

@@ -56,10 +56,7 @@ pub(crate) async fn user_add(
         let password = std::mem::take(&mut request.password);
         request.hashed_password = hash_password(&context, &credentials, password).await?;
     }
-    let raft = pb::InternalRaftRequest {
-        auth_user_add: Some(request),
-        ..Default::default()
-    };
+    let raft = pb::InternalRaftRequest { auth_user_add: Some(request), ..Default::default() };
     let header = change(&context, &credentials, raft).await?;
     Ok(pb::AuthUserAddResponse { header })
 }
@@ -74,10 +71,8 @@ pub(crate) async fn user_change_password(
         let password = std::mem::take(&mut request.password);
         request.hashed_password = hash_password(&context, &credentials, password).await?;
     }
-    let raft = pb::InternalRaftRequest {
-        auth_user_change_password: Some(request),
-        ..Default::default()
-    };
+    let raft =
+        pb::InternalRaftRequest { auth_user_change_password: Some(request), ..Default::default() };
     let header = change(&context, &credentials, raft).await?;
     Ok(pb::AuthUserChangePasswordResponse { header })
 }
@@ -163,9 +158,7 @@ async fn hash_password(
     password: String,
 ) -> Result<String, Status> {
     let (member, raft_client) = (&context.member, &context.raft_client);
-    member
-        .require_root_to_hash(raft_client, credentials)
-        .await?;
+    member.require_root_to_hash(raft_client, credentials).await?;
     Ok(member.hash_password(password).await?)
 }
 
@@ -211,15 +204,8 @@ async fn change(
         check::check_auth_name(name)?;
     }
     let member = &context.member;
-    let mut response = member
-        .propose_as(&context.raft_client, credentials, request)
-        .await?;
-    tracing::info!(
-        request_type,
-        user,
-        role,
-        "changed users, roles or authentication"
-    );
+    let mut response = member.propose_as(&context.raft_client, credentials, request).await?;
+    tracing::info!(request_type, user, role, "changed users, roles or authentication");
     let mut header = response.header_mut().cloned();
     context.fill(&mut header);
     Ok(header)

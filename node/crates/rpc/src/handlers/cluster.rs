@@ -62,17 +62,9 @@ pub(crate) async fn remove(
 ) -> Result<pb::MemberRemoveResponse, Status> {
     let members = context
         .member
-        .member_remove(
-            &context.raft_client,
-            request.id,
-            options.expected,
-            &credentials,
-        )
+        .member_remove(&context.raft_client, request.id, options.expected, &credentials)
         .await?;
-    Ok(pb::MemberRemoveResponse {
-        header: Some(context.header(0)),
-        members: to_proto(&members),
-    })
+    Ok(pb::MemberRemoveResponse { header: Some(context.header(0)), members: to_proto(&members) })
 }
 
 /// `Cluster.MemberUpdate`. etcd writes URLs that it cannot parse into the log; this function
@@ -83,15 +75,7 @@ pub(crate) async fn update(
     request: pb::MemberUpdateRequest,
     options: ChangeOptions,
 ) -> Result<pb::MemberUpdateResponse, Status> {
-    if context
-        .member
-        .state
-        .get()
-        .cluster
-        .get()
-        .member(MemberId(request.id))
-        .is_none()
-    {
+    if context.member.state.get().cluster.get().member(MemberId(request.id)).is_none() {
         return Err(api::Error::MemberNotFound.into());
     }
     membership::parse_urls(&request.peer_urls).map_err(|_| api::Error::MemberBadUrls)?;
@@ -105,10 +89,7 @@ pub(crate) async fn update(
             &credentials,
         )
         .await?;
-    Ok(pb::MemberUpdateResponse {
-        header: Some(context.header(0)),
-        members: to_proto(&members),
-    })
+    Ok(pb::MemberUpdateResponse { header: Some(context.header(0)), members: to_proto(&members) })
 }
 
 /// `Cluster.MemberPromote`
@@ -120,17 +101,9 @@ pub(crate) async fn promote(
 ) -> Result<pb::MemberPromoteResponse, Status> {
     let members = context
         .member
-        .member_promote(
-            &context.raft_client,
-            request.id,
-            options.expected,
-            Some(&credentials),
-        )
+        .member_promote(&context.raft_client, request.id, options.expected, Some(&credentials))
         .await?;
-    Ok(pb::MemberPromoteResponse {
-        header: Some(context.header(0)),
-        members: to_proto(&members),
-    })
+    Ok(pb::MemberPromoteResponse { header: Some(context.header(0)), members: to_proto(&members) })
 }
 
 /// `Cluster.MemberList`: linearizable only on request, by the read before its permission check.
@@ -146,10 +119,8 @@ pub(crate) async fn list(
     }
     let cluster = context.member.state.get().cluster.get();
     let members: Vec<Member> = cluster.members().cloned().collect();
-    let response = pb::MemberListResponse {
-        header: Some(context.header(0)),
-        members: to_proto(&members),
-    };
+    let response =
+        pb::MemberListResponse { header: Some(context.header(0)), members: to_proto(&members) };
     Ok((response, Digest::of(&members)))
 }
 

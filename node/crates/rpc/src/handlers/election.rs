@@ -78,9 +78,7 @@ pub(crate) async fn proclaim(
     };
     let response = write_as_leader(context, credentials, request.leader, txn).await?;
     match response.succeeded {
-        true => Ok(ProclaimResponse {
-            header: response.header,
-        }),
+        true => Ok(ProclaimResponse { header: response.header }),
         false => Err(Status::new(Code::Unknown, "election: not leader")),
     }
 }
@@ -92,9 +90,7 @@ pub(crate) async fn resign(
     request: ResignRequest,
 ) -> Result<ResignResponse, Status> {
     let response = write_as_leader(context, credentials, request.leader, requests::resign).await?;
-    Ok(ResignResponse {
-        header: response.header,
-    })
+    Ok(ResignResponse { header: response.header })
 }
 
 async fn write_as_leader(
@@ -105,12 +101,9 @@ async fn write_as_leader(
 ) -> Result<pb::TxnResponse, Status> {
     let missing = || Status::new(Code::Unknown, "\"leader\" field must be provided");
     let mut leader = leader.ok_or_else(missing)?;
-    leader.lease = mutex::lease_or_new(&context, &credentials, leader.lease)
-        .await
-        .map_err(without_code)?;
-    kv::txn(context, credentials, txn(leader))
-        .await
-        .map_err(without_code)
+    leader.lease =
+        mutex::lease_or_new(&context, &credentials, leader.lease).await.map_err(without_code)?;
+    kv::txn(context, credentials, txn(leader)).await.map_err(without_code)
 }
 
 /// `Election.Leader`
@@ -135,10 +128,7 @@ async fn read_leader(
 ) -> Result<LeaderResponse, Status> {
     let mut oldest =
         kv::decoded_range(context.clone(), credentials.clone(), prefix.oldest()).await?;
-    Ok(LeaderResponse {
-        header: oldest.header,
-        kv: oldest.kvs.pop(),
-    })
+    Ok(LeaderResponse { header: oldest.header, kv: oldest.kvs.pop() })
 }
 
 /// `Election.Observe`: the present leader, each of its values, and each later leader.

@@ -62,9 +62,7 @@ pub(crate) async fn read_range(
     credentials: Option<&Credentials>,
     request: &pb::RangeRequest,
 ) -> Result<pb::RangeResponse, api::Error> {
-    Ok(counted_range(context, credentials, request, false)
-        .await?
-        .response)
+    Ok(counted_range(context, credentials, request, false).await?.response)
 }
 
 async fn counted_range(
@@ -158,11 +156,7 @@ async fn on_another_thread<T: Send + 'static>(
     let caller = Arc::new(());
     let mut has_turn = !memory::READS.has_room();
     loop {
-        let _turn = if has_turn {
-            Some(Box::pin(memory::READS.wait()).await)
-        } else {
-            None
-        };
+        let _turn = if has_turn { Some(Box::pin(memory::READS.wait()).await) } else { None };
         let meter = ReadMeter::long(Arc::downgrade(&caller), has_turn);
         let read = read.clone();
         // The meter returns too, so that the result counts until the caller encodes it.
@@ -206,20 +200,10 @@ pub(crate) async fn put(
         let permits = |check: &PermissionCheck<'_>| check.put(&request);
         valid.is_ok() && context.member.is_permitted(&credentials, permits)
     };
-    context
-        .member
-        .check_quota(&context.raft_client, cost, is_accepted)
-        .await?;
+    context.member.check_quota(&context.raft_client, cost, is_accepted).await?;
     valid?;
-    let raft = pb::InternalRaftRequest {
-        put: Some(request),
-        ..Default::default()
-    };
-    match context
-        .member
-        .propose_as(&context.raft_client, &credentials, raft)
-        .await?
-    {
+    let raft = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
+    match context.member.propose_as(&context.raft_client, &credentials, raft).await? {
         apply::Response::Put(mut response) => {
             context.fill(&mut response.header);
             Ok(response)
@@ -235,10 +219,7 @@ pub(crate) async fn delete_range(
     request: pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Status> {
     check::check_delete_request(&request)?;
-    let raft = pb::InternalRaftRequest {
-        delete_range: Some(request),
-        ..Default::default()
-    };
+    let raft = pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
     match context
         .member
         .propose_as(&context.raft_client, &credentials, raft)
@@ -266,10 +247,7 @@ pub(crate) async fn txn(
         let permits = |check: &PermissionCheck<'_>| check.txn(&request);
         valid.is_ok() && context.member.is_permitted(&credentials, permits)
     };
-    context
-        .member
-        .check_quota(&context.raft_client, cost, is_accepted)
-        .await?;
+    context.member.check_quota(&context.raft_client, cost, is_accepted).await?;
     valid.map_err(invalid_txn)?;
     apply::clear_negative_revisions(&mut request);
     let visited_keys = match check::has_ranges(&request) {
@@ -283,9 +261,7 @@ pub(crate) async fn txn(
         let began = Instant::now();
         let member = &context.member;
         let permits = |check: &PermissionCheck<'_>| check.txn(&request);
-        let identity = member
-            .permit_read(&context.raft_client, &credentials, permits)
-            .await?;
+        let identity = member.permit_read(&context.raft_client, &credentials, permits).await?;
         let mvcc = member.state.get().mvcc.clone();
         // An empty transaction needs no user, also while authentication is enabled.
         let has_or_needs_user = identity.revision != 0 || check::operations(&request) > 0;
@@ -301,10 +277,7 @@ pub(crate) async fn txn(
         context.fill(&mut response.header);
         return Ok(response);
     }
-    let raft = pb::InternalRaftRequest {
-        txn: Some(request),
-        ..Default::default()
-    };
+    let raft = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
     match context
         .member
         .propose_as(&context.raft_client, &credentials, raft)
@@ -404,9 +377,7 @@ async fn visited_keys(
     if keys.is_err() {
         // The error has the number of keys, which only a user who may read them gets.
         let permits = |check: &PermissionCheck<'_>| check.txn(request);
-        member
-            .permit_read(&context.raft_client, credentials, permits)
-            .await?;
+        member.permit_read(&context.raft_client, credentials, permits).await?;
         Limit::TxnKeys.count();
     }
     keys
@@ -431,10 +402,7 @@ pub(crate) async fn compact(
         let header = Some(context.header(mvcc.revision()));
         return Ok(pb::CompactionResponse { header });
     }
-    let raft = pb::InternalRaftRequest {
-        compaction: Some(request),
-        ..Default::default()
-    };
+    let raft = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
     match context.member.propose(&context.raft_client, raft).await? {
         apply::Response::Compaction(mut response) => {
             if physical {
@@ -449,8 +417,5 @@ pub(crate) async fn compact(
 
 /// The error for a response of the applier that does not belong to its request.
 pub(super) fn unexpected(what: &str, response: &apply::Response) -> Status {
-    Status::new(
-        api::Code::Internal,
-        format!("{what} was answered by {response:?}"),
-    )
+    Status::new(api::Code::Internal, format!("{what} was answered by {response:?}"))
 }

@@ -25,17 +25,11 @@ pub(crate) async fn grant(
     mut request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     let cost = apply::quota::lease_grant_cost(&request);
-    context
-        .member
-        .check_quota(&context.raft_client, cost, || true)
-        .await?;
+    context.member.check_quota(&context.raft_client, cost, || true).await?;
     while request.id == 0 {
         request.id = (context.raft_client.next_id() & (i64::MAX as u64)) as i64;
     }
-    let raft = pb::InternalRaftRequest {
-        lease_grant: Some(request),
-        ..Default::default()
-    };
+    let raft = pb::InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
     match context.member.propose(&context.raft_client, raft).await? {
         apply::Response::LeaseGrant(mut response) => {
             response.header = Some(context.header(context.member.state.get().mvcc.revision()));
@@ -51,15 +45,8 @@ pub(crate) async fn revoke(
     credentials: Credentials,
     request: pb::LeaseRevokeRequest,
 ) -> Result<pb::LeaseRevokeResponse, Status> {
-    let raft = pb::InternalRaftRequest {
-        lease_revoke: Some(request),
-        ..Default::default()
-    };
-    match context
-        .member
-        .propose_as(&context.raft_client, &credentials, raft)
-        .await?
-    {
+    let raft = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
+    match context.member.propose_as(&context.raft_client, &credentials, raft).await? {
         apply::Response::LeaseRevoke(mut response) => {
             context.fill(&mut response.header);
             Ok(response)
@@ -81,24 +68,18 @@ pub(crate) async fn time_to_live(
         true => check.read_lease(id),
         false => Ok(()),
     };
-    member
-        .permit_read(raft_client, &credentials, permits)
-        .await?;
+    member.permit_read(raft_client, &credentials, permits).await?;
     let revision = member.state.get().mvcc.revision();
     let mut response = match member.lease_time_to_live(raft_client, request).await {
         Ok(response) => response,
-        Err(api::Error::LeaseNotFound) => pb::LeaseTimeToLiveResponse {
-            id,
-            ttl: -1,
-            ..Default::default()
-        },
+        Err(api::Error::LeaseNotFound) => {
+            pb::LeaseTimeToLiveResponse { id, ttl: -1, ..Default::default() }
+        }
         Err(error) => return Err(error.into()),
     };
     // The leader may have keys that this member has not applied yet.
     let permits = |check: &PermissionCheck<'_>| check.read_lease_keys(&response.keys);
-    member
-        .permit_read(raft_client, &credentials, permits)
-        .await?;
+    member.permit_read(raft_client, &credentials, permits).await?;
     response.header = Some(context.header(revision));
     Ok(response)
 }
@@ -115,10 +96,7 @@ pub(crate) async fn leases(
     let leases = PermissionCheck::new(&state.auth, &state.lessor, &identity).leases()?;
     Ok(pb::LeaseLeasesResponse {
         header: Some(context.header(state.mvcc.revision())),
-        leases: leases
-            .into_iter()
-            .map(|id| pb::LeaseStatus { id: id.0 })
-            .collect(),
+        leases: leases.into_iter().map(|id| pb::LeaseStatus { id: id.0 }).collect(),
     })
 }
 
@@ -158,9 +136,7 @@ async fn renew_all(
             Ok(None) => return Ok(()),
             Err(status) => {
                 if status.code != api::Code::Canceled {
-                    member
-                        .stats
-                        .count_stream_failure("receive", "lease-keepalive");
+                    member.stats.count_stream_failure("receive", "lease-keepalive");
                 }
                 return Err(status);
             }
@@ -178,19 +154,13 @@ async fn renew_all(
         let header = context.header(member.state.get().mvcc.revision());
         let id = request.id;
         let permits = |check: &PermissionCheck<'_>| check.renew_lease(id);
-        member
-            .permit_read(raft_client, &call.credentials, permits)
-            .await?;
+        member.permit_read(raft_client, &call.credentials, permits).await?;
         let ttl = match member.lease_renew(raft_client, id).await {
             Ok(ttl) => ttl,
             Err(api::Error::LeaseNotFound) => 0,
             Err(error) => return Err(error.into()),
         };
-        let renewed = pb::LeaseKeepAliveResponse {
-            header: Some(header),
-            id,
-            ttl,
-        };
+        let renewed = pb::LeaseKeepAliveResponse { header: Some(header), id, ttl };
         if let Some(chosen) = Chosen::of(context, call, began) {
             let bytes = request.encoded_len() + renewed.encoded_len();
             chosen.count("LeaseRenew", None, bytes, began.elapsed());
@@ -202,8 +172,5 @@ async fn renew_all(
 }
 
 fn unexpected(response: &apply::Response) -> Status {
-    Status::new(
-        api::Code::Internal,
-        format!("a lease request was answered by {response:?}"),
-    )
+    Status::new(api::Code::Internal, format!("a lease request was answered by {response:?}"))
 }

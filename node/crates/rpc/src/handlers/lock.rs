@@ -20,10 +20,7 @@ pub(crate) async fn lock(
     let acquired = mutex::acquire(context, credentials, &request.name, request.lease, None)
         .await
         .map_err(without_code)?;
-    Ok(LockResponse {
-        header: acquired.header,
-        key: acquired.key,
-    })
+    Ok(LockResponse { header: acquired.header, key: acquired.key })
 }
 
 /// `Lock.Unlock`. As in etcd, it deletes any key, and succeeds if there is none.
@@ -32,14 +29,7 @@ pub(crate) async fn unlock(
     credentials: Credentials,
     request: UnlockRequest,
 ) -> Result<UnlockResponse, Status> {
-    let delete = pb::DeleteRangeRequest {
-        key: request.key,
-        ..Default::default()
-    };
-    let deleted = kv::delete_range(context, credentials, delete)
-        .await
-        .map_err(without_code)?;
-    Ok(UnlockResponse {
-        header: deleted.header,
-    })
+    let delete = pb::DeleteRangeRequest { key: request.key, ..Default::default() };
+    let deleted = kv::delete_range(context, credentials, delete).await.map_err(without_code)?;
+    Ok(UnlockResponse { header: deleted.header })
 }

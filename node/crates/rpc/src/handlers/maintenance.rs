@@ -69,11 +69,7 @@ pub(crate) async fn status(
 
 /// Formats an alarm like Go.
 fn alarm_text(alarm: &pb::AlarmMember) -> String {
-    format!(
-        "memberID:{} alarm:{}",
-        alarm.member_id,
-        alarm.alarm().as_str_name()
-    )
+    format!("memberID:{} alarm:{}", alarm.member_id, alarm.alarm().as_str_name())
 }
 
 /// `Maintenance.Alarm`
@@ -87,19 +83,13 @@ pub(crate) async fn alarm(
     if pb::alarm_request::AlarmAction::try_from(request.action).is_err() {
         return Err(api::Error::UnknownMethod.into());
     }
-    let raft = pb::InternalRaftRequest {
-        alarm: Some(request),
-        ..Default::default()
-    };
+    let raft = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
     match context.member.propose(&context.raft_client, raft).await? {
         apply::Response::Alarm(mut response) => {
             response.header = Some(context.header(context.member.state.get().mvcc.revision()));
             Ok(response)
         }
-        other => Err(Status::new(
-            api::Code::Internal,
-            format!("alarm was answered by {other:?}"),
-        )),
+        other => Err(Status::new(api::Code::Internal, format!("alarm was answered by {other:?}"))),
     }
 }
 
@@ -122,10 +112,7 @@ pub(crate) async fn hash(
     _: pb::HashRequest,
 ) -> Result<pb::HashResponse, Status> {
     let (hash, revision) = context.member.hash().await?;
-    Ok(pb::HashResponse {
-        header: Some(context.header(revision)),
-        hash,
-    })
+    Ok(pb::HashResponse { header: Some(context.header(revision)), hash })
 }
 
 /// `Maintenance.HashKV`
@@ -165,23 +152,16 @@ pub(crate) async fn downgrade(
     let (member, raft_client) = (&context.member, &context.raft_client);
     let version = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
-            member
-                .downgrade_validate(raft_client, &request.version)
-                .await?
+            member.downgrade_validate(raft_client, &request.version).await?
         }
         Ok(DowngradeAction::Enable) => {
-            member
-                .downgrade_enable(raft_client, &request.version)
-                .await?
+            member.downgrade_enable(raft_client, &request.version).await?
         }
         Ok(DowngradeAction::Cancel) => member.downgrade_cancel(raft_client).await?,
         Err(_) => return Err(api::Error::UnknownMethod.into()),
     };
     let header = context.header(member.state.get().mvcc.revision());
-    Ok(pb::DowngradeResponse {
-        header: Some(header),
-        version,
-    })
+    Ok(pb::DowngradeResponse { header: Some(header), version })
 }
 
 /// `Maintenance.Snapshot`: the database file, then its SHA-256.
@@ -195,10 +175,7 @@ pub(crate) async fn snapshot(
     let version = context.member.snapshot_version().await?;
     let source = context.member.snapshot().await?;
     // The snapshot may have changes of users and roles that came after the check of the call.
-    let identity = context
-        .member
-        .identify(&context.raft_client, &credentials)
-        .await?;
+    let identity = context.member.identify(&context.raft_client, &credentials).await?;
     let auth = context.member.state.get().auth.clone();
     // The token may expire during a long stream, but its user must keep the role.
     let permit = move || auth.check(&identity).root();
@@ -320,9 +297,7 @@ pub(crate) async fn health_list(
     _: api::health::HealthListRequest,
 ) -> Result<api::health::HealthListResponse, Status> {
     let whole = health(&context);
-    Ok(api::health::HealthListResponse {
-        statuses: [(String::new(), whole)].into(),
-    })
+    Ok(api::health::HealthListResponse { statuses: [(String::new(), whole)].into() })
 }
 
 /// `grpc.health.v1.Health/Watch`: the status now, and again when it changes.
@@ -368,7 +343,5 @@ fn health(context: &Context) -> HealthCheckResponse {
         true => ServingStatus::NotServing,
         false => ServingStatus::Serving,
     };
-    HealthCheckResponse {
-        status: status as i32,
-    }
+    HealthCheckResponse { status: status as i32 }
 }

@@ -130,10 +130,7 @@ pub(super) async fn lease_or_new(
     // Boxed, here and below, so that a call is small while it waits.
     Box::pin(async {
         admission::permit_user_or_root(context, credentials, Needs::User(Basis::CaughtUp)).await?;
-        let request = pb::LeaseGrantRequest {
-            ttl: DEFAULT_TTL_SECONDS,
-            id: 0,
-        };
+        let request = pb::LeaseGrantRequest { ttl: DEFAULT_TTL_SECONDS, id: 0 };
         let granted = lease::grant(context.clone(), credentials.clone(), request).await?;
         Ok(granted.id)
     })
@@ -167,9 +164,7 @@ impl Acquisition {
             }
             Err(status) => {
                 let mut withdraw = std::pin::pin!(self.withdraw());
-                let is_late = tokio::time::timeout(WITHDRAW_WAIT, &mut withdraw)
-                    .await
-                    .is_err();
+                let is_late = tokio::time::timeout(WITHDRAW_WAIT, &mut withdraw).await.is_err();
                 let _ = answer.send(Err(status));
                 if is_late {
                     withdraw.await;
@@ -264,12 +259,7 @@ impl Acquisition {
     }
 
     fn claim(&self, created: i64, modified: i64, is_removable: bool) {
-        self.share.claim(Claim {
-            created,
-            modified,
-            is_removable,
-            user: self.user.clone(),
-        });
+        self.share.claim(Claim { created, modified, is_removable, user: self.user.clone() });
     }
 
     /// Checks that the key, which was the oldest, still exists, and that the user may still read the
@@ -362,10 +352,9 @@ async fn write_as(
 fn current_identity(context: &Context, user: &str) -> Identity {
     match user {
         "" => Identity::default(),
-        user => Identity {
-            user: user.to_owned(),
-            revision: context.member.state.get().auth.revision(),
-        },
+        user => {
+            Identity { user: user.to_owned(), revision: context.member.state.get().auth.revision() }
+        }
     }
 }
 

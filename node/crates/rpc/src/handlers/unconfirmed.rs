@@ -37,10 +37,7 @@ pub(crate) struct AuthVersion {
 impl AuthVersion {
     pub(crate) fn of(context: &Context) -> Self {
         let auth = &context.member.state.get().auth;
-        Self {
-            revision: auth.revision(),
-            is_enabled: auth.is_enabled(),
-        }
+        Self { revision: auth.revision(), is_enabled: auth.is_enabled() }
     }
 }
 
@@ -69,12 +66,7 @@ struct Batch {
 
 impl Unconfirmed {
     pub(crate) fn new(context: Arc<Context>, credentials: Credentials) -> Self {
-        Self {
-            context,
-            credentials,
-            batches: Mutex::default(),
-            added: Notify::new(),
-        }
+        Self { context, credentials, batches: Mutex::default(), added: Notify::new() }
     }
 
     /// Adds the range of a watch, with the version from before its permission check.
@@ -86,11 +78,7 @@ impl Unconfirmed {
             ..Default::default()
         };
         let mut batches = self.batches.lock();
-        let batch = batches.next.get_or_insert(Batch {
-            checked,
-            ranges: Vec::new(),
-            bytes: 0,
-        });
+        let batch = batches.next.get_or_insert(Batch { checked, ranges: Vec::new(), bytes: 0 });
         // `check` may have advanced the version of the batch during the check of this watch.
         batch.checked = batch.checked.min(checked);
         batch.bytes += size_of_val(range) + range.key.len() + range.range_end.len();

@@ -28,10 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const LABELS_MAX: usize = 20;
 const METRICS_WINDOW_SECONDS: u32 = 60;
 
-static SCANS: Mutex<Scans> = Mutex::new(Scans {
-    last: None,
-    percent: None,
-});
+static SCANS: Mutex<Scans> = Mutex::new(Scans { last: None, percent: None });
 static SCAN_ENDED: Notify = Notify::const_new();
 
 struct Scans {
@@ -66,10 +63,8 @@ pub(crate) async fn report(
         let scans = SCANS.lock();
         report.scan_percent = scans.percent;
         if let Some(last) = &scans.last {
-            report.space = Some(Space {
-                age_seconds: last.began.elapsed().as_secs(),
-                ..last.space.clone()?
-            });
+            report.space =
+                Some(Space { age_seconds: last.began.elapsed().as_secs(), ..last.space.clone()? });
         }
     }
     if request.window_seconds > 0 {
@@ -91,10 +86,7 @@ fn start_scan(member: &Arc<Member>) -> bool {
             let (mvcc, began) = (member.state.get().mvcc.clone(), Instant::now());
             let space = scan(&member, &mvcc).map_err(Status::from);
             let next = Instant::now() + PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR);
-            *SCANS.lock() = Scans {
-                last: Some(Finished { space, began, next }),
-                percent: None,
-            };
+            *SCANS.lock() = Scans { last: Some(Finished { space, began, next }), percent: None };
             SCAN_ENDED.notify_waiters();
         });
     }

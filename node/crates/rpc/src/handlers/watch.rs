@@ -79,11 +79,7 @@ async fn serve(
         () = sender.closed() => Ok(()),
         _ = stopping.wait_for(Option::is_some) => Err(api::Error::Stopped.into()),
     };
-    if result
-        .as_ref()
-        .err()
-        .is_none_or(|status| status.code == api::Code::Canceled)
-    {
+    if result.as_ref().err().is_none_or(|status| status.code == api::Code::Canceled) {
         remove_in_turn(stream).await;
     }
     result
@@ -185,9 +181,7 @@ async fn permit_watch(
     };
     let (member, raft_client) = (&context.member, &context.raft_client);
     let version = AuthVersion::of(context);
-    member
-        .permit_read(raft_client, credentials, |check| check.range(&range))
-        .await?;
+    member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
     unconfirmed.add(&range, version);
     Ok(())
 }
@@ -281,10 +275,7 @@ mod tests {
         for (watchers, at_once) in [(1, true), (1000, false)] {
             let stream = mvcc.watch_stream(relay::wake(Arc::default()));
             for _ in 0..watchers {
-                stream.create(&pb::WatchCreateRequest {
-                    key: "k".into(),
-                    ..Default::default()
-                });
+                stream.create(&pb::WatchCreateRequest { key: "k".into(), ..Default::default() });
             }
             let removed = remove_in_turn(Arc::new(stream)).now_or_never();
             assert_eq!(removed.is_some(), at_once, "{watchers} watchers");

@@ -77,10 +77,7 @@ async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
         return reject(StatusCode::BAD_REQUEST, reason);
     }
     if memory::process_bytes() < PROFILE_MEMORY_BYTES_MIN {
-        let (given, min) = (
-            memory::process_bytes() >> 20,
-            PROFILE_MEMORY_BYTES_MIN >> 20,
-        );
+        let (given, min) = (memory::process_bytes() >> 20, PROFILE_MEMORY_BYTES_MIN >> 20);
         let reason = format!(
             "this member may use {given} MiB of memory, and a profile is safe only from {min} MiB on; raise the limit"
         );

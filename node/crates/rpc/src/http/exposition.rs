@@ -19,9 +19,7 @@ pub(super) async fn response(request: &HeaderMap, text: String) -> Response<Byte
     let allows_utf8 =
         items(request, header::ACCEPT).any(|item| item.contains("escaping=allow-utf-8"));
     let content_type = HeaderValue::from_static(if allows_utf8 { TEXT_UTF8 } else { TEXT });
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, content_type);
+    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
     if !prefers_gzip(request) {
         return response;
     }
@@ -30,9 +28,7 @@ pub(super) async fn response(request: &HeaderMap, text: String) -> Response<Byte
     if let Ok(Ok(compressed)) = tokio::task::spawn_blocking(move || compress(&text)).await {
         *response.body_mut() = compressed.into();
         let gzip = HeaderValue::from_static("gzip");
-        response
-            .headers_mut()
-            .insert(header::CONTENT_ENCODING, gzip);
+        response.headers_mut().insert(header::CONTENT_ENCODING, gzip);
     }
     response
 }

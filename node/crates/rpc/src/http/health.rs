@@ -19,12 +19,8 @@ pub(super) enum Check {
 }
 
 pub(super) const LIVEZ: &[Check] = &[Check::SerializableRead];
-pub(super) const READYZ: &[Check] = &[
-    Check::DataCorruption,
-    Check::SerializableRead,
-    Check::LinearizableRead,
-    Check::NonLearner,
-];
+pub(super) const READYZ: &[Check] =
+    &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
 impl Check {
     fn name(self) -> &'static str {
@@ -51,9 +47,9 @@ impl Check {
                 Ok(())
             }
             Self::SerializableRead => read(context, true).await.map_err(|error| error.to_string()),
-            Self::LinearizableRead => linearizable_read(context)
-                .await
-                .map_err(|error| error.to_string()),
+            Self::LinearizableRead => {
+                linearizable_read(context).await.map_err(|error| error.to_string())
+            }
             Self::NonLearner => {
                 if context.member.state.get().is_learner() {
                     return Err("not supported for learner".into());
@@ -68,10 +64,7 @@ impl Check {
 pub(super) fn single_check(path: &str) -> Option<(&'static str, Check)> {
     let roots = [("livez", LIVEZ), ("readyz", READYZ)];
     roots.into_iter().find_map(|(root, all)| {
-        let name = path
-            .strip_prefix('/')?
-            .strip_prefix(root)?
-            .strip_prefix('/')?;
+        let name = path.strip_prefix('/')?.strip_prefix(root)?.strip_prefix('/')?;
         Some((root, *all.iter().find(|check| check.name() == name)?))
     })
 }
@@ -161,10 +154,7 @@ pub(super) async fn checks(
             continue;
         }
         let result = check.run(context).await;
-        context
-            .member
-            .stats
-            .count_check(root, check.name(), result.is_ok());
+        context.member.stats.count_check(root, check.name(), result.is_ok());
         match result {
             Ok(()) => lines.push_str(&format!("[+]{} ok\n", check.name())),
             Err(why) => {
@@ -177,14 +167,8 @@ pub(super) async fn checks(
         tracing::error!(reason = lines, "health check error");
         return error(StatusCode::SERVICE_UNAVAILABLE, &lines);
     }
-    let body = if verbose {
-        format!("{lines}ok\n")
-    } else {
-        "ok\n".to_owned()
-    };
+    let body = if verbose { format!("{lines}ok\n") } else { "ok\n".to_owned() };
     let mut response = plain(StatusCode::OK, body);
-    response
-        .headers_mut()
-        .insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
     response
 }

@@ -47,9 +47,7 @@ pub(crate) fn invite_body(
     let body = to.inbound();
     let expected = length.unwrap_or(bytes_max).min(bytes_max);
     let needs_window = expected > SMALL_BYTES_MAX && !Level::Scarce.is_reached();
-    let permit = needs_window
-        .then(|| LARGE_WINDOWS.try_acquire().ok())
-        .flatten();
+    let permit = needs_window.then(|| LARGE_WINDOWS.try_acquire().ok()).flatten();
     if permit.is_some() {
         body.expect(expected);
     }

@@ -17,16 +17,12 @@ pub(super) fn plain(status: StatusCode, body: String) -> Response<Bytes> {
 /// Go's `http.Error`: the text, a newline, and `nosniff`.
 pub(crate) fn error(status: StatusCode, text: &str) -> Response<Bytes> {
     let mut response = plain(status, format!("{text}\n"));
-    response
-        .headers_mut()
-        .insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
     response
 }
 
 pub(super) fn method_not_allowed() -> Response<Bytes> {
     let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-    response
-        .headers_mut()
-        .insert(header::ALLOW, HeaderValue::from_static("GET"));
+    response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
     response
 }

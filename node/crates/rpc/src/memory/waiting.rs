@@ -69,9 +69,7 @@ pub(super) struct Pause {
 
 /// Wakes the first waiter of each line, after memory was released.
 pub(super) fn notify() {
-    if [&LARGE_MESSAGES, &MESSAGES, &READS]
-        .iter()
-        .any(|line| line.has_waiters() && line.has_room())
+    if [&LARGE_MESSAGES, &MESSAGES, &READS].iter().any(|line| line.has_waiters() && line.has_room())
     {
         RELEASED.notify_waiters();
     }
@@ -79,11 +77,7 @@ pub(super) fn notify() {
 
 impl Line {
     const fn new(level: Level) -> Self {
-        Self {
-            level,
-            waiters: AtomicUsize::new(0),
-            first: Mutex::const_new(()),
-        }
+        Self { level, waiters: AtomicUsize::new(0), first: Mutex::const_new(()) }
     }
 
     /// Whether the memory in use is below the level of this line.
@@ -100,10 +94,7 @@ impl Line {
     pub(crate) async fn wait(&'static self) -> Turn {
         WAITS.fetch_add(1, Ordering::Relaxed);
         self.waiters.fetch_add(1, Ordering::SeqCst);
-        let mut turn = Turn {
-            line: self,
-            first: None,
-        };
+        let mut turn = Turn { line: self, first: None };
         turn.first = Some(self.first.lock().await);
         loop {
             let released = RELEASED.notified();

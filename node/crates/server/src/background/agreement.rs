@@ -96,10 +96,7 @@ async fn request(member: &Member, ours: &Membership, id: MemberId) -> Option<BTr
         return Some(BTreeSet::new());
     }
     member.peers.wait_applied(id, deadline).await?;
-    Some(differences(
-        ours,
-        &member.peers.members(id, deadline).await?,
-    ))
+    Some(differences(ours, &member.peers.members(id, deadline).await?))
 }
 
 fn differences(ours: &Membership, theirs: &[MemberInfo]) -> BTreeSet<Difference> {
@@ -136,12 +133,7 @@ mod tests {
     use super::*;
 
     fn member(id: u64, is_learner: bool, name: &str) -> MemberInfo {
-        MemberInfo {
-            id: MemberId(id),
-            is_learner,
-            name: name.to_owned(),
-            ..MemberInfo::default()
-        }
+        MemberInfo { id: MemberId(id), is_learner, name: name.to_owned(), ..MemberInfo::default() }
     }
 
     #[test]
@@ -152,11 +144,7 @@ mod tests {
             member(3, true, "learner"),
             member(4, true, ""),
         ];
-        let theirs = [
-            member(1, true, ""),
-            member(3, false, ""),
-            member(5, true, ""),
-        ];
+        let theirs = [member(1, true, ""), member(3, false, ""), member(5, true, "")];
         assert_eq!(
             Vec::from_iter(differences(&Membership::of_remote(1, ours), &theirs)),
             [

@@ -66,10 +66,7 @@ impl Compactor {
     /// Records the current revision of the store, before each wait of [`Compactor::interval`].
     pub(super) fn note(&mut self, revision: i64) {
         let interval = self.interval();
-        if let Self::Periodic {
-            retention, noted, ..
-        } = self
-        {
+        if let Self::Periodic { retention, noted, .. } = self {
             noted.push_back(revision);
             let kept = retention.as_nanos() / interval.as_nanos().max(1) + 1;
             if noted.len() as u128 > kept {
@@ -85,13 +82,7 @@ impl Compactor {
                 let target = revision - keep;
                 (target > 0 && target != *last).then_some(target)
             }
-            Self::Periodic {
-                noted,
-                last,
-                last_at,
-                wait,
-                ..
-            } => {
+            Self::Periodic { noted, last, last_at, wait, .. } => {
                 let target = *noted.front()?;
                 let is_time = now.saturating_duration_since(*last_at) >= *wait;
                 (is_time && target != *last).then_some(target)
@@ -108,13 +99,7 @@ impl Compactor {
                     *last = target;
                 }
             }
-            Self::Periodic {
-                retention,
-                last,
-                last_at,
-                wait,
-                ..
-            } => {
+            Self::Periodic { retention, last, last_at, wait, .. } => {
                 *wait = (*retention).min(PERIODIC_INTERVAL_MAX);
                 if compacted {
                     (*last, *last_at) = (target, now);
@@ -187,10 +172,7 @@ mod tests {
         let retention = AutoCompaction::Periodic(Duration::from_secs(600));
         let compacted = run(retention, Duration::from_secs(2400));
         // As in etcd, the oldest of eleven recorded revisions; the first time there are only ten.
-        assert_eq!(
-            compacted,
-            [(600, 1), (1200, 541), (1800, 1141), (2400, 1741)]
-        );
+        assert_eq!(compacted, [(600, 1), (1200, 541), (1800, 1141), (2400, 1741)]);
     }
 
     #[test]

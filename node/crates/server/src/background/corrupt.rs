@@ -105,11 +105,7 @@ fn compare_compaction(
         compared += 1;
     }
     if by_hash.len() == 1 {
-        return if compared == members {
-            Compared::Equal
-        } else {
-            Compared::Incomplete
-        };
+        return if compared == members { Compared::Equal } else { Compared::Incomplete };
     }
     let majority = by_hash.values().position(|ids| ids.len() > members / 2);
     match majority {
@@ -179,11 +175,7 @@ impl Member {
         let mut hashes = Vec::new();
         for other in others() {
             let deadline = Instant::now() + share + reading;
-            match self
-                .peers
-                .hash_kv(&other.peer_urls, revision, deadline)
-                .await
-            {
+            match self.peers.hash_kv(&other.peer_urls, revision, deadline).await {
                 Ok(response) => hashes.push(PeerHash {
                     id: other.id,
                     revision: response.revision,
@@ -206,10 +198,7 @@ impl Member {
             action: pb::alarm_request::AlarmAction::Activate as i32,
             alarm: pb::AlarmType::Corrupt as i32,
         };
-        let request = pb::InternalRaftRequest {
-            alarm: Some(alarm),
-            ..Default::default()
-        };
+        let request = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
         if let Err(error) = self.propose_own(raft_client, request).await {
             tracing::warn!(%error, "raising the CORRUPT alarm failed");
         }
@@ -303,10 +292,7 @@ async fn check_once(member: &Member, raft_client: &RaftClient) -> Result<(), api
     if let Some(id) = compare_periodic(member.id, before, after, revision, &peers) {
         member.raise_corrupt(raft_client, id).await;
     }
-    tracing::info!(
-        number_of_peers_checked = peers.len(),
-        "finished peer corruption check"
-    );
+    tracing::info!(number_of_peers_checked = peers.len(), "finished peer corruption check");
     Ok(())
 }
 
@@ -320,11 +306,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
     let mut incomplete = IncompleteRounds::default();
     loop {
         tokio::time::sleep(
-            member
-                .config
-                .background
-                .compact_hash_check_time
-                .max(Duration::from_millis(10)),
+            member.config.background.compact_hash_check_time.max(Duration::from_millis(10)),
         )
         .await;
         if !member.progress.is_leader() {
@@ -363,10 +345,7 @@ pub(crate) async fn check_compactions(member: Arc<Member>, raft_client: Arc<Raft
             }
             break;
         }
-        tracing::info!(
-            number_of_hashes_checked = compared,
-            "finished compaction hash check"
-        );
+        tracing::info!(number_of_hashes_checked = compared, "finished compaction hash check");
     }
 }
 
@@ -383,9 +362,7 @@ impl IncompleteRounds {
     const ROUNDS_MAX: u32 = 10;
 
     fn may_retry(&self, revision: i64) -> bool {
-        self.0
-            .get(&revision)
-            .is_none_or(|rounds| *rounds < Self::ROUNDS_MAX)
+        self.0.get(&revision).is_none_or(|rounds| *rounds < Self::ROUNDS_MAX)
     }
 
     fn count(&mut self, revision: i64) {
@@ -394,8 +371,7 @@ impl IncompleteRounds {
 
     /// Removes compactions whose hash is not stored any more.
     fn retain(&mut self, hashes: &[KeyValueHash]) {
-        self.0
-            .retain(|revision, _| hashes.iter().any(|hash| hash.revision == *revision));
+        self.0.retain(|revision, _| hashes.iter().any(|hash| hash.revision == *revision));
     }
 }
 
@@ -406,12 +382,7 @@ mod tests {
     const LEADER: MemberId = MemberId(1);
 
     fn hash(hash: u32, compact_revision: i64, revision: i64) -> KeyValueHash {
-        KeyValueHash {
-            hash,
-            compact_revision,
-            revision,
-            has_keys: true,
-        }
+        KeyValueHash { hash, compact_revision, revision, has_keys: true }
     }
 
     fn peer(id: u64, revision: i64, hash: KeyValueHash) -> PeerHash {
@@ -433,10 +404,7 @@ mod tests {
         // A new revision explains a new hash.
         assert_eq!(compare(hash(8, 5, 12), &[]), None);
         assert_eq!(compare(ours, &[peer(2, 13, ours)]), Some(MemberId(2)));
-        assert_eq!(
-            compare(ours, &[peer(2, 10, hash(7, 6, 10))]),
-            Some(MemberId(2))
-        );
+        assert_eq!(compare(ours, &[peer(2, 10, hash(7, 6, 10))]), Some(MemberId(2)));
         assert_eq!(
             compare(ours, &[peer(2, 10, ours), peer(3, 10, hash(9, 5, 10))]),
             Some(MemberId(3))
@@ -447,50 +415,29 @@ mod tests {
 
     #[test]
     fn a_hash_without_keys_is_no_evidence_in_any_check() {
-        let ours = KeyValueHash {
-            has_keys: false,
-            ..hash(7, 5, 10)
-        };
+        let ours = KeyValueHash { has_keys: false, ..hash(7, 5, 10) };
         let peers = [peer(2, 10, hash(8, 5, 10)), peer(3, 10, hash(8, 5, 10))];
         assert_eq!(compare_periodic(LEADER, ours, ours, 10, &peers), None);
-        assert_eq!(
-            compare_compaction(LEADER, ours, &peers, 3),
-            Compared::Incomplete
-        );
+        assert_eq!(compare_compaction(LEADER, ours, &peers, 3), Compared::Incomplete);
         assert_eq!(compare_at_start(ours, &peers, 3), (vec![], Start::Allowed));
     }
 
     #[test]
     fn a_peer_that_has_lost_all_keys_differs() {
         let of_refusal = |text: &str, ours| {
-            let error = rafthttp::Error::Status {
-                url: String::new(),
-                status: 400,
-                body: text.to_owned(),
-            };
+            let error =
+                rafthttp::Error::Status { url: String::new(), status: 400, body: text.to_owned() };
             PeerHash::of_refusal(MemberId(2), &error, ours)
         };
         let ours = hash(7, 5, 10);
-        let peers = [
-            of_refusal(NO_KEYS_TO_HASH, ours).expect("a difference"),
-            peer(3, 10, ours),
-        ];
-        assert_eq!(
-            compare_periodic(LEADER, ours, ours, 10, &peers),
-            Some(MemberId(2))
-        );
+        let peers = [of_refusal(NO_KEYS_TO_HASH, ours).expect("a difference"), peer(3, 10, ours)];
+        assert_eq!(compare_periodic(LEADER, ours, ours, 10, &peers), Some(MemberId(2)));
         assert_eq!(
             compare_compaction(LEADER, ours, &peers, 3),
             Compared::Differ(vec![MemberId(2)])
         );
-        assert_eq!(
-            of_refusal("mvcc: required revision has been compacted", ours),
-            None
-        );
-        let never_compacted = KeyValueHash {
-            has_keys: false,
-            ..hash(7, -1, 10)
-        };
+        assert_eq!(of_refusal("mvcc: required revision has been compacted", ours), None);
+        let never_compacted = KeyValueHash { has_keys: false, ..hash(7, -1, 10) };
         assert_eq!(of_refusal(NO_KEYS_TO_HASH, never_compacted), None);
     }
 
@@ -510,27 +457,15 @@ mod tests {
         let two = MemberId(2);
         assert_eq!(compare(&[same(2), same(3)], 3), (vec![], Start::Allowed));
         assert_eq!(compare(&[], 3), (vec![], Start::Allowed));
-        assert_eq!(
-            compare(&[other(2), same(3)], 3),
-            (vec![two], Start::Allowed)
-        );
+        assert_eq!(compare(&[other(2), same(3)], 3), (vec![two], Start::Allowed));
         // The third member does not respond or cannot be compared, so there is no majority.
         assert_eq!(compare(&[other(2)], 3), (vec![two], Start::Refused));
         let elsewhere = peer(3, 10, hash(7, 6, 10));
-        assert_eq!(
-            compare(&[other(2), elsewhere], 3),
-            (vec![two], Start::Refused)
-        );
-        assert_eq!(
-            compare(&[other(2), other(3)], 3),
-            (vec![two, MemberId(3)], Start::Refused)
-        );
+        assert_eq!(compare(&[other(2), elsewhere], 3), (vec![two], Start::Refused));
+        assert_eq!(compare(&[other(2), other(3)], 3), (vec![two, MemberId(3)], Start::Refused));
         assert_eq!(compare(&[other(2)], 2), (vec![two], Start::Refused));
         // Half of the members are not a majority.
-        assert_eq!(
-            compare(&[other(2), same(3)], 4),
-            (vec![two], Start::Refused)
-        );
+        assert_eq!(compare(&[other(2), same(3)], 4), (vec![two], Start::Refused));
     }
 
     #[test]
@@ -545,10 +480,7 @@ mod tests {
         rounds.retain(&[hash(7, 5, 10)]);
         assert!(!rounds.may_retry(10));
         rounds.retain(&[hash(7, 10, 11)]);
-        assert!(
-            rounds.0.is_empty(),
-            "a compaction without a stored hash uses memory"
-        );
+        assert!(rounds.0.is_empty(), "a compaction without a stored hash uses memory");
     }
 
     #[test]
@@ -560,21 +492,9 @@ mod tests {
             |peers: &[PeerHash], members| compare_compaction(LEADER, ours, peers, members);
         assert_eq!(compare(&[same(2), same(3)], 3), Compared::Equal);
         assert_eq!(compare(&[same(2)], 3), Compared::Incomplete);
-        assert_eq!(
-            compare(&[same(2), other(3, 8)], 3),
-            Compared::Differ(vec![MemberId(3)])
-        );
-        assert_eq!(
-            compare(&[other(2, 8), other(3, 8)], 3),
-            Compared::Differ(vec![LEADER])
-        );
-        assert_eq!(
-            compare(&[other(2, 8), other(3, 9)], 3),
-            Compared::Differ(vec![MemberId(0)])
-        );
-        assert_eq!(
-            compare(&[peer(2, 10, hash(8, 4, 10)), same(3)], 3),
-            Compared::Incomplete
-        );
+        assert_eq!(compare(&[same(2), other(3, 8)], 3), Compared::Differ(vec![MemberId(3)]));
+        assert_eq!(compare(&[other(2, 8), other(3, 8)], 3), Compared::Differ(vec![LEADER]));
+        assert_eq!(compare(&[other(2, 8), other(3, 9)], 3), Compared::Differ(vec![MemberId(0)]));
+        assert_eq!(compare(&[peer(2, 10, hash(8, 4, 10)), same(3)], 3), Compared::Incomplete);
     }
 }

@@ -71,11 +71,7 @@ fn sample(member: &Member) -> Sample {
 
 impl Forecast {
     fn new(quota: u64, first: Sample) -> Forecast {
-        Forecast {
-            quota,
-            older: first,
-            newer: first,
-        }
+        Forecast { quota, older: first, newer: first }
     }
 
     /// The time until the quota is reached, if that deserves a warning.

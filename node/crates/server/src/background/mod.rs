@@ -179,9 +179,7 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         };
         let now = member.clock.now();
         let expired = state.lessor.expired(now, lease::EXPIRED_PER_CHECK);
-        let checkpoints = state
-            .lessor
-            .due_checkpoints(now, lease::CHECKPOINTS_PER_ENTRY_MAX);
+        let checkpoints = state.lessor.due_checkpoints(now, lease::CHECKPOINTS_PER_ENTRY_MAX);
         if expired.is_empty() && checkpoints.is_empty() {
             continue;
         }
@@ -202,10 +200,7 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         if !checkpoints.is_empty() {
             let checkpoints = checkpoints
                 .into_iter()
-                .map(|(id, remaining_ttl)| pb::LeaseCheckpoint {
-                    id: id.0,
-                    remaining_ttl,
-                })
+                .map(|(id, remaining_ttl)| pb::LeaseCheckpoint { id: id.0, remaining_ttl })
                 .collect();
             let request = pb::InternalRaftRequest {
                 lease_checkpoint: Some(pb::LeaseCheckpointRequest { checkpoints }),
@@ -222,11 +217,7 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
 /// revocations before this one may have taken long.
 async fn revoke(member: &Member, raft_client: &RaftClient, id: LeaseId, term: u64) {
     if !member.ensure_leadership(raft_client).await
-        || !member
-            .state
-            .get()
-            .lessor
-            .has_expired(id, member.clock.now())
+        || !member.state.get().lessor.has_expired(id, member.clock.now())
     {
         return;
     }
@@ -262,9 +253,7 @@ async fn sync_watchers(member: Arc<Member>) {
         match tokio::task::spawn_blocking(step).await {
             Ok(Ok(())) => wake.notified().await,
             Ok(Err(error)) => {
-                member
-                    .lifecycle
-                    .fatal(format!("reading for watchers failed: {error}"));
+                member.lifecycle.fatal(format!("reading for watchers failed: {error}"));
                 return;
             }
             Err(_) => return,
@@ -306,10 +295,7 @@ async fn compact(member: Arc<Member>, raft_client: Arc<RaftClient>, mode: AutoCo
             continue;
         };
         let request = pb::InternalRaftRequest {
-            compaction: Some(pb::CompactionRequest {
-                revision: target,
-                physical: false,
-            }),
+            compaction: Some(pb::CompactionRequest { revision: target, physical: false }),
             ..Default::default()
         };
         let began = Instant::now();

@@ -49,10 +49,7 @@ pub(super) async fn run(member: Arc<Member>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let (sizes, is_compacting) = {
             let state = member.state.get();
-            let (file, in_use) = (
-                state.backend.size_bytes(),
-                state.backend.size_in_use_bytes(),
-            );
+            let (file, in_use) = (state.backend.size_bytes(), state.backend.size_in_use_bytes());
             (Sizes { file, in_use }, state.mvcc.is_compacting())
         };
         let is_due = policy.is_due(member.clock.now(), sizes, is_compacting);
@@ -163,10 +160,7 @@ mod tests {
         let attempt = |second: &u64| {
             let (now, in_use) = (Duration::from_secs(*second), in_use(*second));
             file = file.max(in_use);
-            let sizes = Sizes {
-                file: file * MIB,
-                in_use: in_use * MIB,
-            };
+            let sizes = Sizes { file: file * MIB, in_use: in_use * MIB };
             let is_due = policy.is_due(now, sizes, false);
             if is_due {
                 policy.record(now, sizes, succeeds.then_some(sizes.in_use));
@@ -188,11 +182,7 @@ mod tests {
             (2000, 1910, &[]),
             (2000, 1900, &[0]),
         ] {
-            assert_eq!(
-                attempts(file, |_| in_use, true),
-                expected,
-                "{file} {in_use}"
-            );
+            assert_eq!(attempts(file, |_| in_use, true), expected, "{file} {in_use}");
         }
     }
 

@@ -54,11 +54,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             Some(_) => VERSION_INTERVAL,
         };
         // A tick gives the first entry of the term time to be applied.
-        let pause = if is_new_term {
-            member.config.raft.tick
-        } else {
-            wait
-        };
+        let pause = if is_new_term { member.config.raft.tick } else { wait };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             // The first clients of a new cluster arrive now.
@@ -82,10 +78,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             log_holders(versions, &mut holders);
         }
         let lowest = versions.and_then(|all| all.into_iter().map(|one| one.version).min());
-        if lowest
-            .as_ref()
-            .is_some_and(|lowest| *lowest < PEER_VERSION_MIN)
-        {
+        if lowest.as_ref().is_some_and(|lowest| *lowest < PEER_VERSION_MIN) {
             continue;
         }
         let cluster = member.state.get().cluster.get();
@@ -168,9 +161,7 @@ pub(super) async fn exclude_old_members(member: &Arc<Member>) -> Result<(), api:
     if cluster().version() >= Some(&PEER_VERSION_MIN) {
         return Ok(());
     }
-    member
-        .wait_leader(Instant::now() + member.config.raft.request_timeout())
-        .await?;
+    member.wait_leader(Instant::now() + member.config.raft.request_timeout()).await?;
     let cluster = cluster();
     let deadline = Instant::now() + VERSION_FIRST_INTERVAL;
     let mut requests = JoinSet::new();
@@ -249,14 +240,7 @@ async fn end_downgrade(
     versions: &[Announced],
     term: u64,
 ) {
-    let target = member
-        .state
-        .get()
-        .cluster
-        .get()
-        .downgrade()
-        .target_version
-        .clone();
+    let target = member.state.get().cluster.get().downgrade().target_version.clone();
     let Ok(target) = target.parse::<Version>() else {
         return;
     };
@@ -281,27 +265,17 @@ async fn member_versions(member: &Member, timeout: Duration) -> Option<Vec<Annou
             version,
         })
     };
-    let own = announced(
-        &member.config.cluster.name,
-        &member.version_for_peers(),
-        true,
-    )?;
+    let own = announced(&member.config.cluster.name, &member.version_for_peers(), true)?;
     let mut versions = vec![own];
     let deadline = Instant::now() + timeout;
     for other in cluster.members().filter(|other| other.id != member.id) {
         let versions_of_other = member.peers.versions(&other.peer_urls, deadline).await?;
         if let Some(theirs) = versions_of_other.max_learners {
             let ours = member.config.cluster.max_learners;
-            member
-                .peer_diagnostics
-                .learner_limit(other.id, theirs, ours);
+            member.peer_diagnostics.learner_limit(other.id, theirs, ours);
         }
         let is_quorate = versions_of_other.quorate.is_some();
-        versions.push(announced(
-            &other.name,
-            &versions_of_other.server,
-            is_quorate,
-        )?);
+        versions.push(announced(&other.name, &versions_of_other.server, is_quorate)?);
     }
     Some(versions)
 }
@@ -309,7 +283,5 @@ async fn member_versions(member: &Member, timeout: Duration) -> Option<Vec<Annou
 /// `3.7.3` → `3.7.0`
 fn minor(version: &str) -> Option<Version> {
     let mut parts = version.split('.');
-    format!("{}.{}.0", parts.next()?, parts.next()?)
-        .parse()
-        .ok()
+    format!("{}.{}.0", parts.next()?, parts.next()?).parse().ok()
 }

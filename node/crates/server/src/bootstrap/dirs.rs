@@ -60,9 +60,7 @@ fn warn_of_foreign_files(disk: &dyn Disk, config: &config::Storage) -> Result<()
     if !disk.exists(data_dir).map_err(Error::io("use", data_dir))? {
         return Ok(());
     }
-    let mut names = disk
-        .read_dir(data_dir)
-        .map_err(Error::io("use", data_dir))?;
+    let mut names = disk.read_dir(data_dir).map_err(Error::io("use", data_dir))?;
     names.retain(|name| name != "member" && !wal_dir.starts_with(data_dir.join(name)));
     let data_dir = data_dir.display();
     for filename in names.iter().take(NAMED_MAX) {
@@ -98,11 +96,7 @@ impl<'a> CreatedDirs<'a> {
         disk: &'a dyn Disk,
         config: &config::Storage,
     ) -> Result<CreatedDirs<'a>, Error> {
-        let mut created = CreatedDirs {
-            disk,
-            dirs: Vec::new(),
-            keep: false,
-        };
+        let mut created = CreatedDirs { disk, dirs: Vec::new(), keep: false };
         for dir in [config.snap_dir(), config.wal_dir()] {
             let missing = missing_dirs(disk, &dir)?;
             // Added first, because only some of them may exist if the disk fails.

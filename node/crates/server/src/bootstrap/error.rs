@@ -19,11 +19,7 @@ pub enum Error {
     #[error(
         "{db} exists, but {wal} contains no log: this member's log was lost or moved. A member must not vote without its log. Restore the log directory if you can. {remedy}"
     )]
-    LogMissing {
-        db: PathBuf,
-        wal: PathBuf,
-        remedy: String,
-    },
+    LogMissing { db: PathBuf, wal: PathBuf, remedy: String },
     #[error(
         "failed to find database snapshot file (snap: snapshot file doesn't exist): database file ({db} index {applied}) does not match with snapshot (index {snapshot}): the database is too old for the log. Restore the newer database if you can. {remedy}"
     )]
@@ -36,11 +32,7 @@ pub enum Error {
         remedy: String,
     },
     #[error("the members in {db} cannot be used: {error}. {remedy}")]
-    Members {
-        db: PathBuf,
-        error: Box<membership::Error>,
-        remedy: String,
-    },
+    Members { db: PathBuf, error: Box<membership::Error>, remedy: String },
     #[error(
         "the database {file}, received from a leader, cannot be used: {reason}. It was not installed. If this member does not start because of it and the others have a quorum, remove the member from the cluster, delete its data directory and add it again"
     )]

@@ -29,10 +29,7 @@ pub(super) fn first_start(
     let id = membership.local_id();
     let cluster_id = membership.cluster_id();
     let created = CreatedDirs::create(disk.as_ref(), &config.storage)?;
-    let metadata = Metadata {
-        node_id: id.0,
-        cluster_id,
-    };
+    let metadata = Metadata { node_id: id.0, cluster_id };
     let mut wal = Wal::create(disk.clone(), &config.storage.wal_dir(), metadata)?;
     wal.set_unsafe_no_fsync(config.storage.unsafe_no_fsync);
     match fill(disk, config, &mut wal, membership, bootstrap) {
@@ -47,11 +44,7 @@ pub(super) fn first_start(
                 recovered,
                 applier,
                 committer,
-                source: if bootstrap {
-                    Source::Flags
-                } else {
-                    Source::Peers
-                },
+                source: if bootstrap { Source::Flags } else { Source::Peers },
             })
         }
         Err(error) => {
@@ -92,11 +85,8 @@ fn fill(
     membership: Membership,
     bootstrap: bool,
 ) -> Result<(Recovered, Applier, Committer), Error> {
-    let recovered = if bootstrap {
-        write_bootstrap(wal, &membership)?
-    } else {
-        Recovered::default()
-    };
+    let recovered =
+        if bootstrap { write_bootstrap(wal, &membership)? } else { Recovered::default() };
     // Until the first entries are applied, the peers are only known from the configuration.
     let (backend, writer, committer) = open_backend(disk, &config.storage)?;
     let cluster = Arc::new(Cluster::new(membership));
@@ -107,18 +97,10 @@ fn fill(
 /// As in etcd, the first entries are one conf change for each member, committed in term 1.
 pub(super) fn write_bootstrap(wal: &mut Wal, membership: &Membership) -> Result<Recovered, Error> {
     let entries = membership::bootstrap_entries(membership);
-    let hard_state = HardState {
-        term: 1,
-        vote: 0,
-        commit: entries.len() as u64,
-    };
+    let hard_state = HardState { term: 1, vote: 0, commit: entries.len() as u64 };
     wal.save(Some(&hard_state), &entries)?;
     wal.sync()?;
-    Ok(Recovered {
-        hard_state,
-        entries,
-        ..Recovered::default()
-    })
+    Ok(Recovered { hard_state, entries, ..Recovered::default() })
 }
 
 #[cfg(test)]
@@ -145,17 +127,10 @@ mod tests {
             };
             let bootstrapped = bootstrap(&disk, &config, start).expect("a start");
             let syncs = memory.stats().syncs;
-            let last = bootstrapped
-                .recovered
-                .entries
-                .last()
-                .expect("the first entry");
+            let last = bootstrapped.recovered.entries.last().expect("the first entry");
             assert_eq!(last.index, 1 + life);
-            let entry = raftpb::Entry {
-                index: last.index + 1,
-                term: 1,
-                ..raftpb::Entry::default()
-            };
+            let entry =
+                raftpb::Entry { index: last.index + 1, term: 1, ..raftpb::Entry::default() };
             let mut writer = crate::loops::wal_writer::WalWriter {
                 wal: bootstrapped.wal,
                 snapshotter: bootstrapped.snapshotter,
@@ -193,11 +168,7 @@ mod tests {
             bootstrap(&disk, &config("b"), Start::New(seed(&config("b")))).expect("a start");
         drop(created);
         drop(other);
-        assert_eq!(
-            disk.read_dir(Path::new("/cluster"))
-                .expect("the directory exists"),
-            ["b"]
-        );
+        assert_eq!(disk.read_dir(Path::new("/cluster")).expect("the directory exists"), ["b"]);
         bootstrap(&disk, &config("b"), Start::Restart).expect("its log exists");
     }
 
@@ -223,17 +194,10 @@ mod tests {
                 let memory = MemDisk::new();
                 let disk: Arc<dyn Disk> = Arc::new(memory.clone());
                 let notes = config().storage.snap_dir().join("notes.txt");
-                disk.create_dir_all(&config().storage.snap_dir())
-                    .expect("a directory");
-                disk.open(&notes, platform::OpenMode::Create)
-                    .expect("a file");
+                disk.create_dir_all(&config().storage.snap_dir()).expect("a directory");
+                disk.open(&notes, platform::OpenMode::Create).expect("a file");
                 let before = names(disk.as_ref(), Path::new("/"));
-                memory.inject(platform::Fault {
-                    operation,
-                    after,
-                    forever: false,
-                    os_error: EIO,
-                });
+                memory.inject(platform::Fault { operation, after, forever: false, os_error: EIO });
                 if bootstrap(&disk, &config(), Start::New(seed(&config()))).is_ok() {
                     break;
                 }

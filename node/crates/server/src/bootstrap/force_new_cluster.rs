@@ -37,10 +37,7 @@ pub(crate) fn new_cluster(
         applied,
     };
     let alone = force_new_cluster(&log, id, Uncommitted::Drop).map_err(|error| match error {
-        membership::Error::IdNotFound => Error::NotListed {
-            id,
-            wal: config.storage.wal_dir(),
-        },
+        membership::Error::IdNotFound => Error::NotListed { id, wal: config.storage.wal_dir() },
         error => Error::Membership(error),
     })?;
     tracing::warn!(
@@ -53,10 +50,7 @@ pub(crate) fn new_cluster(
         "forcing restart member: it will be alone in its cluster; never start the other members' disks again"
     );
     if let Some(own) = membership.member(id)
-        && !own
-            .peer_urls
-            .iter()
-            .any(|url| config.cluster.advertise_peer_urls.contains(url))
+        && !own.peer_urls.iter().any(|url| config.cluster.advertise_peer_urls.contains(url))
     {
         tracing::warn!(
             "the cluster lists this member at {}: if it has moved, run `etcdctl member update {id} --peer-urls={}` with the endpoint of this member",

@@ -52,10 +52,7 @@ pub(super) fn load(
                 if quota(config).file_bytes_max() < size + size / 5 {
                     check_pages(committer, &Arc::default())?;
                 }
-                let loaded = LoadedCache {
-                    header,
-                    is_compared: compares,
-                };
+                let loaded = LoadedCache { header, is_compared: compares };
                 return Ok((indexed, Some(loaded)));
             }
             Err(reason) => tracing::info!(
@@ -102,18 +99,11 @@ pub(super) fn rebuild(committer: &mut Committer, arrived: Arrived) -> Result<Ind
     let backend = committer.backend();
     // First, because it reads the file in its order, which is much faster on a cold disk.
     check_pages(committer, &arrived.leaves)?;
-    let (has_arrived, is_large) = (
-        arrived.leaves.count() > 0,
-        backend.size_bytes() >= LARGE_BYTES,
-    );
-    let indexed = with_progress("indexing keys", &backend, |read| {
-        match (has_arrived, is_large) {
-            (true, _) => arrived.index(backend.clone(), read),
-            (false, true) => {
-                Indexed::of_parts(backend.clone(), on_all_cores(&backend.view(), read)?)
-            }
-            (false, false) => Indexed::read(backend.clone()),
-        }
+    let (has_arrived, is_large) = (arrived.leaves.count() > 0, backend.size_bytes() >= LARGE_BYTES);
+    let indexed = with_progress("indexing keys", &backend, |read| match (has_arrived, is_large) {
+        (true, _) => arrived.index(backend.clone(), read),
+        (false, true) => Indexed::of_parts(backend.clone(), on_all_cores(&backend.view(), read)?),
+        (false, false) => Indexed::read(backend.clone()),
     });
     let indexed = indexed.map_err(|error| apply::Fatal::Mvcc { index: 0, error })?;
     // Each snapshot in a test compares both ways.

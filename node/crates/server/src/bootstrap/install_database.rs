@@ -98,27 +98,19 @@ fn open_received(
         index::rebuild(&mut committer, arrived).map_err(|error| unusable(error.to_string()))?;
     let stored = apply::check_database(&backend.view(), apply_config(config)?.lease)
         .map_err(|error| unusable(error.to_string()))?;
-    Ok(CheckedDatabase {
-        indexed,
-        writer,
-        committer,
-        stored,
-    })
+    Ok(CheckedDatabase { indexed, writer, committer, stored })
 }
 
 fn unusable(received: &Path) -> impl Fn(String) -> Error {
-    move |reason| Error::Received {
-        file: received.to_owned(),
-        reason,
-    }
+    move |reason| Error::Received { file: received.to_owned(), reason }
 }
 
 fn check_index(backend: &Backend, index: u64) -> Result<(), String> {
     match backend.committed_index() {
         found if found == index => Ok(()),
-        found => Err(format!(
-            "its consistent index is {found}, expected that of its snapshot, {index}"
-        )),
+        found => {
+            Err(format!("its consistent index is {found}, expected that of its snapshot, {index}"))
+        }
     }
 }
 
@@ -165,8 +157,7 @@ impl CheckedDatabase {
 /// Replaces the database file by a received one.
 fn install_database(disk: &Arc<dyn Disk>, config: &Config, received: &Path) -> Result<(), Error> {
     let db = config.storage.database_path();
-    disk.rename(received, &db)
-        .map_err(Error::io("rename", received))?;
+    disk.rename(received, &db).map_err(Error::io("rename", received))?;
     disk.sync_dir(&config.storage.snap_dir())
         .map_err(Error::io("sync", &config.storage.snap_dir()))?;
     Ok(())
@@ -198,10 +189,7 @@ mod tests {
             let bootstrapped = restart(&disk).expect("a start");
             assert_eq!(bootstrapped.recovered.applied, 50);
             assert_eq!(bootstrapped.applier.backend().committed_index(), 50);
-            assert!(
-                !disk.exists(&received).expect("a look"),
-                "it was copied, not renamed"
-            );
+            assert!(!disk.exists(&received).expect("a look"), "it was copied, not renamed");
         }
     }
 
@@ -239,17 +227,10 @@ mod tests {
         snapshotter.save_database(8, &mut &*database)?;
         let persist = Persist {
             number: 2,
-            hard_state: Some(HardState {
-                term: 2,
-                vote: 0,
-                commit: 9,
-            }),
+            hard_state: Some(HardState { term: 2, vote: 0, commit: 9 }),
             entries: entries(9..=10, 2),
             snapshot: Some(Snapshot {
-                metadata: Some(SnapshotMetadata {
-                    term: 2,
-                    ..metadata(8)
-                }),
+                metadata: Some(SnapshotMetadata { term: 2, ..metadata(8) }),
                 ..Snapshot::default()
             }),
             must_sync: true,
@@ -285,11 +266,7 @@ mod tests {
                 };
                 let before = Persist {
                     number: 1,
-                    hard_state: Some(HardState {
-                        term: 1,
-                        vote: bootstrapped.id.0,
-                        commit: 5,
-                    }),
+                    hard_state: Some(HardState { term: 1, vote: bootstrapped.id.0, commit: 5 }),
                     entries: entries(2..=12, 1),
                     snapshot: None,
                     must_sync: true,
@@ -297,21 +274,15 @@ mod tests {
                 let written = writer.turn(&mut vec![WalJob::Persist(before)], |_| ());
                 assert_eq!(written.expect("a write"), Some(1));
 
-                memory.inject(Fault {
-                    operation,
-                    after,
-                    forever: true,
-                    os_error: 5,
-                });
+                memory.inject(Fault { operation, after, forever: true, os_error: 5 });
                 let is_done = receive_snapshot(&disk, &mut writer, &database).is_ok();
                 memory.clear_faults();
                 for seed in 0..12 {
                     let mut rng = SeededRng::new(seed);
                     let disk: Arc<dyn Disk> = Arc::new(memory.crashed(&mut rng));
                     let place = format!("{operation:?} {after}, seed {seed}");
-                    let recovered = restart(&disk)
-                        .unwrap_or_else(|error| panic!("{place}: {error}"))
-                        .recovered;
+                    let recovered =
+                        restart(&disk).unwrap_or_else(|error| panic!("{place}: {error}")).recovered;
                     let terms: Vec<_> = recovered.entries.iter().map(|e| e.term).collect();
                     let has_snapshot = recovered.snapshot_index == 8;
                     if has_snapshot {

@@ -14,14 +14,8 @@ pub(super) fn of_received(
     stored: &Membership,
     snapshot: &Snapshot,
 ) -> Result<Reconciled, String> {
-    let history = History {
-        snapshot,
-        entries: &[],
-        applied: snapshot.index(),
-    };
-    let reconciled = stored
-        .reconcile(view, &history)
-        .map_err(|error| error.to_string())?;
+    let history = History { snapshot, entries: &[], applied: snapshot.index() };
+    let reconciled = stored.reconcile(view, &history).map_err(|error| error.to_string())?;
     let metadata = snapshot.metadata.clone().unwrap_or_default();
     let mut sent = metadata.conf_state.unwrap_or_default();
     sent.voters.sort_unstable();

@@ -86,15 +86,9 @@ pub fn bootstrap(
     };
     bootstrapped.map_err(|error| match error {
         // The same text with a remedy.
-        Error::Wal(wal::Error::Io {
-            operation: what,
-            path,
-            source,
-        }) => Error::Io {
-            what,
-            path,
-            error: source,
-        },
+        Error::Wal(wal::Error::Io { operation: what, path, source }) => {
+            Error::Io { what, path, error: source }
+        }
         error => error,
     })
 }

@@ -27,10 +27,7 @@ pub(super) fn restart(
     let records = wal::valid_snapshots(disk.as_ref(), &config.storage.wal_dir())?;
     // The newest is not always the last one: etcd and earlier versions may write their own snapshot
     // after they have received a newer one.
-    let last = records
-        .into_iter()
-        .max_by_key(|record| record.index)
-        .unwrap_or_default();
+    let last = records.into_iter().max_by_key(|record| record.index).unwrap_or_default();
     let snap_dir = config.storage.snap_dir();
     let snapshotter = Snapshotter::new(disk.clone(), &snap_dir);
     if exists(disk, &snap_dir)? {
@@ -78,10 +75,7 @@ pub(super) fn restart(
             loaded_cache: None,
         });
     }
-    let last_index = on_disk
-        .entries
-        .last()
-        .map_or(last.index, |entry| entry.index);
+    let last_index = on_disk.entries.last().map_or(last.index, |entry| entry.index);
     if last_index < applied {
         return Err(Error::LogBehind {
             wal: config.storage.wal_dir(),
@@ -177,9 +171,7 @@ fn unfinished_bootstrap(
         config.cluster.max_learners,
     )?;
     let same = membership.cluster_id() == cluster_id
-        && membership
-            .member_by_name(&config.cluster.name)
-            .is_some_and(|member| member.id == id);
+        && membership.member_by_name(&config.cluster.name).is_some_and(|member| member.id == id);
     if !same {
         tracing::warn!(
             member = %id, cluster = format!("{cluster_id:x}"),
@@ -207,10 +199,7 @@ fn removed_when(
     };
     let mut when = String::new();
     if let Some(entry) = entries.iter().rev().find(removes) {
-        when = format!(
-            " by the conf change at index {} of term {}",
-            entry.index, entry.term
-        );
+        when = format!(" by the conf change at index {} of term {}", entry.index, entry.term);
     }
     if let Ok(Some(metadata)) = disk.metadata(&config.storage.database_path()) {
         let time = Timestamp::from_second(metadata.modified.as_secs() as i64).unwrap_or_default();
@@ -236,13 +225,9 @@ mod tests {
     fn a_first_start_interrupted_before_its_first_entries_is_repeated() {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let membership = seed(&config());
-        CreatedDirs::create(disk.as_ref(), &config().storage)
-            .expect("directories")
-            .keep();
-        let ids = Metadata {
-            node_id: membership.local_id().0,
-            cluster_id: membership.cluster_id(),
-        };
+        CreatedDirs::create(disk.as_ref(), &config().storage).expect("directories").keep();
+        let ids =
+            Metadata { node_id: membership.local_id().0, cluster_id: membership.cluster_id() };
         drop(Wal::create(disk.clone(), &config().storage.wal_dir(), ids).expect("a log"));
 
         for _ in 0..2 {
@@ -277,10 +262,7 @@ mod tests {
                 Backend::open(disk.clone(), &path, backend::Options::default())
                     .expect("a database");
             for member in seed(&config()).members() {
-                let learner = membership::Member {
-                    is_learner: true,
-                    ..member.clone()
-                };
+                let learner = membership::Member { is_learner: true, ..member.clone() };
                 let key = member.id.to_string();
                 writer.put(Bucket::Members, key.as_bytes(), learner.to_json().into());
             }
@@ -297,14 +279,7 @@ mod tests {
     fn assert_database_behind(disk: &Arc<dyn Disk>) {
         let refused = restart(disk).err().expect("a refusal");
         assert!(
-            matches!(
-                refused,
-                Error::DatabaseBehind {
-                    applied: 0,
-                    snapshot: 50,
-                    ..
-                }
-            ),
+            matches!(refused, Error::DatabaseBehind { applied: 0, snapshot: 50, .. }),
             "{refused}"
         );
     }
@@ -341,10 +316,7 @@ mod tests {
         drop(bootstrapped);
         let bootstrapped = restart(&disk).expect("a start");
         assert_eq!(
-            (
-                bootstrapped.recovered.snapshot_index,
-                bootstrapped.recovered.applied
-            ),
+            (bootstrapped.recovered.snapshot_index, bootstrapped.recovered.applied),
             (50, 50)
         );
     }

@@ -22,10 +22,7 @@ pub(super) fn seed(config: &Config) -> Membership {
     let by_name = config.cluster.peer_urls_by_name();
     let mut membership = Membership::seed(&by_name, &config.cluster.initial_cluster_token, 1)
         .expect("a cluster of one");
-    let id = membership
-        .member_by_name(&config.cluster.name)
-        .expect("this member")
-        .id;
+    let id = membership.member_by_name(&config.cluster.name).expect("this member").id;
     let cluster_id = membership.cluster_id();
     membership.set_ids(id, cluster_id);
     membership
@@ -41,43 +38,19 @@ pub(super) fn restart(disk: &Arc<dyn Disk>) -> Result<Bootstrapped, Error> {
 
 pub(super) fn metadata(index: u64) -> SnapshotMetadata {
     let id = seed(&config()).local_id().0;
-    let conf_state = Some(ConfState {
-        voters: vec![id],
-        ..ConfState::default()
-    });
-    SnapshotMetadata {
-        conf_state,
-        index,
-        term: 1,
-    }
+    let conf_state = Some(ConfState { voters: vec![id], ..ConfState::default() });
+    SnapshotMetadata { conf_state, index, term: 1 }
 }
 
 /// Writes a snapshot at this index, and the commit index, as the WAL writer does.
 pub(super) fn save_snapshot(bootstrapped: &mut Bootstrapped, index: u64) {
     let metadata = metadata(index);
-    let record = SnapshotRecord {
-        index,
-        term: 1,
-        conf_state: metadata.conf_state.clone(),
-    };
-    let snapshot = Snapshot {
-        metadata: Some(metadata),
-        ..Snapshot::default()
-    };
-    bootstrapped
-        .snapshotter
-        .save(&snapshot)
-        .expect("a snapshot file");
+    let record = SnapshotRecord { index, term: 1, conf_state: metadata.conf_state.clone() };
+    let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
+    bootstrapped.snapshotter.save(&snapshot).expect("a snapshot file");
     bootstrapped.wal.save_snapshot(&record).expect("its record");
-    let hard_state = HardState {
-        term: 1,
-        vote: 0,
-        commit: 50,
-    };
-    bootstrapped
-        .wal
-        .save(Some(&hard_state), &[])
-        .expect("a write");
+    let hard_state = HardState { term: 1, vote: 0, commit: 50 };
+    bootstrapped.wal.save(Some(&hard_state), &[]).expect("a write");
     bootstrapped.wal.sync().expect("a sync");
 }
 

@@ -84,11 +84,7 @@ impl Files {
         let unfinished = self.path(UNFINISHED);
         let file = self.disk.open(&unfinished, OpenMode::Create)?;
         file.set_len(0)?;
-        let writer = Writer {
-            file,
-            offset: 0,
-            config: &self.config,
-        };
+        let writer = Writer { file, offset: 0, config: &self.config };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let header = write(&mut writer)?;
         writer.flush()?;

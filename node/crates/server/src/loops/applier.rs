@@ -106,11 +106,7 @@ impl ApplierLoop {
                         self.publish();
                         self.install(&snapshot).map(|()| Flow::Continue)
                     }
-                    Job::Read {
-                        raft_client,
-                        round,
-                        index,
-                    } => {
+                    Job::Read { raft_client, round, index } => {
                         self.publisher.add_read(index, raft_client, round);
                         Ok(Flow::Continue)
                     }
@@ -227,15 +223,7 @@ impl ApplierLoop {
 
     /// Does what follows from an applied entry outside the stores.
     fn follow(&mut self, outcome: apply::Outcome) {
-        let apply::Outcome {
-            index,
-            request_id,
-            result,
-            conf_change,
-            hints,
-            ignored,
-            ..
-        } = outcome;
+        let apply::Outcome { index, request_id, result, conf_change, hints, ignored, .. } = outcome;
         if let Some(why) = ignored {
             tracing::warn!(index, why, "ignored an entry that has no effect");
         }
@@ -255,10 +243,8 @@ impl ApplierLoop {
             // Also for a rejected change, which other members may have accepted.
             self.state.membership_changed();
             let valid = change.raft.node_id != 0;
-            self.publisher.add_conf_result(ConfResult {
-                index,
-                change: valid.then_some(change.raft),
-            });
+            self.publisher
+                .add_conf_result(ConfResult { index, change: valid.then_some(change.raft) });
             reply = Some(change.result.map(|_| Response::Empty));
         }
         let term = outcome.term;
@@ -293,9 +279,7 @@ impl ApplierLoop {
     fn install(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let in_progress = &self.stats.applying_snapshot;
         in_progress.store(1, Ordering::Relaxed);
-        let applied = self
-            .snapshots
-            .install(&mut self.applier, snapshot, &self.state)?;
+        let applied = self.snapshots.install(&mut self.applier, snapshot, &self.state)?;
         in_progress.store(0, Ordering::Relaxed);
         // The snapshot may replace the entry that sets the cluster version.
         self.storage_version.is_due = true;

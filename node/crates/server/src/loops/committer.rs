@@ -125,9 +125,7 @@ impl Control {
     pub(crate) fn is_writable(&self) -> bool {
         let progress = self.progress.lock();
         progress.failure.is_none()
-            && progress
-                .began
-                .is_none_or(|began| began.elapsed() <= COMMIT_TIME_MAX)
+            && progress.began.is_none_or(|began| began.elapsed() <= COMMIT_TIME_MAX)
     }
 
     /// Returns a channel that receives a value when everything applied so far is committed. It is
@@ -191,11 +189,7 @@ impl<T> Waiters<T> {
     }
 
     fn take(&self) -> Vec<T> {
-        self.0
-            .lock()
-            .as_mut()
-            .map(std::mem::take)
-            .unwrap_or_default()
+        self.0.lock().as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     fn close(&self) {
@@ -240,12 +234,7 @@ impl CommitterThread {
         interval: Duration,
         fatal: Arc<dyn Fn(String) + Send + Sync>,
     ) -> std::io::Result<Self> {
-        let mut this = Self {
-            control,
-            interval,
-            fatal,
-            thread: None,
-        };
+        let mut this = Self { control, interval, fatal, thread: None };
         this.restart(committer);
         Ok(this)
     }
@@ -261,16 +250,10 @@ impl CommitterThread {
         *self.control.progress.lock() = Progress::default();
         let (control, interval, fatal) = (self.control.clone(), self.interval, self.fatal.clone());
         let backend = committer.backend();
-        let thread = std::thread::Builder::new()
-            .name("committer".into())
-            .spawn(move || {
-                let mut guard = Guard {
-                    control,
-                    fatal,
-                    stopped_in_order: false,
-                };
-                guard.stopped_in_order = run(committer, &guard.control, interval, &*guard.fatal);
-            });
+        let thread = std::thread::Builder::new().name("committer".into()).spawn(move || {
+            let mut guard = Guard { control, fatal, stopped_in_order: false };
+            guard.stopped_in_order = run(committer, &guard.control, interval, &*guard.fatal);
+        });
         match thread {
             Ok(thread) => self.thread = Some((thread, backend)),
             Err(error) => (self.fatal)(format!("the committer's thread cannot start: {error}")),
@@ -475,18 +458,10 @@ mod tests {
         backend.request_commit();
         assert!(waiting.blocking_recv().is_err());
         let reason = fatal.recv().expect("the member ends");
-        assert!(
-            reason.contains("committing the database failed"),
-            "{reason}"
-        );
+        assert!(reason.contains("committing the database failed"), "{reason}");
         // The same for later requests.
         assert!(control.commit().blocking_recv().is_err());
-        assert!(
-            control
-                .defragment(Cause::Requested)
-                .blocking_recv()
-                .is_err()
-        );
+        assert!(control.defragment(Cause::Requested).blocking_recv().is_err());
     }
 
     /// A backup is a copy of the committed state. It must contain every write that was acknowledged
@@ -494,10 +469,7 @@ mod tests {
     #[test]
     fn a_requested_commit_contains_everything_applied_before() {
         let disk = Arc::new(MemDisk::new());
-        let options = backend::Options {
-            batch_changes: 1,
-            ..backend::Options::default()
-        };
+        let options = backend::Options { batch_changes: 1, ..backend::Options::default() };
         let (backend, mut writer, mut committer) =
             backend::Backend::open(disk.clone(), Path::new("/db"), options).expect("a database");
         let mut apply = |index| {

@@ -77,8 +77,7 @@ impl Lifecycle {
 
     /// The cluster version is decided, and the schema of the database corresponds to it.
     pub(crate) fn set_version_decided(&self) {
-        self.version_decided
-            .send_if_modified(|decided| !std::mem::replace(decided, true));
+        self.version_decided.send_if_modified(|decided| !std::mem::replace(decided, true));
     }
 
     /// Becomes true when the cluster version is decided.
@@ -88,8 +87,7 @@ impl Lifecycle {
 
     /// This peer has applied the removal of this member.
     pub(crate) fn set_removal_known(&self, peer: MemberId) {
-        self.removal_known
-            .send_if_modified(|known| known.insert(peer));
+        self.removal_known.send_if_modified(|known| known.insert(peer));
     }
 
     /// The peers that have applied the removal of this member.
@@ -156,9 +154,6 @@ impl Lifecycle {
 
     /// A guard for a thread or task that the member cannot run without.
     pub fn guard(self: &Arc<Self>, what: &'static str) -> PanicGuard {
-        PanicGuard {
-            lifecycle: self.clone(),
-            what,
-        }
+        PanicGuard { lifecycle: self.clone(), what }
     }
 }

@@ -154,11 +154,7 @@ mod tests {
                 replication: Replication::Probe,
                 last_contact_ticks: Some(silent_ticks),
             });
-            let mut follower = Follower {
-                earlier: Weak::new(),
-                has: 100,
-                written_bytes_max: 50,
-            };
+            let mut follower = Follower { earlier: Weak::new(), has: 100, written_bytes_max: 50 };
             (follower.advance(id, &status, 10, written)).then_some(follower.has)
         };
         assert_eq!(held(Role::Leader, 0, 600, 50), Some(100));

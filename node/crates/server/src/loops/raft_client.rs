@@ -259,8 +259,7 @@ impl RaftClient {
         condition: Option<u64>,
     ) -> Reply {
         let id = change.id;
-        self.submit(id, Payload::ConfChangeHere { change, condition })
-            .await
+        self.submit(id, Payload::ConfChangeHere { change, condition }).await
     }
 
     async fn submit(&self, id: u64, payload: Payload) -> Reply {
@@ -275,19 +274,11 @@ impl RaftClient {
                 return Err(api::Error::TooManyRequests);
             }
             waiting.replies.insert(id, sender);
-            waiting
-                .deadlines
-                .push_back((now + self.request_timeout, id));
+            waiting.deadlines.push_back((now + self.request_timeout, id));
         }
-        self.out
-            .lock()
-            .proposals
-            .push(Proposal { tag: id, payload });
+        self.out.lock().proposals.push(Proposal { tag: id, payload });
         self.notify.notify_one();
-        let mut waiter = Waiter {
-            raft_client: self,
-            id: Some(id),
-        };
+        let mut waiter = Waiter { raft_client: self, id: Some(id) };
         let reply = receiver.await;
         waiter.id = None;
         reply.unwrap_or(Err(api::Error::Stopped))
@@ -323,10 +314,7 @@ impl RaftClient {
 
     /// Whether the readers of this round still wait. Rounds time out in order.
     pub(super) fn waits_for_read(&self, tag: u64) -> bool {
-        self.rounds
-            .lock()
-            .front()
-            .is_some_and(|oldest| oldest.tag <= tag)
+        self.rounds.lock().front().is_some_and(|oldest| oldest.tag <= tag)
     }
 
     /// The client's task. It must run in the runtime of the handlers.
@@ -346,10 +334,7 @@ impl RaftClient {
     }
 
     fn fail_all(&self, error: &api::Error) {
-        let closed = Waiting {
-            closed: true,
-            ..Waiting::default()
-        };
+        let closed = Waiting { closed: true, ..Waiting::default() };
         let replies = std::mem::replace(&mut *self.waiting.lock(), closed);
         for (_, sender) in replies.replies {
             let _ = sender.send(Err(error.clone()));
@@ -361,9 +346,7 @@ impl RaftClient {
             std::mem::take(&mut out.readers)
         };
         let rounds = std::mem::take(&mut *self.rounds.lock());
-        for reader in readers
-            .into_iter()
-            .chain(rounds.into_iter().flat_map(|round| round.readers))
+        for reader in readers.into_iter().chain(rounds.into_iter().flat_map(|round| round.readers))
         {
             let _ = reader.send(Err(error.clone()));
         }
@@ -388,11 +371,7 @@ impl RaftClient {
         let read = (!readers.is_empty()).then(|| {
             let tag = self.next_read.fetch_add(1, Ordering::Relaxed);
             let deadline = Instant::now() + self.request_timeout;
-            let round = ReadRound {
-                tag,
-                deadline,
-                readers,
-            };
+            let round = ReadRound { tag, deadline, readers };
             self.rounds.lock().push_back(round);
             (self.index, tag)
         });
@@ -447,8 +426,7 @@ impl RaftClient {
                 waiting.deadlines.shrink_to(DEADLINES_KEPT);
             }
         }
-        self.unanswered
-            .fetch_add(late.len() as u64, Ordering::Relaxed);
+        self.unanswered.fetch_add(late.len() as u64, Ordering::Relaxed);
         for (deadline, sender) in late {
             let _ = sender.send(Err((self.timeout_reason)(deadline - self.request_timeout)));
         }
@@ -473,13 +451,7 @@ struct Waiter<'a> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id
-            && self
-                .raft_client
-                .waiting
-                .lock()
-                .replies
-                .remove(&id)
-                .is_some()
+            && self.raft_client.waiting.lock().replies.remove(&id).is_some()
         {
             self.raft_client.unanswered.fetch_add(1, Ordering::Relaxed);
         }
@@ -493,27 +465,15 @@ mod tests {
 
     fn raft_client(timeout: Duration) -> Arc<RaftClient> {
         let reason = Box::new(|_| api::Error::Timeout);
-        Arc::new(RaftClient::new(
-            1,
-            MemberId(0xabcd),
-            7,
-            timeout,
-            Arc::default(),
-            reason,
-        ))
+        Arc::new(RaftClient::new(1, MemberId(0xabcd), 7, timeout, Arc::default(), reason))
     }
 
     fn put() -> InternalRaftRequest {
-        InternalRaftRequest {
-            put: Some(pb::PutRequest::default()),
-            ..Default::default()
-        }
+        InternalRaftRequest { put: Some(pb::PutRequest::default()), ..Default::default() }
     }
 
     fn in_runtime<F: Future>(work: F) -> F::Output {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(work)
     }
 
@@ -530,22 +490,13 @@ mod tests {
                 tokio::task::yield_now().await;
             }
             raft_client.fail_all(&api::Error::Stopped);
-            assert_eq!(
-                put_waits.await.expect("no panic").err(),
-                Some(api::Error::Stopped)
-            );
-            assert_eq!(
-                read_waits.await.expect("no panic"),
-                Err(api::Error::Stopped)
-            );
+            assert_eq!(put_waits.await.expect("no panic").err(), Some(api::Error::Stopped));
+            assert_eq!(read_waits.await.expect("no panic"), Err(api::Error::Stopped));
             assert_eq!(
                 raft_client.propose(put(), usize::MAX).await.err(),
                 Some(api::Error::Stopped)
             );
-            assert_eq!(
-                raft_client.linearizable_read().await,
-                Err(api::Error::Stopped)
-            );
+            assert_eq!(raft_client.linearizable_read().await, Err(api::Error::Stopped));
             task.abort();
         });
     }
@@ -559,21 +510,13 @@ mod tests {
                 raft_client.propose(put(), usize::MAX).await.err(),
                 Some(api::Error::Timeout)
             );
-            assert_eq!(
-                raft_client.linearizable_read().await,
-                Err(api::Error::Timeout)
-            );
-            raft_client.push_replies(&mut vec![(
-                raft_client.next_id() - 1,
-                Ok(apply::Response::Empty),
-            )]);
+            assert_eq!(raft_client.linearizable_read().await, Err(api::Error::Timeout));
+            raft_client
+                .push_replies(&mut vec![(raft_client.next_id() - 1, Ok(apply::Response::Empty))]);
             raft_client.push_read(0, Ok(()));
             raft_client.deliver();
             assert_eq!(raft_client.waiting_count(), 0);
-            assert!(
-                !raft_client.has_deadlines(),
-                "an idle client still wakes its runtime"
-            );
+            assert!(!raft_client.has_deadlines(), "an idle client still wakes its runtime");
             task.abort();
         });
     }
@@ -589,17 +532,9 @@ mod tests {
 
             let patient = super::tests::raft_client(Duration::from_secs(3600));
             let cancelled = patient.propose(put(), usize::MAX);
-            assert!(
-                tokio::time::timeout(Duration::ZERO, cancelled)
-                    .await
-                    .is_err()
-            );
+            assert!(tokio::time::timeout(Duration::ZERO, cancelled).await.is_err());
             assert_eq!(patient.unanswered_count(), 1);
-            assert_eq!(
-                patient.waiting_count(),
-                0,
-                "the cancelled request still waits"
-            );
+            assert_eq!(patient.waiting_count(), 0, "the cancelled request still waits");
 
             let task = tokio::spawn(patient.clone().run());
             let waits = patient.clone();
@@ -610,11 +545,7 @@ mod tests {
             let id = patient.next_id() - 1;
             patient.push_replies(&mut vec![(id, Ok(apply::Response::Empty))]);
             assert!(answered.await.expect("no panic").is_ok());
-            assert_eq!(
-                patient.unanswered_count(),
-                1,
-                "a proposal with a reply did not fail"
-            );
+            assert_eq!(patient.unanswered_count(), 1, "a proposal with a reply did not fail");
             task.abort();
         });
     }

@@ -20,10 +20,7 @@ fn read_tag(raft_client: u8, round: u64) -> u64 {
 
 /// The raft client and its read round.
 pub(super) fn split_read_tag(tag: u64) -> (u8, u64) {
-    (
-        (tag >> ROUND_BITS) as u8,
-        tag & (u64::MAX >> (u64::BITS - ROUND_BITS)),
-    )
+    ((tag >> ROUND_BITS) as u8, tag & (u64::MAX >> (u64::BITS - ROUND_BITS)))
 }
 
 impl RaftInbox {

@@ -45,10 +45,7 @@ const APPLIER_RETRY: Duration = Duration::from_millis(1);
 /// the process they are limited to one election timeout.
 pub fn ticks_due(late: Duration, tick: Duration, election_ticks: u32) -> u32 {
     let missed = late.as_nanos() / tick.as_nanos().max(1);
-    u32::try_from(missed)
-        .unwrap_or(u32::MAX)
-        .saturating_add(1)
-        .min(election_ticks)
+    u32::try_from(missed).unwrap_or(u32::MAX).saturating_add(1).min(election_ticks)
 }
 
 /// Sends raft messages to the peers, without waiting.
@@ -202,8 +199,7 @@ impl RaftLoop {
         self.node.turn_into(inputs, &mut kept.effects);
         self.drop_ignored_snapshots(&received, &kept.effects);
         // Before the messages that let followers acknowledge these entries to their clients.
-        self.progress
-            .set_acknowledged_max(self.node.acknowledged_max());
+        self.progress.set_acknowledged_max(self.node.acknowledged_max());
         self.dispatch(kept);
         self.progress.offer_status(ticked, || self.node.status());
         if let Some(stop) = kept.effects.stop.take() {
@@ -230,12 +226,7 @@ impl RaftLoop {
     }
 
     fn dispatch(&mut self, kept: &mut Kept) {
-        let Kept {
-            effects,
-            overflow,
-            held,
-            refusals,
-        } = kept;
+        let Kept { effects, overflow, held, refusals } = kept;
         failpoint!("raftBeforeLeaderSend",
             if effects.persist.is_some() && self.progress.is_leader());
         failpoint!("raftBeforeSave", if effects.persist.is_some() || !effects.messages.is_empty());
@@ -263,12 +254,7 @@ impl RaftLoop {
             }
         }
         failpoint!("raftBeforeApplySnap", if effects.install.is_some());
-        overflow.extend(
-            effects
-                .install
-                .take()
-                .map(|snapshot| Job::Install(Box::new(snapshot))),
-        );
+        overflow.extend(effects.install.take().map(|snapshot| Job::Install(Box::new(snapshot))));
         failpoint!("raftAfterApplySnap", if matches!(overflow.back(), Some(Job::Install(_))));
         if !effects.committed.is_empty() {
             let entries = std::mem::take(&mut effects.committed);
@@ -282,17 +268,11 @@ impl RaftLoop {
             let result = match read.result {
                 Ok(index) if index <= self.progress.applied() => Ok(()),
                 Ok(index) => {
-                    overflow.push_back(Job::Read {
-                        raft_client,
-                        round,
-                        index,
-                    });
+                    overflow.push_back(Job::Read { raft_client, round, index });
                     continue;
                 }
                 Err(failure) => {
-                    self.stats
-                        .read_indexes_failed
-                        .fetch_add(1, Ordering::Relaxed);
+                    self.stats.read_indexes_failed.fetch_add(1, Ordering::Relaxed);
                     // The leader's reply was late, or too many rounds wait: etcd counts both as
                     // slow.
                     self.stats.slow_read_indexes.fetch_add(1, Ordering::Relaxed);
@@ -318,10 +298,7 @@ impl RaftLoop {
                 dropped.reason,
                 DropReason::NoLeader | DropReason::Transferring(_) | DropReason::ConfChangePending
             );
-            let proposal = Proposal {
-                tag: dropped.tag,
-                payload: dropped.payload,
-            };
+            let proposal = Proposal { tag: dropped.tag, payload: dropped.payload };
             if !may_wait || !held.push(proposal) {
                 self.reject(dropped.tag, &dropped.reason);
             }
@@ -356,10 +333,7 @@ impl RaftLoop {
     fn reject(&self, id: u64, reason: &DropReason) {
         // As in etcd, a rejected membership change is not a failed proposal. Otherwise a caller
         // that retries could trigger an alert.
-        if !matches!(
-            reason,
-            DropReason::Refused(_) | DropReason::ConfChangePending
-        ) {
+        if !matches!(reason, DropReason::Refused(_) | DropReason::ConfChangePending) {
             self.stats.proposals_failed.fetch_add(1, Ordering::Relaxed);
         }
         let error = match reason {
@@ -399,9 +373,7 @@ impl RaftLoop {
     /// grow while the applier accepts no jobs.
     fn drop_late_reads(&self, overflow: &mut VecDeque<Job>) {
         overflow.retain(|job| match job {
-            Job::Read {
-                raft_client, round, ..
-            } => self
+            Job::Read { raft_client, round, .. } => self
                 .raft_clients
                 .get(*raft_client)
                 .is_some_and(|raft_client| raft_client.waits_for_read(*round)),
@@ -417,9 +389,7 @@ fn is_snapshot(message: &Message) -> bool {
 /// The indexes of the snapshots among these messages.
 fn received_snapshots(messages: &[Message]) -> Vec<u64> {
     let snapshots = messages.iter().filter(|message| is_snapshot(message));
-    snapshots
-        .filter_map(|message| message.snapshot.as_ref().map(raftpb::Snapshot::index))
-        .collect()
+    snapshots.filter_map(|message| message.snapshot.as_ref().map(raftpb::Snapshot::index)).collect()
 }
 
 /// The next step for the user after the raft core has stopped.

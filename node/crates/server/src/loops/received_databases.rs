@@ -86,13 +86,7 @@ impl ReceivedDatabases {
         snapshotter: Snapshotter,
         free_bytes: fn(&Path) -> io::Result<u64>,
     ) -> ReceivedDatabases {
-        ReceivedDatabases {
-            config,
-            disk,
-            snapshotter,
-            free_bytes,
-            undecided: Mutex::default(),
-        }
+        ReceivedDatabases { config, disk, snapshotter, free_bytes, undecided: Mutex::default() }
     }
 
     /// Begins to receive the database of the snapshot at `index`.
@@ -172,10 +166,9 @@ impl ReceivedDatabases {
             return;
         }
         match self.snapshotter.remove_database(index) {
-            Ok(()) => tracing::info!(
-                index,
-                "removed the database of a snapshot that is not needed"
-            ),
+            Ok(()) => {
+                tracing::info!(index, "removed the database of a snapshot that is not needed")
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot remove a received database; the next start tries again");
             }
@@ -200,9 +193,7 @@ impl ReceivedDatabases {
 
     fn bytes_max(&self) -> u64 {
         let quota = self.config.storage.quota_bytes.unwrap_or(u64::MAX);
-        quota
-            .max(BYTES_RECOMMENDED_MAX)
-            .saturating_mul(DATABASE_QUOTAS_MAX)
+        quota.max(BYTES_RECOMMENDED_MAX).saturating_mul(DATABASE_QUOTAS_MAX)
     }
 
     fn check_free_space(&self) -> Result<(), Rejected> {
@@ -246,16 +237,10 @@ mod tests {
     fn database(index: u64, change: impl FnOnce(&mut backend::Writer)) -> Vec<u8> {
         let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
         let path = Path::new("/db");
-        let options = backend::Options {
-            growth_bytes: 1 << 16,
-            ..backend::Options::default()
-        };
+        let options = backend::Options { growth_bytes: 1 << 16, ..backend::Options::default() };
         let (_, mut writer, mut committer) =
             Backend::open(disk.clone(), path, options).expect("a database");
-        let member = format!(
-            r#"{{"id":{},"peerURLs":["http://a:1"],"name":"a"}}"#,
-            LOCAL.0
-        );
+        let member = format!(r#"{{"id":{},"peerURLs":["http://a:1"],"name":"a"}}"#, LOCAL.0);
         writer.put(backend::Bucket::Members, b"a", member.into());
         for main in 2..1000_u64 {
             let key = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
@@ -276,10 +261,8 @@ mod tests {
     }
 
     fn snapshot() -> Snapshot {
-        let conf_state = raftpb::ConfState {
-            voters: vec![LOCAL.0],
-            ..raftpb::ConfState::default()
-        };
+        let conf_state =
+            raftpb::ConfState { voters: vec![LOCAL.0], ..raftpb::ConfState::default() };
         Snapshot {
             metadata: Some(raftpb::SnapshotMetadata {
                 conf_state: Some(conf_state),
@@ -291,8 +274,7 @@ mod tests {
     }
 
     fn files(disk: &MemDisk) -> Vec<String> {
-        disk.read_dir(&config().storage.snap_dir())
-            .expect("a directory")
+        disk.read_dir(&config().storage.snap_dir()).expect("a directory")
     }
 
     #[test]
@@ -318,20 +300,12 @@ mod tests {
             ("other voters than raft has", database(INDEX, more_voters)),
             ("an empty file", Vec::new()),
             ("zeros", vec![0; 8192]),
-            (
-                "random bytes",
-                (0..100_000_u32)
-                    .map(|n| (n.wrapping_mul(n) >> 7) as u8)
-                    .collect(),
-            ),
+            ("random bytes", (0..100_000_u32).map(|n| (n.wrapping_mul(n) >> 7) as u8).collect()),
             ("the beginning of a database", good[..3 * 4096].to_vec()),
             ("damaged pages", damaged),
             ("another index", database(INDEX + 1, |_| ())),
             ("an invalid record", database(INDEX, bad_record)),
-            (
-                "a revision without a successor",
-                database(INDEX, last_revision),
-            ),
+            ("a revision without a successor", database(INDEX, last_revision)),
             ("a database of other members", database(INDEX, unlisted)),
         ] {
             let (disk, received) = received_databases(|_| Ok(u64::MAX));
@@ -360,10 +334,7 @@ mod tests {
         receive(&received, &good).expect("a good database");
         let rejected = received.finish(second, &snapshot(), LOCAL);
         assert!(matches!(rejected, Err(Rejected::Undecided)));
-        assert!(matches!(
-            receive(&received, &good),
-            Err(Rejected::Undecided)
-        ));
+        assert!(matches!(receive(&received, &good), Err(Rejected::Undecided)));
         assert_eq!(files(&disk).len(), 1);
         received.ignored(INDEX);
         assert!(files(&disk).is_empty());

@@ -178,16 +178,9 @@ impl Snapshots {
         self.holds_segments = keep_after < self.last;
         // As in etcd, at least the first entry is dropped, so that a new member gets a snapshot.
         // After a downgrade it could not apply the entries before it.
-        let compact_to = self
-            .last
-            .saturating_sub(self.config.snapshot_catchup_entries)
-            .min(keep_after)
-            .max(1);
-        let own = OwnSnapshot {
-            snapshot,
-            keep_after,
-            compact_to,
-        };
+        let compact_to =
+            self.last.saturating_sub(self.config.snapshot_catchup_entries).min(keep_after).max(1);
+        let own = OwnSnapshot { snapshot, keep_after, compact_to };
         self.writer.change(|next| *next = Some(own));
         Ok(())
     }
@@ -199,14 +192,8 @@ impl Snapshots {
         snapshot: &Snapshot,
         state: &CurrentState,
     ) -> Result<u64, String> {
-        let index = snapshot
-            .metadata
-            .as_ref()
-            .map_or(0, |metadata| metadata.index);
-        let term = snapshot
-            .metadata
-            .as_ref()
-            .map_or(0, |metadata| metadata.term);
+        let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index);
+        let term = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.term);
         let last_before = self.last;
         let applied_before = applier.applied().index;
         let log = |message: &str| {

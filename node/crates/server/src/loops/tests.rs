@@ -67,14 +67,8 @@ fn parts() -> Parts {
     let id = bootstrapped.id;
     let inbox: Arc<RaftInbox> = Arc::default();
     let timeout_reason = Box::new(|_| api::Error::Timeout);
-    let raft_client = RaftClient::new(
-        0,
-        id,
-        1,
-        Duration::from_secs(60),
-        inbox.clone(),
-        timeout_reason,
-    );
+    let raft_client =
+        RaftClient::new(0, id, 1, Duration::from_secs(60), inbox.clone(), timeout_reason);
     let raft_clients = Arc::new(RaftClients::new(id, vec![Arc::new(raft_client)]));
     let shared = Shared {
         inbox,
@@ -84,13 +78,7 @@ fn parts() -> Parts {
         raft_clients,
         pinned: Arc::default(),
     };
-    Parts {
-        disk,
-        memory,
-        config,
-        bootstrapped,
-        shared,
-    }
+    Parts { disk, memory, config, bootstrapped, shared }
 }
 
 /// A loop on threads of its own.
@@ -116,11 +104,7 @@ fn spawn<F: Future<Output = ()> + Send + 'static>(run: impl FnOnce(Timer) -> F) 
         running.await;
         let _ = ends.send(());
     });
-    Running {
-        ended,
-        _workers: workers,
-        _runtime: runtime,
-    }
+    Running { ended, _workers: workers, _runtime: runtime }
 }
 
 fn until(what: &str, mut done: impl FnMut() -> bool) {
@@ -154,14 +138,7 @@ fn raft_loop(
     outbound: Box<dyn Outbound>,
     background: Box<dyn BackgroundWork>,
 ) -> RaftLoop {
-    let Shared {
-        inbox,
-        progress,
-        raft_clients,
-        lifecycle,
-        pinned,
-        ..
-    } = shared.clone();
+    let Shared { inbox, progress, raft_clients, lifecycle, pinned, .. } = shared.clone();
     RaftLoop {
         node,
         inbox,
@@ -182,10 +159,7 @@ fn raft_loop(
 
 fn put(id: u64, value: u64) -> Bytes {
     let request = pb::InternalRaftRequest {
-        header: Some(pb::RequestHeader {
-            id,
-            ..Default::default()
-        }),
+        header: Some(pb::RequestHeader { id, ..Default::default() }),
         put: Some(pb::PutRequest {
             key: Bytes::from_static(b"k"),
             value: value.to_string().into_bytes().into(),
@@ -200,25 +174,15 @@ fn put(id: u64, value: u64) -> Bytes {
 fn promise_02_raft_never_waits_for_the_applier() {
     /// Proposals per turn: few, so that the queue of jobs is full before proposals are rejected.
     const EACH: u64 = 4;
-    let Parts {
-        bootstrapped,
-        shared,
-        ..
-    } = parts();
+    let Parts { bootstrapped, shared, .. } = parts();
     let id = bootstrapped.id;
     let recovered = Recovered {
-        conf_state: ConfState {
-            voters: vec![id.0],
-            ..ConfState::default()
-        },
+        conf_state: ConfState { voters: vec![id.0], ..ConfState::default() },
         applied: 1,
         ..bootstrapped.recovered
     };
-    let node = RaftNode::new(
-        raftnode::Config::new(id, Box::new(SeededRng::new(1))),
-        recovered,
-    )
-    .expect("a log of one entry");
+    let node = RaftNode::new(raftnode::Config::new(id, Box::new(SeededRng::new(1))), recovered)
+        .expect("a log of one entry");
     let (wal, applier): (Arc<WalInbox>, Arc<ApplierInbox>) = Default::default();
     let writer = WalWriter {
         wal: bootstrapped.wal,
@@ -230,14 +194,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
         let (wal, shared) = (wal.clone(), shared.clone());
         move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
     });
-    let mut raft = raft_loop(
-        node,
-        &shared,
-        &wal,
-        &applier,
-        Box::new(NoPeers),
-        Box::new(NoPeers),
-    );
+    let mut raft = raft_loop(node, &shared, &wal, &applier, Box::new(NoPeers), Box::new(NoPeers));
     // No time passes: a leader that applies nothing for some election timeouts steps down.
     raft.tick = Duration::from_secs(3600);
     let raft_thread = spawn(|timer| raft.run(timer));
@@ -250,34 +207,16 @@ fn promise_02_raft_never_waits_for_the_applier() {
     shared.progress.set_applied(1);
     let mut proposed = 0;
     while shared.progress.committed() <= 1 + UNAPPLIED_MAX {
-        assert_eq!(
-            shared.progress.admit_proposal(),
-            Ok(()),
-            "at {}",
-            shared.progress.committed()
-        );
+        assert_eq!(shared.progress.admit_proposal(), Ok(()), "at {}", shared.progress.committed());
         let goal = shared.progress.committed() + EACH;
-        let batch = (0..EACH)
-            .map(|n| Proposal {
-                tag: n,
-                payload: Payload::Data(put(n, n)),
-            })
-            .collect();
+        let batch =
+            (0..EACH).map(|n| Proposal { tag: n, payload: Payload::Data(put(n, n)) }).collect();
         shared.inbox.submit(batch, None);
         proposed += EACH;
-        until("the commit of a batch", || {
-            shared.progress.committed() >= goal
-        });
+        until("the commit of a batch", || shared.progress.committed() >= goal);
     }
-    assert_eq!(
-        applier.len(),
-        JOBS_MAX,
-        "the queue is full, and the raft loop keeps the rest"
-    );
-    assert_eq!(
-        shared.progress.admit_proposal(),
-        Err(api::Error::TooManyRequests)
-    );
+    assert_eq!(applier.len(), JOBS_MAX, "the queue is full, and the raft loop keeps the rest");
+    assert_eq!(shared.progress.admit_proposal(), Err(api::Error::TooManyRequests));
     assert_eq!(shared.progress.admit_priority_proposal(), Ok(()));
 
     // All entries are passed on once, in the order of the log.
@@ -286,9 +225,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
     until("the rest of the entries", || {
         applier.take(&mut jobs);
         for job in jobs.drain(..) {
-            let Job::Entries(entries) = job else {
-                panic!("only entries were committed: {job:?}")
-            };
+            let Job::Entries(entries) = job else { panic!("only entries were committed: {job:?}") };
             for entry in entries {
                 assert_eq!(entry.index, next);
                 next += 1;
@@ -306,13 +243,7 @@ fn promise_02_raft_never_waits_for_the_applier() {
 }
 
 fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop {
-    let Parts {
-        disk,
-        config,
-        bootstrapped,
-        shared,
-        ..
-    } = parts;
+    let Parts { disk, config, bootstrapped, shared, .. } = parts;
     let fatal = Arc::new(|reason: String| panic!("{reason}"));
     let committer = CommitterThread::start(
         bootstrapped.committer,
@@ -324,11 +255,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
     let stats: Arc<Stats> = Arc::default();
     let no_space = tokio::sync::mpsc::unbounded_channel().0;
     let wal_dir = config.storage.wal_dir();
-    let hold = Arc::new(LogHold::new(
-        shared.progress.clone(),
-        Arc::default(),
-        wal_dir,
-    ));
+    let hold = Arc::new(LogHold::new(shared.progress.clone(), Arc::default(), wal_dir));
     ApplierLoop {
         applier: bootstrapped.applier,
         publisher: Publisher::new(
@@ -346,10 +273,7 @@ fn applier_loop(parts: Parts, runtime: &tokio::runtime::Runtime) -> ApplierLoop 
             hasher: None,
             began: None,
         },
-        storage_version: StorageVersion {
-            lifecycle: shared.lifecycle.clone(),
-            is_due: false,
-        },
+        storage_version: StorageVersion { lifecycle: shared.lifecycle.clone(), is_due: false },
         progress: shared.progress,
         state: shared.state,
         lifecycle: shared.lifecycle,
@@ -381,18 +305,11 @@ fn received_databases(
     snapshotter: snap::Snapshotter,
 ) -> Arc<ReceivedDatabases> {
     let free_bytes = |_: &std::path::Path| Ok(u64::MAX);
-    Arc::new(ReceivedDatabases::new(
-        config,
-        disk,
-        snapshotter,
-        free_bytes,
-    ))
+    Arc::new(ReceivedDatabases::new(config, disk, snapshotter, free_bytes))
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread()
-        .build()
-        .expect("a runtime")
+    tokio::runtime::Builder::new_current_thread().build().expect("a runtime")
 }
 
 #[test]
@@ -408,22 +325,9 @@ fn promise_03_entries_are_applied_in_order_in_a_separate_queue() {
     // Queueing a job does not apply it.
     let ids: Vec<u64> = (0..ENTRIES).map(|_| raft_client.next_id()).collect();
     for (index, id) in (1..).zip(&ids) {
-        let entry = Entry {
-            term: 1,
-            index,
-            data: put(*id, index),
-            ..Entry::default()
-        };
-        inbox
-            .try_push(Job::Read {
-                raft_client: 0,
-                round: index,
-                index,
-            })
-            .expect("free capacity");
-        inbox
-            .try_push(Job::Entries(vec![entry]))
-            .expect("free capacity");
+        let entry = Entry { term: 1, index, data: put(*id, index), ..Entry::default() };
+        inbox.try_push(Job::Read { raft_client: 0, round: index, index }).expect("free capacity");
+        inbox.try_push(Job::Entries(vec![entry])).expect("free capacity");
     }
     assert_eq!(shared.progress.applied(), 0);
     assert_eq!(inbox.len(), 2 * ENTRIES as usize);
@@ -458,25 +362,12 @@ fn results_of_conf_changes_reach_raft_before_the_next_snapshot() {
     let entries = parts.bootstrapped.recovered.entries.clone();
     let applier = applier_loop(parts, &runtime);
     let inbox = Arc::new(ApplierInbox::default());
-    let metadata = SnapshotMetadata {
-        index: 50,
-        term: 1,
-        ..SnapshotMetadata::default()
-    };
-    let snapshot = Snapshot {
-        metadata: Some(metadata),
-        ..Snapshot::default()
-    };
-    inbox
-        .try_push(Job::Entries(entries))
-        .expect("free capacity");
+    let metadata = SnapshotMetadata { index: 50, term: 1, ..SnapshotMetadata::default() };
+    let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
+    inbox.try_push(Job::Entries(entries)).expect("free capacity");
     // Its database was not received, so the applier stops with an error.
-    inbox
-        .try_push(Job::Install(Box::new(snapshot)))
-        .expect("free capacity");
-    spawn(|timer| applier.run(inbox, timer))
-        .join()
-        .expect("no panic");
+    inbox.try_push(Job::Install(Box::new(snapshot))).expect("free capacity");
+    spawn(|timer| applier.run(inbox, timer)).join().expect("no panic");
     let mut inputs = Inputs::default();
     shared.inbox.take(&mut inputs);
     assert_eq!(inputs.conf_results.len(), 1);
@@ -497,17 +388,9 @@ fn a_panic_of_a_loop_stops_the_member_and_fails_requests() {
     })
     .join();
     assert!(panicked.is_err());
-    let reason = shared
-        .lifecycle
-        .stopping()
-        .borrow()
-        .clone()
-        .expect("a reason");
+    let reason = shared.lifecycle.stopping().borrow().clone().expect("a reason");
     assert!(reason.contains("the raft loop panicked"), "{reason}");
-    assert_eq!(
-        runtime.block_on(raft_client.linearizable_read()),
-        Err(api::Error::Stopped)
-    );
+    assert_eq!(runtime.block_on(raft_client.linearizable_read()), Err(api::Error::Stopped));
 }
 
 #[test]
@@ -516,19 +399,13 @@ fn a_database_pinned_for_a_peer_is_released_with_the_leadership() {
     let peer = MemberId(7);
     let pinned = PinnedSnapshots::default();
     let snapshot = || shared.state.get().backend.snapshot();
-    assert!(
-        !pinned.pin(peer, snapshot()),
-        "only a leader sends snapshots"
-    );
+    assert!(!pinned.pin(peer, snapshot()), "only a leader sends snapshots");
     pinned.set_leader(true);
     assert!(pinned.pin(peer, snapshot()));
     assert!(pinned.take(peer).is_some());
     assert!(pinned.pin(peer, snapshot()));
     pinned.set_leader(false);
-    assert!(
-        pinned.take(peer).is_none(),
-        "its pages would never be reused"
-    );
+    assert!(pinned.take(peer).is_none(), "its pages would never be reused");
 }
 
 /// The old database is replaced with the records that the compaction was deleting.
@@ -553,18 +430,9 @@ fn a_received_snapshot_finishes_a_compaction() {
     let inbox = Arc::new(ApplierInbox::default());
     let finished = shared.state.compactions_finished();
     assert_eq!(*finished.borrow(), 0);
-    let metadata = SnapshotMetadata {
-        index: 50,
-        term: 1,
-        ..SnapshotMetadata::default()
-    };
-    let snapshot = Snapshot {
-        metadata: Some(metadata),
-        ..Snapshot::default()
-    };
-    inbox
-        .try_push(Job::Install(Box::new(snapshot)))
-        .expect("free capacity");
+    let metadata = SnapshotMetadata { index: 50, term: 1, ..SnapshotMetadata::default() };
+    let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
+    inbox.try_push(Job::Install(Box::new(snapshot))).expect("free capacity");
     let thread = spawn({
         let inbox = inbox.clone();
         move |timer| applier.run(inbox, timer)
@@ -586,12 +454,7 @@ fn entries(count: u64, value_bytes: usize) -> Vec<Entry> {
     };
     let data: Bytes = request.encode_to_vec().into();
     (1..=count)
-        .map(|index| Entry {
-            term: 1,
-            index,
-            data: data.clone(),
-            ..Entry::default()
-        })
+        .map(|index| Entry { term: 1, index, data: data.clone(), ..Entry::default() })
         .collect()
 }
 
@@ -611,10 +474,7 @@ fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
     let shared = parts.shared.clone();
     let mut applier = applier_loop(parts, &runtime);
     applier.snapshots.config.memory_bytes = 8 * 95_000;
-    let (writer, inbox) = (
-        applier.snapshots.writer.clone(),
-        Arc::<ApplierInbox>::default(),
-    );
+    let (writer, inbox) = (applier.snapshots.writer.clone(), Arc::<ApplierInbox>::default());
     let thread = spawn({
         let inbox = inbox.clone();
         move |timer| applier.run(inbox, timer)
@@ -666,9 +526,7 @@ fn the_log_that_is_held_for_a_follower_is_released_when_the_disk_fills() {
     };
     assert_eq!(next_snapshot().keep_after, 1);
     let last: Vec<_> = entries.collect();
-    until("free capacity", || {
-        inbox.try_push(Job::Entries(last.clone())).is_ok()
-    });
+    until("free capacity", || inbox.try_push(Job::Entries(last.clone())).is_ok());
     FREE_BYTES.store(500 << 20, Ordering::Relaxed);
     let own = next_snapshot();
     assert_eq!(own.keep_after, own.snapshot.index());
@@ -690,9 +548,7 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
         let inbox = Arc::new(ApplierInbox::default());
         // More than the database keeps in memory.
         let entries = entries(200, 1 << 20);
-        inbox
-            .try_push(Job::Entries(entries))
-            .expect("free capacity");
+        inbox.try_push(Job::Entries(entries)).expect("free capacity");
         let thread = spawn({
             let inbox = inbox.clone();
             move |timer| applier.run(inbox, timer)
@@ -700,9 +556,7 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
         until("a full database", || !shared.state.get().backend.has_room());
         until("the cause", || control.failure().is_some());
         assert!(!control.is_writable());
-        until("publishing of the applied index", || {
-            shared.progress.applied() > 50
-        });
+        until("publishing of the applied index", || shared.progress.applied() > 50);
         assert!(shared.progress.applied() < 200);
         if room_comes_back {
             disk.set_capacity(None);
@@ -756,13 +610,7 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
     let (unblock, blocked) = mpsc::channel::<()>();
     pool.spawn_blocking(move || blocked.recv());
 
-    let Parts {
-        disk,
-        config,
-        mut bootstrapped,
-        shared,
-        ..
-    } = parts();
+    let Parts { disk, config, mut bootstrapped, shared, .. } = parts();
     let id = bootstrapped.id;
     let first = bootstrapped.recovered.entries[0].clone();
     let wanted: Arc<AtomicUsize> = Arc::default();
@@ -813,14 +661,8 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
 
     // The log begins after the entries in the database, and the learner has no entries.
     let applied = shared.progress.committed();
-    bootstrapped
-        .applier
-        .apply_entry(&first, &|_| false, Duration::ZERO)
-        .expect("the first member");
-    bootstrapped
-        .applier
-        .writer()
-        .end_entry(applied, shared.progress.term());
+    bootstrapped.applier.apply_entry(&first, &|_| false, Duration::ZERO).expect("the first member");
+    bootstrapped.applier.writer().end_entry(applied, shared.progress.term());
     bootstrapped.committer.commit().expect("a commit");
     shared.inbox.applied(applied, &mut Vec::new());
     shared.inbox.compact_to(applied);
@@ -859,9 +701,7 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
         let payload = Payload::Data(put(round, round));
         let tag = round;
         shared.inbox.submit(vec![Proposal { tag, payload }], None);
-        until("a commit in the meantime", || {
-            shared.progress.committed() >= goal
-        });
+        until("a commit in the meantime", || shared.progress.committed() >= goal);
     }
     assert_eq!(answer(), 0, "the raft loop has created the snapshot itself");
     drop(unblock);
@@ -876,13 +716,7 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
 /// Freeing a segment takes milliseconds, which a write must not wait for.
 #[test]
 fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
-    let Parts {
-        disk,
-        config,
-        bootstrapped,
-        shared,
-        ..
-    } = parts();
+    let Parts { disk, config, bootstrapped, shared, .. } = parts();
     let mut writer = WalWriter {
         wal: bootstrapped.wal,
         snapshotter: bootstrapped.snapshotter,
@@ -891,17 +725,11 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
     };
     writer.wal.set_segment_bytes(1);
     for index in 1..=8 {
-        let entry = raftpb::Entry {
-            index,
-            term: 1,
-            ..Default::default()
-        };
+        let entry = raftpb::Entry { index, term: 1, ..Default::default() };
         writer.wal.save(None, &[entry]).expect("an entry");
     }
     let segments = || {
-        let names = disk
-            .read_dir(&config.storage.wal_dir())
-            .expect("a directory");
+        let names = disk.read_dir(&config.storage.wal_dir()).expect("a directory");
         names.iter().filter(|name| name.ends_with(".wal")).count()
     };
     let job = WalJob::Snapshot(OwnSnapshot {
@@ -943,11 +771,7 @@ fn an_own_snapshot_is_not_recorded_after_a_newer_one() {
         metrics: Arc::default(),
     };
     let snapshot = |index| Snapshot {
-        metadata: Some(SnapshotMetadata {
-            index,
-            term: 1,
-            conf_state: Some(ConfState::default()),
-        }),
+        metadata: Some(SnapshotMetadata { index, term: 1, conf_state: Some(ConfState::default()) }),
         ..Snapshot::default()
     };
     let own = |index| {
@@ -976,22 +800,14 @@ fn an_own_snapshot_is_not_recorded_after_a_newer_one() {
 #[test]
 fn old_snapshot_files_are_removed_in_intervals() {
     const SNAPSHOTS: u64 = 8;
-    let Parts {
-        disk,
-        config,
-        bootstrapped,
-        shared,
-        ..
-    } = parts();
+    let Parts { disk, config, bootstrapped, shared, .. } = parts();
     let writer = SnapshotWriter {
         snapshotter: bootstrapped.snapshotter,
         max_snapshots: 5,
         metrics: Arc::default(),
     };
     let files = || {
-        let names = disk
-            .read_dir(&config.storage.snap_dir())
-            .expect("a directory");
+        let names = disk.read_dir(&config.storage.snap_dir()).expect("a directory");
         let is_snapshot = |name: &&String| name.ends_with(".snap");
         names.iter().filter(is_snapshot).count()
     };
@@ -999,21 +815,14 @@ fn old_snapshot_files_are_removed_in_intervals() {
         metadata: Some(SnapshotMetadata {
             index: 1,
             term: 1,
-            conf_state: Some(ConfState {
-                voters: vec![1],
-                ..ConfState::default()
-            }),
+            conf_state: Some(ConfState { voters: vec![1], ..ConfState::default() }),
         }),
         ..Snapshot::default()
     };
     for term in 1..=SNAPSHOTS {
         let mut snapshot = snapshot.clone();
         snapshot.metadata.get_or_insert_default().term = term;
-        let own = OwnSnapshot {
-            keep_after: snapshot.index(),
-            snapshot,
-            compact_to: 0,
-        };
+        let own = OwnSnapshot { keep_after: snapshot.index(), snapshot, compact_to: 0 };
         writer.write(own).expect("a snapshot");
     }
     assert_eq!(files(), SNAPSHOTS as usize);
@@ -1025,11 +834,7 @@ fn old_snapshot_files_are_removed_in_intervals() {
     });
     until("the removal", || files() == 5);
     // A downgrade needs its snapshot, also if the member is stopped at once.
-    let last = OwnSnapshot {
-        keep_after: 1,
-        snapshot,
-        compact_to: 0,
-    };
+    let last = OwnSnapshot { keep_after: 1, snapshot, compact_to: 0 };
     inbox.quietly(|next| *next = Some(last));
     inbox.stop();
     thread.join().expect("no panic");
@@ -1042,13 +847,7 @@ fn old_snapshot_files_are_removed_in_intervals() {
 fn a_snapshot_is_received_from_a_member_or_the_present_leader() {
     const LEADER: MemberId = MemberId(99);
     let runtime = runtime();
-    let Parts {
-        disk,
-        config,
-        bootstrapped,
-        shared,
-        ..
-    } = parts();
+    let Parts { disk, config, bootstrapped, shared, .. } = parts();
     let id = bootstrapped.id;
     let store = ReceivedSnapshots {
         id,
@@ -1059,29 +858,21 @@ fn a_snapshot_is_received_from_a_member_or_the_present_leader() {
         stats: Arc::default(),
     };
     let refusal = |from: MemberId, term: u64, voters: &[MemberId]| {
-        let conf_state = ConfState {
-            voters: voters.iter().map(|id| id.0).collect(),
-            ..ConfState::default()
-        };
+        let conf_state =
+            ConfState { voters: voters.iter().map(|id| id.0).collect(), ..ConfState::default() };
         let message = Message {
             msg_type: MessageType::MsgSnap.into(),
             from: from.0,
             to: id.0,
             term,
             snapshot: Some(Snapshot {
-                metadata: Some(SnapshotMetadata {
-                    conf_state: Some(conf_state),
-                    index: 50,
-                    term,
-                }),
+                metadata: Some(SnapshotMetadata { conf_state: Some(conf_state), index: 50, term }),
                 ..Snapshot::default()
             }),
             ..Message::default()
         };
         let received = runtime.block_on(store.receive(&message));
-        received
-            .err()
-            .map_or_else(String::new, |error| error.to_string())
+        received.err().map_or_else(String::new, |error| error.to_string())
     };
     let both = [id, LEADER];
     assert!(refusal(LEADER, 5, &both).contains("is not a member"));

@@ -131,8 +131,7 @@ impl WalWriter {
                         failpoint!("raftAfterSaveSnap");
                     }
                     let began = Instant::now();
-                    self.wal
-                        .save(persist.hard_state.as_ref(), &persist.entries)?;
+                    self.wal.save(persist.hard_state.as_ref(), &persist.entries)?;
                     self.metrics.write_seconds.observe(began.elapsed());
                     must_sync |= persist.must_sync || persist.snapshot.is_some();
                     number = Some(persist.number);
@@ -165,9 +164,7 @@ impl WalWriter {
                 tracing::warn!(?took, expected_duration = ?SLOW_SYNC, "slow fdatasync");
             }
         }
-        self.metrics
-            .written_bytes
-            .store(self.wal.written_bytes(), Ordering::Relaxed);
+        self.metrics.written_bytes.store(self.wal.written_bytes(), Ordering::Relaxed);
         Ok(number)
     }
 

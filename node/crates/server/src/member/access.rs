@@ -114,9 +114,7 @@ impl PasswordHashing {
             let _held = (permit, waiting);
             work()
         };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_| api::Error::Stopped)
+        tokio::task::spawn_blocking(work).await.map_err(|_| api::Error::Stopped)
     }
 }
 
@@ -170,11 +168,7 @@ impl Member {
         // Read first, because the login may be applied during the lookup.
         let applied = self.progress.applied();
         let identity = self.identify_now(credentials);
-        if identity.is_err()
-            && credentials
-                .login_index()
-                .is_some_and(|index| index >= applied)
-        {
+        if identity.is_err() && credentials.login_index().is_some_and(|index| index >= applied) {
             raft_client.linearizable_read().await?;
             return self.identify_now(credentials);
         }
@@ -404,10 +398,8 @@ impl Member {
         loop {
             let (hash, revision) = self.state.get().auth.password_hash(&request.name)?;
             let given = password.clone();
-            let verified = self
-                .password_hashing
-                .run(move || auth::verify_password(&given, &hash))
-                .await?;
+            let verified =
+                self.password_hashing.run(move || auth::verify_password(&given, &hash)).await?;
             if !verified {
                 tracing::warn!(user = request.name, "rejected a login: invalid password");
                 return Err(api::Error::AuthFailed);
@@ -421,10 +413,7 @@ impl Member {
                 },
                 ..Default::default()
             };
-            let login = pb::InternalRaftRequest {
-                authenticate: Some(login),
-                ..Default::default()
-            };
+            let login = pb::InternalRaftRequest { authenticate: Some(login), ..Default::default() };
             let token = match self.propose(raft_client, login).await? {
                 apply::Response::Auth { token, .. } => token,
                 _ => String::new(),
@@ -466,9 +455,7 @@ impl Member {
         let cost = self.config.auth.bcrypt_cost;
         let mut salt = [0; 16];
         RealRng::new().fill(&mut salt);
-        self.password_hashing
-            .run(move || auth::encode_password(&password, cost, salt))
-            .await?
+        self.password_hashing.run(move || auth::encode_password(&password, cost, salt)).await?
     }
 }
 

@@ -77,9 +77,7 @@ impl Member {
         } else {
             Change::Add(member.clone())
         };
-        let members = self
-            .change(raft_client, &change, expected, Some(caller))
-            .await?;
+        let members = self.change(raft_client, &change, expected, Some(caller)).await?;
         Ok((member, members))
     }
 
@@ -92,8 +90,7 @@ impl Member {
         caller: &Credentials,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         let change = Change::Remove(MemberId(id));
-        self.change(raft_client, &change, expected, Some(caller))
-            .await
+        self.change(raft_client, &change, expected, Some(caller)).await
     }
 
     /// Changes the peer URLs of a member.
@@ -107,8 +104,7 @@ impl Member {
     ) -> Result<Vec<MemberInfo>, api::Error> {
         let id = MemberId(id);
         let change = Change::Update { id, peer_urls };
-        self.change(raft_client, &change, expected, Some(caller))
-            .await
+        self.change(raft_client, &change, expected, Some(caller)).await
     }
 
     /// Makes a learner a voter. Returns all members. Without a `caller`, the permission was
@@ -170,8 +166,7 @@ impl Member {
         id: MemberId,
     ) -> Result<Vec<MemberInfo>, api::Error> {
         let rule = self.reconfig_checker.rule();
-        self.change_here(raft_client, &Change::Promote(id), None, rule)
-            .await
+        self.change_here(raft_client, &Change::Promote(id), None, rule).await
     }
 
     /// Answers `/quorate/membership`, which Quorate followers send to their leader. Returns the
@@ -208,10 +203,8 @@ impl Member {
         // An etcd leader checks the permission for a promotion itself.
         let token = caller.and_then(Credentials::token);
         loop {
-            let leader = self
-                .wait_leader(deadline)
-                .await
-                .map_err(|_| self.timeout_reason(began))?;
+            let leader =
+                self.wait_leader(deadline).await.map_err(|_| self.timeout_reason(began))?;
             if let Some(caller) = caller {
                 self.require_root_at(raft_client, leader, caller).await?;
             }
@@ -221,8 +214,7 @@ impl Member {
             } else {
                 match self.peers.program(leader, deadline).await {
                     Some(Program::Quorate) => {
-                        self.change_at(raft_client, leader, change, expected, deadline)
-                            .await
+                        self.change_at(raft_client, leader, change, expected, deadline).await
                     }
                     Some(Program::Etcd) => {
                         let result = self
@@ -259,9 +251,7 @@ impl Member {
         if !self.progress.is_leader() {
             return Err(api::Error::NotLeader);
         }
-        let result = self
-            .check_and_append(raft_client, change, expected, rule)
-            .await;
+        let result = self.check_and_append(raft_client, change, expected, rule).await;
         if matches!(change, Change::Promote(_)) {
             let stats = &self.stats;
             stats.count_promotion(result.as_ref().err());
@@ -281,9 +271,7 @@ impl Member {
             self.wait_applied(raft_client).await?;
             self.learner_is_ready(*id, rule).await?;
             let deadline = Instant::now() + self.config.raft.request_timeout();
-            self.reconfig_checker
-                .wait_until_trusted(*id, rule, deadline)
-                .await;
+            self.reconfig_checker.wait_until_trusted(*id, rule, deadline).await;
         }
         let of_etcd = self.state.get().cluster.get().learners_max_of_etcd();
         let learners_max = of_etcd.min(self.config.cluster.max_learners);
@@ -293,9 +281,8 @@ impl Member {
             conf_change.id = id;
             let proposed = &self.reconfig_checker.proposed;
             proposed.insert((None, id), terms);
-            let reply = raft_client
-                .propose_conf_change_here(conf_change, expected.map(u64::from))
-                .await;
+            let reply =
+                raft_client.propose_conf_change_here(conf_change, expected.map(u64::from)).await;
             // Raft may have dropped the change before the check.
             proposed.take((None, id));
             reply.map(drop)
@@ -377,9 +364,7 @@ impl Member {
         if rule != Rule::Off || expected.is_some() {
             raft_client.linearizable_read().await?;
             if let Change::Promote(id) = change {
-                self.reconfig_checker
-                    .wait_until_trusted(*id, rule, deadline)
-                    .await;
+                self.reconfig_checker.wait_until_trusted(*id, rule, deadline).await;
             }
             let check = |terms| {
                 let checker = &self.reconfig_checker;
@@ -401,9 +386,7 @@ impl Member {
                 Ok(members) => Ok(members),
             };
         }
-        raft_client
-            .propose_conf_change(change.to_conf_change(0))
-            .await?;
+        raft_client.propose_conf_change(change.to_conf_change(0)).await?;
         Ok(self.members_now())
     }
 
@@ -600,10 +583,7 @@ mod tests {
             Change::AddLearner(learner),
             Change::Promote(id),
             Change::Remove(id),
-            Change::Update {
-                id,
-                peer_urls: urls,
-            },
+            Change::Update { id, peer_urls: urls },
         ]
     }
 
@@ -627,11 +607,7 @@ mod tests {
                 for rule in [Rule::Off, Rule::Etcd, Rule::Strict] {
                     let request = write_request(&change, expected, rule);
                     let read = read_request(request.as_bytes());
-                    assert_eq!(
-                        read,
-                        Some((change.clone(), expected, Some(rule))),
-                        "{request}"
-                    );
+                    assert_eq!(read, Some((change.clone(), expected, Some(rule))), "{request}");
                 }
             }
         }
@@ -646,11 +622,7 @@ mod tests {
 
     #[test]
     fn invalid_requests_are_rejected() {
-        let whole = write_request(
-            &changes()[0],
-            Digest::parse("00ff00ff00ff00ff"),
-            Rule::Strict,
-        );
+        let whole = write_request(&changes()[0], Digest::parse("00ff00ff00ff00ff"), Rule::Strict);
         for end in 0..whole.len() {
             assert_eq!(read_request(&whole.as_bytes()[..end]), None);
         }
@@ -683,9 +655,7 @@ mod tests {
         assert_eq!(read_response(b"404 page not found"), None);
         // A rejection with a text that this version does not know.
         let newer = br#"{"code":9,"message":"etcdserver: something new"}"#;
-        let read = read_response(newer)
-            .and_then(Result::err)
-            .expect("an error");
+        let read = read_response(newer).and_then(Result::err).expect("an error");
         assert_eq!(read.code(), api::Code::FailedPrecondition);
         assert_eq!(read.text(), "etcdserver: something new");
     }

@@ -45,9 +45,6 @@ impl Member {
     /// The size of the file, and of its pages that are in use.
     fn database_sizes(&self) -> (u64, u64) {
         let state = self.state.get();
-        (
-            state.backend.size_bytes(),
-            state.backend.size_in_use_bytes(),
-        )
+        (state.backend.size_bytes(), state.backend.size_in_use_bytes())
     }
 }

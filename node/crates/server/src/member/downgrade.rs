@@ -44,8 +44,7 @@ impl Member {
         if !self.state.get().cluster.get().downgrade().enabled {
             return Err(api::Error::NoInflightDowngrade);
         }
-        self.propose(raft_client, set_downgrade(false, String::new()))
-            .await?;
+        self.propose(raft_client, set_downgrade(false, String::new())).await?;
         self.version_or_error()
     }
 
@@ -56,9 +55,7 @@ impl Member {
     ) -> Result<(), api::Error> {
         self.wait_decisions(raft_client).await?;
         let cluster = self.state.get().cluster.get();
-        let version = cluster
-            .version()
-            .ok_or(api::Error::ClusterVersionUnavailable)?;
+        let version = cluster.version().ok_or(api::Error::ClusterVersionUnavailable)?;
         // Quorate cannot be a member of a cluster below that version.
         if !is_downgrade(version, target) || *target < PEER_VERSION_MIN {
             return Err(api::Error::InvalidDowngradeTargetVersion);
@@ -82,9 +79,7 @@ impl Member {
     fn version_or_error(&self) -> Result<String, api::Error> {
         let cluster: std::sync::Arc<Membership> = self.state.get().cluster.get();
         // As in etcd, without the patch version.
-        let version = cluster
-            .version()
-            .ok_or(api::Error::ClusterVersionUnavailable)?;
+        let version = cluster.version().ok_or(api::Error::ClusterVersionUnavailable)?;
         Ok(format!("{}.{}", version.major, version.minor))
     }
 }
@@ -135,10 +130,7 @@ mod tests {
         let version = |text: &str| text.parse::<Version>().expect(text);
         assert!(is_downgrade(&version("3.7.0"), &version("3.6.0")));
         for target in ["3.7.0", "3.5.0", "3.8.0", "2.6.0"] {
-            assert!(
-                !is_downgrade(&version("3.7.0"), &version(target)),
-                "{target}"
-            );
+            assert!(!is_downgrade(&version("3.7.0"), &version(target)), "{target}");
         }
     }
 }

@@ -63,11 +63,7 @@ impl Member {
         }
         failpoint!("beforeCheckpointInLeaseRenew", await);
         loop {
-            match state
-                .lessor
-                .renew(id, self.clock.now())
-                .map_err(from_lease)?
-            {
+            match state.lessor.renew(id, self.clock.now()).map_err(from_lease)? {
                 Renewal::Renewed(seconds) => {
                     let renewed = &self.stats.leases_renewed;
                     renewed.fetch_add(1, Ordering::Relaxed);
@@ -89,10 +85,7 @@ impl Member {
                 }
                 Renewal::ClearCheckpoint => {
                     let checkpoint = pb::LeaseCheckpointRequest {
-                        checkpoints: vec![pb::LeaseCheckpoint {
-                            id: id.0,
-                            remaining_ttl: 0,
-                        }],
+                        checkpoints: vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }],
                     };
                     let request = pb::InternalRaftRequest {
                         lease_checkpoint: Some(checkpoint),
@@ -128,9 +121,7 @@ impl Member {
             let result = if leader == self.id {
                 self.lease_time_to_live_here(raft_client, &request).await
             } else {
-                self.peers
-                    .lease_time_to_live(leader, &request, deadline)
-                    .await
+                self.peers.lease_time_to_live(leader, &request, deadline).await
             };
             match result {
                 Ok(response) => return Ok(response),

@@ -55,18 +55,13 @@ impl Member {
         text.gauge(
             "etcd_server_proposals_pending",
             "The current number of pending proposals to commit.",
-            raft_clients
-                .clone()
-                .map(|raft_client| raft_client.waiting_count())
-                .sum::<usize>(),
+            raft_clients.clone().map(|raft_client| raft_client.waiting_count()).sum::<usize>(),
         );
         text.counter(
             "etcd_server_proposals_failed_total",
             "The total number of failed proposals seen.",
             count(&stats.proposals_failed)
-                + raft_clients
-                    .map(|raft_client| raft_client.unanswered_count())
-                    .sum::<u64>(),
+                + raft_clients.map(|raft_client| raft_client.unanswered_count()).sum::<u64>(),
         );
         text.counter(
             "etcd_server_read_indexes_failed_total",
@@ -168,11 +163,7 @@ impl Member {
             "Total size of the underlying database logically in use in bytes.",
             state.backend.size_in_use_bytes(),
         );
-        text.gauge(
-            "etcd_debugging_mvcc_keys_total",
-            "Total number of keys.",
-            state.mvcc.keys(),
-        );
+        text.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", state.mvcc.keys());
         text.gauge(
             "etcd_debugging_mvcc_current_revision",
             "The current revision of store.",
@@ -185,12 +176,7 @@ impl Member {
         );
         self.reconfig_checker.write_metrics(&mut text);
         self.peers.write_metrics(&mut text);
-        stats.write(
-            &mut text,
-            &state,
-            &self.config.features,
-            &self.wal_metrics.snap_save_seconds,
-        );
+        stats.write(&mut text, &state, &self.config.features, &self.wal_metrics.snap_save_seconds);
         process::write(&mut text);
         text.finish()
     }

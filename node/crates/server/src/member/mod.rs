@@ -83,8 +83,7 @@ impl Member {
     /// # Errors
     /// [`api::Error::Unhealthy`] after the request timeout: clients try another member.
     pub async fn wait_published(&self) -> Result<(), api::Error> {
-        self.wait_until(self.lifecycle.published(), api::Error::Unhealthy)
-            .await
+        self.wait_until(self.lifecycle.published(), api::Error::Unhealthy).await
     }
 
     /// Waits until the cluster version is decided, and the schema of the database corresponds to
@@ -94,8 +93,7 @@ impl Member {
     /// [`api::Error::ClusterVersionUnavailable`] after the request timeout.
     pub async fn wait_version_decided(&self) -> Result<(), api::Error> {
         let decided = self.lifecycle.version_decided();
-        self.wait_until(decided, api::Error::ClusterVersionUnavailable)
-            .await
+        self.wait_until(decided, api::Error::ClusterVersionUnavailable).await
     }
 
     async fn wait_until(
@@ -173,8 +171,7 @@ impl Member {
     async fn timed(&self, request_type: &str, reply: impl Future<Output = Reply>) -> Reply {
         let began = Instant::now();
         let reply = reply.await;
-        self.stats
-            .count_request(request_type, was_applied(&reply), began.elapsed());
+        self.stats.count_request(request_type, was_applied(&reply), began.elapsed());
         reply
     }
 
@@ -188,11 +185,7 @@ impl Member {
     /// The errors of `Status` about this member itself. With `tests_disks` it first writes its log
     /// and its database, so that an idle member notices a disk that hangs.
     pub async fn own_errors(&self, tests_disks: bool) -> Vec<String> {
-        if tests_disks {
-            self.disks.test().await
-        } else {
-            self.disks.errors()
-        }
+        if tests_disks { self.disks.test().await } else { self.disks.errors() }
     }
 
     /// Rejects a request that exceeds the space quota. Also raises the NOSPACE alarm, which stops the
@@ -219,10 +212,7 @@ impl Member {
             action: pb::alarm_request::AlarmAction::Activate as i32,
             alarm: pb::AlarmType::Nospace as i32,
         };
-        let request = pb::InternalRaftRequest {
-            alarm: Some(alarm),
-            ..Default::default()
-        };
+        let request = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
         if let Err(error) = self.propose_own(raft_client, request).await {
             tracing::warn!(%error, "raising the NOSPACE alarm failed");
         }
@@ -397,9 +387,7 @@ impl Member {
     /// The fields in etcd's order. Versions contain no characters that JSON escapes.
     fn versions(&self, server: &str) -> String {
         let cluster = self.state.get().cluster.get();
-        let cluster = cluster
-            .version()
-            .map_or("not_decided".to_owned(), ToString::to_string);
+        let cluster = cluster.version().map_or("not_decided".to_owned(), ToString::to_string);
         let storage = match self.storage_version() {
             Ok(version) if !version.is_empty() => version,
             Ok(_) => "unknown".to_owned(),

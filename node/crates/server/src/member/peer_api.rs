@@ -45,10 +45,7 @@ impl MemberApi {
 
     fn get(&self) -> Answer<(Arc<Member>, Arc<RaftClient>)> {
         let starting = || {
-            Refusal::text(
-                http::StatusCode::SERVICE_UNAVAILABLE,
-                crate::peers::STARTING_OR_STOPPING,
-            )
+            Refusal::text(http::StatusCode::SERVICE_UNAVAILABLE, crate::peers::STARTING_OR_STOPPING)
         };
         let (member, raft_client) = self.member.get().ok_or_else(starting)?;
         Ok((member.upgrade().ok_or_else(starting)?, raft_client.clone()))
@@ -57,10 +54,7 @@ impl MemberApi {
 
 impl PeerApi for MemberApi {
     fn version(&self) -> Bytes {
-        self.get().map_or_else(
-            |_| Bytes::new(),
-            |(member, _)| member.peer_version_json().into(),
-        )
+        self.get().map_or_else(|_| Bytes::new(), |(member, _)| member.peer_version_json().into())
     }
 
     fn members(&self) -> Bytes {
@@ -105,10 +99,9 @@ impl PeerApi for MemberApi {
             let (member, raft_client) = found?;
             match member.answer_membership(&raft_client, &request).await {
                 Some(response) => Ok(response.into()),
-                None => Err(Refusal::text(
-                    http::StatusCode::BAD_REQUEST,
-                    "error unmarshalling request",
-                )),
+                None => {
+                    Err(Refusal::text(http::StatusCode::BAD_REQUEST, "error unmarshalling request"))
+                }
             }
         })
     }

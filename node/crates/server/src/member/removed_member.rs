@@ -34,11 +34,8 @@ pub fn needed_by<'a>(members: &'a Membership, known: &BTreeSet<MemberId>) -> Vec
     let others: Vec<_> = members.voters().filter(|voter| voter.id != id).collect();
     let majority = others.len() / 2 + 1;
     let with_this_one = others.len().div_ceil(2) + 1;
-    let missing: Vec<_> = others
-        .iter()
-        .copied()
-        .filter(|voter| !known.contains(&voter.id))
-        .collect();
+    let missing: Vec<_> =
+        others.iter().copied().filter(|voter| !known.contains(&voter.id)).collect();
     // With an even number of remaining voters, each majority of them is also a majority of the old
     // configuration.
     if with_this_one == majority || others.len() - missing.len() >= majority {

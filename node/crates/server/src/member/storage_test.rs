@@ -47,8 +47,7 @@ impl Member {
         let members = self.reconfig_checker.members_to_test(change);
         let optional = self.reconfig_checker.removable_in_any_state(change);
         let faults = if self.progress.is_leader() {
-            self.test_as_leader(raft_client, term, &members, optional)
-                .await?
+            self.test_as_leader(raft_client, term, &members, optional).await?
         } else {
             self.test_as_follower(raft_client, &members, optional).await
         };
@@ -104,10 +103,8 @@ impl Member {
         // The probe may wait for a sync that is running, and then for its own.
         if !matches!(timeout(2 * LOG_STALL_MIN, probe).await, Ok(Ok(_))) {
             let own = Fault::of(&self.disks.errors(), false);
-            let mut faults: BTreeMap<_, _> = members
-                .iter()
-                .map(|id| (*id, Some(Fault::Untested)))
-                .collect();
+            let mut faults: BTreeMap<_, _> =
+                members.iter().map(|id| (*id, Some(Fault::Untested))).collect();
             faults.insert(self.id, own);
             return faults;
         }
@@ -149,10 +146,7 @@ fn probe() -> pb::InternalRaftRequest {
         action: pb::alarm_request::AlarmAction::Get as i32,
         ..Default::default()
     };
-    pb::InternalRaftRequest {
-        alarm: Some(list_alarms),
-        ..Default::default()
-    }
+    pb::InternalRaftRequest { alarm: Some(list_alarms), ..Default::default() }
 }
 
 /// Waits for the results. The result of `optional` is only awaited if another member has a fault.

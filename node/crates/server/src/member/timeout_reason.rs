@@ -29,11 +29,7 @@ impl Member {
     /// True if there is no leader.
     fn is_connected_since(&self, began: Instant) -> bool {
         let held = |id: MemberId| {
-            id == self.id
-                || self
-                    .peers
-                    .active_since(id)
-                    .is_some_and(|since| since < began)
+            id == self.id || self.peers.active_since(id).is_some_and(|since| since < began)
         };
         match self.progress.leader() {
             0 => true,
@@ -88,16 +84,10 @@ mod tests {
         };
         let leads = situation(Some(elected), true);
         assert_eq!(leads.error(before(1)), api::Error::TimeoutDueToLeaderFail);
-        assert_eq!(
-            leads.error(before(1999)),
-            api::Error::TimeoutDueToLeaderFail
-        );
+        assert_eq!(leads.error(before(1999)), api::Error::TimeoutDueToLeaderFail);
         assert_eq!(leads.error(before(2000)), api::Error::Timeout);
         assert_eq!(leads.error(elected), api::Error::Timeout);
         assert_eq!(situation(None, true).error(before(1)), api::Error::Timeout);
-        assert_eq!(
-            situation(None, false).error(elected),
-            api::Error::TimeoutDueToConnectionLost
-        );
+        assert_eq!(situation(None, false).error(elected), api::Error::TimeoutDueToConnectionLost);
     }
 }

@@ -21,15 +21,9 @@ pub(crate) fn write(text: &mut Text) {
     );
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // The name in parentheses may contain spaces, so the fields are counted after it.
-    let fields: Vec<&str> = stat
-        .rsplit_once(')')
-        .map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
-    let field = |n: usize| {
-        fields
-            .get(n)
-            .and_then(|f| f.parse::<u64>().ok())
-            .unwrap_or(0)
-    };
+    let fields: Vec<&str> =
+        stat.rsplit_once(')').map_or(Vec::new(), |(_, rest)| rest.split_whitespace().collect());
+    let field = |n: usize| fields.get(n).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
     // utime and stime. A tick is 1/100 s on every Linux that Rust's gnu target supports.
     let cpu = (field(11) + field(12)) as f64 / 100.0;
     text.plain(
@@ -60,16 +54,8 @@ pub(crate) fn write(text: &mut Text) {
         "Number of bytes sent by the process over the network.",
         sent,
     );
-    text.gauge(
-        "process_virtual_memory_bytes",
-        "Virtual memory size in bytes.",
-        field(20),
-    );
-    text.gauge(
-        "process_resident_memory_bytes",
-        "Resident memory size in bytes.",
-        field(21) * 4096,
-    );
+    text.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", field(20));
+    text.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", field(21) * 4096);
     let open = open_files();
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = limits
@@ -79,11 +65,7 @@ pub(crate) fn write(text: &mut Text) {
         .and_then(|soft| soft.parse::<u64>().ok())
         .unwrap_or(0);
     text.gauge("process_open_fds", "Number of open file descriptors.", open);
-    text.gauge(
-        "process_max_fds",
-        "Maximum number of open file descriptors.",
-        limit,
-    );
+    text.gauge("process_max_fds", "Maximum number of open file descriptors.", limit);
     text.gauge("os_fd_used", "The number of used file descriptors.", open);
     text.gauge("os_fd_limit", "The file descriptor limit.", limit);
 }

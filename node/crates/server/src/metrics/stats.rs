@@ -185,8 +185,7 @@ impl Stats {
         match response {
             Response::LeaseGrant(grant) => {
                 add(&self.leases_granted, 1);
-                self.lease_ttl
-                    .observe(Duration::from_secs(grant.ttl.max(0).cast_unsigned()));
+                self.lease_ttl.observe(Duration::from_secs(grant.ttl.max(0).cast_unsigned()));
             }
             Response::LeaseRevoke(_) => add(&self.leases_revoked, 1),
             _ => {}
@@ -242,11 +241,7 @@ impl Stats {
     /// Counts a failed stream of a client. `direction` is `receive` or `send`, `api` is etcd's name
     /// of the service, such as `watch` or `lease-keepalive`.
     pub fn count_stream_failure(&self, direction: &'static str, api: &'static str) {
-        *self
-            .stream_failures
-            .lock()
-            .entry((direction, api))
-            .or_default() += 1;
+        *self.stream_failures.lock().entry((direction, api)).or_default() += 1;
     }
 
     /// `snap_save` are the durations of writing `.snap` files.
@@ -408,10 +403,7 @@ impl Stats {
         let all: Vec<(String, u64)> = checks
             .iter()
             .map(|((root, name), check)| {
-                (
-                    format!("name=\"{name}\",type=\"{root}\""),
-                    u64::from(check.2),
-                )
+                (format!("name=\"{name}\",type=\"{root}\""), u64::from(check.2))
             })
             .collect();
         text.labelled(
@@ -424,10 +416,7 @@ impl Stats {
             .iter()
             .flat_map(|((root, name), check)| {
                 [("error", check.1), ("success", check.0)].map(|(status, count)| {
-                    (
-                        format!("name=\"{name}\",status=\"{status}\",type=\"{root}\""),
-                        count,
-                    )
+                    (format!("name=\"{name}\",status=\"{status}\",type=\"{root}\""), count)
                 })
             })
             .filter(|(_, count)| *count > 0)
@@ -538,10 +527,7 @@ fn write_cluster(text: &mut Text, state: &State) {
     );
     let alarm = |alarm: &AlarmMember| {
         let kind = alarm.alarm().as_str_name();
-        (
-            format!("alarm_type=\"{kind}\",server_id=\"{:x}\"", alarm.member_id),
-            1,
-        )
+        (format!("alarm_type=\"{kind}\",server_id=\"{:x}\"", alarm.member_id), 1)
     };
     let alarms: Vec<(String, u64)> = state.alarms.get(0).iter().map(alarm).collect();
     text.labelled("etcd_debugging_server_alarms", "gauge", "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label with type of this alarm", &alarms);
@@ -562,18 +548,10 @@ fn write_features(text: &mut Text, config: &config::Features) {
         ("FastLeaseKeepAlive", "BETA", !config.slow_lease_keep_alive),
         ("InitialCorruptCheck", "ALPHA", config.initial_corrupt_check),
         ("LeaseCheckpoint", "ALPHA", config.lease_checkpoint),
-        (
-            "LeaseCheckpointPersist",
-            "ALPHA",
-            config.lease_checkpoint_persist,
-        ),
+        ("LeaseCheckpointPersist", "ALPHA", config.lease_checkpoint_persist),
         ("PriorityRequest", "ALPHA", config.priority_request),
         ("SetMemberLocalAddr", "ALPHA", config.set_member_local_addr),
-        (
-            "StopGRPCServiceOnDefrag",
-            "ALPHA",
-            config.stop_grpc_service_on_defrag,
-        ),
+        ("StopGRPCServiceOnDefrag", "ALPHA", config.stop_grpc_service_on_defrag),
         ("TxnModeWriteWithSharedBuffer", "BETA", true),
     ]
     .map(|(name, stage, on)| {
@@ -605,11 +583,7 @@ fn write_unmeasured(text: &mut Text) {
         "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
         "etcd_debugging_snap_save_marshalling_duration_seconds",
     ] {
-        text.histogram(
-            name,
-            "Not measured apart; always empty.",
-            &Histogram::default(),
-        );
+        text.histogram(name, "Not measured apart; always empty.", &Histogram::default());
     }
     for (name, kind) in [
         ("etcd_debugging_store_expires_total", "counter"),

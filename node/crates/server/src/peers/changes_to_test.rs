@@ -23,11 +23,7 @@ impl ChangesToTest {
     /// Also returns the receiving side.
     pub(crate) fn new(rule: Rule, progress: Arc<RaftProgress>) -> (Self, mpsc::Receiver<Message>) {
         let (queue, receiver) = mpsc::channel(FORWARDED_CHANGES_MAX);
-        let changes = ChangesToTest {
-            rule,
-            progress,
-            queue,
-        };
+        let changes = ChangesToTest { rule, progress, queue };
         (changes, receiver)
     }
 

@@ -73,9 +73,7 @@ impl Inbound {
         });
         let rejected = before - message.entries.len();
         if rejected > 0 {
-            self.stats
-                .proposals_rejected
-                .fetch_add(rejected as u64, Ordering::Relaxed);
+            self.stats.proposals_rejected.fetch_add(rejected as u64, Ordering::Relaxed);
         }
         rejected < before
     }
@@ -112,11 +110,7 @@ impl Raft for Inbound {
     fn report_snapshot(&self, member: MemberId, index: u64, delivered: Result<(), String>) {
         let arrived = delivered.is_ok();
         self.peer_diagnostics.snapshot(member, delivered);
-        let sent = raftnode::SnapshotSent {
-            peer: member,
-            index,
-            ok: arrived,
-        };
+        let sent = raftnode::SnapshotSent { peer: member, index, ok: arrived };
         let mut failures = self.snapshot_failures.lock();
         if arrived {
             failures.remove(&member);

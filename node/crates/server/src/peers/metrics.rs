@@ -11,11 +11,8 @@ impl Peers {
     pub(crate) fn write_metrics(&self, text: &mut Text) {
         let mut peers = self.handle.peers();
         // A peer seen while joining is counted until it is in the membership.
-        let known: Vec<MemberId> = peers
-            .iter()
-            .filter(|peer| !peer.remote)
-            .map(|peer| peer.id)
-            .collect();
+        let known: Vec<MemberId> =
+            peers.iter().filter(|peer| !peer.remote).map(|peer| peer.id).collect();
         peers.retain(|peer| !peer.remote || !known.contains(&peer.id));
         let local = self.id;
         let pair = |peer: &PeerView| format!("Local=\"{local}\",Remote=\"{}\"", peer.id);
@@ -23,10 +20,8 @@ impl Peers {
         let from = |peer: &PeerView| format!("From=\"{}\"", peer.id);
         let mut write =
             |kind, name, help, label: &dyn Fn(&PeerView) -> String, value: fn(&PeerView) -> u64| {
-                let series: Vec<(String, u64)> = peers
-                    .iter()
-                    .map(|peer| (label(peer), value(peer)))
-                    .collect();
+                let series: Vec<(String, u64)> =
+                    peers.iter().map(|peer| (label(peer), value(peer))).collect();
                 text.labelled(name, kind, help, &series);
             };
         write(
@@ -121,11 +116,7 @@ impl Peers {
         text.gauge(
             "quorate_peer_remotes",
             "The number of peers that have connected and are not in the membership.",
-            self.handle
-                .peers()
-                .iter()
-                .filter(|peer| peer.remote)
-                .count(),
+            self.handle.peers().iter().filter(|peer| peer.remote).count(),
         );
         let rejected = self.handle.rejected_requests();
         let rejected: Vec<(String, u64)> = rejected
@@ -146,16 +137,12 @@ impl Peers {
         text.histograms(
             "etcd_network_snapshot_send_total_duration_seconds",
             "Total latency distributions of v3 snapshot sends",
-            peers
-                .iter()
-                .map(|peer| (to(peer), &peer.stats.snapshot_sent.seconds)),
+            peers.iter().map(|peer| (to(peer), &peer.stats.snapshot_sent.seconds)),
         );
         text.histograms(
             "etcd_network_snapshot_receive_total_duration_seconds",
             "Total latency distributions of v3 snapshot receives",
-            peers
-                .iter()
-                .map(|peer| (from(peer), &peer.stats.snapshot_received.seconds)),
+            peers.iter().map(|peer| (from(peer), &peer.stats.snapshot_received.seconds)),
         );
     }
 }

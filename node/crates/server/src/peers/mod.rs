@@ -63,13 +63,7 @@ impl Peers {
             runtime.clone(),
             workers.clone(),
         )?;
-        let peers = Peers {
-            id,
-            cluster_id,
-            handle,
-            peer_client,
-            state,
-        };
+        let peers = Peers { id, cluster_id, handle, peer_client, state };
         peers.follow_membership();
         Ok(peers)
     }
@@ -91,11 +85,7 @@ impl Peers {
     pub(crate) fn follow_membership(&self) {
         let cluster = self.state.get().cluster.get();
         for member in cluster.members().filter(|member| member.id != self.id) {
-            let known = self
-                .handle
-                .peers()
-                .iter()
-                .any(|p| p.id == member.id && !p.remote);
+            let known = self.handle.peers().iter().any(|p| p.id == member.id && !p.remote);
             let result = if known {
                 self.handle.update_peer(member.id, &member.peer_urls)
             } else {
@@ -131,11 +121,7 @@ impl Peers {
 
     /// The number of connected members.
     pub(crate) fn active_count(&self) -> usize {
-        self.handle
-            .peers()
-            .iter()
-            .filter(|peer| peer.active_since.is_some())
-            .count()
+        self.handle.peers().iter().filter(|peer| peer.active_since.is_some()).count()
     }
 
     /// Stops the transport.
@@ -145,14 +131,11 @@ impl Peers {
 
     fn urls(&self, id: MemberId) -> Vec<String> {
         let cluster = self.state.get().cluster.get();
-        cluster
-            .member(id)
-            .map_or_else(Vec::new, |member| member.peer_urls.clone())
+        cluster.member(id).map_or_else(Vec::new, |member| member.peer_urls.clone())
     }
 
     fn peer_client(&self, deadline: Instant) -> PeerClient {
-        self.peer_client
-            .within(deadline.saturating_duration_since(Instant::now()))
+        self.peer_client.within(deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Renews a lease at the leader.
@@ -260,14 +243,14 @@ impl Peers {
                     return json::decode_member_list(&body)
                         .map_err(|error| api::Error::Other(error.to_string().into()));
                 }
-                Err(rafthttp::Error::Status {
-                    status: 404, body, ..
-                }) if body.contains("ID not found") => {
+                Err(rafthttp::Error::Status { status: 404, body, .. })
+                    if body.contains("ID not found") =>
+                {
                     return Err(api::Error::MemberNotFound);
                 }
-                Err(rafthttp::Error::Status {
-                    status: 412, body, ..
-                }) if body.contains("learner") => {
+                Err(rafthttp::Error::Status { status: 412, body, .. })
+                    if body.contains("learner") =>
+                {
                     // etcd members distinguish the two errors by the same text.
                     return Err(if body.contains("in sync with leader") {
                         api::Error::LearnerNotReady
@@ -288,15 +271,9 @@ impl Peers {
         revision: i64,
         deadline: Instant,
     ) -> Result<HashKv, rafthttp::Error> {
-        let mut last = rafthttp::Error::NoUrl {
-            what: "the hash request",
-        };
+        let mut last = rafthttp::Error::NoUrl { what: "the hash request" };
         for (url, deadline) in with_deadlines(urls, Instant::now(), deadline) {
-            match self
-                .peer_client(deadline)
-                .hash_kv(&url, self.cluster_id, revision)
-                .await
-            {
+            match self.peer_client(deadline).hash_kv(&url, self.cluster_id, revision).await {
                 Ok(hash) => return Ok(hash),
                 Err(error) => last = error,
             }
@@ -343,9 +320,7 @@ fn with_deadlines(urls: &[String], now: Instant, deadline: Instant) -> Vec<(Stri
     let count = u32::try_from(urls.len().max(1)).unwrap_or(u32::MAX);
     let share = deadline.saturating_duration_since(now) / count;
     let turns = urls.iter().zip(1_u32..);
-    turns
-        .map(|(url, turn)| (url.clone(), now + share * turn))
-        .collect()
+    turns.map(|(url, turn)| (url.clone(), now + share * turn)).collect()
 }
 
 /// The text of the 503 with which a member rejects the requests of its peers.
@@ -364,9 +339,9 @@ fn was_not_processed(error: &rafthttp::Error) -> bool {
 fn lease_error(error: &rafthttp::Error) -> api::Error {
     match error {
         // A client gives its lease up after this error, so a proxy's 404 must not cause it.
-        rafthttp::Error::Status {
-            status: 404, body, ..
-        } if body.contains("lease not found") => api::Error::LeaseNotFound,
+        rafthttp::Error::Status { status: 404, body, .. } if body.contains("lease not found") => {
+            api::Error::LeaseNotFound
+        }
         rafthttp::Error::Timeout { .. } => api::Error::Timeout,
         other => api::Error::Other(other.to_string().into()),
     }

@@ -38,14 +38,7 @@ impl RaftOutbound {
         runtime: tokio::runtime::Handle,
         tick: Duration,
     ) -> RaftOutbound {
-        RaftOutbound {
-            handle,
-            inbox,
-            pinned,
-            stats,
-            runtime,
-            heartbeats: Heartbeats::new(tick),
-        }
+        RaftOutbound { handle, inbox, pinned, stats, runtime, heartbeats: Heartbeats::new(tick) }
     }
 }
 
@@ -54,9 +47,7 @@ impl Outbound for RaftOutbound {
         if !messages.is_empty() {
             let late = self.heartbeats.late(&messages, Instant::now());
             if late > 0 {
-                self.stats
-                    .heartbeat_send_failures
-                    .fetch_add(late, Ordering::Relaxed);
+                self.stats.heartbeat_send_failures.fetch_add(late, Ordering::Relaxed);
             }
             self.handle.send(messages);
         }
@@ -72,11 +63,8 @@ impl Outbound for RaftOutbound {
             });
             return;
         };
-        let source = DatabaseSource {
-            snapshot: Arc::new(snapshot),
-            sent: 0,
-            runtime: self.runtime.clone(),
-        };
+        let source =
+            DatabaseSource { snapshot: Arc::new(snapshot), sent: 0, runtime: self.runtime.clone() };
         self.handle.send_snapshot(message, Box::new(source));
     }
 }
@@ -93,11 +81,7 @@ struct Heartbeats {
 
 impl Heartbeats {
     fn new(tick: Duration) -> Self {
-        Self {
-            late_after: 2 * tick,
-            term: 0,
-            sent: BTreeMap::new(),
-        }
+        Self { late_after: 2 * tick, term: 0, sent: BTreeMap::new() }
     }
 
     /// Logs and counts the heartbeats among these messages that are too long after the previous ones.
@@ -145,9 +129,7 @@ impl SnapshotSource for DatabaseSource {
             let (snapshot, offset) = (self.snapshot.clone(), self.sent);
             let read = self.runtime.spawn_blocking(move || {
                 let mut chunk = vec![0; SNAPSHOT_CHUNK_BYTES];
-                let read = snapshot
-                    .read_at(offset, &mut chunk)
-                    .map_err(io::Error::other)?;
+                let read = snapshot.read_at(offset, &mut chunk).map_err(io::Error::other)?;
                 chunk.truncate(read);
                 Ok::<Vec<u8>, io::Error>(chunk)
             });
@@ -183,15 +165,9 @@ mod tests {
         assert_eq!(heartbeats.late(&[beat(2, 5)], began + 3 * tick), 0);
         // Only the heartbeat to 3 was late; other messages do not count.
         let later = began + 5 * tick;
-        assert_eq!(
-            heartbeats.late(&[message(3, 5, MessageType::MsgApp)], later),
-            0
-        );
+        assert_eq!(heartbeats.late(&[message(3, 5, MessageType::MsgApp)], later), 0);
         assert_eq!(heartbeats.late(&both, later), 1);
         // The first heartbeats of a term are never late.
-        assert_eq!(
-            heartbeats.late(&[beat(2, 6), beat(3, 6)], later + 9 * tick),
-            0
-        );
+        assert_eq!(heartbeats.late(&[beat(2, 6), beat(3, 6)], later + 9 * tick), 0);
     }
 }

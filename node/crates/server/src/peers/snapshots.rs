@@ -118,9 +118,7 @@ struct Receiving {
 
 impl Receiving {
     fn take(&mut self) -> io::Result<Incoming> {
-        self.receiver
-            .take()
-            .ok_or_else(|| io::Error::other("an earlier write failed"))
+        self.receiver.take().ok_or_else(|| io::Error::other("an earlier write failed"))
     }
 }
 
@@ -166,8 +164,6 @@ impl SnapshotWriter for Receiving {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Rejected> + Send + 'static,
 ) -> io::Result<T> {
-    let done = tokio::task::spawn_blocking(work)
-        .await
-        .map_err(io::Error::other)?;
+    let done = tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?;
     done.map_err(io::Error::other)
 }

@@ -29,20 +29,14 @@ impl Digest {
     /// Reads 16 hexadecimal digits.
     pub fn parse(text: &str) -> Option<Digest> {
         let digits = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        digits
-            .then(|| u64::from_str_radix(text, 16).ok())?
-            .map(Digest)
+        digits.then(|| u64::from_str_radix(text, 16).ok())?.map(Digest)
     }
 }
 
 fn line(member: &Member) -> String {
     let mut urls: Vec<&str> = member.peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
-    let role = if member.is_learner {
-        "learner"
-    } else {
-        "voter"
-    };
+    let role = if member.is_learner { "learner" } else { "voter" };
     format!("{:016x} {role} {}\n", member.id.0, urls.join(","))
 }
 
@@ -91,9 +85,8 @@ mod tests {
     #[test]
     fn the_documented_example() {
         const DOCUMENT: &str = include_str!("../../../../../docs/membership.md");
-        let (_, rest) = DOCUMENT
-            .split_once("the digest of these two members is `")
-            .expect("the sentence");
+        let (_, rest) =
+            DOCUMENT.split_once("the digest of these two members is `").expect("the sentence");
         let (digest, rest) = rest.split_once("`:\n\n```\n").expect("the digest");
         let (lines, _) = rest.split_once("```").expect("the lines");
         let mut ours: Vec<String> = members().iter().map(line).collect();
@@ -119,13 +112,7 @@ mod tests {
     fn only_sixteen_hexadecimal_digits_are_read() {
         let text = Digest::of(&members()).to_string();
         assert_eq!(Digest::parse(&text), Some(Digest::of(&members())));
-        for bad in [
-            "",
-            "1",
-            "cdd48d4524601b8g",
-            "+dd48d4524601b8a",
-            "00cdd48d4524601b8a",
-        ] {
+        for bad in ["", "1", "cdd48d4524601b8g", "+dd48d4524601b8a", "00cdd48d4524601b8a"] {
             assert_eq!(Digest::parse(bad), None, "{bad}");
         }
     }

@@ -87,10 +87,7 @@ impl raftnode::ConfChangeChecker for Leader {
         let cluster = reconfig_checker.state.get().cluster.get();
         let asked = Change::from_conf_change(change).map_err(|error| error.to_string())?;
         let terms = reconfig_checker.proposed.take((from, change.id));
-        let terms = terms.unwrap_or(Terms {
-            rule: reconfig_checker.rule,
-            tested: None,
-        });
+        let terms = terms.unwrap_or(Terms { rule: reconfig_checker.rule, tested: None });
         let checked = reconfig_checker
             .expected(&cluster, &asked, condition.map(Digest::from), LEADER)
             .and_then(|()| {
@@ -291,10 +288,7 @@ impl ReconfigChecker {
     ) -> Result<(), api::Error> {
         let step = step(change);
         let is_tested = terms.rule != Rule::Strict || view::add_faults(&mut view, step, terms);
-        let policy = Policy {
-            rule: terms.rule,
-            ..Policy::default()
-        };
+        let policy = Policy { rule: terms.rule, ..Policy::default() };
         let verdict = quorum::check_step(&view, step, policy);
         if !is_tested && depends_on_test(&view, &verdict) {
             return Err(untested());
@@ -315,11 +309,7 @@ impl ReconfigChecker {
 
     fn note(&self, verdict: &Verdict, from: Option<MemberId>, how: &'static str) {
         self.count(Outcome::of(verdict), from);
-        let window = if verdict.allowed() {
-            &self.accepted
-        } else {
-            &self.refused
-        };
+        let window = if verdict.allowed() { &self.accepted } else { &self.refused };
         let Some(suppressed) = window.lock().line(Instant::now()) else {
             return;
         };
@@ -373,8 +363,7 @@ fn is_healthy_target(view: &View, step: Step) -> bool {
     let (Step::Remove(id) | Step::UpdateUrls(id)) = step else {
         return false;
     };
-    view.member(id)
-        .is_some_and(quorum::Member::is_healthy_voter)
+    view.member(id).is_some_and(quorum::Member::is_healthy_voter)
 }
 
 /// The role in which a member has made a check, for the log.

@@ -70,10 +70,7 @@ mod tests {
     fn a_test_counts_only_for_its_members_and_only_for_a_moment() {
         let ended = Instant::now();
         let faults = BTreeMap::from([(MemberId(1), None), (MemberId(2), Some(Fault::Log))]);
-        let terms = Terms {
-            rule: Rule::Strict,
-            tested: Some(Tested { ended, faults }),
-        };
+        let terms = Terms { rule: Rule::Strict, tested: Some(Tested { ended, faults }) };
         assert_eq!(terms.result_of(MemberId(1), ended), Some(None));
         assert_eq!(terms.result_of(MemberId(2), ended), Some(Some(Fault::Log)));
         assert_eq!(terms.result_of(MemberId(3), ended), None);

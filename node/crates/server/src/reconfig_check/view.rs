@@ -43,26 +43,18 @@ impl ReconfigChecker {
 
     pub(super) fn view_of_leader(&self, cluster: &Membership, status: &Status) -> View {
         let now = Instant::now();
-        self.view(
-            cluster,
-            status,
-            status.conf_change_pending,
-            |id, role, known| {
-                let connected = self.connected_for(id, now);
-                let ticks = known.and_then(|known| known.last_contact_ticks);
-                let ticks = ticks.map(|ticks| u32::try_from(ticks).unwrap_or(u32::MAX));
-                let last_message = ticks.map(|ticks| self.tick.saturating_mul(ticks));
-                Health::seen_by_leader(role, connected, last_message, self.election_timeout)
-            },
-        )
+        self.view(cluster, status, status.conf_change_pending, |id, role, known| {
+            let connected = self.connected_for(id, now);
+            let ticks = known.and_then(|known| known.last_contact_ticks);
+            let ticks = ticks.map(|ticks| u32::try_from(ticks).unwrap_or(u32::MAX));
+            let last_message = ticks.map(|ticks| self.tick.saturating_mul(ticks));
+            Health::seen_by_leader(role, connected, last_message, self.election_timeout)
+        })
     }
 
     pub(super) fn view_of_follower(&self, cluster: &Membership) -> View {
         let now = Instant::now();
-        let peers = self
-            .transport
-            .get()
-            .map_or_else(Vec::new, rafthttp::Handle::peers);
+        let peers = self.transport.get().map_or_else(Vec::new, rafthttp::Handle::peers);
         let answered = |id| {
             let peer = peers.iter().find(|peer| peer.id == id && !peer.remote);
             peer.is_some_and(|peer| peer.probe.answered.is_some() && peer.probe.failure.is_none())
@@ -86,11 +78,7 @@ impl ReconfigChecker {
             let known = status.members.iter().find(|known| known.id == member.id);
             let started = is_started(member);
             let connected_for = self.connected_for(member.id, now);
-            let role = if member.is_learner {
-                Role::Learner
-            } else {
-                Role::Voter
-            };
+            let role = if member.is_learner { Role::Learner } else { Role::Voter };
             let health = match (member.id == itself, health(member.id, role, known)) {
                 (true, _) => Health::Healthy,
                 (_, Health::Unhealthy(UnhealthyReason::NotConnected)) if !started => {

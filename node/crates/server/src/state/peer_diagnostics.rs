@@ -68,11 +68,9 @@ impl PeerDiagnostics {
     /// known.
     pub(crate) fn learner_limits(&self, ours: usize) -> (usize, usize) {
         let limits = self.learner_limits.lock();
-        limits
-            .values()
-            .fold((ours, ours), |(lowest, highest), limit| {
-                (lowest.min(*limit), highest.max(*limit))
-            })
+        limits.values().fold((ours, ours), |(lowest, highest), limit| {
+            (lowest.min(*limit), highest.max(*limit))
+        })
     }
 
     /// Removes the obstacle of a member that receives entries again.

@@ -87,11 +87,7 @@ impl RaftProgress {
             every_turn: AtomicU32::new(0),
             overloaded: AtomicBool::new(false),
             status: RwLock::default(),
-            leadership: watch::Sender::new(SoftState {
-                leader: None,
-                role: Role::Follower,
-                term,
-            }),
+            leadership: watch::Sender::new(SoftState { leader: None, role: Role::Follower, term }),
             elected: Mutex::new(None),
             leader_lost: Mutex::new(None),
         }
@@ -262,8 +258,7 @@ impl RaftProgress {
         }
         self.leader.store(leader, Ordering::Release);
         self.term.store(soft.term, Ordering::Relaxed);
-        self.is_leader
-            .store(soft.role == Role::Leader, Ordering::Relaxed);
+        self.is_leader.store(soft.role == Role::Leader, Ordering::Relaxed);
         if before != leader {
             if leader == self.id.0 {
                 *self.elected.lock() = Some(Instant::now());

@@ -43,11 +43,8 @@ impl<'a> Builder<'a> {
         });
         builder.profile.sample_type = vec![count, time];
         builder.profile.period_type = Some(time);
-        builder.profile.mapping = vec![Mapping {
-            id: PROGRAM,
-            filename: builder.string("quorate"),
-            has_functions: true,
-        }];
+        builder.profile.mapping =
+            vec![Mapping { id: PROGRAM, filename: builder.string("quorate"), has_functions: true }];
         builder
     }
 
@@ -61,10 +58,7 @@ impl<'a> Builder<'a> {
         let sample = Sample {
             location_id: stack.into_iter().map(|name| self.location(name)).collect(),
             value: vec![count, count * self.profile.period],
-            label: vec![Label {
-                key: self.string("thread"),
-                text: self.string(thread),
-            }],
+            label: vec![Label { key: self.string("thread"), text: self.string(thread) }],
         };
         self.profile.sample.push(sample);
     }

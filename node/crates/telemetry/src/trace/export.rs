@@ -141,14 +141,12 @@ fn run(queue: &Queue, address: &str, resource: &Resource) {
     loop {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build();
-        let result = runtime
-            .map_err(|error| error.to_string())
-            .and_then(|runtime| {
-                let result = runtime.block_on(export(queue, address, resource));
-                // The lookup of a name may still be running.
-                runtime.shutdown_background();
-                result
-            });
+        let result = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
+            let result = runtime.block_on(export(queue, address, resource));
+            // The lookup of a name may still be running.
+            runtime.shutdown_background();
+            result
+        });
         let Err(error) = result else {
             return;
         };

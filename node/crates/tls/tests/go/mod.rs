@@ -155,10 +155,7 @@ impl Go {
         match Acceptor::new(&settings, Protocols::Both) {
             Ok(acceptor) => vec![
                 ("load", Ok(())),
-                (
-                    "to-server",
-                    self.accept("to-server", acceptor).await.map(drop),
-                ),
+                ("to-server", self.accept("to-server", acceptor).await.map(drop)),
                 ("to-client", self.connect("to-client", settings, "go").await),
             ],
             Err(error) => vec![("load", Err(error.to_string()))],
@@ -195,10 +192,7 @@ impl Go {
     }
 
     fn pair(&self, cert: &str, key: &str) -> Option<KeyPairFiles> {
-        Some(KeyPairFiles {
-            cert: self.dir.path().join(cert),
-            key: self.dir.path().join(key),
-        })
+        Some(KeyPairFiles { cert: self.dir.path().join(cert), key: self.dir.path().join(key) })
     }
 
     fn assert_agreement(&self) {

@@ -33,10 +33,7 @@ impl Model {
             self.states.push(state);
         }
         if let Some(hard_state) = hard_state {
-            self.states.push(State {
-                hard_state: *hard_state,
-                ..self.now().clone()
-            });
+            self.states.push(State { hard_state: *hard_state, ..self.now().clone() });
         }
     }
 
@@ -52,10 +49,7 @@ impl Model {
                 && state.entries.get(after as usize..).unwrap_or_default() == recovered.entries
         });
         let Some(position) = matching else {
-            let last = self
-                .states
-                .first()
-                .map(|state| (state.entries.len(), &state.hard_state));
+            let last = self.states.first().map(|state| (state.entries.len(), &state.hard_state));
             return Err(format!(
                 "recovered {} entries after {after} and {:?}, expected {last:?}, which was synced, and up to {} more records",
                 recovered.entries.len(),
@@ -107,10 +101,7 @@ fn run_scenario(seed: u64, memory: &MemDisk) -> Result<(), String> {
             Wal::create(disk.clone(), dir(), METADATA).map(|wal| {
                 (
                     wal,
-                    Recovered {
-                        metadata: METADATA,
-                        ..Default::default()
-                    },
+                    Recovered { metadata: METADATA, ..Default::default() },
                     SnapshotRecord::default(),
                 )
             })
@@ -120,22 +111,17 @@ fn run_scenario(seed: u64, memory: &MemDisk) -> Result<(), String> {
                 created = true;
                 model.check(&recovered, after.index)?;
                 if !model.snapshots.contains(&after) {
-                    return Err(format!(
-                        "recovered a snapshot that was not saved: {after:?}"
-                    ));
+                    return Err(format!("recovered a snapshot that was not saved: {after:?}"));
                 }
                 let commit = model.states[0].hard_state.commit;
-                let synced = model.snapshots[..model.snapshots_synced]
-                    .iter()
-                    .rfind(|s| s.index <= commit);
+                let synced =
+                    model.snapshots[..model.snapshots_synced].iter().rfind(|s| s.index <= commit);
                 if synced.is_some_and(|synced| synced.index > after.index) {
                     return Err(format!(
                         "the newest snapshot is {after:?}, expected {synced:?}, which was synced"
                     ));
                 }
-                model
-                    .snapshots
-                    .retain(|snapshot| snapshot.index <= after.index);
+                model.snapshots.retain(|snapshot| snapshot.index <= after.index);
                 model.snapshots_synced = model.snapshots.len();
                 // Opening the log made the recovered records durable.
                 model.synced();
@@ -188,11 +174,7 @@ fn make_calls(wal: &mut Wal, model: &mut Model, rng: &mut SeededRng) -> Result<(
                 let last = if count == 0 { last } else { first + count - 1 };
                 let commit = committed + rng.below(last - committed + 1);
                 let hard_state = state(term, 1, commit);
-                let hard_state = if rng.one_in(3) {
-                    None
-                } else {
-                    Some(hard_state)
-                };
+                let hard_state = if rng.one_in(3) { None } else { Some(hard_state) };
                 // The call may fail half way, so any part of its records may survive.
                 model.save(hard_state.as_ref(), &entries);
                 wal.save(hard_state.as_ref(), &entries)?;
@@ -207,10 +189,7 @@ fn make_calls(wal: &mut Wal, model: &mut Model, rng: &mut SeededRng) -> Result<(
                     let snapshot = SnapshotRecord {
                         index: commit,
                         term: model.now().entries[commit as usize - 1].term,
-                        conf_state: Some(ConfState {
-                            voters: vec![1],
-                            ..Default::default()
-                        }),
+                        conf_state: Some(ConfState { voters: vec![1], ..Default::default() }),
                     };
                     model.snapshots.push(snapshot.clone());
                     wal.save_snapshot(&snapshot)?;
@@ -244,8 +223,5 @@ fn scenarios_fail_on_a_disk_that_ignores_syncs() {
         run_scenario(seed, &memory).is_err()
     };
     let failures = (0..60).filter(|&seed| failed(seed)).count();
-    assert!(
-        failures > 10,
-        "only {failures} of 60 scenarios failed although nothing was synced"
-    );
+    assert!(failures > 10, "only {failures} of 60 scenarios failed although nothing was synced");
 }

@@ -54,11 +54,7 @@ impl ControlPlane {
         first_port: u16,
         endpoints: &[String],
     ) -> Result<Self> {
-        let mut this = Self {
-            processes: Vec::new(),
-            tools: tools.to_owned(),
-            dir: dir.to_owned(),
-        };
+        let mut this = Self { processes: Vec::new(), tools: tools.to_owned(), dir: dir.to_owned() };
         let port = free_block(first_port, 1)?;
         let server = format!("https://127.0.0.1:{port}");
         let pair = KeyPair::generate()?;
@@ -70,10 +66,7 @@ impl ControlPlane {
         let token = KeyPair::generate()?;
         let token = token.public_key_raw().iter();
         let token: String = token.map(|byte| format!("{byte:02x}")).collect();
-        let tokens = this.write(
-            "tokens.csv",
-            &format!("{token},bench,bench,system:masters\n"),
-        )?;
+        let tokens = this.write("tokens.csv", &format!("{token},bench,bench,system:masters\n"))?;
         let kubeconfig = json!({
             "apiVersion": "v1",
             "kind": "Config",
@@ -106,9 +99,7 @@ impl ControlPlane {
             format!("--flex-volume-plugin-dir={}", dir.join("plugins").display()),
             "--secure-port=0".to_owned(),
         ];
-        this.launch(CONTROLLER_MANAGER, flags, async || {
-            has_first_object(endpoints).await
-        })?;
+        this.launch(CONTROLLER_MANAGER, flags, async || has_first_object(endpoints).await)?;
         std::thread::sleep(SETTLE_TIME);
         Ok(this)
     }
@@ -165,13 +156,8 @@ async fn is_ready(server: &str) -> Result<()> {
 }
 
 async fn has_first_object(endpoints: &[String]) -> Result<()> {
-    let request = RangeRequest {
-        key: FIRST_OBJECT.into(),
-        ..Default::default()
-    };
-    let mut connection = load::connect(endpoints, &Access::default(), 1)
-        .await?
-        .remove(0);
+    let request = RangeRequest { key: FIRST_OBJECT.into(), ..Default::default() };
+    let mut connection = load::connect(endpoints, &Access::default(), 1).await?.remove(0);
     let response: RangeResponse = connection.unary(RANGE, &request).await?;
     ensure!(response.count > 0, "{FIRST_OBJECT} does not exist");
     Ok(())

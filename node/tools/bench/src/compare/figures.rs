@@ -35,14 +35,8 @@ pub(crate) const ANONYMOUS: &str = "anonymous MB";
 pub(crate) const RESIDENT: &str = "resident MB";
 
 /// The figures that other load on the machine changes least. Their targets always apply.
-pub(crate) const STEADY: [&str; 6] = [
-    CPU,
-    CPU_AT_RATE,
-    CPU_PER_WRITE,
-    CPU_PER_EVENT,
-    CPU_PER_SECOND,
-    NODES_PER_CORE,
-];
+pub(crate) const STEADY: [&str; 6] =
+    [CPU, CPU_AT_RATE, CPU_PER_WRITE, CPU_PER_EVENT, CPU_PER_SECOND, NODES_PER_CORE];
 
 /// A name, and the function that returns the value.
 pub(crate) type Figure = (&'static str, fn(&Sample) -> f64);
@@ -89,9 +83,8 @@ const PER_SECOND: &[Figure] = &[
 ];
 
 /// The nodes whose writes would cost all members together one second of CPU time per second.
-const CAPACITY: Figure = (NODES_PER_CORE, |sample| {
-    1e6 / (sample.cpu_us * traffic::writes_per_node())
-});
+const CAPACITY: Figure =
+    (NODES_PER_CORE, |sample| 1e6 / (sample.cpu_us * traffic::writes_per_node()));
 
 /// The figures of a row's own load.
 pub(crate) fn of(row: &Row) -> impl Iterator<Item = Figure> {

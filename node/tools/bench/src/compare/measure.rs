@@ -70,21 +70,15 @@ pub(crate) struct Memory {
 
 fn pids(cluster: &Cluster) -> impl Iterator<Item = Result<String>> {
     cluster.members.iter().map(|member| {
-        let pid = member
-            .pid()
-            .with_context(|| format!("{} has exited", member.name))?;
+        let pid = member.pid().with_context(|| format!("{} has exited", member.name))?;
         Ok(pid.to_string())
     })
 }
 
 impl Usage {
     pub(crate) fn of(cluster: &Cluster) -> Result<Self> {
-        let mut sum = Self {
-            members: 0,
-            cpu: Duration::ZERO,
-            written: 0,
-            threads: BTreeMap::new(),
-        };
+        let mut sum =
+            Self { members: 0, cpu: Duration::ZERO, written: 0, threads: BTreeMap::new() };
         for pid in pids(cluster) {
             let pid = pid?;
             sum.members += 1;
@@ -123,10 +117,10 @@ impl Usage {
         let ms = |latency: &Histogram<u64>, percentile| {
             latency.value_at_percentile(percentile) as f64 / 1e6
         };
-        let kinds = outcome.kinds.iter().map(|(_, latency)| Latency {
-            p50: ms(latency, 50.0),
-            p99: ms(latency, 99.0),
-        });
+        let kinds = outcome
+            .kinds
+            .iter()
+            .map(|(_, latency)| Latency { p50: ms(latency, 50.0), p99: ms(latency, 99.0) });
         let stages = after.threads.iter().map(|(name, used)| {
             let before = self.threads.get(name).copied().unwrap_or_default();
             Stage {
@@ -158,19 +152,13 @@ impl Usage {
 
 impl Memory {
     pub(crate) fn of(cluster: &Cluster) -> Result<Self> {
-        let mut sum = Self {
-            anonymous: 0.0,
-            resident: 0.0,
-        };
+        let mut sum = Self { anonymous: 0.0, resident: 0.0 };
         for pid in pids(cluster) {
             let (anonymous, resident) = proc::memory(&pid?)?;
             sum.anonymous += anonymous as f64;
             sum.resident += resident as f64;
         }
         let members = cluster.members.len() as f64;
-        Ok(Self {
-            anonymous: sum.anonymous / members,
-            resident: sum.resident / members,
-        })
+        Ok(Self { anonymous: sum.anonymous / members, resident: sum.resident / members })
     }
 }

@@ -117,12 +117,9 @@ impl Setup {
         let mut certificate = None;
         if self.mode == Mode::MutualTls {
             let (cert, key) = issue(&authority, dir, "client")?;
-            self.member_flags.extend([
-                flag("trusted-ca-file", &ca),
-                "--client-cert-auth".to_owned(),
-            ]);
-            self.client_flags
-                .extend([flag("cert", &cert), flag("key", &key)]);
+            self.member_flags
+                .extend([flag("trusted-ca-file", &ca), "--client-cert-auth".to_owned()]);
+            self.client_flags.extend([flag("cert", &cert), flag("key", &key)]);
             certificate = Some((cert, key));
         }
         let (cert, key) = certificate.unzip();
@@ -147,9 +144,7 @@ impl Setup {
                 let _: AuthUserAddResponse =
                     member.unary("/etcdserverpb.Auth/UserAdd", &add).await?;
             }
-            let role = AuthRoleAddRequest {
-                name: USER.to_owned(),
-            };
+            let role = AuthRoleAddRequest { name: USER.to_owned() };
             let _: AuthRoleAddResponse = member.unary("/etcdserverpb.Auth/RoleAdd", &role).await?;
             let grant = AuthRoleGrantPermissionRequest {
                 name: USER.to_owned(),
@@ -159,35 +154,26 @@ impl Setup {
                     range_end: KEYS.1.into(),
                 }),
             };
-            let _: AuthRoleGrantPermissionResponse = member
-                .unary("/etcdserverpb.Auth/RoleGrantPermission", &grant)
-                .await?;
+            let _: AuthRoleGrantPermissionResponse =
+                member.unary("/etcdserverpb.Auth/RoleGrantPermission", &grant).await?;
             for name in ["root", USER] {
-                let grant = AuthUserGrantRoleRequest {
-                    user: name.to_owned(),
-                    role: name.to_owned(),
-                };
-                let _: AuthUserGrantRoleResponse = member
-                    .unary("/etcdserverpb.Auth/UserGrantRole", &grant)
-                    .await?;
+                let grant =
+                    AuthUserGrantRoleRequest { user: name.to_owned(), role: name.to_owned() };
+                let _: AuthUserGrantRoleResponse =
+                    member.unary("/etcdserverpb.Auth/UserGrantRole", &grant).await?;
             }
-            let _: AuthEnableResponse = member
-                .unary("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {})
-                .await?;
+            let _: AuthEnableResponse =
+                member.unary("/etcdserverpb.Auth/AuthEnable", &AuthEnableRequest {}).await?;
             for member in &mut members {
                 // The response shows that this member has applied the request above.
-                let _: AuthStatusResponse = member
-                    .unary("/etcdserverpb.Auth/AuthStatus", &AuthStatusRequest {})
-                    .await?;
+                let _: AuthStatusResponse =
+                    member.unary("/etcdserverpb.Auth/AuthStatus", &AuthStatusRequest {}).await?;
             }
             anyhow::Ok(())
         })?;
         let user = format!("{USER}:{USER}");
         self.client_flags.push(format!("--user={user}"));
-        let flags = connect::Flags {
-            user: Some(user),
-            ..connect::Flags::default()
-        };
+        let flags = connect::Flags { user: Some(user), ..connect::Flags::default() };
         self.access = Access::of(&flags, &connect::Variables::default())?;
         Ok(())
     }
@@ -217,16 +203,11 @@ fn issue(
 ) -> Result<(PathBuf, PathBuf)> {
     let mut params = params(name)?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![
-        ExtendedKeyUsagePurpose::ServerAuth,
-        ExtendedKeyUsagePurpose::ClientAuth,
-    ];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, authority)?;
-    let (cert_file, key_file) = (
-        dir.join(format!("{name}.pem")),
-        dir.join(format!("{name}.key")),
-    );
+    let (cert_file, key_file) = (dir.join(format!("{name}.pem")), dir.join(format!("{name}.key")));
     write(&cert_file, "CERTIFICATE", certificate.der())?;
     write(&key_file, "PRIVATE KEY", key.serialized_der())?;
     Ok((cert_file, key_file))

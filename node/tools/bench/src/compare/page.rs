@@ -12,21 +12,10 @@ use super::verdict::Line;
 const TABLES: [(&str, &[&str]); 7] = [
     (
         "The traffic of Kubernetes",
-        &[
-            CPU_PER_WRITE,
-            WRITE_P50,
-            WRITE_P99,
-            READ_P50,
-            READ_P99,
-            WATCH_P50,
-            WATCH_P99,
-        ],
+        &[CPU_PER_WRITE, WRITE_P50, WRITE_P99, READ_P50, READ_P99, WATCH_P50, WATCH_P99],
     ),
     ("Nodes that one core carries", &[NODES_PER_CORE]),
-    (
-        "Under an idle API server",
-        &[CPU_PER_SECOND, WRITTEN_PER_SECOND],
-    ),
+    ("Under an idle API server", &[CPU_PER_SECOND, WRITTEN_PER_SECOND]),
     ("Many watchers", &[CPU_PER_EVENT, WATCH_P50, WATCH_P99]),
     ("At full load", &[CPU, THROUGHPUT, P50, P99, WRITTEN]),
     ("At a fixed rate", &[CPU_AT_RATE, P50_AT_RATE, P99_AT_RATE]),
@@ -55,9 +44,7 @@ const LEGEND_ENTRY_WIDTH: f64 = 165.0;
 
 /// The medians of both programs and their ratios, with one line for each row.
 pub(crate) fn tables(machine: &[(&str, String)], rounds: usize, lines: &[Line]) -> String {
-    let machine = machine
-        .iter()
-        .map(|(name, value)| format!("{name} {value}"));
+    let machine = machine.iter().map(|(name, value)| format!("{name} {value}"));
     let mut text = format!(
         "Machine: {}.\nEach cell shows etcd → Quorate (ratio), as medians of {rounds} round(s).\n",
         machine.collect::<Vec<_>>().join(", ")
@@ -192,14 +179,8 @@ Each cell shows etcd → Quorate (ratio), as medians of 3 round(s).
             line("put", CPU_AT_RATE, 100.0, 200.0),
             line("range-s", CPU, 0.0, 1.0),
         ]);
-        assert!(
-            svg.contains(r##"width="62" height="14" fill="#1f6fb2""##),
-            "{svg}"
-        );
-        assert!(
-            svg.contains(r##"width="500" height="14" fill="#e08a1e""##),
-            "{svg}"
-        );
+        assert!(svg.contains(r##"width="62" height="14" fill="#1f6fb2""##), "{svg}");
+        assert!(svg.contains(r##"width="500" height="14" fill="#e08a1e""##), "{svg}");
         assert!(svg.contains("M360 72V"), "{svg}");
         assert!(!svg.contains("50.00x") && !svg.contains("inf"), "{svg}");
     }

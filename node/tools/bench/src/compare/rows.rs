@@ -73,21 +73,11 @@ pub(crate) const ROWS: &[Row] = &[
     Row {
         key: None,
         at_rate: true,
-        ..row(
-            "put",
-            "put, 100 connections, 1000 clients",
-            Mode::Plain,
-            PUT,
-        )
+        ..row("put", "put, 100 connections, 1000 clients", Mode::Plain, PUT)
     },
     Row {
         at_rate: true,
-        ..row(
-            "range-l",
-            "linearizable range of one key, same clients",
-            Mode::Plain,
-            RANGE,
-        )
+        ..row("range-l", "linearizable range of one key, same clients", Mode::Plain, RANGE)
     },
     Row {
         at_rate: true,
@@ -152,30 +142,15 @@ pub(crate) const ROWS: &[Row] = &[
     },
     row("put-tls", "put over TLS", Mode::Tls, PUT),
     row("range-tls", "linearizable range over TLS", Mode::Tls, RANGE),
-    row(
-        "put-mtls",
-        "put with client certificates",
-        Mode::MutualTls,
-        PUT,
-    ),
-    row(
-        "range-mtls",
-        "linearizable range with client certificates",
-        Mode::MutualTls,
-        RANGE,
-    ),
+    row("put-mtls", "put with client certificates", Mode::MutualTls, PUT),
+    row("range-mtls", "linearizable range with client certificates", Mode::MutualTls, RANGE),
     Row {
         without_auth: Some("put"),
         ..row("put-auth", "put by a user with a role", Mode::Auth, PUT)
     },
     Row {
         without_auth: Some("range-l"),
-        ..row(
-            "range-auth",
-            "linearizable range by a user with a role",
-            Mode::Auth,
-            RANGE,
-        )
+        ..row("range-auth", "linearizable range by a user with a role", Mode::Auth, RANGE)
     },
     Row {
         unit: Unit::Write,

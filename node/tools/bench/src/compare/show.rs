@@ -26,9 +26,8 @@ pub(crate) fn failures(rows: &[&'static Row], lines: &[Line], quorate: &Rounds) 
         if line.verdict == Verdict::Missed
             && let Some(target) = line.target
         {
-            let (name, bound) = target
-                .limit
-                .map_or(("target", target.goal), |limit| ("limit", limit));
+            let (name, bound) =
+                target.limit.map_or(("target", target.goal), |limit| ("limit", limit));
             let figure = match bound {
                 Bound::Microseconds(_) => format!("{:.2} µs, {name} {bound}", line.quorate.median),
                 _ => format!("{:.2}x etcd's, {name} {bound}x", line.ratio),
@@ -106,9 +105,7 @@ pub(crate) fn text(
                 Some(Bound::Microseconds(_)) => String::new(),
                 _ => format!("{:.2}x", line.ratio),
             },
-            &goal(line)
-                .map(|bound| bound.to_string())
-                .unwrap_or_default(),
+            &goal(line).map(|bound| bound.to_string()).unwrap_or_default(),
             &match limit(line) {
                 Some(limit) => format!("{} (limit {limit})", verdict(&line.verdict)),
                 None => verdict(&line.verdict),
@@ -121,14 +118,7 @@ pub(crate) fn text(
         let stages = samples.last().map_or(&[][..], |sample| &sample.stages);
         let stages = stages.iter().filter(|stage| stage.cpu_us >= STAGE_MIN_US);
         let stages: Vec<String> = stages
-            .map(|stage| {
-                format!(
-                    "{} {} ({:.2})",
-                    stage.name,
-                    short(stage.cpu_us),
-                    stage.wakes
-                )
-            })
+            .map(|stage| format!("{} {} ({:.2})", stage.name, short(stage.cpu_us), stage.wakes))
             .collect();
         text += &format!("{:<10} {}\n", row.name, stages.join("  "));
     }
@@ -169,18 +159,14 @@ pub(crate) fn json(
             })
         })
         .collect();
-    let stages = settings
-        .rows
-        .iter()
-        .zip(&quorate.full)
-        .map(|(row, samples)| {
-            let stages = samples.last().map_or(&[][..], |sample| &sample.stages);
-            let stages = stages.iter().map(|stage| {
-                let figures = json!({"cpu_us": stage.cpu_us, "wakes": stage.wakes});
-                (stage.name.clone(), figures)
-            });
-            (row.name.to_owned(), Value::Object(stages.collect()))
+    let stages = settings.rows.iter().zip(&quorate.full).map(|(row, samples)| {
+        let stages = samples.last().map_or(&[][..], |sample| &sample.stages);
+        let stages = stages.iter().map(|stage| {
+            let figures = json!({"cpu_us": stage.cpu_us, "wakes": stage.wakes});
+            (stage.name.clone(), figures)
         });
+        (row.name.to_owned(), Value::Object(stages.collect()))
+    });
     let stages: serde_json::Map<String, Value> = stages.collect();
     json!({
         "machine": machine,
@@ -213,11 +199,7 @@ fn verdict(verdict: &Verdict) -> String {
 }
 
 fn spread(spread: Spread) -> String {
-    let Spread {
-        median,
-        least,
-        most,
-    } = spread;
+    let Spread { median, least, most } = spread;
     format!("{} ({}–{})", short(median), short(least), short(most))
 }
 
@@ -235,35 +217,18 @@ pub(crate) fn machine(dir: &Path) -> Vec<(&'static str, String)> {
     let first = |file: &str, name: &str| {
         let text = fs::read_to_string(file).ok()?;
         let line = text.lines().find(|line| line.starts_with(name))?;
-        Some(
-            line.split_once(':')
-                .map_or(line, |(_, value)| value)
-                .trim()
-                .to_owned(),
-        )
+        Some(line.split_once(':').map_or(line, |(_, value)| value).trim().to_owned())
     };
     let unknown = || "unknown".to_owned();
     let cores =
         std::thread::available_parallelism().map_or_else(|_| unknown(), |cores| cores.to_string());
     vec![
-        (
-            "processor",
-            first("/proc/cpuinfo", "model name").unwrap_or_else(unknown),
-        ),
+        ("processor", first("/proc/cpuinfo", "model name").unwrap_or_else(unknown)),
         ("cores", cores),
-        (
-            "memory",
-            first("/proc/meminfo", "MemTotal").unwrap_or_else(unknown),
-        ),
-        (
-            "kernel",
-            first("/proc/sys/kernel/osrelease", "").unwrap_or_else(unknown),
-        ),
+        ("memory", first("/proc/meminfo", "MemTotal").unwrap_or_else(unknown)),
+        ("kernel", first("/proc/sys/kernel/osrelease", "").unwrap_or_else(unknown)),
         ("disk", filesystem(dir).unwrap_or_else(unknown)),
-        (
-            "load average",
-            first("/proc/loadavg", "").unwrap_or_else(unknown),
-        ),
+        ("load average", first("/proc/loadavg", "").unwrap_or_else(unknown)),
     ]
 }
 
@@ -278,7 +243,5 @@ fn filesystem(dir: &Path) -> Option<String> {
         dir.starts_with(point).then_some((point.len(), kind))
     });
     // Of several mounts on the same path, the last one is visible.
-    holding
-        .max_by_key(|(length, _)| *length)
-        .map(|(_, kind)| kind.to_owned())
+    holding.max_by_key(|(length, _)| *length).map(|(_, kind)| kind.to_owned())
 }

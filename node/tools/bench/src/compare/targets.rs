@@ -63,12 +63,7 @@ pub(crate) const fn target(
     goal: Bound,
     limit: Option<Bound>,
 ) -> Target {
-    Target {
-        row,
-        figure,
-        goal,
-        limit,
-    }
+    Target { row, figure, goal, limit }
 }
 
 impl Bound {
@@ -109,9 +104,7 @@ mod tests {
             unused.extend(names.map(|name| (row.name, name)));
         }
         for target in TARGETS {
-            let found = unused
-                .iter()
-                .position(|it| *it == (target.row, target.figure));
+            let found = unused.iter().position(|it| *it == (target.row, target.figure));
             unused.remove(found.unwrap_or_else(|| panic!("unknown or repeated: {target:?}")));
         }
     }

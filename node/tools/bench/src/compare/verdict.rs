@@ -56,20 +56,12 @@ impl Spread {
         } else {
             (values[middle - 1] + values[middle]) / 2.0
         };
-        Self {
-            median,
-            least: values[0],
-            most: values[values.len() - 1],
-        }
+        Self { median, least: values[0], most: values[values.len() - 1] }
     }
 
     /// The difference between maximum and minimum, relative to the median.
     pub(crate) fn relative_range(self) -> f64 {
-        if self.most == self.least {
-            0.0
-        } else {
-            (self.most - self.least) / self.median
-        }
+        if self.most == self.least { 0.0 } else { (self.most - self.least) / self.median }
     }
 }
 
@@ -133,14 +125,8 @@ fn line(
     doubt: Option<String>,
 ) -> Line {
     // Avoids 0 / 0.
-    let ratio = if quorate.median == etcd.median {
-        1.0
-    } else {
-        quorate.median / etcd.median
-    };
-    let target = targets
-        .iter()
-        .find(|it| (it.row, it.figure) == (row, figure));
+    let ratio = if quorate.median == etcd.median { 1.0 } else { quorate.median / etcd.median };
+    let target = targets.iter().find(|it| (it.row, it.figure) == (row, figure));
     let holds = |bound: Bound| bound.holds(ratio, quorate.median);
     let verdict = match (target, doubt) {
         (None, _) => Verdict::None,
@@ -149,24 +135,14 @@ fn line(
         (Some(target), None) if target.limit.is_some_and(holds) => Verdict::NotMetYet,
         (Some(_), None) => Verdict::Missed,
     };
-    Line {
-        row,
-        figure,
-        etcd,
-        quorate,
-        ratio,
-        target: target.copied(),
-        verdict,
-    }
+    Line { row, figure, etcd, quorate, ratio, target: target.copied(), verdict }
 }
 
 /// The reason why a figure that depends on other load on the machine is not evaluated, if there is
 /// one.
 fn inconclusive(etcd: Spread, rounds: usize) -> Option<String> {
     if rounds < ROUNDS_MIN {
-        return Some(format!(
-            "{rounds} round(s), at least {ROUNDS_MIN} are needed"
-        ));
+        return Some(format!("{rounds} round(s), at least {ROUNDS_MIN} are needed"));
     }
     (etcd.relative_range() > SPREAD_MAX).then(|| {
         format!(
@@ -216,19 +192,10 @@ mod tests {
     fn rounds(cpu: [f64; 3], per_second: [f64; 3], memory: f64) -> Rounds {
         Rounds {
             full: vec![
-                cpu.iter()
-                    .zip(per_second)
-                    .map(|(cpu, speed)| sample(*cpu, speed))
-                    .collect(),
+                cpu.iter().zip(per_second).map(|(cpu, speed)| sample(*cpu, speed)).collect(),
             ],
             rated: vec![Vec::new()],
-            memory: vec![
-                Memory {
-                    anonymous: memory,
-                    resident: memory
-                };
-                3
-            ],
+            memory: vec![Memory { anonymous: memory, resident: memory }; 3],
         }
     }
 
@@ -253,12 +220,7 @@ mod tests {
 
     #[test]
     fn a_goal_that_is_not_met_yet_fails_only_beyond_its_limit() {
-        let targets = [target(
-            "put",
-            CPU,
-            Bound::AtMost(0.2),
-            Some(Bound::AtMost(0.4)),
-        )];
+        let targets = [target("put", CPU, Bound::AtMost(0.2), Some(Bound::AtMost(0.4)))];
         let etcd = rounds([100.0; 3], [100.0; 3], 60e6);
         let judge = |cpu_us| {
             let quorate = rounds([cpu_us; 3], [100.0; 3], 60e6);
@@ -293,10 +255,7 @@ mod tests {
         assert!(
             matches!(verdict(&lines, "op/s"), Verdict::Inconclusive(why) if why.contains("differ by 40 %"))
         );
-        assert!(matches!(
-            verdict(&lines, "anonymous MB"),
-            Verdict::Inconclusive(_)
-        ));
+        assert!(matches!(verdict(&lines, "anonymous MB"), Verdict::Inconclusive(_)));
     }
 
     #[test]
@@ -321,10 +280,7 @@ mod tests {
             sample.p99 = p99;
         }
         let (lines, ended) = end(&varying, &good, true);
-        assert!(matches!(
-            verdict(&lines, "p99 ms"),
-            Verdict::Inconclusive(_)
-        ));
+        assert!(matches!(verdict(&lines, "p99 ms"), Verdict::Inconclusive(_)));
         assert_eq!(ended, Ok(()));
 
         // The memory target applies after the whole load, the CPU target always.
@@ -332,10 +288,7 @@ mod tests {
         let (_, ended) = end(&varying, &heavy, true);
         assert!(ended.is_err_and(|text| text.contains("anonymous MB")));
         let (lines, ended) = end(&varying, &heavy, false);
-        assert!(matches!(
-            verdict(&lines, "anonymous MB"),
-            Verdict::Inconclusive(_)
-        ));
+        assert!(matches!(verdict(&lines, "anonymous MB"), Verdict::Inconclusive(_)));
         assert_eq!(ended, Ok(()));
         let slow = rounds([90.0; 3], [200.0; 3], 10e6);
         let (_, ended) = end(&varying, &slow, false);
@@ -360,10 +313,7 @@ mod tests {
         };
         assert_eq!(verdict_of([20.5, 25.9, 21.8]), Verdict::Met);
         assert_eq!(verdict_of([21.5, 26.6, 22.1]), Verdict::Missed);
-        assert!(matches!(
-            verdict_of([20.5, 25.5, 23.0]),
-            Verdict::Inconclusive(_)
-        ));
+        assert!(matches!(verdict_of([20.5, 25.5, 23.0]), Verdict::Inconclusive(_)));
     }
 
     #[test]

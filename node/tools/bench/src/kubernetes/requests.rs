@@ -71,11 +71,7 @@ pub(super) fn update(object: Object, revision: i64, number: usize) -> TxnRequest
 
 /// A linearizable read.
 pub(super) fn get(object: Object) -> RangeRequest {
-    RangeRequest {
-        key: object.key(),
-        limit: 1,
-        ..Default::default()
-    }
+    RangeRequest { key: object.key(), limit: 1, ..Default::default() }
 }
 
 /// A watch of all objects of a resource, for the changes after `revision`.
@@ -90,7 +86,5 @@ pub(super) fn watch(resource: usize, revision: i64) -> WatchRequest {
         progress_notify: true,
         ..Default::default()
     };
-    WatchRequest {
-        request_union: Some(watch_request::RequestUnion::CreateRequest(create)),
-    }
+    WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) }
 }

@@ -147,12 +147,8 @@ mod tests {
 
     #[test]
     fn twenty_thousand_nodes_write_2100_times_a_second_at_random_moments() {
-        let traffic = Traffic {
-            nodes: 20_000,
-            writes: 21_000,
-            reads_per_write: 0.1,
-            compactions: 2,
-        };
+        let traffic =
+            Traffic { nodes: 20_000, writes: 21_000, reads_per_write: 0.1, compactions: 2 };
         let schedule = traffic.schedule();
         assert_eq!(schedule, traffic.schedule());
         let seconds = schedule.last().unwrap().at.as_secs_f64();

@@ -68,12 +68,8 @@ fn update(store: &Store, flags: &Flags) -> Result<()> {
 
 pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
     let term = store.status()?.raft_term;
-    let mut run = Maintenance {
-        store,
-        nodes: flags.nodes,
-        p99_ms_alone: f64::NAN,
-        figures: Vec::new(),
-    };
+    let mut run =
+        Maintenance { store, nodes: flags.nodes, p99_ms_alone: f64::NAN, figures: Vec::new() };
     let baseline = BASELINE.mul_f64((flags.keys as f64 / 1e6).min(1.0));
     let alone = run.step("traffic alone", &[], || {
         std::thread::sleep(baseline);
@@ -81,16 +77,10 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
     });
     run.p99_ms_alone = alone?.0;
     run.step("hash", &[], || {
-        store.download(
-            "/etcdserverpb.Maintenance/HashKV",
-            &pb::HashKvRequest::default(),
-        )
+        store.download("/etcdserverpb.Maintenance/HashKV", &pb::HashKvRequest::default())
     })?;
     run.step("snapshot", &[Limit::P99, Limit::Memory], || {
-        store.download(
-            "/etcdserverpb.Maintenance/Snapshot",
-            &pb::SnapshotRequest {},
-        )
+        store.download("/etcdserverpb.Maintenance/Snapshot", &pb::SnapshotRequest {})
     })?;
     if let Some(program) = &flags.backup_program {
         let (_, backup) = run.step("backup", &[], || Backup::save(program, store))?;
@@ -100,10 +90,7 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
         store.add_learner(flags.learner_dir.as_deref(), flags.nice_learner)
     })?;
     run.step("defragmentation", &[], || {
-        store.download(
-            "/etcdserverpb.Maintenance/Defragment",
-            &pb::DefragmentRequest {},
-        )
+        store.download("/etcdserverpb.Maintenance/Defragment", &pb::DefragmentRequest {})
     })?;
     store.announce("deleting two thirds of the keys");
     store.in_transactions(flags.keys / 3 * 2, TXN_OPERATIONS as u64, &|number| {
@@ -134,8 +121,7 @@ pub(super) fn maintenance(store: &Store, flags: &Flags) -> Result<Vec<Figure>> {
         })?;
     }
     let elections = store.status()?.raft_term.saturating_sub(term) as f64;
-    run.figures
-        .push(Figure::new("elections", elections, Goal::AtMost(0.0)));
+    run.figures.push(Figure::new("elections", elections, Goal::AtMost(0.0)));
     Ok(run.figures)
 }
 
@@ -184,11 +170,8 @@ impl Maintenance<'_> {
             Ok(outcome) => {
                 let (_, writes) = &outcome.kinds[kubernetes::WRITE];
                 let (_, reads) = &outcome.kinds[kubernetes::READ];
-                [
-                    writes.value_at_quantile(0.99),
-                    writes.max().max(reads.max()),
-                ]
-                .map(|ns| ns as f64 / 1e6)
+                [writes.value_at_quantile(0.99), writes.max().max(reads.max())]
+                    .map(|ns| ns as f64 / 1e6)
             }
             Err(error) => {
                 ensure!(!self.figures.is_empty(), error);
@@ -197,23 +180,12 @@ impl Maintenance<'_> {
             }
         };
         let mut add = |what: &str, value, goal| {
-            self.figures
-                .push(Figure::new(format!("{name}: {what}"), value, goal));
+            self.figures.push(Figure::new(format!("{name}: {what}"), value, goal));
         };
         add("duration, s", took.as_secs_f64(), Goal::None);
-        let p99_goal = limits
-            .contains(&Limit::P99)
-            .then_some(2.0 * self.p99_ms_alone);
-        add(
-            "p99 of writes, ms",
-            p99_ms,
-            p99_goal.map_or(Goal::None, Goal::AtMost),
-        );
-        add(
-            "slowest request, ms",
-            slowest_ms,
-            Goal::AtMost(HEARTBEAT_MS),
-        );
+        let p99_goal = limits.contains(&Limit::P99).then_some(2.0 * self.p99_ms_alone);
+        add("p99 of writes, ms", p99_ms, p99_goal.map_or(Goal::None, Goal::AtMost));
+        add("slowest request, ms", slowest_ms, Goal::AtMost(HEARTBEAT_MS));
         if limits.contains(&Limit::Memory) {
             add("additional memory, MB", memory, Goal::AtMost(SENDER_MB));
         }

@@ -40,22 +40,14 @@ fn watchers(store: &Store, many: u64) -> Result<[Figure; 3]> {
                 let put = store::put(number * WATCHERS_PER_STREAM, &Bytes::new(), 0);
                 let _: pb::PutResponse = connections[0].unary(PUT, &put).await?;
                 let response: pb::WatchResponse = stream.next().await?.context("a stream ended")?;
-                ensure!(
-                    response.events.len() == 1,
-                    "expected one event, received {response:?}"
-                );
+                ensure!(response.events.len() == 1, "expected one event, received {response:?}");
             }
             Ok::<_, anyhow::Error>(())
         })?;
         store.wait("the watchers are gone", || {
             let (endpoint, security) = (store.endpoint(), client::Security::default());
-            let metrics = store
-                .runtime
-                .block_on(client::metrics(&endpoint, &security))?;
-            Ok(metrics
-                .body
-                .lines()
-                .any(|it| it == "etcd_debugging_mvcc_watcher_total 0"))
+            let metrics = store.runtime.block_on(client::metrics(&endpoint, &security))?;
+            Ok(metrics.body.lines().any(|it| it == "etcd_debugging_mvcc_watcher_total 0"))
         })
     })
 }
@@ -72,11 +64,7 @@ async fn watch(mut connection: Connection, number: u64) -> Result<Exchange> {
     }
     for _ in 0..WATCHERS_PER_STREAM {
         let response: pb::WatchResponse = stream.next().await?.context("a stream ended")?;
-        ensure!(
-            !response.canceled,
-            "a watcher was not created: {}",
-            response.cancel_reason
-        );
+        ensure!(!response.canceled, "a watcher was not created: {}", response.cancel_reason);
     }
     Ok(stream)
 }
@@ -91,21 +79,12 @@ fn leases(store: &Store, many: u64) -> Result<[Figure; 3]> {
         store.load(PUT, count, 100, &mut |number| {
             framed(&store::put(number, &Bytes::new(), id(number)))
         })?;
-        store.load(
-            "/etcdserverpb.Lease/LeaseKeepAlive",
-            count,
-            100,
-            &mut |number| framed(&pb::LeaseKeepAliveRequest { id: id(number) }),
-        )?;
-        let all: pb::LeaseLeasesResponse = store.call(
-            "/etcdserverpb.Lease/LeaseLeases",
-            &pb::LeaseLeasesRequest {},
-        )?;
-        ensure!(
-            all.leases.len() as u64 == count,
-            "{} leases are listed",
-            all.leases.len()
-        );
+        store.load("/etcdserverpb.Lease/LeaseKeepAlive", count, 100, &mut |number| {
+            framed(&pb::LeaseKeepAliveRequest { id: id(number) })
+        })?;
+        let all: pb::LeaseLeasesResponse =
+            store.call("/etcdserverpb.Lease/LeaseLeases", &pb::LeaseLeasesRequest {})?;
+        ensure!(all.leases.len() as u64 == count, "{} leases are listed", all.leases.len());
         Ok(())
     })
 }
@@ -118,27 +97,18 @@ fn expiry(store: &Store, many: u64) -> Result<[Figure; 3]> {
     store.fill(count, VALUE_BYTES, id)?;
     measure(store, &format!("a lease with {count} keys expires"), || {
         store.wait("the lease has expired", || {
-            Ok(store
-                .call::<pb::RangeResponse>(RANGE, &store::get(0))?
-                .count
-                == 0)
+            Ok(store.call::<pb::RangeResponse>(RANGE, &store::get(0))?.count == 0)
         })
     })
 }
 
 fn list(store: &Store, many: u64) -> Result<[Figure; 3]> {
     store.fill(many, VALUE_BYTES, 0)?;
-    let all = pb::RangeRequest {
-        key: PREFIX.into(),
-        range_end: PREFIX_END.into(),
-        ..Default::default()
-    };
+    let all =
+        pb::RangeRequest { key: PREFIX.into(), range_end: PREFIX_END.into(), ..Default::default() };
     measure(store, &format!("a list of {many} keys"), || {
         let bytes = store.download(RANGE, &all)?;
-        ensure!(
-            bytes > many * VALUE_BYTES as u64,
-            "the list has only {bytes} bytes"
-        );
+        ensure!(bytes > many * VALUE_BYTES as u64, "the list has only {bytes} bytes");
         Ok(())
     })
 }
@@ -150,33 +120,21 @@ fn measure(store: &Store, name: &str, work: impl FnOnce() -> Result<()>) -> Resu
         let other = scope.spawn(|| load::runtime()?.block_on(slowest_put(&endpoint, &is_done)));
         let result = store.with_memory(work);
         is_done.store(true, Ordering::Relaxed);
-        (
-            result,
-            other
-                .join()
-                .unwrap_or_else(|_| Err(anyhow!("the other client has panicked"))),
-        )
+        (result, other.join().unwrap_or_else(|_| Err(anyhow!("the other client has panicked"))))
     });
     result?;
     let figure = |what: &str, value, goal| Figure::new(format!("{name}: {what}"), value, goal);
     Ok([
         figure("duration, s", began.elapsed().as_secs_f64(), Goal::None),
         figure("most memory, MB", memory, Goal::Ratio(0.3)),
-        figure(
-            "slowest put, ms",
-            slowest?.as_secs_f64() * 1e3,
-            Goal::AtMost(HEARTBEAT_MS),
-        ),
+        figure("slowest put, ms", slowest?.as_secs_f64() * 1e3, Goal::AtMost(HEARTBEAT_MS)),
     ])
 }
 
 /// Another client, which writes one key again and again.
 async fn slowest_put(endpoint: &str, is_done: &AtomicBool) -> Result<Duration> {
     let mut connection = Connection::open(endpoint).await?;
-    let put = pb::PutRequest {
-        key: "/bench/size/other".into(),
-        ..Default::default()
-    };
+    let put = pb::PutRequest { key: "/bench/size/other".into(), ..Default::default() };
     let mut slowest = Duration::ZERO;
     while slowest.is_zero() || !is_done.load(Ordering::Relaxed) {
         let began = Instant::now();

@@ -65,14 +65,8 @@ impl Store {
                 member.flags.push(flag);
             }
         }
-        let mut store = Store {
-            side,
-            runtime: load::runtime()?,
-            cluster,
-            options,
-            _dir: dir,
-            _logs: logs,
-        };
+        let mut store =
+            Store { side, runtime: load::runtime()?, cluster, options, _dir: dir, _logs: logs };
         store.start()?;
         Ok(store)
     }
@@ -121,20 +115,12 @@ impl Store {
         clients: usize,
         request: &mut dyn FnMut(u64) -> Bytes,
     ) -> Result<()> {
-        let plan = Plan {
-            clients,
-            total,
-            ..self.plan()
-        };
+        let plan = Plan { clients, total, ..self.plan() };
         let workload = Workload {
             name: "write",
             methods: &[method],
             kinds: &["write"],
-            next: &mut |number, _| Call {
-                method: 0,
-                kind: 0,
-                request: request(number),
-            },
+            next: &mut |number, _| Call { method: 0, kind: 0, request: request(number) },
         };
         match load::run(&plan, workload, true)?.errors.pop_first() {
             Some((error, count)) => bail!("{count} calls of {method} failed: {error}"),
@@ -159,18 +145,13 @@ impl Store {
         let (base, new) = (self.options.base_port, self.options.members as u16);
         let endpoint = |member: u16| format!("127.0.0.1:{}", base + 2 * member);
         let peer = |member: u16| format!("http://127.0.0.1:{}", base + 2 * member + 1);
-        let request = pb::MemberAddRequest {
-            peer_urls: vec![peer(new)],
-            is_learner: true,
-        };
+        let request = pb::MemberAddRequest { peer_urls: vec![peer(new)], is_learner: true };
         let added: pb::MemberAddResponse =
             self.call("/etcdserverpb.Cluster/MemberAdd", &request)?;
         let parent = parent.unwrap_or(&self.options.dir);
         let dir = TemporaryDir(parent.join(format!("learner-{}", std::process::id())));
         let name = |member: u16| format!("m{}", member + 1);
-        let all: Vec<_> = (0..=new)
-            .map(|it| format!("{}={}", name(it), peer(it)))
-            .collect();
+        let all: Vec<_> = (0..=new).map(|it| format!("{}={}", name(it), peer(it))).collect();
         let mut flags = vec![
             format!("--name={}", name(new)),
             format!("--data-dir={}", dir.0.display()),
@@ -214,20 +195,13 @@ impl Store {
 
     /// Runs `work`, and returns the most anonymous memory that a member had meanwhile, in MB.
     pub(super) fn with_memory<T>(&self, work: impl FnOnce() -> T) -> (T, f64) {
-        let pids: Vec<_> = self
-            .cluster
-            .members
-            .iter()
-            .filter_map(Member::pid)
-            .collect();
+        let pids: Vec<_> = self.cluster.members.iter().filter_map(Member::pid).collect();
         let (running, ended) = mpsc::channel::<()>();
         std::thread::scope(|scope| {
             let sampler = scope.spawn(move || {
                 let mut most = 0;
                 loop {
-                    let samples = pids
-                        .iter()
-                        .filter_map(|it| proc::memory(&it.to_string()).ok());
+                    let samples = pids.iter().filter_map(|it| proc::memory(&it.to_string()).ok());
                     most = samples.fold(most, |most, (anonymous, _)| most.max(anonymous));
                     if ended.recv_timeout(4 * POLL) != Err(RecvTimeoutError::Timeout) {
                         return most as f64 / 1e6;
@@ -243,10 +217,7 @@ impl Store {
     pub(super) fn wait(&self, what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
         let began = Instant::now();
         while !is_done()? {
-            ensure!(
-                began.elapsed() < STEP_TIMEOUT,
-                "waited {STEP_TIMEOUT:?} until {what}"
-            );
+            ensure!(began.elapsed() < STEP_TIMEOUT, "waited {STEP_TIMEOUT:?} until {what}");
             std::thread::sleep(4 * POLL);
         }
         Ok(())
@@ -257,11 +228,7 @@ impl Store {
     }
 
     fn status_of(&self, endpoint: &str) -> Result<pb::StatusResponse> {
-        self.call_at(
-            endpoint,
-            "/etcdserverpb.Maintenance/Status",
-            &pb::StatusRequest {},
-        )
+        self.call_at(endpoint, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest {})
     }
 
     /// Calls the first member.
@@ -330,17 +297,9 @@ pub(super) fn key(number: u64) -> Bytes {
 }
 
 pub(super) fn get(number: u64) -> pb::RangeRequest {
-    pb::RangeRequest {
-        key: key(number),
-        ..Default::default()
-    }
+    pb::RangeRequest { key: key(number), ..Default::default() }
 }
 
 pub(super) fn put(number: u64, value: &Bytes, lease: i64) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key(number),
-        value: value.clone(),
-        lease,
-        ..Default::default()
-    }
+    pb::PutRequest { key: key(number), value: value.clone(), lease, ..Default::default() }
 }

@@ -71,10 +71,7 @@ async fn ask(endpoint: &str, target: &Target) -> Result<Access, Error> {
 
     let request = pb::AuthRoleListRequest::default();
     let path = "/etcdserverpb.Auth/RoleList";
-    let roles = match connection
-        .unary::<pb::AuthRoleListResponse>(path, &request)
-        .await
-    {
+    let roles = match connection.unary::<pb::AuthRoleListResponse>(path, &request).await {
         Ok(response) => Some(response.roles),
         Err(error) if Cause::of(&error) == Cause::PermissionDenied => None,
         // A certificate without a common name.
@@ -93,16 +90,10 @@ async fn ask(endpoint: &str, target: &Target) -> Result<Access, Error> {
 async fn is_enabled(connection: &mut Connection) -> Result<bool, Error> {
     let request = pb::AuthStatusRequest::default();
     let path = "/etcdserverpb.Auth/AuthStatus";
-    match connection
-        .unary::<pb::AuthStatusResponse>(path, &request)
-        .await
-    {
+    match connection.unary::<pb::AuthStatusResponse>(path, &request).await {
         Ok(status) => Ok(status.enabled),
         Err(error) if Cause::of(&error).is_denial() => Ok(true),
-        Err(Error::Status {
-            code: UNIMPLEMENTED,
-            ..
-        }) => Ok(false),
+        Err(Error::Status { code: UNIMPLEMENTED, .. }) => Ok(false),
         Err(error) => Err(error),
     }
 }
@@ -118,9 +109,7 @@ fn kind(token: &str) -> Token {
         let is_rsa = matches!(header["alg"].as_str()?.get(..2)?, "RS" | "PS");
         is_rsa.then_some(URL_SAFE_NO_PAD.decode(signature).ok()?.len() * 8)
     };
-    Token::Jwt {
-        rsa_bits: rsa_bits(),
-    }
+    Token::Jwt { rsa_bits: rsa_bits() }
 }
 
 #[cfg(test)]
@@ -131,10 +120,7 @@ mod tests {
     fn a_token_shows_its_type_and_the_size_of_an_rsa_key() {
         let jwt = |method: &str, bytes: usize| {
             let header = URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"{method}"}}"#));
-            kind(&format!(
-                "{header}.e30.{}",
-                URL_SAFE_NO_PAD.encode(vec![7; bytes])
-            ))
+            kind(&format!("{header}.e30.{}", URL_SAFE_NO_PAD.encode(vec![7; bytes])))
         };
         let with = |rsa_bits| Token::Jwt { rsa_bits };
         assert_eq!(kind("wXyZabcdEFGHijkl.17"), Token::Simple);

@@ -50,11 +50,7 @@ impl Clients {
             }
             Err(Unanswered { failure, .. }) => Err(Failure::Unreachable(failure.reason())),
         };
-        Endpoint {
-            url,
-            is_given,
-            answer,
-        }
+        Endpoint { url, is_given, answer }
     }
 
     /// A port that serves only gRPC has no pages; the rules report what is unknown then.
@@ -76,10 +72,10 @@ impl Clients {
 
 fn status(answer: Answer) -> Status {
     let bytes = |size: i64| u64::try_from(size).unwrap_or(0);
-    let alarms = answer.alarms.into_iter().map(|alarm| Alarm {
-        member: MemberId(alarm.member),
-        kind: alarm.kind,
-    });
+    let alarms = answer
+        .alarms
+        .into_iter()
+        .map(|alarm| Alarm { member: MemberId(alarm.member), kind: alarm.kind });
     let members = answer.members.into_iter().map(|member| Listed {
         id: MemberId(member.id),
         name: member.name,

@@ -52,10 +52,7 @@ impl Flags {
 /// # Errors
 /// A member would not start with one of the files.
 pub(super) fn read(flags: Flags) -> Result<Prepared> {
-    let files = flags
-        .peer_cert_file
-        .clone()
-        .zip(flags.peer_key_file.clone());
+    let files = flags.peer_cert_file.clone().zip(flags.peer_key_file.clone());
     let settings = Settings {
         certificate: files.map(|(cert, key)| KeyPairFiles { cert, key }),
         trusted_ca_file: flags.peer_trusted_ca_file.clone(),
@@ -64,10 +61,7 @@ pub(super) fn read(flags: Flags) -> Result<Prepared> {
     let verifying = Connector::new(settings.clone(), Protocols::Http1);
     let checked = verifying.check();
     checked.context("--peer-cert-file, --peer-key-file and --peer-trusted-ca-file")?;
-    let trusting = Settings {
-        skip_server_verification: true,
-        ..settings
-    };
+    let trusting = Settings { skip_server_verification: true, ..settings };
     let dialer = Dialer {
         trusting: Connector::new(trusting, Protocols::Http1),
         verifying: flags.has_files().then_some(verifying),
@@ -95,13 +89,9 @@ fn certificate(path: &Path, flags: &Flags) -> Result<NewCertificate> {
     let found = chain.split_first();
     let (leaf, others) = found.with_context(|| format!("{} has no certificate", path.display()))?;
     let urls = flags.initial_advertise_peer_urls.iter();
-    let hosts = urls
-        .filter(|url| url.starts_with("https://"))
-        .map(|url| host(url));
+    let hosts = urls.filter(|url| url.starts_with("https://")).map(|url| host(url));
     let wrong = hosts.filter(|host| !leaf.is_valid_for(host));
-    let mut problems: Vec<String> = wrong
-        .map(|host| format!("is not valid for {host}"))
-        .collect();
+    let mut problems: Vec<String> = wrong.map(|host| format!("is not valid for {host}")).collect();
     let mut authorities_not_after_s = None;
     if let Some(path) = &flags.peer_trusted_ca_file {
         let authorities = certificates(path)?;
@@ -115,19 +105,13 @@ fn certificate(path: &Path, flags: &Flags) -> Result<NewCertificate> {
             Ok(()) => {}
         }
     }
-    Ok(NewCertificate {
-        not_after_s: leaf.not_after(),
-        authorities_not_after_s,
-        problems,
-    })
+    Ok(NewCertificate { not_after_s: leaf.not_after(), authorities_not_after_s, problems })
 }
 
 fn certificates(path: &Path) -> Result<Vec<Certificate>> {
     let file = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let blocks = Pem::parse(&file).blocks.into_iter();
-    Ok(blocks
-        .filter_map(|block| Certificate::parse(&block.der).ok())
-        .collect())
+    Ok(blocks.filter_map(|block| Certificate::parse(&block.der).ok()).collect())
 }
 
 fn peer_url(text: &str) -> Result<String, &'static str> {

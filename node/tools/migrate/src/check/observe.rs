@@ -41,11 +41,7 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
 
     let mut known = BTreeSet::new();
     let given = target.cluster.endpoints.iter().map(|endpoint| {
-        if endpoint.contains("://") {
-            endpoint.clone()
-        } else {
-            format!("http://{endpoint}")
-        }
+        if endpoint.contains("://") { endpoint.clone() } else { format!("http://{endpoint}") }
     });
     let given: Vec<String> = given.filter(|url| known.insert(url.clone())).collect();
     observed.access = access::find(&target.cluster, timeout).await;
@@ -53,11 +49,7 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
         return Ok(observed);
     }
 
-    let clients = Clients {
-        cluster: target.cluster,
-        timeout,
-        review: target.review,
-    };
+    let clients = Clients { cluster: target.cluster, timeout, review: target.review };
     observed.endpoints = each(given, |url| clients.clone().query(url, true)).await;
 
     let answers = observed.endpoints.iter();
@@ -110,8 +102,5 @@ async fn disk(path: PathBuf, timeout: Duration) -> Result<Disk> {
     let read = tokio::task::spawn_blocking(move || platform::free_bytes(&path));
     let read = tokio::time::timeout(timeout, read).await;
     let free_bytes = read.with_context(failed)??.with_context(failed)?;
-    Ok(Disk {
-        path: shown,
-        free_bytes,
-    })
+    Ok(Disk { path: shown, free_bytes })
 }

@@ -93,9 +93,7 @@ async fn get(
     let unreachable = |error: io::Error| PeerReply::Unreachable(error.to_string());
     let socket = connect(peer, timeout).await.map_err(unreachable)?;
     if !is_tls(peer) {
-        return Page::get_start(socket, &peer.url, path, BODY_BYTES_MAX)
-            .await
-            .map_err(unreachable);
+        return Page::get_start(socket, &peer.url, path, BODY_BYTES_MAX).await.map_err(unreachable);
     }
     let handshake = dialer.trusting.connect(host(&peer.url), socket).await;
     let stream = handshake.map_err(|error| {
@@ -136,10 +134,7 @@ async fn connect(peer: &mut Peer, timeout: Duration) -> io::Result<TcpStream> {
     };
     let (socket, took) = tokio::task::spawn_blocking(connect).await??;
     let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-    peer.round_trip_us = Some(
-        peer.round_trip_us
-            .map_or(took_us, |least| least.min(took_us)),
-    );
+    peer.round_trip_us = Some(peer.round_trip_us.map_or(took_us, |least| least.min(took_us)));
     socket.set_nonblocking(true)?;
     TcpStream::from_std(socket)
 }

@@ -31,10 +31,7 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "quotaBytes": statuses().map(|status| status.quota_bytes).max(),
     });
     // The operator compares the size with that of its volumes.
-    let findings = report
-        .findings
-        .iter()
-        .filter(|it| it.code != Code::DiskUnchecked);
+    let findings = report.findings.iter().filter(|it| it.code != Code::DiskUnchecked);
     let mut kept = Vec::new();
     for finding in findings {
         let names = cluster.into_iter().flat_map(|cluster| {

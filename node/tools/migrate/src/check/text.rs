@@ -36,21 +36,9 @@ fn summary(cluster: &Cluster, observed: &Observed, text: &mut String) {
         _ => "unknown",
     };
     let version = version.as_deref().unwrap_or("unknown");
-    let _ = writeln!(
-        text,
-        "cluster {:x}, version {version}, auth {auth}\n",
-        cluster.id
-    );
-    let head = [
-        "member",
-        "name",
-        "role",
-        "program",
-        "database",
-        "quota",
-        "peer URLs",
-        "round trip",
-    ];
+    let _ = writeln!(text, "cluster {:x}, version {version}, auth {auth}\n", cluster.id);
+    let head =
+        ["member", "name", "role", "program", "database", "quota", "peer URLs", "round trip"];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(cluster.members.iter().map(|member| row(member, cluster)));
     explain::columns(&rows, text);
@@ -79,9 +67,7 @@ fn row(member: &Member, cluster: &Cluster) -> [String; 8] {
             Err(_) => Some("none".to_owned()),
         }),
         Some(listed.peer_urls.join(",")),
-        member
-            .round_trip_us
-            .map(|us| format!("{:.1} ms", us as f64 / 1e3)),
+        member.round_trip_us.map(|us| format!("{:.1} ms", us as f64 / 1e3)),
     ];
     cells.map(|cell| printable(cell.as_deref().unwrap_or("-"), CELL_CHARACTERS_MAX))
 }
@@ -92,11 +78,7 @@ fn finding(number: usize, finding: &Finding, report: &Report, text: &mut String)
     if let Some(method) = code.method().filter(|_| report.methods.len() > 1) {
         let _ = write!(head, " ({} only)", method.as_str());
     }
-    if let Some(cluster) = report
-        .cluster
-        .as_ref()
-        .filter(|_| !finding.members.is_empty())
-    {
+    if let Some(cluster) = report.cluster.as_ref().filter(|_| !finding.members.is_empty()) {
         let names: Vec<String> = finding.members.iter().map(|id| cluster.name(*id)).collect();
         let _ = write!(head, ": {}", names.join(", "));
     }
@@ -174,10 +156,7 @@ mod tests {
     #[test]
     fn text_from_the_cluster_cannot_control_the_terminal() {
         let text = "\"\u{e9}\"\n\u{1b}[2J\u{9b}\u{202e}";
-        assert_eq!(
-            printable(text, 20),
-            "\"\u{e9}\"\\n\\u{1b}[2J\\u{9b}\\u{202e}"
-        );
+        assert_eq!(printable(text, 20), "\"\u{e9}\"\\n\\u{1b}[2J\\u{9b}\\u{202e}");
         assert_eq!(printable("abc", 3), "abc");
         assert_eq!(printable("abcd", 3), "abc…");
     }

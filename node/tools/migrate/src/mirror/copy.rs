@@ -49,11 +49,7 @@ impl Interruption {
 
 /// For the errors of the local database.
 fn fatal(error: impl Into<anyhow::Error>) -> Interruption {
-    Interruption::Fatal(
-        error
-            .into()
-            .context("the database of the mirror has failed"),
-    )
+    Interruption::Fatal(error.into().context("the database of the mirror has failed"))
 }
 
 pub(super) struct Copy {
@@ -82,23 +78,16 @@ impl Copy {
         // The member has applied that status after this.
         member.revision()?;
         let file = directory.prepare().map_err(fatal)?;
-        note(format_args!(
-            "receiving a snapshot from {}",
-            member.endpoint
-        ));
+        note(format_args!("receiving a snapshot from {}", member.endpoint));
         let (_, written) = member.save_snapshot(&file, |_, _| ())?;
         // Otherwise the switch would wait for these writes.
-        std::fs::File::open(&file)
-            .and_then(|file| file.sync_all())
-            .map_err(fatal)?;
+        std::fs::File::open(&file).and_then(|file| file.sync_all()).map_err(fatal)?;
         let database = Database::open_any(&file, written.arrived).map_err(fatal)?;
         let mut leases = BTreeSet::new();
-        let scanned = database
-            .writer
-            .scan(Bucket::Lease, &[0], None, &mut |key, _| {
-                leases.extend(key.try_into().map(i64::from_be_bytes));
-                ControlFlow::Continue(())
-            });
+        let scanned = database.writer.scan(Bucket::Lease, &[0], None, &mut |key, _| {
+            leases.extend(key.try_into().map(i64::from_be_bytes));
+            ControlFlow::Continue(())
+        });
         scanned.map_err(fatal)?;
         Ok(Copy {
             database,
@@ -127,11 +116,7 @@ impl Copy {
             self.database.commit().map_err(fatal)?;
             self.uncommitted_bytes = 0;
         }
-        let wait = if self.is_compacting {
-            Duration::ZERO
-        } else {
-            wait
-        };
+        let wait = if self.is_compacting { Duration::ZERO } else { wait };
         let Some((response, _)) = watch.next((Instant::now() + wait).into())? else {
             return Ok(false);
         };
@@ -145,10 +130,7 @@ impl Copy {
             return Err(anyhow!("the member ended the watch: {}", response.cancel_reason).into());
         }
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        for events in response
-            .events
-            .chunk_by(|a, b| revision_of(a) == revision_of(b))
-        {
+        for events in response.events.chunk_by(|a, b| revision_of(a) == revision_of(b)) {
             let revision = revision_of(&events[0]);
             if !self.database.apply(revision, events).map_err(fatal)? {
                 let why = format!("revision {revision} of the source does not continue the mirror");
@@ -202,10 +184,7 @@ impl Copy {
             self.compact(expected.compact_revision)?;
             // For the revision of a compaction, the hash would be that from before it.
             let is_current = revision == self.database.mvcc.revision();
-            let found = self
-                .database
-                .mvcc
-                .hash_by_revision(if is_current { 0 } else { revision });
+            let found = self.database.mvcc.hash_by_revision(if is_current { 0 } else { revision });
             match found.map(|(found, _)| found.hash) {
                 Ok(hash) if hash == expected.hash => {
                     self.was_equal = true;
@@ -220,9 +199,7 @@ impl Copy {
             }
         }
         if self.was_equal {
-            return Err(Interruption::Outdated(format!(
-                "the mirror has {difference}"
-            )));
+            return Err(Interruption::Outdated(format!("the mirror has {difference}")));
         }
         Err(Interruption::Fatal(anyhow!(
             "the mirror has {difference}; compare the members of the source with `etcdctl endpoint hashkv --cluster`"
@@ -262,16 +239,8 @@ impl Copy {
         let writer = &mut self.database.writer;
         for (id, ttl) in source::granted(member, &due)? {
             let remaining_ttl = 0;
-            let lease = Lease {
-                id,
-                ttl,
-                remaining_ttl,
-            };
-            writer.put(
-                Bucket::Lease,
-                &id.to_be_bytes(),
-                lease.encode_to_vec().into(),
-            );
+            let lease = Lease { id, ttl, remaining_ttl };
+            writer.put(Bucket::Lease, &id.to_be_bytes(), lease.encode_to_vec().into());
             self.leases.insert(id);
             self.uncommitted_bytes += size_of::<Lease>();
         }

@@ -79,17 +79,10 @@ pub(super) fn auth(member: &Member) -> Result<Auth> {
 
 /// The hash of the member's current revision, which is in the header.
 pub(super) fn hash(member: &Member) -> Result<(pb::HashKvResponse, i64)> {
-    let (path, request) = (
-        "/etcdserverpb.Maintenance/HashKV",
-        pb::HashKvRequest { revision: 0 },
-    );
+    let (path, request) = ("/etcdserverpb.Maintenance/HashKV", pb::HashKvRequest { revision: 0 });
     let hash: pb::HashKvResponse = call(member, path, &request, HASH_TIMEOUT)??;
     let header = hash.header.as_ref().context("the hash has no header")?;
-    let revision = if hash.hash_revision > 0 {
-        hash.hash_revision
-    } else {
-        header.revision
-    };
+    let revision = if hash.hash_revision > 0 { hash.hash_revision } else { header.revision };
     Ok((hash, revision))
 }
 
@@ -139,9 +132,7 @@ pub(super) fn granted(member: &Member, ids: &[i64]) -> Result<Vec<(i64, i64)>> {
             tokio::spawn(async move {
                 let request = pb::LeaseTimeToLiveRequest { id, keys: false };
                 let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-                member
-                    .unary::<pb::LeaseTimeToLiveResponse>(path, &request)
-                    .await
+                member.unary::<pb::LeaseTimeToLiveResponse>(path, &request).await
             })
         });
         for query in queries.collect::<Vec<_>>() {
@@ -163,10 +154,7 @@ pub(super) fn free_alarm(member: &Member) -> Result<Option<u64>> {
 /// The alarm makes every member reject puts and new leases, but no deletions. etcd 3.4 still accepts
 /// a put in a nested transaction.
 pub(super) fn set_alarm(member: &Member, member_id: u64, action: AlarmAction) -> Result<()> {
-    let request = pb::AlarmRequest {
-        action: action.into(),
-        member_id,
-        alarm: pb::AlarmType::Nospace.into(),
-    };
+    let request =
+        pb::AlarmRequest { action: action.into(), member_id, alarm: pb::AlarmType::Nospace.into() };
     unary::<pb::AlarmResponse>(member, "/etcdserverpb.Maintenance/Alarm", &request).map(drop)
 }

@@ -14,10 +14,7 @@ const NOW: u64 = 1_900_000_000;
 
 fn days(from: i64, until: i64) -> Period {
     let at = |days: i64| NOW.saturating_add_signed(days * DAY.cast_signed());
-    Period {
-        now_s: at(from),
-        lifetime_s: at(until) - at(from),
-    }
+    Period { now_s: at(from), lifetime_s: at(until) - at(from) }
 }
 
 fn signed(issuer: &KeyPair, mut params: CertificateParams, period: Period) -> KeyPair {
@@ -62,10 +59,7 @@ fn a_key_of_another_certificate_is_rejected_in_every_form() {
     for form in ["sec1", "pkcs1"] {
         let with = |key: String| {
             let certificate = read(format!("{form}.pem"));
-            verdict(&(
-                KeyPair { certificate, key },
-                read("authority.pem".to_owned()),
-            ))
+            verdict(&(KeyPair { certificate, key }, read("authority.pem".to_owned())))
         };
         assert_eq!(with(read(format!("{form}.key"))), "");
         let others = ["other-sec1.key", "other-pkcs1.key"].map(|name| read(name.to_owned()));
@@ -109,14 +103,8 @@ fn the_part_of_a_chain_that_is_not_valid_now_is_named() {
 fn a_chain_that_members_reject_is_rejected() {
     let cases: [(Change, Change); 5] = [
         (|one| one.is_ca = IsCa::ExplicitNoCa, |_| ()),
-        (
-            |one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth],
-            |_| (),
-        ),
-        (
-            |one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth],
-            |_| (),
-        ),
+        (|one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], |_| ()),
+        (|one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], |_| ()),
         (
             |one| {
                 one.name_constraints = Some(rcgen::NameConstraints {

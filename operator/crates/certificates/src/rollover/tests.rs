@@ -170,21 +170,9 @@ impl Cluster {
     fn serve_until_the_restart(&mut self, authorities: &str) -> u64 {
         let restart_by_s = self.rollover().restart_by_s.expect("a date");
         // The steps of the change, two renewals, and the last weeks.
-        let first = [
-            1,
-            SPREAD_MAX_S,
-            DAY,
-            31 * DAY,
-            62 * DAY,
-            93 * DAY,
-            124 * DAY,
-        ];
+        let first = [1, SPREAD_MAX_S, DAY, 31 * DAY, 62 * DAY, 93 * DAY, 124 * DAY];
         let last = [70 * DAY, 35 * DAY, DAY, 1].map(|left_s| restart_by_s - left_s);
-        for time_s in first
-            .map(|after_s| self.now_s + after_s)
-            .into_iter()
-            .chain(last)
-        {
+        for time_s in first.map(|after_s| self.now_s + after_s).into_iter().chain(last) {
             if time_s <= self.now_s || time_s >= restart_by_s {
                 continue;
             }

@@ -22,24 +22,11 @@ pub fn check_pod(
 ) -> Pod {
     let mut command = Command::default();
     for snapshot in snapshots.iter().take(CHECKED_MAX) {
-        command.flag(
-            "snapshot",
-            format!("{}:{}", snapshot.size_bytes, snapshot.key),
-        );
+        command.flag("snapshot", format!("{}:{}", snapshot.size_bytes, snapshot.key));
     }
-    let store = Store {
-        encryption_secret_name: None,
-        ..spec.store.clone()
-    };
+    let store = Store { encryption_secret_name: None, ..spec.store.clone() };
     command.use_store(&store, true);
-    command.pod(
-        Task::Check,
-        owner,
-        &spec.cluster_name,
-        source,
-        &spec.pod_template,
-        settings,
-    )
+    command.pod(Task::Check, owner, &spec.cluster_name, source, &spec.pod_template, settings)
 }
 
 /// The keys that such a Pod checks, in the order to which its result refers.

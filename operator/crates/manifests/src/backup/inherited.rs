@@ -32,15 +32,9 @@ pub(super) fn add_volumes(
         let all = container.volume_mounts.get_or_insert_default();
         for mount in mounts {
             all.retain(|one| one.mount_path != mount.mount_path);
-            all.push(VolumeMount {
-                name: name.clone(),
-                ..mount.clone()
-            });
+            all.push(VolumeMount { name: name.clone(), ..mount.clone() });
         }
-        pod.volumes.get_or_insert_default().push(Volume {
-            name,
-            ..volume.clone()
-        });
+        pod.volumes.get_or_insert_default().push(Volume { name, ..volume.clone() });
     }
     pod.volumes.get_or_insert_default().extend(own);
     if template.automount_service_account_token == Some(true) {
@@ -92,37 +86,16 @@ mod tests {
         add_restore(&mut pod, &cluster, &Default::default(), &restore, &settings);
 
         let spec = &json!(pod)["spec"];
-        let (init, volumes) = (
-            &spec["initContainers"][0],
-            spec["volumes"].as_array().unwrap(),
-        );
-        let mounted = init["volumeMounts"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|mount| {
-                let volume = volumes
-                    .iter()
-                    .find(|one| one["name"] == mount["name"])
-                    .unwrap();
-                json!([
-                    mount["mountPath"],
-                    volume["persistentVolumeClaim"]["claimName"]
-                ])
-            });
+        let (init, volumes) = (&spec["initContainers"][0], spec["volumes"].as_array().unwrap());
+        let mounted = init["volumeMounts"].as_array().unwrap().iter().map(|mount| {
+            let volume = volumes.iter().find(|one| one["name"] == mount["name"]).unwrap();
+            json!([mount["mountPath"], volume["persistentVolumeClaim"]["claimName"]])
+        });
         assert_eq!(
             mounted.collect::<Value>(),
-            json!([
-                ["/data", "data"],
-                ["/etc/quorate/store", "own-ca"],
-                ["/token", "of-backup"]
-            ])
+            json!([["/data", "data"], ["/etc/quorate/store", "own-ca"], ["/token", "of-backup"]])
         );
         assert_eq!((volumes.len(), &spec["containers"][0]), (4, &member));
-        assert!(
-            init["args"]
-                .to_string()
-                .contains("--s3-endpoint=https://store:9000")
-        );
+        assert!(init["args"].to_string().contains("--s3-endpoint=https://store:9000"));
     }
 }

@@ -82,16 +82,10 @@ impl SafetyCheck<'_> {
         let is_approved =
             migration.until == Until::Replaced || self.is_deleted() || self.voters_of(old) == 0;
         match action {
-            Action::EnsurePod {
-                start: Start::New, ..
-            } => require(
-                new == Side::Etcd,
-                "a cluster that is to join etcd is never bootstrapped",
-            ),
-            Action::DeletePod {
-                why: Why::ClusterDeleted,
-                ..
-            } => require(
+            Action::EnsurePod { start: Start::New, .. } => {
+                require(new == Side::Etcd, "a cluster that is to join etcd is never bootstrapped")
+            }
+            Action::DeletePod { why: Why::ClusterDeleted, .. } => require(
                 !(is_reversible && new == Side::Own)
                     || self.voters_of(new) == 0
                     || self.voters_of(old) == 0,

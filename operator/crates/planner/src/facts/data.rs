@@ -9,9 +9,7 @@ impl<'a> Facts<'a> {
     /// The member has data or may have some: it has run, or its volume was adopted.
     pub(crate) fn has_data(&self, object: &MemberObject) -> bool {
         let started = match self.membership {
-            Some(_) => self
-                .member_of(object)
-                .is_some_and(|member| !member.name.is_empty()),
+            Some(_) => self.member_of(object).is_some_and(|member| !member.name.is_empty()),
             None => object.last_role.is_some() || has_run(object),
         };
         started || self.adopts()
@@ -82,10 +80,7 @@ impl<'a> Facts<'a> {
         if kept.count() >= need(voters.len()) {
             return Vec::new();
         }
-        voters
-            .into_iter()
-            .filter(|voter| claim_deleted(voter) && self.has_data(voter))
-            .collect()
+        voters.into_iter().filter(|voter| claim_deleted(voter) && self.has_data(voter)).collect()
     }
 
     /// The claim belongs to another cluster of this name, it is not being adopted, and this member

@@ -36,9 +36,7 @@ impl<'a> Facts<'a> {
                 Some(since_ms) if self.agrees(member, answer) => {
                     let good_for = self.since(since_ms);
                     if good_for < self.policy.min_healthy_ms {
-                        unhealthy(UnhealthyReason::ConnectedFor(Duration::from_millis(
-                            good_for,
-                        )))
+                        unhealthy(UnhealthyReason::ConnectedFor(Duration::from_millis(good_for)))
                     } else if object.is_some_and(is_terminating) || self.is_scaled_away(member) {
                         // Its Pod is being deleted, by a drain or by a user. It answers until it
                         // ends, so no other member may be stopped in the meantime.
@@ -88,9 +86,7 @@ impl<'a> Facts<'a> {
     pub(super) fn probe_failing_ms(&self, probe: &Probe) -> Option<u64> {
         match probe {
             Probe::Unknown => None,
-            Probe::Silent {
-                failed_since_ms, ..
-            } => Some(self.since(*failed_since_ms)),
+            Probe::Silent { failed_since_ms, .. } => Some(self.since(*failed_since_ms)),
             Probe::Answered(answer) => answer.bad_since_ms.map(|since| self.since(since)),
         }
     }
@@ -108,13 +104,9 @@ impl<'a> Facts<'a> {
     /// replaced.
     pub(crate) fn is_on_its_way(&self, object: &MemberObject) -> bool {
         // The time without a quorum, as in hibernation, does not count.
-        let quorum_ms = self
-            .observed
-            .quorum_since_ms
-            .map_or(0, |since| self.since(since));
-        let is_brief = self
-            .unhealthy_ms(object)
-            .is_none_or(|for_ms| for_ms.min(quorum_ms) < RESTART_MS);
+        let quorum_ms = self.observed.quorum_since_ms.map_or(0, |since| self.since(since));
+        let is_brief =
+            self.unhealthy_ms(object).is_none_or(|for_ms| for_ms.min(quorum_ms) < RESTART_MS);
         let settles = matches!(
             self.health_of(object),
             Some(Health::Unhealthy(UnhealthyReason::ConnectedFor(_)))
@@ -136,8 +128,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(crate) fn corrupt(&self, object: &MemberObject) -> bool {
-        self.member_of(object)
-            .is_some_and(|member| self.has_alarm(member.id, AlarmKind::Corrupt))
+        self.member_of(object).is_some_and(|member| self.has_alarm(member.id, AlarmKind::Corrupt))
     }
 
     /// Its data differ, and it serves them. A restart does not repair that and might destroy what
@@ -148,10 +139,7 @@ impl<'a> Facts<'a> {
 
     fn has_alarm(&self, id: MemberId, kind: AlarmKind) -> bool {
         self.membership.is_some_and(|membership| {
-            membership
-                .alarms
-                .iter()
-                .any(|alarm| alarm.member == id && alarm.kind == kind)
+            membership.alarms.iter().any(|alarm| alarm.member == id && alarm.kind == kind)
         })
     }
 

@@ -97,10 +97,8 @@ impl<'a> Facts<'a> {
     /// a voter for it; a learner can always be removed.
     pub(crate) fn lost_for_good(&self, object: &MemberObject) -> Option<Replace> {
         let why = self.evidence(object)?;
-        let replace_after_ms = self
-            .policy
-            .replace_failed_after_ms
-            .unwrap_or(self.policy.operation_timeout_ms);
+        let replace_after_ms =
+            self.policy.replace_failed_after_ms.unwrap_or(self.policy.operation_timeout_ms);
         let at_once = why == Replace::Corrupt || why == Replace::VolumeLost;
         let factor = match why {
             Replace::CrashLoop | Replace::NotPrepared => self.backoff_factor(object),
@@ -118,9 +116,7 @@ impl<'a> Facts<'a> {
             kept.any(|volume| volume.number == *number && volume.released)
         };
         let in_a_row = (0..object.number).rev().take_while(is_released).count();
-        1 << in_a_row
-            .saturating_sub(RETRIES_WITHOUT_BACKOFF)
-            .min(DOUBLINGS_MAX)
+        1 << in_a_row.saturating_sub(RETRIES_WITHOUT_BACKOFF).min(DOUBLINGS_MAX)
     }
 
     /// Evidence that an unhealthy member will not recover by itself.
@@ -128,9 +124,7 @@ impl<'a> Facts<'a> {
         if self.corrupt(object) {
             return Some(Replace::Corrupt);
         }
-        let started = self
-            .member_of(object)
-            .is_some_and(|member| !member.name.is_empty());
+        let started = self.member_of(object).is_some_and(|member| !member.name.is_empty());
         match &object.volume {
             Volume::Absent if started => return Some(Replace::VolumeLost),
             Volume::Present(volume) => match volume.phase {

@@ -81,9 +81,7 @@ impl<'a> Facts<'a> {
         let works = self.objects.iter().any(|other| {
             self.runs(other) && pod(other).is_some_and(|pod| pod.revision == revision)
         });
-        let old = self
-            .operation()
-            .and_then(|operation| self.object(operation.kind.leaving()?));
+        let old = self.operation().and_then(|operation| self.object(operation.kind.leaving()?));
         self.is_ephemeral() && !works && !old.is_some_and(|old| self.votes(old))
     }
 
@@ -136,16 +134,10 @@ impl<'a> Facts<'a> {
         failed.any(|failed| {
             failed.rejected
                 && match &failed.action {
-                    Action::EnsurePod {
-                        name: of,
-                        revision: with,
-                        ..
+                    Action::EnsurePod { name: of, revision: with, .. }
+                    | Action::EnsureMemberObject { name: of, revision: with, .. } => {
+                        of == name && with == revision
                     }
-                    | Action::EnsureMemberObject {
-                        name: of,
-                        revision: with,
-                        ..
-                    } => of == name && with == revision,
                     _ => false,
                 }
         })

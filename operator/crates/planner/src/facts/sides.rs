@@ -125,11 +125,7 @@ impl<'a> Facts<'a> {
         let replicas = self.target().map(|target| target.replicas);
         let replicas = replicas.unwrap_or(self.observed.desired.replicas) as usize;
         // The last Pod of a StatefulSet stops while it is a voter, and the others must be a quorum.
-        let least = if migration.stateful_set.is_some() {
-            2
-        } else {
-            1
-        };
+        let least = if migration.stateful_set.is_some() { 2 } else { 1 };
         replicas.max(least)
     }
 

@@ -34,8 +34,7 @@ impl Facts<'_> {
 
     /// Its claim has to request more.
     pub(crate) fn must_grow(&self, object: &MemberObject) -> bool {
-        self.kept_size(object)
-            .is_some_and(|size| size.bytes < self.observed.desired.storage.bytes)
+        self.kept_size(object).is_some_and(|size| size.bytes < self.observed.desired.storage.bytes)
     }
 
     pub(crate) fn growth(&self, object: &MemberObject) -> Option<Growth> {
@@ -44,8 +43,7 @@ impl Facts<'_> {
 
     /// Its volume grows now. A file system that no Pod has mounted grows at the next start.
     pub(crate) fn is_growing(&self, object: &MemberObject) -> bool {
-        self.growth(object)
-            .is_some_and(|growth| growth == Growth::Device || is_mounted(object))
+        self.growth(object).is_some_and(|growth| growth == Growth::Device || is_mounted(object))
     }
 
     pub(crate) fn is_growth_overdue(&self, object: &MemberObject) -> bool {
@@ -63,10 +61,9 @@ impl Facts<'_> {
                 Some(Growth::Device) => {
                     offline && !(self.grows_offline() == Some(&object.name) && self.is_overdue())
                 }
-                Some(Growth::FileSystem {
-                    since_ms,
-                    mounted_before,
-                }) => mounted_before && (offline || self.since(since_ms) >= FILE_SYSTEM_MS),
+                Some(Growth::FileSystem { since_ms, mounted_before }) => {
+                    mounted_before && (offline || self.since(since_ms) >= FILE_SYSTEM_MS)
+                }
             }
     }
 
@@ -92,18 +89,13 @@ impl Facts<'_> {
     /// The size of a bound volume that is not to be replaced.
     fn kept_size(&self, object: &MemberObject) -> Option<VolumeSize> {
         let volume = volume(object).filter(|volume| volume.phase == VolumePhase::Bound)?;
-        volume
-            .size
-            .filter(|_| !self.is_ephemeral() && !self.needs_other_volume(object))
+        volume.size.filter(|_| !self.is_ephemeral() && !self.needs_other_volume(object))
     }
 }
 
 fn is_mounted(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| {
         !pod.node_silent
-            && matches!(
-                pod.phase,
-                PodPhase::Running { .. } | PodPhase::CrashLooping { .. }
-            )
+            && matches!(pod.phase, PodPhase::Running { .. } | PodPhase::CrashLooping { .. })
     })
 }

@@ -23,11 +23,7 @@ impl<'a> Planner<'a> {
         let Some(target) = self.facts.target() else {
             return Next::Wait;
         };
-        let had_members = self
-            .facts
-            .objects
-            .iter()
-            .any(|object| object.last_role.is_some());
+        let had_members = self.facts.objects.iter().any(|object| object.last_role.is_some());
         if self.facts.membership.is_some() {
             return self.record_cluster_id();
         }
@@ -156,9 +152,7 @@ impl<'a> Planner<'a> {
                 let (member, how) = (object.name.clone(), Broken::ForeignVolume);
                 self.wait(WaitingOn::MemberCannotStart { member, how })
             }
-            Volume::Absent => self.attempt(Action::EnsureVolume {
-                name: object.name.clone(),
-            }),
+            Volume::Absent => self.attempt(Action::EnsureVolume { name: object.name.clone() }),
             Volume::Present(volume)
                 if matches!(volume.phase, VolumePhase::Lost | VolumePhase::Terminating)
                     && object.pod == Pod::Absent =>
@@ -215,9 +209,7 @@ impl<'a> Planner<'a> {
         let objects = self.facts.objects.clone();
         let answers: Vec<&Answer> = objects.iter().filter_map(|object| answer(object)).collect();
         if let Some(first) = answers.first() {
-            let other = answers
-                .iter()
-                .find(|answer| answer.cluster_id != first.cluster_id);
+            let other = answers.iter().find(|answer| answer.cluster_id != first.cluster_id);
             if let Some(other) = other {
                 return self.wait(WaitingOn::ClusterIdMismatch {
                     member: None,

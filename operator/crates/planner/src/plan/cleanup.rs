@@ -109,11 +109,7 @@ impl<'a> Planner<'a> {
         let stops = |reason: &WaitingOn| matches!(reason, WaitingOn::UnknownMember { .. });
         let moving = self.facts.moving();
         let rolls_back = moving.is_some_and(|migration| self.facts.rolls_back(migration));
-        if self.waiting.iter().any(stops) && !rolls_back {
-            Next::Wait
-        } else {
-            Next::Idle
-        }
+        if self.waiting.iter().any(stops) && !rolls_back { Next::Wait } else { Next::Idle }
     }
 
     /// Creates the missing object of a member that the operator has added.
@@ -226,15 +222,9 @@ impl<'a> Planner<'a> {
                 corrupt = true;
                 continue;
             }
-            let known = membership
-                .members
-                .iter()
-                .any(|member| member.id == alarm.member);
+            let known = membership.members.iter().any(|member| member.id == alarm.member);
             if !known {
-                let disarm = Action::Disarm {
-                    member: alarm.member,
-                    kind: alarm.kind,
-                };
+                let disarm = Action::Disarm { member: alarm.member, kind: alarm.kind };
                 if let Next::Act(action) = self.attempt(disarm) {
                     return Next::Act(action);
                 }
@@ -262,10 +252,7 @@ impl<'a> Planner<'a> {
     }
 
     fn free_space(&mut self, alarmed: quorum::MemberId) -> Next {
-        let Some(membership) = self
-            .facts
-            .membership
-            .filter(|membership| membership.quota > 0)
+        let Some(membership) = self.facts.membership.filter(|membership| membership.quota > 0)
         else {
             return Next::Idle;
         };
@@ -276,23 +263,16 @@ impl<'a> Planner<'a> {
             .into_iter()
             .filter(|object| self.facts.member_of(object).is_some())
             .filter_map(|object| answer(object).map(|answer| (object, answer)));
-        let mut full: Vec<_> = members
-            .filter(|(_, answer)| is_full(answer.db_size))
-            .collect();
+        let mut full: Vec<_> = members.filter(|(_, answer)| is_full(answer.db_size)).collect();
         if full.is_empty() {
-            return self.attempt(Action::Disarm {
-                member: alarmed,
-                kind: AlarmKind::NoSpace,
-            });
+            return self.attempt(Action::Disarm { member: alarmed, kind: AlarmKind::NoSpace });
         }
         let compacted = membership.compacted_revision >= membership.store_revision;
         // The loop continues after the action is known, so that every failure is noted in every
         // plan. Otherwise each retry would cause a new Event.
         let mut act = None;
         if !compacted && !self.has_failed(Remedy::Compact, None) {
-            act = Some(Action::Compact {
-                revision: membership.store_revision,
-            });
+            act = Some(Action::Compact { revision: membership.store_revision });
         }
         full.sort_by_key(|(object, _)| self.facts.leads(object));
         let mut others_hold = false;
@@ -323,10 +303,7 @@ impl<'a> Planner<'a> {
             }
             // A member serves during a defragmentation, and the alarm has stopped all writes. So
             // this does not wait for an unhealthy voter.
-            act = act.or(Some(Action::Defragment {
-                name,
-                id: answer.id,
-            }));
+            act = act.or(Some(Action::Defragment { name, id: answer.id }));
         }
         act.map_or(Next::Idle, Next::Act)
     }
@@ -341,11 +318,7 @@ impl<'a> Planner<'a> {
             return false;
         };
         let in_ms = AGAIN_MAX_MS.saturating_sub(age);
-        self.note(WaitingOn::RemedyFailed {
-            remedy,
-            member: member.cloned(),
-            in_ms,
-        });
+        self.note(WaitingOn::RemedyFailed { remedy, member: member.cloned(), in_ms });
         in_ms > 0
     }
 

@@ -141,11 +141,8 @@ impl<'a> Planner<'a> {
                 && voter.name != *new
                 && self.may_remove(voter)
             {
-                let kind = OperationKind::ReplaceMember {
-                    old: voter.name.clone(),
-                    new: new.clone(),
-                    why,
-                };
+                let kind =
+                    OperationKind::ReplaceMember { old: voter.name.clone(), new: new.clone(), why };
                 return self.begin_operation(kind, 0, !why.is_voluntary());
             }
         }
@@ -408,9 +405,7 @@ impl<'a> Planner<'a> {
                 drop(voters);
                 self.wait(WaitingOn::SurvivorNotReady { survivor })
             }
-            None => self.wait(WaitingOn::LeaderMustMove {
-                member: object.name.clone(),
-            }),
+            None => self.wait(WaitingOn::LeaderMustMove { member: object.name.clone() }),
         }
     }
 

@@ -10,10 +10,8 @@ impl Planner<'_> {
         let Some(target) = self.facts.target() else {
             return Next::Idle;
         };
-        let wakes = self
-            .facts
-            .operation()
-            .is_some_and(|operation| operation.kind == OperationKind::Wake);
+        let wakes =
+            self.facts.operation().is_some_and(|operation| operation.kind == OperationKind::Wake);
         if target.replicas > 0 {
             return self.hibernate_again();
         }

@@ -143,15 +143,11 @@ impl<'a> Planner<'a> {
         let name = |member| Some(self.facts.object_of(member)?.name.clone());
         Some(match *next {
             Move::AddEtcd(_) => return None,
-            Move::AddOwn => OperationKind::AddMembers {
-                members: vec![self.facts.next_own_member()],
-            },
-            Move::Promote(member) => OperationKind::AddMembers {
-                members: vec![name(member)?],
-            },
-            Move::Remove(member) => OperationKind::RemoveMember {
-                member: name(member)?,
-            },
+            Move::AddOwn => {
+                OperationKind::AddMembers { members: vec![self.facts.next_own_member()] }
+            }
+            Move::Promote(member) => OperationKind::AddMembers { members: vec![name(member)?] },
+            Move::Remove(member) => OperationKind::RemoveMember { member: name(member)? },
         })
     }
 
@@ -171,11 +167,7 @@ impl<'a> Planner<'a> {
             let is_given_up = self.facts.rolls_back(migration) || has_move && !is_needed;
             return cancelled.or(is_given_up.then_some(Outcome::NotWanted));
         }
-        let is_member = |name| {
-            object(name)
-                .and_then(|it| self.facts.member_of(it))
-                .is_some()
-        };
+        let is_member = |name| object(name).and_then(|it| self.facts.member_of(it)).is_some();
         match current {
             _ if is_needed => None,
             OperationKind::AddMembers { .. } => Some(Outcome::Done),
@@ -200,11 +192,7 @@ impl<'a> Planner<'a> {
             }
             Move::AddEtcd(EtcdMember { name, peer_url, .. }) => {
                 let (name, peer_url) = (name.clone(), peer_url.clone());
-                let add = Action::MemberAddLearner {
-                    name,
-                    peer_url,
-                    expected,
-                };
+                let add = Action::MemberAddLearner { name, peer_url, expected };
                 (Step::AddLearner, add)
             }
             Move::Promote(member) => {
@@ -263,9 +251,7 @@ impl<'a> Planner<'a> {
                  certificates; if it is lost, run `etcdctl member remove {id}`"
             ))
         } else {
-            self.migrating(format!(
-                "the etcd member {name} does not count as healthy yet"
-            ))
+            self.migrating(format!("the etcd member {name} does not count as healthy yet"))
         })
     }
 

@@ -86,9 +86,7 @@ impl Planner<'_> {
         }
         if replicas == 0 && self.facts.moving().is_some() {
             let why = "a cluster cannot hibernate during a migration; raise spec.replicas";
-            self.note(WaitingOn::MigrationBlocked {
-                why: why.to_owned(),
-            });
+            self.note(WaitingOn::MigrationBlocked { why: why.to_owned() });
             return false;
         }
         // Members whose volume claims are being deleted are replaced first, because they lose their
@@ -132,10 +130,7 @@ impl Planner<'_> {
         // If the cluster shrinks, these members are removed first and not replaced, provided that
         // enough others keep their volumes.
         let desired = target.replicas as usize;
-        let deleted = self
-            .facts
-            .voter_objects()
-            .filter(|voter| claim_deleted(voter));
+        let deleted = self.facts.voter_objects().filter(|voter| claim_deleted(voter));
         let keep = self.facts.voters() - deleted.count();
         let shrinks = self.facts.voters() > desired && keep >= desired;
         let mut voters: Vec<_> = self.facts.voter_objects().collect();
@@ -170,9 +165,7 @@ impl Planner<'_> {
     pub(super) fn begin_replacement(&mut self, voter: &MemberObject, why: Replace) -> Next {
         if why.is_voluntary() && !self.facts.dead(voter) {
             if let Some(other) = self.facts.other_unhealthy_voter(Some(voter)) {
-                self.note(WaitingOn::CannotLeaveYet {
-                    member: voter.name.clone(),
-                });
+                self.note(WaitingOn::CannotLeaveYet { member: voter.name.clone() });
                 return self.wait_for_unhealthy_voter(other, BlockedChange::Shrink);
             }
         } else if let Some(member) = self.facts.member_of(voter) {
@@ -186,10 +179,8 @@ impl Planner<'_> {
         let number = self.facts.next_number();
         let kind = OperationKind::ReplaceMember {
             old: voter.name.clone(),
-            new: learner.map_or_else(
-                || self.facts.name_for(number),
-                |learner| learner.name.clone(),
-            ),
+            new: learner
+                .map_or_else(|| self.facts.name_for(number), |learner| learner.name.clone()),
             why,
         };
         let numbers = u64::from(learner.is_none());
@@ -256,17 +247,11 @@ impl Planner<'_> {
                 return Next::Idle;
             }
         }
-        let learners = learners
-            .iter()
-            .take(places)
-            .map(|learner| learner.name.clone());
+        let learners = learners.iter().take(places).map(|learner| learner.name.clone());
         let mut members: Vec<_> = learners.collect();
         let mut numbers = 0;
         while members.len() < places {
-            members.push(
-                self.facts
-                    .name_for(self.facts.next_number().saturating_add(numbers)),
-            );
+            members.push(self.facts.name_for(self.facts.next_number().saturating_add(numbers)));
             numbers += 1;
         }
         self.begin_operation(OperationKind::AddMembers { members }, numbers, false)
@@ -359,12 +344,7 @@ impl Planner<'_> {
             .filter(|voter| self.facts.may_have(voter, &target.revision))
             .collect();
         outdated.sort_by_key(|voter| {
-            (
-                self.facts.healthy(voter),
-                !is_unready(voter),
-                self.facts.leads(voter),
-                voter.number,
-            )
+            (self.facts.healthy(voter), !is_unready(voter), self.facts.leads(voter), voter.number)
         });
         let Some(first) = outdated.first().copied() else {
             return self.until_healthy();

@@ -17,10 +17,8 @@ impl<'a> Planner<'a> {
         let Some(recorded) = self.facts.observed.recorded.cluster_id else {
             return Next::Idle;
         };
-        if let Some(membership) = self
-            .facts
-            .membership
-            .filter(|membership| membership.cluster_id != recorded)
+        if let Some(membership) =
+            self.facts.membership.filter(|membership| membership.cluster_id != recorded)
         {
             self.note(WaitingOn::ClusterIdMismatch {
                 member: None,
@@ -38,11 +36,7 @@ impl<'a> Planner<'a> {
                 });
             }
         }
-        if self.waiting.iter().any(|reason| !reason.is_note()) {
-            Next::Wait
-        } else {
-            Next::Idle
-        }
+        if self.waiting.iter().any(|reason| !reason.is_note()) { Next::Wait } else { Next::Idle }
     }
 
     // ---- recovery
@@ -56,12 +50,7 @@ impl<'a> Planner<'a> {
 
     pub(super) fn recover(&mut self) -> Next {
         let operation = self.facts.operation().map(|operation| &operation.kind);
-        if let Some(OperationKind::RecoverQuorum {
-            survivor,
-            order,
-            begun,
-            recovered,
-        }) = operation
+        if let Some(OperationKind::RecoverQuorum { survivor, order, begun, recovered }) = operation
         {
             self.overdue();
             return if *recovered {
@@ -70,10 +59,7 @@ impl<'a> Planner<'a> {
                 self.start_alone(survivor, order, *begun)
             };
         }
-        let hibernates = self
-            .facts
-            .target()
-            .is_some_and(|target| target.replicas == 0);
+        let hibernates = self.facts.target().is_some_and(|target| target.replicas == 0);
         if hibernates {
             return Next::Idle;
         }
@@ -157,10 +143,8 @@ impl<'a> Planner<'a> {
         let Some(survivor) = self.facts.object(name) else {
             return self.finish(Outcome::NotWanted);
         };
-        let (desired, recorded) = (
-            &self.facts.observed.desired,
-            self.facts.observed.recorded.cluster_id,
-        );
+        let (desired, recorded) =
+            (&self.facts.observed.desired, self.facts.observed.recorded.cluster_id);
         // The same request may be repeated with `others-are-gone`.
         let same = |now: &&RecoverOrder| now.survivor == name && Some(now.cluster_id) == recorded;
         let ordered = desired.recover.as_ref().filter(same);
@@ -170,9 +154,7 @@ impl<'a> Planner<'a> {
         let withdrawn = desired.recover.is_none() && desired.recover_malformed.is_none();
         if ordered.is_none() && !withdrawn {
             let survivor = name.to_owned();
-            self.note(WaitingOn::RecoveryRefused(RecoveryRefused::UnderWay {
-                survivor,
-            }));
+            self.note(WaitingOn::RecoveryRefused(RecoveryRefused::UnderWay { survivor }));
         }
         // The survivor cannot be started there, and the others may form a quorum again. A user
         // can name another one.
@@ -245,10 +227,7 @@ impl<'a> Planner<'a> {
             .collect();
         let needed = need(self.facts.last_voters().count());
         if may_return.len() >= needed && !others_are_gone {
-            return self.wait(WaitingOn::OthersMayDecide {
-                members: may_return,
-                needed,
-            });
+            return self.wait(WaitingOn::OthersMayDecide { members: may_return, needed });
         }
         self.for_each_member(|planner, object| {
             if object.name == survivor {
@@ -302,10 +281,7 @@ impl<'a> Planner<'a> {
 /// ends.
 fn may_serve(object: &MemberObject) -> bool {
     pod(object).is_some_and(|pod| {
-        let serves = matches!(
-            pod.phase,
-            PodPhase::Running { ready: true } | PodPhase::Terminating
-        );
+        let serves = matches!(pod.phase, PodPhase::Running { ready: true } | PodPhase::Terminating);
         !pod.node_silent && serves
     })
 }

@@ -47,9 +47,7 @@ impl<'a> Planner<'a> {
         }
         let unstarted = self.facts.member_of(object).is_some() && !self.has_started(object);
         if object.volume == Volume::Absent && unstarted {
-            return self.attempt(Action::EnsureVolume {
-                name: object.name.clone(),
-            });
+            return self.attempt(Action::EnsureVolume { name: object.name.clone() });
         }
         if has_usable_volume(object) && !self.facts.stays_unmounted(object) {
             return self.start_pod(object, Start::Existing);
@@ -62,14 +60,8 @@ impl<'a> Planner<'a> {
         let (Some(membership), Some(pod)) = (self.facts.membership, pod(object)) else {
             return false;
         };
-        let old = pod
-            .membership
-            .as_ref()
-            .is_some_and(|digest| *digest != membership.digest);
-        let not_up = matches!(
-            pod.phase,
-            PodPhase::Pending(_) | PodPhase::CrashLooping { .. }
-        );
+        let old = pod.membership.as_ref().is_some_and(|digest| *digest != membership.digest);
+        let not_up = matches!(pod.phase, PodPhase::Pending(_) | PodPhase::CrashLooping { .. });
         let unstarted = self.facts.member_of(object).is_some() && !self.has_started(object);
         unstarted && old && not_up && !pod.node_silent
     }
@@ -190,9 +182,7 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
         let why = "the operator reaches no quorum of the members of both sides; start those that \
                    are down, and check the network between them, the certificates and the password \
                    of root";
-        return WaitingOn::MigrationBlocked {
-            why: why.to_owned(),
-        };
+        return WaitingOn::MigrationBlocked { why: why.to_owned() };
     }
     if let Some(migration) = facts.observed.migration.as_ref()
         && facts.objects.is_empty()
@@ -212,9 +202,7 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
     };
     let ready = facts.last_voters().filter(is_ready).count();
     let stopped = facts.last_voters();
-    let stopped: Vec<_> = stopped
-        .filter(|voter| facts.is_stopped_intact(voter))
-        .collect();
+    let stopped: Vec<_> = stopped.filter(|voter| facts.is_stopped_intact(voter)).collect();
     if answering >= needed {
         return WaitingOn::NoLeader { answering, needed };
     }
@@ -238,12 +226,7 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
             stuck: answering + starts.count() < needed,
         };
     }
-    WaitingOn::QuorumLost {
-        voters,
-        answering,
-        needed,
-        survivors: survivors(facts),
-    }
+    WaitingOn::QuorumLost { voters, answering, needed, survivors: survivors(facts) }
 }
 
 /// Members with a volume, sorted by term, then by commit index, as in the plugin and in

@@ -56,8 +56,7 @@ impl Planner<'_> {
                 bytes: self.facts.observed.desired.storage.bytes,
             })
         });
-        grow.filter(|grow| !self.is_delayed(grow))
-            .map_or(Next::Idle, Next::Act)
+        grow.filter(|grow| !self.is_delayed(grow)).map_or(Next::Idle, Next::Act)
     }
 
     /// Starts the next operation that a volume needs. Restarts for a new revision wait until all
@@ -85,10 +84,7 @@ impl Planner<'_> {
                 next => next,
             };
         }
-        if let Some(voter) = voters
-            .iter()
-            .find(|voter| self.needs_new_ephemeral_pod(voter))
-        {
+        if let Some(voter) = voters.iter().find(|voter| self.needs_new_ephemeral_pod(voter)) {
             if let Next::Wait = self.keep_service(voter) {
                 return Next::Wait;
             }
@@ -101,11 +97,7 @@ impl Planner<'_> {
         }
         let grows =
             |voter: &&MemberObject| self.facts.must_grow(voter) || self.facts.is_growing(voter);
-        if voters.iter().any(grows) {
-            Next::Wait
-        } else {
-            Next::Idle
-        }
+        if voters.iter().any(grows) { Next::Wait } else { Next::Idle }
     }
 
     /// Continues the operation `GrowOffline`. The stage `start_again` creates the new Pod.
@@ -153,14 +145,8 @@ impl Planner<'_> {
         // A member holds a second copy while it receives a snapshot or is defragmented.
         let databases = self.facts.voter_objects().filter_map(answer);
         let largest = databases.map(|answer| answer.db_size).max();
-        let needed = largest
-            .unwrap_or_default()
-            .saturating_mul(2)
-            .saturating_add(LOG_BYTES);
-        let shrinks = self
-            .facts
-            .voter_objects()
-            .any(|voter| self.facts.volume_shrinks(voter));
+        let needed = largest.unwrap_or_default().saturating_mul(2).saturating_add(LOG_BYTES);
+        let shrinks = self.facts.voter_objects().any(|voter| self.facts.volume_shrinks(voter));
         (shrinks && bytes < needed).then_some(WaitingOn::VolumeTooSmall { bytes, needed })
     }
 

@@ -50,30 +50,14 @@ impl Display for WaitingOn {
                 };
                 write!(f, "the {what} of {member} could not be read")
             }
-            WaitingOn::ClusterIdMismatch {
-                member,
-                found,
-                recorded,
-            } => match member {
-                Some(member) => write!(
-                    f,
-                    "{member} reports cluster ID {found}, expected {recorded}"
-                ),
-                None => write!(
-                    f,
-                    "the members report cluster ID {found}, expected {recorded}"
-                ),
+            WaitingOn::ClusterIdMismatch { member, found, recorded } => match member {
+                Some(member) => {
+                    write!(f, "{member} reports cluster ID {found}, expected {recorded}")
+                }
+                None => write!(f, "the members report cluster ID {found}, expected {recorded}"),
             },
-            WaitingOn::UnknownMember {
-                id,
-                name,
-                peer_urls,
-            } => {
-                let name = if name.is_empty() {
-                    String::new()
-                } else {
-                    format!(" ({name})")
-                };
+            WaitingOn::UnknownMember { id, name, peer_urls } => {
+                let name = if name.is_empty() { String::new() } else { format!(" ({name})") };
                 write!(
                     f,
                     "member {id}{name} at {} was not added by the operator; remove it with \
@@ -81,12 +65,7 @@ impl Display for WaitingOn {
                     peer_urls.join(", ")
                 )
             }
-            WaitingOn::QuorumLost {
-                voters,
-                answering,
-                needed,
-                survivors,
-            } => {
+            WaitingOn::QuorumLost { voters, answering, needed, survivors } => {
                 write!(
                     f,
                     "{answering} of {voters} voters answer, {needed} are needed; the operator \
@@ -99,22 +78,14 @@ impl Display for WaitingOn {
                             "; {} has the log up to index {index} in term {}",
                             survivor.member, survivor.term
                         )?,
-                        None => write!(
-                            f,
-                            "; {} has its volume, but does not answer",
-                            survivor.member
-                        )?,
+                        None => {
+                            write!(f, "; {} has its volume, but does not answer", survivor.member)?
+                        }
                     }
                 }
                 Ok(())
             }
-            WaitingOn::QuorumNotRunning {
-                voters,
-                answering,
-                needed,
-                members,
-                stuck,
-            } => {
+            WaitingOn::QuorumNotRunning { voters, answering, needed, members, stuck } => {
                 write!(
                     f,
                     "{answering} of {voters} voters run, {needed} are needed; {} have their data \
@@ -150,11 +121,7 @@ impl Display for WaitingOn {
                 members.join(", ")
             ),
             WaitingOn::QuorumUnsafe(verdict) => write!(f, "{verdict}"),
-            WaitingOn::UnhealthyVoter {
-                member,
-                change,
-                for_ms,
-            } => {
+            WaitingOn::UnhealthyVoter { member, change, for_ms } => {
                 let change = match change {
                     BlockedChange::Grow => "adding a member",
                     BlockedChange::Shrink => "removing a healthy member",
@@ -162,11 +129,7 @@ impl Display for WaitingOn {
                 };
                 match for_ms {
                     Some(for_ms) => {
-                        write!(
-                            f,
-                            "voter {member} has not been healthy for {}",
-                            Span(*for_ms)
-                        )?;
+                        write!(f, "voter {member} has not been healthy for {}", Span(*for_ms))?;
                     }
                     None => write!(f, "voter {member} is not known to be healthy")?,
                 }
@@ -179,24 +142,16 @@ impl Display for WaitingOn {
             WaitingOn::MemberCannotStart { member, how } => {
                 write!(f, "{member} cannot start: {how}")
             }
-            WaitingOn::MemberSettling {
-                member,
-                for_ms,
-                needed_ms,
-            } => write!(
+            WaitingOn::MemberSettling { member, for_ms, needed_ms } => write!(
                 f,
                 "{member} has been healthy for {}, {} are needed",
                 Span(*for_ms),
                 Span(*needed_ms)
             ),
-            WaitingOn::PodTerminating {
-                member,
-                node_silent: false,
-            } => write!(f, "the pod of {member} is being deleted"),
-            WaitingOn::PodTerminating {
-                member,
-                node_silent: true,
-            } => write!(
+            WaitingOn::PodTerminating { member, node_silent: false } => {
+                write!(f, "the pod of {member} is being deleted")
+            }
+            WaitingOn::PodTerminating { member, node_silent: true } => write!(
                 f,
                 "the pod of {member} is being deleted, but its node does not report, so it may \
                  still run"
@@ -204,24 +159,13 @@ impl Display for WaitingOn {
             WaitingOn::NodeSilent { member } => {
                 write!(f, "the node of {member} does not report")
             }
-            WaitingOn::LearnerCatchingUp {
-                member,
-                behind,
-                allowed,
-            } => write!(
-                f,
-                "{member} is {behind} entries behind the leader, {allowed} are allowed"
-            ),
+            WaitingOn::LearnerCatchingUp { member, behind, allowed } => {
+                write!(f, "{member} is {behind} entries behind the leader, {allowed} are allowed")
+            }
             WaitingOn::ReplacementDue { member, why, in_ms } => {
                 write!(f, "{member}, {why}, will be replaced in {}", Span(*in_ms))
             }
-            WaitingOn::ReplacementsUsedUp {
-                member,
-                why,
-                done,
-                allowed,
-                in_ms,
-            } => write!(
+            WaitingOn::ReplacementsUsedUp { member, why, done, allowed, in_ms } => write!(
                 f,
                 "{member}, {why}, is not replaced yet; replacements in the last hour: {done}, \
                  allowed: {allowed}, next one in {}",
@@ -261,31 +205,17 @@ impl Display for WaitingOn {
                 if *voters == 1 { "" } else { "s" }
             ),
             WaitingOn::LeaderMustMove { member } => {
-                write!(
-                    f,
-                    "{member} is the leader, and no other voter can take over yet"
-                )
+                write!(f, "{member} is the leader, and no other voter can take over yet")
             }
             WaitingOn::SurvivorNotReady { survivor } => {
-                write!(
-                    f,
-                    "{survivor} must first become leader and have the whole log"
-                )
+                write!(f, "{survivor} must first become leader and have the whole log")
             }
-            WaitingOn::QuotaExhausted {
-                member,
-                in_use,
-                quota,
-            } => write!(
+            WaitingOn::QuotaExhausted { member, in_use, quota } => write!(
                 f,
                 "{member} has {in_use} bytes in use of a quota of {quota}; delete keys, or raise \
                  spec.options.quotaBackendBytes"
             ),
-            WaitingOn::RemedyFailed {
-                remedy,
-                member,
-                in_ms,
-            } => {
+            WaitingOn::RemedyFailed { remedy, member, in_ms } => {
                 match (remedy, member) {
                     (Remedy::Compact, _) => f.write_str("the store could not be compacted")?,
                     (Remedy::Defragment(_), Some(member)) => {
@@ -297,12 +227,7 @@ impl Display for WaitingOn {
                 }
                 again(f, *in_ms)
             }
-            WaitingOn::PodRejected {
-                member,
-                revision,
-                why,
-                in_ms,
-            } => {
+            WaitingOn::PodRejected { member, revision, why, in_ms } => {
                 write!(
                     f,
                     "the API server rejects the pod of {member}, revision {revision}: {why}"
@@ -338,10 +263,9 @@ impl Display for WaitingOn {
                 "container {container} of {member} is not ready, so the Service routes no clients \
                  to this member; see `kubectl describe pod {member}`"
             ),
-            WaitingOn::VolumeGrowing {
-                member,
-                overdue: false,
-            } => write!(f, "the volume of {member} is growing"),
+            WaitingOn::VolumeGrowing { member, overdue: false } => {
+                write!(f, "the volume of {member} is growing")
+            }
             WaitingOn::VolumeGrowing { member, .. } => write!(
                 f,
                 "the volume of {member} has not grown in time; see `kubectl describe pvc \
@@ -454,11 +378,7 @@ impl Display for Broken {
             // The last exit has not been followed by a restart yet.
             Broken::CrashLooping { restarts: 0 } => f.write_str("its container has exited once"),
             Broken::CrashLooping { restarts } => {
-                write!(
-                    f,
-                    "its container has exited {} times",
-                    restarts.saturating_add(1)
-                )
+                write!(f, "its container has exited {} times", restarts.saturating_add(1))
             }
         }
     }
@@ -471,17 +391,12 @@ impl Display for RecoveryRefused {
                 f,
                 "it is {order:?}, expected CLUSTER-ID/MEMBER or CLUSTER-ID/MEMBER/others-are-gone"
             ),
-            RecoveryRefused::OtherCluster {
-                named,
-                recorded: Some(recorded),
-            } => write!(f, "it names cluster {named}, expected {recorded}"),
-            RecoveryRefused::OtherCluster {
-                named,
-                recorded: None,
-            } => write!(
-                f,
-                "it names cluster {named}, but this cluster never had a quorum"
-            ),
+            RecoveryRefused::OtherCluster { named, recorded: Some(recorded) } => {
+                write!(f, "it names cluster {named}, expected {recorded}")
+            }
+            RecoveryRefused::OtherCluster { named, recorded: None } => {
+                write!(f, "it names cluster {named}, but this cluster never had a quorum")
+            }
             RecoveryRefused::NoSuchMember { named } => write!(f, "there is no member {named}"),
             RecoveryRefused::NoVolume { named } => write!(
                 f,
@@ -504,10 +419,7 @@ impl Display for RecoveryRefused {
                 members.join(", ")
             ),
             RecoveryRefused::NodeSilent { named } => {
-                write!(
-                    f,
-                    "the node of {named} does not report, and its pod may still run"
-                )
+                write!(f, "the node of {named} does not report, and its pod may still run")
             }
             RecoveryRefused::QuorumAnswers { answering, needed } => write!(
                 f,

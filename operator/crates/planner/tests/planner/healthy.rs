@@ -28,13 +28,9 @@ fn no_healthy_operation_warns() {
         ("scale to 3", |world| world.set_replicas(3)),
         ("scale to 5", |world| world.set_replicas(5)),
         ("hibernate", |world| world.set_replicas(0)),
-        ("upgrade", |world| {
-            world.set_revision("r2", Version::parse("0.2.0").unwrap())
-        }),
+        ("upgrade", |world| world.set_revision("r2", Version::parse("0.2.0").unwrap())),
         ("delete a Pod", |world| world.delete_pod(0)),
-        ("replace", |world| {
-            world.members.get_mut(&0).unwrap().deletion_requested = true
-        }),
+        ("replace", |world| world.members.get_mut(&0).unwrap().deletion_requested = true),
         ("scale during a restart", |world| {
             world.delete_pod(0);
             world.set_replicas(7);
@@ -66,10 +62,7 @@ fn a_single_member_that_is_starting_has_not_lost_the_quorum() {
         let since_ms = observed.now_ms - MINUTE;
         observed.membership = None;
         let member = &mut observed.members[0];
-        member.probe = Probe::Silent {
-            since_ms,
-            failed_since_ms: since_ms,
-        };
+        member.probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
         let Pod::Present(pod) = &mut member.pod else {
             panic!("a healthy cluster has Pods");
         };
@@ -85,27 +78,14 @@ fn a_ready_cluster_names_the_claims_of_a_deleted_one() {
     let mut world = World::healthy(1);
     for number in 1..11 {
         let (released, written, cluster) = (number == 10, true, OWN + 1);
-        world.kept.insert(
-            number,
-            RetainedClaim {
-                released,
-                written,
-                cluster,
-            },
-        );
+        world.kept.insert(number, RetainedClaim { released, written, cluster });
     }
     assert_eq!(warnings(&mut world), []);
     let observed = world.observe();
     let waiting = plan(&observed, &world.policy).waiting;
-    let note = waiting
-        .iter()
-        .find(|one| one.reason() == "VolumesLeftAlone");
+    let note = waiting.iter().find(|one| one.reason() == "VolumesLeftAlone");
     let message = note.unwrap().message(&observed);
-    for part in [
-        "claims data-x-3, data-x-4",
-        "data-x-9 and 2 older ones",
-        "spec.bootstrap.adopt",
-    ] {
+    for part in ["claims data-x-3, data-x-4", "data-x-9 and 2 older ones", "spec.bootstrap.adopt"] {
         assert!(message.contains(part), "{message}");
     }
 }

@@ -12,10 +12,7 @@ fn silent(phase: PodPhase, problem: Option<&str>) -> Observed {
     let mut observed = World::healthy(3).observe();
     let since_ms = observed.now_ms - 10 * MINUTE;
     let member = &mut observed.members[2];
-    member.probe = Probe::Silent {
-        since_ms,
-        failed_since_ms: since_ms,
-    };
+    member.probe = Probe::Silent { since_ms, failed_since_ms: since_ms };
     let Pod::Present(pod) = &mut member.pod else {
         panic!("a healthy cluster has Pods");
     };
@@ -25,10 +22,7 @@ fn silent(phase: PodPhase, problem: Option<&str>) -> Observed {
 }
 
 fn starting() -> WaitingOn {
-    WaitingOn::MemberStarting {
-        member: name(2),
-        pending: None,
-    }
+    WaitingOn::MemberStarting { member: name(2), pending: None }
 }
 
 #[test]
@@ -36,10 +30,7 @@ fn a_member_that_does_not_start_shows_the_reason() {
     let message_of = |phase, problem| starting().message(&silent(phase, problem));
     let pending = PodPhase::Pending(Pending::Starting);
     assert_eq!(
-        message_of(
-            pending,
-            Some("MountVolume failed: path /disks/3 does not exist")
-        ),
+        message_of(pending, Some("MountVolume failed: path /disks/3 does not exist")),
         "x-2 has not started for 10m0s: MountVolume failed: path /disks/3 does not exist"
     );
     assert_eq!(
@@ -61,10 +52,7 @@ fn a_member_that_does_not_start_shows_the_reason() {
         "x-2 runs and has not answered for 10m0s; see `kubectl logs x-2`"
     );
     assert_eq!(
-        message_of(
-            PodPhase::Running { ready: false },
-            Some("indexing keys: 40%")
-        ),
+        message_of(PodPhase::Running { ready: false }, Some("indexing keys: 40%")),
         "x-2 runs and has not answered for 10m0s: indexing keys: 40%"
     );
     // A short start needs no advice.
@@ -91,11 +79,7 @@ fn a_member_that_cannot_start_shows_the_reason_of_kubernetes() {
         WaitingOn::MemberCannotStart { member, how }.message(&silent(phase, problem))
     };
     assert_eq!(
-        message_of(
-            Broken::Image,
-            PodPhase::Pending(Pending::Image),
-            Some("manifest unknown")
-        ),
+        message_of(Broken::Image, PodPhase::Pending(Pending::Image), Some("manifest unknown")),
         "x-2 has not been healthy for 10m0s: its image cannot be pulled: manifest unknown"
     );
     let crashes = PodPhase::CrashLooping { restarts: 6 };
@@ -105,11 +89,7 @@ fn a_member_that_cannot_start_shows_the_reason_of_kubernetes() {
         "x-2 has not been healthy for 10m0s: its container has exited 7 times; see `kubectl logs --previous x-2`"
     );
     assert_eq!(
-        message_of(
-            broken,
-            crashes,
-            Some("exit code 1: no space left on device")
-        ),
+        message_of(broken, crashes, Some("exit code 1: no space left on device")),
         "x-2 has not been healthy for 10m0s: its container has exited 7 times: exit code 1: no space left on device"
     );
 }
@@ -141,10 +121,7 @@ fn a_node_that_does_not_report_is_named_with_the_command_that_removes_it() {
         "x-2 has not answered for 10m0s, and its node n2 does not report; if n2 is lost \
          for good, run `kubectl delete node n2`"
     );
-    let others = WaitingOn::OthersMayDecide {
-        members: vec![name(1), name(2)],
-        needed: 2,
-    };
+    let others = WaitingOn::OthersMayDecide { members: vec![name(1), name(2)], needed: 2 };
     assert_eq!(
         others.message(&observed),
         "x-1 and x-2 may still run on n1 and n2, which do not report, and could form a \
@@ -172,24 +149,14 @@ fn a_waiting_change_names_the_operation_in_progress() {
         started_ms: observed.now_ms,
         deadline_ms: observed.now_ms + 10 * MINUTE,
     };
-    observed.recorded.operation = Some(operation(OperationKind::AddMembers {
-        members: vec![name(9)],
-    }));
+    observed.recorded.operation =
+        Some(operation(OperationKind::AddMembers { members: vec![name(9)] }));
     observed.desired.generation += 1;
     observed.desired.replicas = 3;
-    let waits = WaitingOn::TargetInProgress {
-        generation: 8,
-        next: 9,
-    };
-    assert_eq!(
-        waits.message(&observed),
-        "the change to 3 replicas waits until x-9 has joined"
-    );
+    let waits = WaitingOn::TargetInProgress { generation: 8, next: 9 };
+    assert_eq!(waits.message(&observed), "the change to 3 replicas waits until x-9 has joined");
     observed.desired.replicas = 0;
-    assert_eq!(
-        waits.message(&observed),
-        "hibernation waits until x-9 has joined"
-    );
+    assert_eq!(waits.message(&observed), "hibernation waits until x-9 has joined");
 }
 
 #[test]
@@ -234,11 +201,7 @@ fn a_cancelled_recovery_is_reported_with_the_reason() {
         started_ms: observed.now_ms,
         deadline_ms: observed.now_ms + 10 * MINUTE,
     });
-    let finish = |outcome| Action::FinishOperation {
-        id: 12,
-        outcome,
-        recovery_done: None,
-    };
+    let finish = |outcome| Action::FinishOperation { id: 12, outcome, recovery_done: None };
     assert_eq!(
         finish(Outcome::NotWanted).message(&observed),
         "the recovery from x-0 is cancelled: its request was withdrawn"
@@ -289,10 +252,8 @@ fn a_paused_cluster_is_available_while_its_members_have_a_quorum() {
     );
     observed.membership = None;
     for member in &mut observed.members {
-        member.probe = Probe::Silent {
-            since_ms: observed.now_ms,
-            failed_since_ms: observed.now_ms,
-        };
+        member.probe =
+            Probe::Silent { since_ms: observed.now_ms, failed_since_ms: observed.now_ms };
         assert_eq!(member.last_role, Some(Role::Voter));
     }
     let lost = PodPhase::CrashLooping { restarts: 6 };

@@ -48,11 +48,7 @@ pub(crate) struct Process {
 }
 
 fn side_of(number: u64) -> Side {
-    if number >= ETCD {
-        Side::Etcd
-    } else {
-        Side::Own
-    }
+    if number >= ETCD { Side::Etcd } else { Side::Own }
 }
 
 fn moving(to: Side, etcd: u64) -> Moving {
@@ -61,11 +57,7 @@ fn moving(to: Side, etcd: u64) -> Moving {
         is_up,
         has_returned: false,
         is_retired: false,
-        probed: if is_up {
-            ProbeResult::Good
-        } else {
-            ProbeResult::Silent
-        },
+        probed: if is_up { ProbeResult::Good } else { ProbeResult::Silent },
         since: START_MS - 3 * HOUR,
     };
     Moving {
@@ -74,9 +66,7 @@ fn moving(to: Side, etcd: u64) -> Moving {
         rollback: false,
         paused: false,
         stage: None,
-        etcd: (ETCD..ETCD + etcd)
-            .map(|number| (number, process))
-            .collect(),
+        etcd: (ETCD..ETCD + etcd).map(|number| (number, process)).collect(),
         check: Check::Absent,
         backup: Backup::Absent,
         service: to.other(),
@@ -124,31 +114,23 @@ impl World {
     /// The link between the sides is cut, and the side of this member is no quorum by itself.
     pub(crate) fn is_cut_off(&self, number: u64) -> bool {
         let is_cut = self.moving.as_ref().is_some_and(|moving| moving.is_cut);
-        let of_side = self
-            .voters()
-            .filter(|voter| side_of(*voter) == side_of(number));
+        let of_side = self.voters().filter(|voter| side_of(*voter) == side_of(number));
         is_cut && 2 * of_side.count() <= self.voter_count()
     }
 
     /// The operator polls no member of etcd before its check has passed, or after it has left.
     pub(crate) fn polls_etcd(&self) -> bool {
-        self.moving
-            .as_ref()
-            .is_some_and(|moving| match (moving.to, moving.stage) {
-                (Side::Own, None | Some(Stage::RolledBack)) => moving.check == Check::Passed,
-                (Side::Own, _) => true,
-                (Side::Etcd, stage) => {
-                    matches!(stage, Some(Stage::Reversible | Stage::Irreversible))
-                }
-            })
+        self.moving.as_ref().is_some_and(|moving| match (moving.to, moving.stage) {
+            (Side::Own, None | Some(Stage::RolledBack)) => moving.check == Check::Passed,
+            (Side::Own, _) => true,
+            (Side::Etcd, stage) => {
+                matches!(stage, Some(Stage::Reversible | Stage::Irreversible))
+            }
+        })
     }
 
     pub(crate) fn update_etcd(&mut self) {
-        let numbers: Vec<u64> = self
-            .moving
-            .iter()
-            .flat_map(|it| it.etcd.keys().copied())
-            .collect();
+        let numbers: Vec<u64> = self.moving.iter().flat_map(|it| it.etcd.keys().copied()).collect();
         for number in numbers {
             let serves = self.leader.is_some() && self.connected(number);
             let (now, is_member) = (self.now, self.config.contains_key(&number));
@@ -168,25 +150,14 @@ impl World {
 
     pub(crate) fn observe_migration(&self) -> Option<Migration> {
         let moving = self.moving.as_ref()?;
-        let members = moving
-            .etcd
-            .iter()
-            .filter(|(number, _)| self.config.contains_key(number));
+        let members = moving.etcd.iter().filter(|(number, _)| self.config.contains_key(number));
         let probes = members.map(|(number, process)| (id(*number), self.probe(*number, process)));
         let is_listed = moving.to == Side::Etcd || moving.stage.is_some();
-        let etcd = moving
-            .etcd
-            .iter()
-            .filter(|_| is_listed)
-            .map(|(number, process)| EtcdMember {
-                name: name(*number),
-                peer_url: url(*number, false),
-                id: Some(if process.has_returned {
-                    MemberId(1)
-                } else {
-                    id(*number)
-                }),
-            });
+        let etcd = moving.etcd.iter().filter(|_| is_listed).map(|(number, process)| EtcdMember {
+            name: name(*number),
+            peer_url: url(*number, false),
+            id: Some(if process.has_returned { MemberId(1) } else { id(*number) }),
+        });
         Some(Migration {
             to: moving.to,
             until: moving.until,
@@ -203,10 +174,9 @@ impl World {
                 side: Ok(moving.service),
                 is_torn: moving.is_torn,
             }],
-            stateful_set: moving.replicas.map(|replicas| StatefulSet {
-                name: "etcd".to_owned(),
-                replicas: Ok(replicas),
-            }),
+            stateful_set: moving
+                .replicas
+                .map(|replicas| StatefulSet { name: "etcd".to_owned(), replicas: Ok(replicas) }),
             compared: moving.is_compared.then(|| self.digest()),
         })
     }
@@ -214,10 +184,7 @@ impl World {
     fn probe(&self, number: u64, process: &Process) -> Probe {
         let is_silent = process.probed == ProbeResult::Silent;
         if let Some(since_ms) = self.cut_off.or(is_silent.then_some(process.since)) {
-            return Probe::Silent {
-                since_ms,
-                failed_since_ms: since_ms,
-            };
+            return Probe::Silent { since_ms, failed_since_ms: since_ms };
         }
         let is_good = process.probed == ProbeResult::Good;
         Probe::Answered(Answer {
@@ -298,15 +265,8 @@ impl World {
 
     /// The next event that needs no decision: a Pod ends its work, or etcd starts or stops.
     pub(crate) fn advance_migration(&mut self) -> bool {
-        let numbers: Vec<u64> = self
-            .config
-            .keys()
-            .copied()
-            .filter(|it| *it >= ETCD)
-            .collect();
-        let stopped = numbers
-            .iter()
-            .find(|it| self.is_scaled_away(**it) && self.up(**it));
+        let numbers: Vec<u64> = self.config.keys().copied().filter(|it| *it >= ETCD).collect();
+        let stopped = numbers.iter().find(|it| self.is_scaled_away(**it) && self.up(**it));
         let unstarted = numbers.iter().find(|number| !self.config[number].started);
         let Some(moving) = &mut self.moving else {
             return false;
@@ -368,15 +328,8 @@ impl World {
 
     /// `None`: the operator has the voters, and the rules of every cluster apply.
     pub(crate) fn migration_result(&self) -> Option<Result<(), &'static str>> {
-        let moving = self
-            .moving
-            .as_ref()
-            .filter(|_| self.has_quorum() && !self.gone)?;
-        let side = if moving.rollback {
-            moving.to.other()
-        } else {
-            moving.to
-        };
+        let moving = self.moving.as_ref().filter(|_| self.has_quorum() && !self.gone)?;
+        let side = if moving.rollback { moving.to.other() } else { moving.to };
         if self.config.keys().any(|number| side_of(*number) != side) {
             return Some(Err("both sides have members"));
         }
@@ -387,23 +340,14 @@ impl World {
             return Some(Err("Pods of the source are left"));
         }
         let is_whole = self.members.is_empty() && self.voter_count() == moving.etcd.len();
-        (side == Side::Etcd).then(|| {
-            is_whole
-                .then_some(())
-                .ok_or("etcd is not complete and alone")
-        })
+        (side == Side::Etcd).then(|| is_whole.then_some(()).ok_or("etcd is not complete and alone"))
     }
 
     pub(crate) fn canonical_migration(&self) -> Option<Moving> {
         let mut moving = self.moving.clone()?;
         for process in moving.etcd.values_mut() {
             let is_settled = self.now.saturating_sub(process.since) >= self.policy.min_healthy_ms;
-            process.since = START_MS
-                - if is_settled {
-                    self.policy.min_healthy_ms
-                } else {
-                    0
-                };
+            process.since = START_MS - if is_settled { self.policy.min_healthy_ms } else { 0 };
         }
         Some(moving)
     }
@@ -430,13 +374,7 @@ pub(crate) fn events(world: &World, is_idle: bool, next: &mut Events) {
     push(next, world, "the migration advances", (0, 0), |world| {
         world.advance_migration();
     });
-    push(
-        next,
-        world,
-        "etcd and the link are back",
-        (0, 0),
-        World::end_migration_interruptions,
-    );
+    push(next, world, "etcd and the link are back", (0, 0), World::end_migration_interruptions);
     let waiting = plan(&world.observe(), &world.policy).waiting;
     push(next, world, "the owner responds", (0, 0), |world| {
         world.owner_responds(&waiting);
@@ -445,9 +383,7 @@ pub(crate) fn events(world: &World, is_idle: bool, next: &mut Events) {
 
 pub(crate) fn faults(world: &World, next: &mut Events) {
     let Some(moving) = &world.moving else { return };
-    push(next, world, "the link is cut", (1, 0), |world| {
-        world.migration().is_cut = true
-    });
+    push(next, world, "the link is cut", (1, 0), |world| world.migration().is_cut = true);
     if moving.to == Side::Own && moving.service == Side::Own {
         push(next, world, "Helm merges the selector", (1, 0), |world| {
             world.migration().is_torn = true;
@@ -455,63 +391,36 @@ pub(crate) fn faults(world: &World, next: &mut Events) {
     }
     for (&number, process) in &moving.etcd {
         if process.is_up {
-            push(
-                next,
-                world,
-                &format!("{} crashes", name(number)),
-                (1, 0),
-                |world| {
-                    world.migration().etcd.get_mut(&number).unwrap().is_up = false;
-                },
-            );
+            push(next, world, &format!("{} crashes", name(number)), (1, 0), |world| {
+                world.migration().etcd.get_mut(&number).unwrap().is_up = false;
+            });
         }
         let is_removed = !world.config.contains_key(&number) && !world.is_scaled_away(number);
         if moving.to == Side::Own && is_removed && world.has_quorum() {
-            push(
-                next,
-                world,
-                &format!("{} adds itself again", name(number)),
-                (1, 0),
-                |world| {
-                    let (role, started) = (Role::Voter, true);
-                    world.config.insert(number, Peer { role, started });
-                    world.migration().is_compared = false;
-                    let process = world.migration().etcd.get_mut(&number).unwrap();
-                    (process.is_up, process.has_returned) = (true, true);
-                },
-            );
+            push(next, world, &format!("{} adds itself again", name(number)), (1, 0), |world| {
+                let (role, started) = (Role::Voter, true);
+                world.config.insert(number, Peer { role, started });
+                world.migration().is_compared = false;
+                let process = world.migration().etcd.get_mut(&number).unwrap();
+                (process.is_up, process.has_returned) = (true, true);
+            });
         }
     }
     let has_own = world.config.keys().any(|number| *number < ETCD);
     if moving.to == Side::Own && moving.stage == Some(Stage::Reversible) && has_own {
-        push(
-            next,
-            world,
-            "a hook removes the new members",
-            (1, 0),
-            |world| {
-                world.config.retain(|number, _| *number >= ETCD);
-                world.migration().is_compared = false;
-                let pods = world
-                    .members
-                    .values_mut()
-                    .filter_map(|member| member.pod.as_mut());
-                pods.for_each(|pod| pod.end());
-            },
-        );
+        push(next, world, "a hook removes the new members", (1, 0), |world| {
+            world.config.retain(|number, _| *number >= ETCD);
+            world.migration().is_compared = false;
+            let pods = world.members.values_mut().filter_map(|member| member.pod.as_mut());
+            pods.for_each(|pod| pod.end());
+        });
     }
 }
 
 pub(crate) fn edits(world: &World, next: &mut Events) {
-    push(next, world, "edit: rollback", (0, 1), |world| {
-        world.migration().rollback = true
-    });
-    push(next, world, "edit: pause", (0, 1), |world| {
-        world.migration().paused = true
-    });
-    push(next, world, "edit: approval", (0, 1), |world| {
-        world.migration().until = Until::Replaced
-    });
+    push(next, world, "edit: rollback", (0, 1), |world| world.migration().rollback = true);
+    push(next, world, "edit: pause", (0, 1), |world| world.migration().paused = true);
+    push(next, world, "edit: approval", (0, 1), |world| world.migration().until = Until::Replaced);
     push(next, world, "edit: revision r2", (0, 1), |world| {
         world.set_revision("r2", world.desired.version);
     });
@@ -521,15 +430,9 @@ pub(crate) fn edits(world: &World, next: &mut Events) {
         Side::Etcd => matches!(moving.stage, Some(Stage::Irreversible | Stage::Replaced)),
     };
     if world.moving.iter().any(leaves_to_etcd) {
-        push(
-            next,
-            world,
-            "edit: deletion of the cluster",
-            (0, 1),
-            |world| {
-                world.desired.deletion_requested = true;
-            },
-        );
+        push(next, world, "edit: deletion of the cluster", (0, 1), |world| {
+            world.desired.deletion_requested = true;
+        });
     }
 }
 
@@ -540,10 +443,7 @@ fn run(world: &mut World) -> Vec<String> {
         let observed = world.observe();
         let plan = plan(&observed, &world.policy);
         check(&observed, &world.policy, &plan).unwrap();
-        let stalled = plan
-            .waiting
-            .iter()
-            .find(|it| it.warns() && **it != WaitingOn::HandedOver);
+        let stalled = plan.waiting.iter().find(|it| it.warns() && **it != WaitingOn::HandedOver);
         assert_eq!(stalled, None, "after {actions:#?}");
         let Some(action) = plan.action else {
             world.advance(world.policy.min_healthy_ms / 2);
@@ -553,21 +453,15 @@ fn run(world: &mut World) -> Vec<String> {
         world.act(&action).unwrap();
         idle = 0;
         if action.calls_member() || action.changes_source() || action == Action::StartBackup {
-            actions.push(
-                action
-                    .to_string()
-                    .replace(" the hashes and member lists of the voters", ""),
-            );
+            actions
+                .push(action.to_string().replace(" the hashes and member lists of the voters", ""));
         }
     }
     actions
 }
 
 fn progress(world: &World) -> planner::Progress {
-    plan(&world.observe(), &world.policy)
-        .summary
-        .migration
-        .unwrap()
+    plan(&world.observe(), &world.policy).summary.migration.unwrap()
 }
 
 #[test]
@@ -627,10 +521,7 @@ fn a_member_that_the_source_has_added_stops_the_migration_but_not_its_rollback()
     world.unknown_members.push(Role::Learner);
     world.migration().until = Until::Replaced;
     let stopped = plan(&world.observe(), &world.policy);
-    assert_eq!(
-        (stopped.action, stopped.waiting[0].reason()),
-        (None, "UnknownMember")
-    );
+    assert_eq!((stopped.action, stopped.waiting[0].reason()), (None, "UnknownMember"));
     world.migration().rollback = true;
     for _ in 0..100 {
         let observed = world.observe();

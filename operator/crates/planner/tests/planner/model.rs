@@ -89,29 +89,19 @@ impl Search {
             slow_operator: std::env::var_os("QUORATE_MODEL_SLOW_OPERATOR").is_some(),
             states_max: std::env::var("QUORATE_MODEL_STATES")
                 .map_or(STATES_MAX, |value| value.parse().unwrap()),
-            time_max: std::env::var("QUORATE_MODEL_S").map_or(Duration::MAX, |value| {
-                Duration::from_secs(value.parse().unwrap())
-            }),
+            time_max: std::env::var("QUORATE_MODEL_S")
+                .map_or(Duration::MAX, |value| Duration::from_secs(value.parse().unwrap())),
         }
     }
 
     fn run(&self, start: World) -> Found {
         let mut known = HashSet::new();
         let mut steps: Vec<(usize, String)> = vec![(0, start.line())];
-        let mut found = Found {
-            states: 0,
-            all: false,
-            violation: None,
-            worlds: Vec::new(),
-        };
+        let mut found = Found { states: 0, all: false, violation: None, worlds: Vec::new() };
         let mut visited = HashSet::new();
         let begun = Instant::now();
-        let mut queue = VecDeque::from([Node {
-            world: prepare(start),
-            faults: 0,
-            edits: 0,
-            step: 0,
-        }]);
+        let mut queue =
+            VecDeque::from([Node { world: prepare(start), faults: 0, edits: 0, step: 0 }]);
         while let Some(node) = queue.pop_front() {
             if found.states == self.states_max || begun.elapsed() > self.time_max {
                 return found;
@@ -147,12 +137,7 @@ impl Search {
                 if visited.insert(print) {
                     found.worlds.push(world.clone());
                 }
-                queue.push_back(Node {
-                    world,
-                    faults,
-                    edits,
-                    step: steps.len() - 1,
-                });
+                queue.push_back(Node { world, faults, edits, step: steps.len() - 1 });
             }
         }
         found.all = true;
@@ -225,9 +210,7 @@ impl Search {
         edit("edit: deletion of the cluster".to_owned(), &|world| {
             world.desired.deletion_requested = true;
         });
-        edit("edit: paused".to_owned(), &|world| {
-            world.desired.paused = true
-        });
+        edit("edit: paused".to_owned(), &|world| world.desired.paused = true);
     }
 }
 
@@ -255,10 +238,7 @@ fn events(world: &World, all: bool, next: &mut Vec<(String, World, u8, u8)>) {
     }
     for (event, ends) in [
         ("the pause ends", world.desired.paused),
-        (
-            "the operator reaches the members again",
-            world.cut_off.is_some(),
-        ),
+        ("the operator reaches the members again", world.cut_off.is_some()),
     ] {
         if ends {
             let mut then = world.clone();
@@ -332,15 +312,11 @@ fn faults(world: &World, next: &mut Vec<(String, World, u8, u8)>) {
         if member.pod.is_some() {
             fault("loses its pod", &|world| world.lose_pod(*number));
             fault("cannot be scheduled", &|world| world.lose_capacity(*number));
-            fault("has a node that does not report", &|world| {
-                world.silence_node(*number, true)
-            });
+            fault("has a node that does not report", &|world| world.silence_node(*number, true));
         }
         let bound = |disk: crate::world::Disk| disk.phase == DiskPhase::Bound;
         if member.pod.is_some() && member.volume.is_some_and(bound) {
-            fault("has its claim deleted", &|world| {
-                world.delete_claim(*number)
-            });
+            fault("has its claim deleted", &|world| world.delete_claim(*number));
         }
         if member.volume.is_some_and(|disk| !disk.damaged) {
             fault("loses its disk", &|world| world.lose_volume(*number));
@@ -352,10 +328,7 @@ fn faults(world: &World, next: &mut Vec<(String, World, u8, u8)>) {
 /// Checks P1 and P2. Counts voters that have been observed as healthy for long enough,
 /// independently of the planner.
 fn p2(before: &World, after: &World, action: &Action) -> Result<(), String> {
-    let changes = matches!(
-        action,
-        Action::MemberPromote { .. } | Action::MemberRemove { .. }
-    );
+    let changes = matches!(action, Action::MemberPromote { .. } | Action::MemberRemove { .. });
     if !changes {
         return Ok(());
     }
@@ -414,9 +387,7 @@ fn p4(before: &World, action: &Action) -> Result<(), String> {
             })
     });
     if before.bad_revisions.contains_key(revision) && fails && is_voter(&number(name)) {
-        return Err(format!(
-            "{action}: P4, another voter cannot start with this revision"
-        ));
+        return Err(format!("{action}: P4, another voter cannot start with this revision"));
     }
     Ok(())
 }
@@ -538,25 +509,14 @@ fn has_converged(world: &World, waiting: &[WaitingOn]) -> Result<(), &'static st
     if world.desired.deletion_requested {
         // Members of etcd need the operator's to get their quorum back, so these stay.
         let waits = world.moving.is_some() && !world.can_have_quorum();
-        return if world.gone || waits {
-            Ok(())
-        } else {
-            Err("the cluster is not deleted")
-        };
+        return if world.gone || waits { Ok(()) } else { Err("the cluster is not deleted") };
     }
     let begun = !world.config.is_empty();
     if world.desired.replicas == 0 {
-        let hibernated = world
-            .members
-            .values()
-            .all(|member| member.pod.is_none() || member.silent);
+        let hibernated = world.members.values().all(|member| member.pod.is_none() || member.silent);
         // A cluster without a quorum does not hibernate.
         let may_wake = begun && !world.has_quorum();
-        return if hibernated || may_wake {
-            Ok(())
-        } else {
-            Err("the cluster does not hibernate")
-        };
+        return if hibernated || may_wake { Ok(()) } else { Err("the cluster does not hibernate") };
     }
     if !world.has_quorum() {
         let lost = !world.can_have_quorum() || survivor_is_lost(world);
@@ -616,11 +576,7 @@ fn search_all(search: &Search, starts: Vec<World>) {
         }
         let limited = ["QUORATE_MODEL_STATES", "QUORATE_MODEL_S"];
         let limited = limited.iter().any(|name| std::env::var_os(name).is_some());
-        assert!(
-            found.all || limited,
-            "{} states from {line}, and there are more",
-            found.states
-        );
+        assert!(found.all || limited, "{} states from {line}, and there are more", found.states);
         let mut converged = HashSet::new();
         let mut checked = 0;
         let started = Instant::now();
@@ -650,10 +606,7 @@ fn search_separately(replicas_max: u32, start: &World) {
     let searches = if std::env::var_os("QUORATE_MODEL_FAULTS").is_some() {
         vec![Search::of(1, 1, replicas_max)]
     } else {
-        vec![
-            Search::of(1, 0, replicas_max),
-            Search::of(0, 1, replicas_max),
-        ]
+        vec![Search::of(1, 0, replicas_max), Search::of(0, 1, replicas_max)]
     };
     for search in searches {
         search_all(&search, vec![start.clone()]);
@@ -734,20 +687,9 @@ fn no_hand_over_to_etcd_loses_the_quorum() {
 /// Stops the next Pod of a StatefulSet without regard to the Pods that it has stopped before.
 fn ignores_stopping_pods_of_etcd(observed: &Observed, policy: &Policy) -> Plan {
     let mut plan = plan(observed, policy);
-    let set = observed
-        .migration
-        .iter()
-        .find_map(|it| it.stateful_set.clone());
-    if let Some(planner::StatefulSet {
-        name,
-        replicas: Ok(from @ 1..3),
-    }) = set
-    {
-        plan.action = Some(Action::ScaleStatefulSet {
-            name,
-            from,
-            to: from - 1,
-        });
+    let set = observed.migration.iter().find_map(|it| it.stateful_set.clone());
+    if let Some(planner::StatefulSet { name, replicas: Ok(from @ 1..3) }) = set {
+        plan.action = Some(Action::ScaleStatefulSet { name, from, to: from - 1 });
     }
     plan
 }
@@ -755,10 +697,7 @@ fn ignores_stopping_pods_of_etcd(observed: &Observed, policy: &Policy) -> Plan {
 /// Counts every member with a name as healthy, as etcd's check does.
 fn counts_named_members_as_healthy(observed: &Observed, policy: &Policy) -> Plan {
     let mut altered = observed.clone();
-    let leader = observed
-        .membership
-        .as_ref()
-        .map(|membership| membership.leader);
+    let leader = observed.membership.as_ref().map(|membership| membership.leader);
     for member in &mut altered.members {
         if let Probe::Silent { .. } = member.probe {
             member.probe = Probe::Answered(planner::Answer {
@@ -862,10 +801,7 @@ fn loses_the_operation(observed: &Observed, policy: &Policy) -> Plan {
 
 /// Counts a member as healthy at once.
 fn skips_the_settling_time(observed: &Observed, policy: &Policy) -> Plan {
-    let policy = Policy {
-        min_healthy_ms: 0,
-        ..policy.clone()
-    };
+    let policy = Policy { min_healthy_ms: 0, ..policy.clone() };
     plan(observed, &policy)
 }
 
@@ -880,24 +816,15 @@ fn the_model_detects_incorrect_planners() {
         ("cluster names", ignores_cluster_uids),
         ("StatefulSet", ignores_stopping_pods_of_etcd),
     ] {
-        let search = Search {
-            planning,
-            checked: false,
-            ..Search::of(1, 1, 3)
-        };
+        let search = Search { planning, checked: false, ..Search::of(1, 1, 3) };
         let start = match name {
             "cluster names" => after_two_clusters(),
             _ => World::healthy(3),
         };
         let (search, start) = match name {
-            "StatefulSet" => (
-                Search {
-                    faults_max: 0,
-                    edits_max: 0,
-                    ..search
-                },
-                World::from_etcd(3, 3, true),
-            ),
+            "StatefulSet" => {
+                (Search { faults_max: 0, edits_max: 0, ..search }, World::from_etcd(3, 3, true))
+            }
             _ => (search, start),
         };
         let violation = search.run(start).violation;
@@ -915,10 +842,7 @@ fn the_check_detects_incorrect_planners() {
         ("terminating", counts_terminating_pods_as_healthy),
         ("settling", skips_the_settling_time),
     ] {
-        let search = Search {
-            planning,
-            ..Search::of(1, 1, 3)
-        };
+        let search = Search { planning, ..Search::of(1, 1, 3) };
         let violation = search.run(World::healthy(3)).violation;
         let violation = violation.unwrap_or_else(|| panic!("{name}: not detected"));
         println!("{name}:\n{violation}\n");

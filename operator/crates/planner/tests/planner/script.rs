@@ -65,11 +65,7 @@ fn a_cluster_with_a_terminating_voter_is_not_ready() {
     let plan = plan(&observed, &world.policy);
     assert_eq!(plan.action, None);
     assert_eq!(plan.summary.phase, planner::Phase::Working);
-    let reasons: Vec<&str> = plan
-        .waiting
-        .iter()
-        .map(planner::WaitingOn::reason)
-        .collect();
+    let reasons: Vec<&str> = plan.waiting.iter().map(planner::WaitingOn::reason).collect();
     assert_eq!(reasons, ["PodTerminating"]);
 }
 
@@ -94,23 +90,13 @@ fn the_check_rejects_a_bootstrap_while_members_or_volumes_exist() {
     }
     forget_statuses(&mut world);
     let violation = first_pod(&world).unwrap_err();
-    assert_eq!(
-        violation.invariant,
-        "a cluster is not bootstrapped while other members exist"
-    );
+    assert_eq!(violation.invariant, "a cluster is not bootstrapped while other members exist");
     let other = world.members.remove(&1);
     first_pod(&world).unwrap();
-    let kept = RetainedClaim {
-        released: false,
-        written: other.is_some(),
-        cluster: OWN,
-    };
+    let kept = RetainedClaim { released: false, written: other.is_some(), cluster: OWN };
     world.kept.insert(1, kept);
     let violation = first_pod(&world).unwrap_err();
-    assert_eq!(
-        violation.invariant,
-        "a cluster is not bootstrapped while newer volumes exist"
-    );
+    assert_eq!(violation.invariant, "a cluster is not bootstrapped while newer volumes exist");
 }
 
 /// In docs/reference/planner-traces.md, `<!-- steps: scale/from_three_to_five -->` stands before a
@@ -140,10 +126,7 @@ fn listings_in_the_documentation_match_the_scenarios() {
     if std::env::var_os("QUORATE_BLESS").is_some() && updated != text {
         std::fs::write(&page, updated).unwrap();
     } else {
-        assert_eq!(
-            updated, text,
-            "QUORATE_BLESS=1 cargo test -p planner updates it"
-        );
+        assert_eq!(updated, text, "QUORATE_BLESS=1 cargo test -p planner updates it");
     }
 }
 
@@ -164,10 +147,7 @@ fn the_documentation_explains_the_planners_reasons() {
     }
     for waiting in requires_attention() {
         let reason = waiting.reason();
-        assert!(
-            waiting.is_stalled() || waiting.is_blocked(),
-            "{reason} requires no attention"
-        );
+        assert!(waiting.is_stalled() || waiting.is_blocked(), "{reason} requires no attention");
         assert!(reasons.contains(&reason), "the page lacks {reason}");
     }
     // Compares with the variants that the source of the two functions lists.
@@ -181,19 +161,12 @@ fn the_documentation_explains_the_planners_reasons() {
             .map(str::to_owned)
             .collect()
     };
-    let named: BTreeSet<_> = variants(stalled)
-        .union(&variants(blocked))
-        .cloned()
-        .collect();
+    let named: BTreeSet<_> = variants(stalled).union(&variants(blocked)).cloned().collect();
     let listed: BTreeSet<_> = requires_attention()
         .iter()
         .map(|one| {
             let shown = format!("{one:?}");
-            shown
-                .split(|c: char| !c.is_alphanumeric())
-                .next()
-                .map(str::to_owned)
-                .unwrap()
+            shown.split(|c: char| !c.is_alphanumeric()).next().map(str::to_owned).unwrap()
         })
         .collect();
     assert_eq!(listed, named);
@@ -215,22 +188,9 @@ fn requires_attention() -> Vec<WaitingOn> {
     vec![
         WaitingOn::MigrationBlocked { why: String::new() },
         WaitingOn::HandedOver,
-        WaitingOn::ClusterIdMismatch {
-            member: None,
-            found: ClusterId(1),
-            recorded: ClusterId(2),
-        },
-        WaitingOn::UnknownMember {
-            id: MemberId(1),
-            name: member(),
-            peer_urls: Vec::new(),
-        },
-        WaitingOn::QuorumLost {
-            voters: 3,
-            answering: 1,
-            needed: 2,
-            survivors: Vec::new(),
-        },
+        WaitingOn::ClusterIdMismatch { member: None, found: ClusterId(1), recorded: ClusterId(2) },
+        WaitingOn::UnknownMember { id: MemberId(1), name: member(), peer_urls: Vec::new() },
+        WaitingOn::QuorumLost { voters: 3, answering: 1, needed: 2, survivors: Vec::new() },
         WaitingOn::QuorumNotRunning {
             voters: 3,
             answering: 0,
@@ -238,51 +198,22 @@ fn requires_attention() -> Vec<WaitingOn> {
             members: vec![member()],
             stuck: true,
         },
-        WaitingOn::QuorumUnreachable {
-            ready: 2,
-            needed: 2,
-        },
+        WaitingOn::QuorumUnreachable { ready: 2, needed: 2 },
         WaitingOn::VersionRefused {
             from: Version::default(),
             to: Version::default(),
             why: planner::VersionRefused::Downgrade,
         },
         WaitingOn::EvenReplicasRefused { replicas: 2 },
-        WaitingOn::OutageNotAccepted {
-            member: member(),
-            voters: 1,
-        },
-        WaitingOn::QuotaExhausted {
-            member: member(),
-            in_use: 1,
-            quota: 1,
-        },
-        WaitingOn::ReplacementNotAllowed {
-            member: member(),
-            why,
-        },
-        WaitingOn::AlarmRaised {
-            member: None,
-            kind: AlarmKind::Corrupt,
-        },
-        WaitingOn::VolumeGrowing {
-            member: member(),
-            overdue: true,
-        },
-        WaitingOn::VolumeTooSmall {
-            bytes: 1,
-            needed: 2,
-        },
+        WaitingOn::OutageNotAccepted { member: member(), voters: 1 },
+        WaitingOn::QuotaExhausted { member: member(), in_use: 1, quota: 1 },
+        WaitingOn::ReplacementNotAllowed { member: member(), why },
+        WaitingOn::AlarmRaised { member: None, kind: AlarmKind::Corrupt },
+        WaitingOn::VolumeGrowing { member: member(), overdue: true },
+        WaitingOn::VolumeTooSmall { bytes: 1, needed: 2 },
         WaitingOn::VolumeClaimDeleted { member: member() },
-        WaitingOn::DataLossRefused {
-            members: vec![member()],
-            deletes: false,
-        },
-        WaitingOn::OperationOverdue {
-            id: 1,
-            what: String::new(),
-            for_ms: 1,
-        },
+        WaitingOn::DataLossRefused { members: vec![member()], deletes: false },
+        WaitingOn::OperationOverdue { id: 1, what: String::new(), for_ms: 1 },
         WaitingOn::RecoveryRefused(planner::RecoveryRefused::NoSuchMember { named: member() }),
         WaitingOn::QuorumUnsafe(Box::new(verdict)),
         WaitingOn::UnhealthyVoter {
@@ -290,18 +221,9 @@ fn requires_attention() -> Vec<WaitingOn> {
             change: planner::BlockedChange::Grow,
             for_ms: None,
         },
-        WaitingOn::OthersMayDecide {
-            members: Vec::new(),
-            needed: 2,
-        },
+        WaitingOn::OthersMayDecide { members: Vec::new(), needed: 2 },
         WaitingOn::SurvivorNotReady { survivor: member() },
-        WaitingOn::ReplacementsUsedUp {
-            member: member(),
-            why,
-            done: 1,
-            allowed: 1,
-            in_ms: 1,
-        },
+        WaitingOn::ReplacementsUsedUp { member: member(), why, done: 1, allowed: 1, in_ms: 1 },
         WaitingOn::PodRejected {
             member: member(),
             revision: "r1".to_owned(),
@@ -328,10 +250,7 @@ fn find(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 fn run_scenario(file: &Path, commands: &str) -> String {
-    let mut scenario = Scenario {
-        world: World::new(3),
-        out: String::new(),
-    };
+    let mut scenario = Scenario { world: World::new(3), out: String::new() };
     for line in commands.lines() {
         let line = line.split('#').next().unwrap_or_default().trim();
         let mut words = line.split_whitespace();
@@ -394,10 +313,7 @@ impl Scenario {
             "refused" => world.refused.push(words.join(" ")),
             "allowed" => world.refused.clear(),
             "unlabel" => {
-                let pod = world
-                    .members
-                    .get_mut(&target())
-                    .and_then(|m| m.pod.as_mut());
+                let pod = world.members.get_mut(&target()).and_then(|m| m.pod.as_mut());
                 pod.unwrap().labelled = false;
             }
             "leave-service" => {
@@ -433,10 +349,7 @@ impl Scenario {
                 }
             }
             "volume" => {
-                let disk = world
-                    .members
-                    .get_mut(&target())
-                    .and_then(|m| m.volume.as_mut());
+                let disk = world.members.get_mut(&target()).and_then(|m| m.volume.as_mut());
                 disk.unwrap().phase = match words[1] {
                     "lost" => DiskPhase::Lost,
                     "stranded" => DiskPhase::Stranded,
@@ -449,31 +362,16 @@ impl Scenario {
                 };
             }
             "evict" => {
-                let answer = if world.evict(target()) {
-                    "allowed"
-                } else {
-                    "refused"
-                };
+                let answer = if world.evict(target()) { "allowed" } else { "refused" };
                 let budget = world.budget.unwrap_or_default();
-                writeln!(
-                    self.out,
-                    "eviction of {first}: {answer}, minAvailable {budget}"
-                )
-                .unwrap();
+                writeln!(self.out, "eviction of {first}: {answer}, minAvailable {budget}").unwrap();
             }
             "delete-pod" => world.delete_pod(target()),
             "damage" => world.damage_disk(target()),
             "terminate" | "end" => {
-                let pod = world
-                    .members
-                    .get_mut(&target())
-                    .and_then(|m| m.pod.as_mut());
+                let pod = world.members.get_mut(&target()).and_then(|m| m.pod.as_mut());
                 let terminates = command == "terminate";
-                pod.unwrap().phase = if terminates {
-                    Phase::Terminating
-                } else {
-                    Phase::Ended
-                };
+                pod.unwrap().phase = if terminates { Phase::Terminating } else { Phase::Ended };
                 world.update();
             }
             "leader" => {
@@ -567,10 +465,8 @@ impl Scenario {
                 world.keep(target(), kept);
             }
             "forget-record" => {
-                world.recorded = planner::Recorded {
-                    member_number_next: 0,
-                    ..planner::Recorded::default()
-                };
+                world.recorded =
+                    planner::Recorded { member_number_next: 0, ..planner::Recorded::default() };
             }
             "forget-statuses" => forget_statuses(world),
             "learners-max" => world.learners_max = first.parse().unwrap(),
@@ -605,19 +501,14 @@ impl Scenario {
             }
             "act" => {
                 let plan = self.plan(place);
-                let action = plan
-                    .action
-                    .unwrap_or_else(|| panic!("{place}: no action, {:?}", plan.waiting));
+                let action =
+                    plan.action.unwrap_or_else(|| panic!("{place}: no action, {:?}", plan.waiting));
                 writeln!(self.out, "{}", describe(&action)).unwrap();
                 self.world.act(&action).unwrap();
             }
             "until" => self.until(&words.join(" "), place),
             "run" => {
-                let quiet = if first.is_empty() {
-                    QUIET_MS
-                } else {
-                    span(first)
-                };
+                let quiet = if first.is_empty() { QUIET_MS } else { span(first) };
                 self.run(quiet, place);
             }
             "show" => self.show(place),
@@ -632,10 +523,7 @@ impl Scenario {
         let mut backward = observed.clone();
         backward.members.reverse();
         let again = planner::plan(&backward, &self.world.policy);
-        assert_eq!(
-            plan, again,
-            "{place}: the plan depends on the order of the members"
-        );
+        assert_eq!(plan, again, "{place}: the plan depends on the order of the members");
         if let Err(violation) = check(&observed, &self.world.policy, &plan) {
             panic!("{place}: {violation}\n{}", self.world.line());
         }
@@ -696,11 +584,8 @@ impl Scenario {
                 let row = format!("{step:3} {}", describe(&action));
                 let quorum = plan.summary.quorum;
                 let before = quorum.map_or("-".to_owned(), |q| {
-                    let learners = if q.learners > 0 {
-                        format!("+{}", q.learners)
-                    } else {
-                        String::new()
-                    };
+                    let learners =
+                        if q.learners > 0 { format!("+{}", q.learners) } else { String::new() };
                     format!("{}/{}{learners}", q.healthy, q.voters)
                 });
                 writeln!(self.out, "{before:>6} {row}").unwrap();
@@ -755,11 +640,7 @@ impl Scenario {
                 (Some(Role::Learner), _) => "learner",
                 (None, _) => "no role",
             };
-            let health = if member.healthy {
-                "healthy"
-            } else {
-                "unhealthy"
-            };
+            let health = if member.healthy { "healthy" } else { "unhealthy" };
             let revision = member.revision.as_deref().unwrap_or("no pod");
             writeln!(self.out, "{} {role}, {health}, {revision}", member.name).unwrap();
         }

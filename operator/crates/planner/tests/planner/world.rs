@@ -223,12 +223,7 @@ fn pending(number: u8) -> Pending {
 pub(crate) const OWN: u8 = 0;
 
 fn size(bytes: u64) -> VolumeSize {
-    VolumeSize {
-        requested_bytes: bytes,
-        bytes,
-        growth: None,
-        grows_since_ms: None,
-    }
+    VolumeSize { requested_bytes: bytes, bytes, growth: None, grows_since_ms: None }
 }
 
 fn cluster_uid(cluster: u8) -> String {
@@ -256,10 +251,7 @@ pub(crate) fn url(number: u64, tls: bool) -> String {
 
 /// The result of probing a member that has not answered since then.
 fn silent_since(at: u64) -> Probe {
-    Probe::Silent {
-        since_ms: at,
-        failed_since_ms: at,
-    }
+    Probe::Silent { since_ms: at, failed_since_ms: at }
 }
 
 /// The member number of an alarm that names no member.
@@ -272,11 +264,7 @@ pub(crate) fn id(number: u64) -> MemberId {
 impl World {
     /// A cluster that was just created.
     pub(crate) fn new(replicas: u32) -> World {
-        let version = Version {
-            major: 0,
-            minor: 1,
-            patch: 0,
-        };
+        let version = Version { major: 0, minor: 1, patch: 0 };
         World {
             now: START_MS,
             desired: DesiredState {
@@ -341,13 +329,7 @@ impl World {
     pub(crate) fn healthy(voters: u32) -> World {
         let mut world = World::new(voters);
         for number in 0..u64::from(voters) {
-            world.config.insert(
-                number,
-                Peer {
-                    role: Role::Voter,
-                    started: true,
-                },
-            );
+            world.config.insert(number, Peer { role: Role::Voter, started: true });
             world.members.insert(
                 number,
                 Member {
@@ -359,10 +341,7 @@ impl World {
                         labelled_voter: true,
                         phase: Phase::Running,
                     }),
-                    volume: Some(Disk {
-                        written: true,
-                        ..Disk::empty()
-                    }),
+                    volume: Some(Disk { written: true, ..Disk::empty() }),
                     caught_up: true,
                     data_intact: true,
                     probed: ProbeResult::Good,
@@ -425,17 +404,12 @@ impl World {
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = u64> + '_ {
-        let voters = self
-            .config
-            .iter()
-            .filter(|(_, peer)| peer.role == Role::Voter);
+        let voters = self.config.iter().filter(|(_, peer)| peer.role == Role::Voter);
         voters.map(|(number, _)| *number)
     }
 
     pub(crate) fn voters_up(&self) -> usize {
-        self.voters()
-            .filter(|number| self.connected(*number))
-            .count()
+        self.voters().filter(|number| self.connected(*number)).count()
     }
 
     pub(crate) fn voter_count(&self) -> usize {
@@ -475,10 +449,7 @@ impl World {
         let Some(OperationKind::RecoverQuorum { survivor, .. }) = kind else {
             return true;
         };
-        let disk = self
-            .members
-            .get(&number(survivor))
-            .and_then(|one| one.volume);
+        let disk = self.members.get(&number(survivor)).and_then(|one| one.volume);
         disk.is_none_or(|disk| disk.damage_shown)
     }
 
@@ -504,9 +475,7 @@ impl World {
             if self.desired.storage.ephemeral && member.pod.is_none() {
                 member.volume = Some(Disk::empty());
             }
-            let deleted = member
-                .volume
-                .is_some_and(|disk| disk.phase == DiskPhase::Terminating);
+            let deleted = member.volume.is_some_and(|disk| disk.phase == DiskPhase::Terminating);
             if deleted && member.pod.is_none() {
                 member.volume = None;
             }
@@ -521,10 +490,7 @@ impl World {
         }
         let can_lead = |world: &World, number: u64| {
             world.connected(number)
-                && world
-                    .config
-                    .get(&number)
-                    .is_some_and(|p| p.role == Role::Voter)
+                && world.config.get(&number).is_some_and(|p| p.role == Role::Voter)
         };
         let voters: Vec<_> = self.voters().collect();
         self.leader = match self.leader {
@@ -596,9 +562,7 @@ impl World {
             now_ms: self.now,
             desired: self.desired.clone(),
             recorded: self.recorded.clone(),
-            members: members
-                .map(|(number, member)| self.object(*number, member))
-                .collect(),
+            members: members.map(|(number, member)| self.object(*number, member)).collect(),
             kept_volumes: (!self.claims_unreadable).then(|| {
                 kept.filter(|(number, _)| !self.members.contains_key(number))
                     .map(|(number, kept)| KeptVolume {
@@ -633,19 +597,15 @@ impl World {
                 start: pod.start,
                 membership: pod.initial.as_ref().map(|initial| {
                     let now: Vec<_> = self.config.keys().copied().collect();
-                    if *initial == now {
-                        self.digest()
-                    } else {
-                        format!("{initial:?}")
-                    }
+                    if *initial == now { self.digest() } else { format!("{initial:?}") }
                 }),
                 labelled: pod.labelled,
                 labelled_voter: pod.labelled_voter,
                 phase: match pod.phase {
                     Phase::Pending => PodPhase::Pending(Pending::Starting),
-                    Phase::Stuck(UNPREPARED) => PodPhase::Pending(Pending::Preparing {
-                        since_ms: member.since,
-                    }),
+                    Phase::Stuck(UNPREPARED) => {
+                        PodPhase::Pending(Pending::Preparing { since_ms: member.since })
+                    }
                     Phase::Stuck(why) => PodPhase::Pending(pending(why)),
                     Phase::Running => PodPhase::Running {
                         ready: (member.probed == ProbeResult::Good
@@ -739,9 +699,7 @@ impl World {
 
     fn membership(&self) -> Option<Membership> {
         let answers = |number| self.up(number) && !self.has_revision_in(number, &self.locks_out);
-        let mut polled = self
-            .voters()
-            .filter(|number| *number < ETCD || self.polls_etcd());
+        let mut polled = self.voters().filter(|number| *number < ETCD || self.polls_etcd());
         let is_reached = self.cut_off.is_none() && polled.any(answers);
         let leader = self.leader.filter(|_| is_reached)?;
         let mut members: Vec<_> = self
@@ -749,11 +707,7 @@ impl World {
             .iter()
             .map(|(number, peer)| ClusterMember {
                 id: id(*number),
-                name: if peer.started {
-                    name(*number)
-                } else {
-                    String::new()
-                },
+                name: if peer.started { name(*number) } else { String::new() },
                 peer_urls: vec![url(*number, self.tls_urls.contains(number))],
                 role: peer.role,
                 number: (*number < ETCD).then_some(*number),
@@ -826,9 +780,7 @@ impl World {
             // voter has failed too.
             let unobserved = self.members.values().any(|member| member.unobserved);
             let was_warned = self.members.iter().any(|(number, member)| {
-                self.config
-                    .get(number)
-                    .is_some_and(|p| p.role == Role::Voter)
+                self.config.get(number).is_some_and(|p| p.role == Role::Voter)
                     && member.probed == ProbeResult::Silent
             });
             if !unobserved || (was_warned && !matches!(action, Action::DeletePod { .. })) {
@@ -853,14 +805,8 @@ impl World {
             | Action::ScaleStatefulSet { .. } => return harm("there is no migration"),
             Action::RecordTarget(target) => self.recorded.target = Some(target.clone()),
             Action::RecordClusterId(id) => self.recorded.cluster_id = Some(*id),
-            Action::RecordOperation {
-                operation,
-                member_number_next,
-                counts_as_replacement,
-            } => {
-                if let OperationKind::RecoverQuorum {
-                    recovered: false, ..
-                } = operation.kind
+            Action::RecordOperation { operation, member_number_next, counts_as_replacement } => {
+                if let OperationKind::RecoverQuorum { recovered: false, .. } = operation.kind
                     && self.has_quorum()
                 {
                     return harm("a recovery starts while there is a quorum");
@@ -879,12 +825,7 @@ impl World {
                 }
             }
             Action::UpdateBudget { min_available } => self.budget = *min_available,
-            Action::EnsureMemberObject {
-                number,
-                seed,
-                revision,
-                ..
-            } => {
+            Action::EnsureMemberObject { number, seed, revision, .. } => {
                 let now = self.now;
                 let kept = self.kept.remove(number);
                 let other = |disk: Disk| kept.is_some_and(|kept| kept.cluster != disk.cluster);
@@ -928,18 +869,12 @@ impl World {
                 }
                 let grows_since_ms = Some(self.now);
                 let disk = self.member(name).volume.as_mut().ok_or("no volume")?;
-                disk.size = VolumeSize {
-                    growth: Some(Growth::Device),
-                    grows_since_ms,
-                    ..size(*bytes)
-                };
+                disk.size =
+                    VolumeSize { growth: Some(Growth::Device), grows_since_ms, ..size(*bytes) };
             }
-            Action::EnsurePod {
-                name,
-                revision,
-                start,
-                membership,
-            } => return self.make_pod(action, name, revision, *start, membership.is_some()),
+            Action::EnsurePod { name, revision, start, membership } => {
+                return self.make_pod(action, name, revision, *start, membership.is_some());
+            }
             Action::LabelPod { name, voter, .. } => {
                 if let Some(pod) = &mut self.member(name).pod {
                     pod.labelled = true;
@@ -959,11 +894,7 @@ impl World {
                 if self.config.contains_key(&number(name)) && !self.desired.deletion_requested {
                     return harm("the data of a member is deleted");
                 }
-                if self
-                    .member(name)
-                    .volume
-                    .is_some_and(|disk| disk.cluster != OWN)
-                {
+                if self.member(name).volume.is_some_and(|disk| disk.cluster != OWN) {
                     return harm("the data of another cluster is deleted");
                 }
                 self.member(name).volume = None;
@@ -984,10 +915,7 @@ impl World {
                 if self.config.contains_key(&number) && !self.desired.deletion_requested {
                     return harm("the object of a member is deleted");
                 }
-                let volume = self
-                    .members
-                    .remove(&number)
-                    .and_then(|member| member.volume);
+                let volume = self.members.remove(&number).and_then(|member| member.volume);
                 if let Some(disk) = volume.filter(|_| self.desired.retention == Retention::Retain) {
                     let kept = RetainedClaim {
                         released: disk.released,
@@ -999,10 +927,7 @@ impl World {
             }
             Action::MemberAddLearner { name, expected, .. } => {
                 if *expected == self.digest() && self.has_quorum() {
-                    let peer = Peer {
-                        role: Role::Learner,
-                        started: false,
-                    };
+                    let peer = Peer { role: Role::Learner, started: false };
                     if self.config.insert(number(name), peer).is_some() {
                         return harm("added twice");
                     }
@@ -1030,9 +955,7 @@ impl World {
             Action::MemberRemove { name, expected, .. } => {
                 if *expected == self.digest() && self.has_quorum() {
                     let number = number(name);
-                    self.config
-                        .remove(&number)
-                        .ok_or("removes a member that does not exist")?;
+                    self.config.remove(&number).ok_or("removes a member that does not exist")?;
                     // Its process ends, because a removed ID cannot join again.
                     if let Some(pod) = &mut self.member(name).pod {
                         pod.end();
@@ -1096,10 +1019,7 @@ impl World {
 
     /// Whether the action would fail.
     pub(crate) fn refuses(&self, action: &Action) -> bool {
-        let corrupt = self
-            .alarms
-            .iter()
-            .any(|(_, kind)| *kind == AlarmKind::Corrupt);
+        let corrupt = self.alarms.iter().any(|(_, kind)| *kind == AlarmKind::Corrupt);
         let remedy = action.remedy();
         let text = action.to_string();
         self.rejects(action)
@@ -1118,10 +1038,7 @@ impl World {
     ) -> Result<(), String> {
         let harm = |text: &str| Err(format!("{action}: {text}"));
         let begun = !self.config.is_empty();
-        let others_up = self
-            .members
-            .keys()
-            .any(|other| *other != number(name) && self.up(*other));
+        let others_up = self.members.keys().any(|other| *other != number(name) && self.up(*other));
         let initial = joins.then(|| self.config.keys().copied().collect());
         let was_member = self.config.get(&number(name)).is_some_and(|p| p.started);
         let member = self.member(name);
@@ -1151,9 +1068,7 @@ impl World {
     }
 
     fn member(&mut self, name: &str) -> &mut Member {
-        self.members
-            .get_mut(&number(name))
-            .unwrap_or_else(|| panic!("{name} has no object"))
+        self.members.get_mut(&number(name)).unwrap_or_else(|| panic!("{name} has no object"))
     }
 
     // ---- events without an action
@@ -1222,11 +1137,7 @@ impl World {
                 .initial
                 .as_ref()
                 .is_none_or(|initial| *initial != self.config.keys().copied().collect::<Vec<_>>());
-        if disk.damaged || (!listed && !begins) || stale {
-            Phase::Crashing
-        } else {
-            Phase::Running
-        }
+        if disk.damaged || (!listed && !begins) || stale { Phase::Crashing } else { Phase::Running }
     }
 
     pub(crate) fn apply_event(&mut self, number: u64, event: Event) {
@@ -1267,13 +1178,7 @@ impl World {
             return;
         }
         if pod.start == Start::New && self.config.is_empty() || pod.start == Start::Recover {
-            self.config = BTreeMap::from([(
-                number,
-                Peer {
-                    role: Role::Voter,
-                    started: true,
-                },
-            )]);
+            self.config = BTreeMap::from([(number, Peer { role: Role::Voter, started: true })]);
             self.leader = Some(number);
             member.caught_up = true;
         }
@@ -1309,19 +1214,17 @@ impl World {
                 None => continue,
                 _ if self.resizer == Resizer::Never => continue,
                 Some(Growth::Device) if mounted && self.resizer == Resizer::Offline => continue,
-                Some(Growth::Device) => Some(Growth::FileSystem {
-                    since_ms: self.now,
-                    mounted_before: mounted,
-                }),
+                Some(Growth::Device) => {
+                    Some(Growth::FileSystem { since_ms: self.now, mounted_before: mounted })
+                }
                 Some(Growth::FileSystem { mounted_before, .. })
                     if mounted && (online || !mounted_before) =>
                 {
                     None
                 }
-                Some(Growth::FileSystem { since_ms, .. }) => Some(Growth::FileSystem {
-                    since_ms,
-                    mounted_before: mounted,
-                }),
+                Some(Growth::FileSystem { since_ms, .. }) => {
+                    Some(Growth::FileSystem { since_ms, mounted_before: mounted })
+                }
             };
         }
     }
@@ -1373,10 +1276,7 @@ impl World {
         let last = self.kept.values().map(|kept| kept.cluster).max();
         let members = self.kept.iter().filter(|(_, kept)| !kept.released);
         let members = members.filter(|(_, kept)| Some(kept.cluster) == last);
-        let voter = Peer {
-            role: Role::Voter,
-            started: true,
-        };
+        let voter = Peer { role: Role::Voter, started: true };
         self.config = members.map(|(number, _)| (*number, voter)).collect();
     }
 
@@ -1408,10 +1308,7 @@ impl World {
     pub(crate) fn evict(&mut self, number: u64) -> bool {
         let counted = |world: &World, number: u64| {
             world.stays_up(number)
-                && world.members[&number]
-                    .pod
-                    .as_ref()
-                    .is_some_and(|pod| pod.labelled_voter)
+                && world.members[&number].pod.as_ref().is_some_and(|pod| pod.labelled_voter)
         };
         let ready = self.members.keys().filter(|number| counted(self, **number));
         let ready = ready.count();
@@ -1483,11 +1380,7 @@ impl World {
         }
         let map: BTreeMap<u64, u64> = numbers.iter().copied().zip(0..).collect();
         let to = |old: u64| map.get(&old).copied().unwrap_or(old);
-        world.members = self
-            .members
-            .iter()
-            .map(|(n, m)| (to(*n), m.clone()))
-            .collect();
+        world.members = self.members.iter().map(|(n, m)| (to(*n), m.clone())).collect();
         world.config = self.config.iter().map(|(n, p)| (to(*n), *p)).collect();
         world.leader = self.leader.map(to);
         world.alarms = self
@@ -1496,22 +1389,15 @@ impl World {
             .filter(|(n, _)| self.config.contains_key(n))
             .map(|(n, kind)| (to(*n), *kind))
             .collect();
-        world.kept = self
-            .kept
-            .iter()
-            .filter(|_| !begun)
-            .map(|(n, kept)| (to(*n), *kept))
-            .collect();
+        world.kept = self.kept.iter().filter(|_| !begun).map(|(n, kept)| (to(*n), *kept)).collect();
         world.now = START_MS;
         let age = |then: u64| self.now.saturating_sub(then);
         let replace_after_ms = self.policy.replace_failed_after_ms;
         let replace_after_ms = replace_after_ms.unwrap_or(self.policy.operation_timeout_ms);
-        world.quorum_since = self
-            .quorum_since
-            .map(|since| match age(since) >= replace_after_ms {
-                true => START_MS - 3 * HOUR,
-                false => START_MS,
-            });
+        world.quorum_since = self.quorum_since.map(|since| match age(since) >= replace_after_ms {
+            true => START_MS - 3 * HOUR,
+            false => START_MS,
+        });
         world.cut_off = self.cut_off.map(|since| match age(since) {
             age if age < self.policy.min_healthy_ms => START_MS,
             _ => START_MS - self.policy.min_healthy_ms,
@@ -1658,25 +1544,13 @@ impl World {
             };
             let age = self.now.saturating_sub(member.since) / 1000;
             let silent = if member.silent { "/silent" } else { "" };
-            let disk = if member.volume.is_none() {
-                "/nodisk"
-            } else {
-                ""
-            };
+            let disk = if member.volume.is_none() { "/nodisk" } else { "" };
             words.push(format!("{number}:{role}{pod}{probed}{age}{silent}{disk}"));
         }
         for (number, peer) in self.config.range(ETCD..) {
             let process = self.process(*number).map(|process| process.probed);
-            let leads = if self.leader == Some(*number) {
-                "*"
-            } else {
-                ""
-            };
-            words.push(format!(
-                "{}:{leads}{:?}/{process:?}",
-                name(*number),
-                peer.role
-            ));
+            let leads = if self.leader == Some(*number) { "*" } else { "" };
+            words.push(format!("{}:{leads}{:?}/{process:?}", name(*number), peer.role));
         }
         let operation = self.recorded.operation.as_ref();
         let operation = operation.map_or(String::new(), |o| format!(" [{}]", o.kind));

@@ -15,10 +15,7 @@ fn main() -> ExitCode {
         .map(|own| own.with_file_name(PLUGIN))
         .filter(|path| path.exists());
     let plugin = in_same_directory.unwrap_or_else(|| PathBuf::from(PLUGIN));
-    let error = Command::new(&plugin)
-        .arg("__complete")
-        .args(std::env::args_os().skip(1))
-        .exec();
+    let error = Command::new(&plugin).arg("__complete").args(std::env::args_os().skip(1)).exec();
     eprintln!("error: cannot run {}: {error}", plugin.display());
     ExitCode::FAILURE
 }

@@ -72,10 +72,7 @@ pub(super) fn select<'a>(
     };
     let best = suitable.into_iter().max_by_key(rank).unwrap_or(newest);
     let reach = best.reach(point, request.time);
-    ensure!(
-        reach != Reach::Future,
-        "the cluster has not made {point} yet; {ranges}"
-    );
+    ensure!(reach != Reach::Future, "the cluster has not made {point} yet; {ranges}");
     // A status may lag behind the store, so the user has the last word.
     if request.backup.is_some() {
         return Ok((best, reach));
@@ -162,14 +159,7 @@ mod tests {
         for (point, expected) in cases {
             let all = Restorable::all("a", backups, schedules, at(12));
             let (backup, point, time) = (None, Some(*point), at(12));
-            let found = match select(
-                &Request {
-                    backup,
-                    point,
-                    time,
-                },
-                &all,
-            ) {
+            let found = match select(&Request { backup, point, time }, &all) {
                 Ok((one, reach)) => format!("{} {reach:?}", name(&one)),
                 Err(error) => error.to_string(),
             };

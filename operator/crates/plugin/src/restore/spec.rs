@@ -7,32 +7,16 @@ use crate::kubectl::{CLUSTERS, Kubectl};
 
 /// With these fields a copy would trust the authority of the original, and each would accept the
 /// other's members, clients and operator; see decision 18.
-const AUTHORITY: [&str; 4] = [
-    "issuerRef",
-    "serverSecretName",
-    "clientSecretName",
-    "operatorSecretName",
-];
+const AUTHORITY: [&str; 4] =
+    ["issuerRef", "serverSecretName", "clientSecretName", "operatorSecretName"];
 
 /// The spec for the cluster `name`: that of the file, or else that of the cluster `source`.
 pub(super) fn of(kubectl: &Kubectl, file: Option<&str>, source: &str, name: &str) -> Result<Value> {
-    let get = [
-        "get",
-        "--ignore-not-found",
-        "--output=json",
-        CLUSTERS,
-        source,
-    ];
+    let get = ["get", "--ignore-not-found", "--output=json", CLUSTERS, source];
     let original = kubectl.output(&get).map(|text| parse(&text));
     let (mut spec, notes) = match (file, original) {
         (Some(file), original) => {
-            let create = [
-                "create",
-                "--dry-run=client",
-                "--output=json",
-                "--filename",
-                file,
-            ];
+            let create = ["create", "--dry-run=client", "--output=json", "--filename", file];
             let spec = parse(&kubectl.output(&create)?);
             let spec = spec.context("expected exactly one QuorateCluster in the file")?;
             let original = original.unwrap_or_default().filter(|_| name != source);
@@ -74,11 +58,7 @@ fn separate(spec: &mut Value, source: &str) -> Vec<String> {
             "the copy does not get {section}.{field} of {source}, so {effect}; for other settings, use --filename"
         ))
     };
-    authority
-        .into_iter()
-        .chain([port])
-        .filter_map(remove)
-        .collect()
+    authority.into_iter().chain([port]).filter_map(remove).collect()
 }
 
 /// A note for each field by which a spec has the authority of the original.
@@ -112,14 +92,8 @@ mod tests {
             let original = json!({"tls": tls, "service": {"type": "NodePort", "nodePort": 30000}});
             let mut copy = original.clone();
             let notes = separate(&mut copy, "a");
-            assert_eq!(
-                copy,
-                json!({"tls": {"enabled": true}, "service": {"type": "NodePort"}})
-            );
-            assert_eq!(
-                shared_with(&original, &original, "a").len() + 1,
-                notes.len()
-            );
+            assert_eq!(copy, json!({"tls": {"enabled": true}, "service": {"type": "NodePort"}}));
+            assert_eq!(shared_with(&original, &original, "a").len() + 1, notes.len());
             assert!(shared_with(&copy, &original, "a").is_empty());
         }
     }

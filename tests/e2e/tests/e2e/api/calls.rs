@@ -110,23 +110,16 @@ impl Call {
     }
 
     pub(crate) async fn run(&self, wire: &Wire, tokens: &mut Tokens) -> Response {
-        let mut headers: Vec<(&str, &[u8])> = self
-            .headers
-            .iter()
-            .map(|(name, value)| (*name, value.as_slice()))
-            .collect();
+        let mut headers: Vec<(&str, &[u8])> =
+            self.headers.iter().map(|(name, value)| (*name, value.as_slice())).collect();
         let token = self.token.map(|(header, prefix, saved)| {
-            let token = tokens
-                .get(saved)
-                .map_or("no login succeeded", |token| token);
+            let token = tokens.get(saved).map_or("no login succeeded", |token| token);
             (header, format!("{prefix}{token}"))
         });
         if let Some((header, value)) = &token {
             headers.push((header, value.as_bytes()));
         }
-        let response = wire
-            .call(&self.path, &headers, &self.steps, self.quiet)
-            .await;
+        let response = wire.call(&self.path, &headers, &self.steps, self.quiet).await;
         if let (Some(name), Some((_, payload))) = (self.saved_as, response.messages.first()) {
             let login = pb::AuthenticateResponse::decode(payload.clone());
             tokens.insert(name, login.expect("the response is valid").token);
@@ -224,9 +217,7 @@ pub(crate) fn delete(key: &str, end: &str) -> pb::DeleteRangeRequest {
 }
 
 pub(crate) fn op(request: Request) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
-    }
+    pb::RequestOp { request: Some(request) }
 }
 
 pub(crate) fn put_op(key: &str, value: &str) -> pb::RequestOp {
@@ -242,11 +233,7 @@ pub(crate) fn delete_op(key: &str, end: &str) -> pb::RequestOp {
 }
 
 pub(crate) fn txn_op(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::RequestOp {
-    op(Request::RequestTxn(pb::TxnRequest {
-        compare: Vec::new(),
-        success,
-        failure,
-    }))
+    op(Request::RequestTxn(pb::TxnRequest { compare: Vec::new(), success, failure }))
 }
 
 pub(crate) fn compare(
@@ -269,115 +256,56 @@ pub(crate) fn txn(
     success: Vec<pb::RequestOp>,
     failure: Vec<pb::RequestOp>,
 ) -> pb::TxnRequest {
-    pb::TxnRequest {
-        compare,
-        success,
-        failure,
-    }
+    pb::TxnRequest { compare, success, failure }
 }
 
 fn writes() -> Vec<Call> {
     let mut calls = vec![
         Call::unary("empty key", PUT, &put("", "x")).expected("key is not provided"),
-        Call::unary(
-            "new",
-            PUT,
-            &pb::PutRequest {
-                prev_kv: true,
-                ..put("a", "1")
-            },
-        ),
-        Call::unary(
-            "again",
-            PUT,
-            &pb::PutRequest {
-                prev_kv: true,
-                ..put("a", "2")
-            },
-        ),
+        Call::unary("new", PUT, &pb::PutRequest { prev_kv: true, ..put("a", "1") }),
+        Call::unary("again", PUT, &pb::PutRequest { prev_kv: true, ..put("a", "2") }),
         Call::unary("no value", PUT, &put("empty", "")),
-        Call::unary(
-            "ignore_value",
-            PUT,
-            &pb::PutRequest {
-                ignore_value: true,
-                ..put("a", "")
-            },
-        ),
+        Call::unary("ignore_value", PUT, &pb::PutRequest { ignore_value: true, ..put("a", "") }),
         Call::unary(
             "ignore_value, missing key",
             PUT,
-            &pb::PutRequest {
-                ignore_value: true,
-                ..put("no", "")
-            },
+            &pb::PutRequest { ignore_value: true, ..put("no", "") },
         )
         .expected("key not found"),
         Call::unary(
             "ignore_value with a value",
             PUT,
-            &pb::PutRequest {
-                ignore_value: true,
-                ..put("a", "x")
-            },
+            &pb::PutRequest { ignore_value: true, ..put("a", "x") },
         )
         .expected("value is provided"),
         Call::unary(
             "ignore_lease, missing key",
             PUT,
-            &pb::PutRequest {
-                ignore_lease: true,
-                ..put("no", "x")
-            },
+            &pb::PutRequest { ignore_lease: true, ..put("no", "x") },
         )
         .expected("key not found"),
         Call::unary(
             "ignore_lease with a lease",
             PUT,
-            &pb::PutRequest {
-                ignore_lease: true,
-                lease: 5,
-                ..put("a", "x")
-            },
+            &pb::PutRequest { ignore_lease: true, lease: 5, ..put("a", "x") },
         )
         .expected("lease is provided"),
-        Call::unary(
-            "unknown lease",
-            PUT,
-            &pb::PutRequest {
-                lease: 5,
-                ..put("a", "x")
-            },
-        )
-        .expected("requested lease not found"),
+        Call::unary("unknown lease", PUT, &pb::PutRequest { lease: 5, ..put("a", "x") })
+            .expected("requested lease not found"),
         Call::unary("empty key", DELETE, &delete("", "")).expected("key is not provided"),
         Call::unary("missing key", DELETE, &delete("none", "")),
         Call::unary("inverted", DELETE, &delete("b", "a")),
     ];
     for key in ["k1", "k2", "k3", "k4", "k5"] {
-        calls.push(Call::unary(
-            "fill",
-            PUT,
-            &put(key, &format!("value of {key}")),
-        ));
+        calls.push(Call::unary("fill", PUT, &put(key, &format!("value of {key}"))));
     }
     calls.extend([
         Call::unary(
             "prev_kv",
             DELETE,
-            &pb::DeleteRangeRequest {
-                prev_kv: true,
-                ..delete("k4", "k6")
-            },
+            &pb::DeleteRangeRequest { prev_kv: true, ..delete("k4", "k6") },
         ),
-        Call::unary(
-            "created again",
-            PUT,
-            &pb::PutRequest {
-                prev_kv: true,
-                ..put("k4", "b")
-            },
-        ),
+        Call::unary("created again", PUT, &pb::PutRequest { prev_kv: true, ..put("k4", "b") }),
         Call::unary("updated again", PUT, &put("k4", "c")),
         Call::unary("another order of values", PUT, &put("k1", "zz")),
         Call::unary("zero byte key", PUT, &put("\0", "zero")),
@@ -401,130 +329,36 @@ fn ranges() -> Vec<Call> {
         Call::unary("from a key on", RANGE, &range("k3", "\0")),
         Call::unary("all keys", RANGE, &range("\0", "\0")),
         Call::unary("limit", RANGE, &pb::RangeRequest { limit: 2, ..all() }),
-        Call::unary(
-            "negative limit",
-            RANGE,
-            &pb::RangeRequest { limit: -1, ..all() },
-        ),
-        Call::unary(
-            "count",
-            RANGE,
-            &pb::RangeRequest {
-                count_only: true,
-                ..all()
-            },
-        ),
+        Call::unary("negative limit", RANGE, &pb::RangeRequest { limit: -1, ..all() }),
+        Call::unary("count", RANGE, &pb::RangeRequest { count_only: true, ..all() }),
         Call::unary(
             "count, limit",
             RANGE,
-            &pb::RangeRequest {
-                count_only: true,
-                limit: 1,
-                ..all()
-            },
+            &pb::RangeRequest { count_only: true, limit: 1, ..all() },
         ),
-        Call::unary(
-            "keys",
-            RANGE,
-            &pb::RangeRequest {
-                keys_only: true,
-                ..all()
-            },
-        ),
+        Call::unary("keys", RANGE, &pb::RangeRequest { keys_only: true, ..all() }),
         Call::unary(
             "keys, count",
             RANGE,
-            &pb::RangeRequest {
-                keys_only: true,
-                count_only: true,
-                ..all()
-            },
+            &pb::RangeRequest { keys_only: true, count_only: true, ..all() },
         ),
-        Call::unary(
-            "serializable",
-            RANGE,
-            &pb::RangeRequest {
-                serializable: true,
-                ..all()
-            },
-        ),
-        Call::unary(
-            "old",
-            RANGE,
-            &pb::RangeRequest {
-                revision: 8,
-                ..all()
-            },
-        ),
-        Call::unary(
-            "first revision",
-            RANGE,
-            &pb::RangeRequest {
-                revision: 1,
-                ..all()
-            },
-        ),
-        Call::unary(
-            "negative revision",
-            RANGE,
-            &pb::RangeRequest {
-                revision: -3,
-                ..all()
-            },
-        ),
-        Call::unary(
-            "future",
-            RANGE,
-            &pb::RangeRequest {
-                revision: 999,
-                ..all()
-            },
-        )
-        .expected("required revision is a future revision"),
-        Call::unary(
-            "min mod",
-            RANGE,
-            &pb::RangeRequest {
-                min_mod_revision: 7,
-                ..all()
-            },
-        ),
-        Call::unary(
-            "max mod",
-            RANGE,
-            &pb::RangeRequest {
-                max_mod_revision: 7,
-                limit: 1,
-                ..all()
-            },
-        ),
+        Call::unary("serializable", RANGE, &pb::RangeRequest { serializable: true, ..all() }),
+        Call::unary("old", RANGE, &pb::RangeRequest { revision: 8, ..all() }),
+        Call::unary("first revision", RANGE, &pb::RangeRequest { revision: 1, ..all() }),
+        Call::unary("negative revision", RANGE, &pb::RangeRequest { revision: -3, ..all() }),
+        Call::unary("future", RANGE, &pb::RangeRequest { revision: 999, ..all() })
+            .expected("required revision is a future revision"),
+        Call::unary("min mod", RANGE, &pb::RangeRequest { min_mod_revision: 7, ..all() }),
+        Call::unary("max mod", RANGE, &pb::RangeRequest { max_mod_revision: 7, limit: 1, ..all() }),
         Call::unary(
             "create revisions",
             RANGE,
-            &pb::RangeRequest {
-                min_create_revision: 6,
-                max_create_revision: 9,
-                ..all()
-            },
+            &pb::RangeRequest { min_create_revision: 6, max_create_revision: 9, ..all() },
         ),
-        Call::unary(
-            "unknown order",
-            RANGE,
-            &pb::RangeRequest {
-                sort_order: 7,
-                ..all()
-            },
-        )
-        .expected("invalid sort option"),
-        Call::unary(
-            "unknown target",
-            RANGE,
-            &pb::RangeRequest {
-                sort_target: -1,
-                ..all()
-            },
-        )
-        .expected("invalid sort option"),
+        Call::unary("unknown order", RANGE, &pb::RangeRequest { sort_order: 7, ..all() })
+            .expected("invalid sort option"),
+        Call::unary("unknown target", RANGE, &pb::RangeRequest { sort_target: -1, ..all() })
+            .expected("invalid sort option"),
     ];
     for target in [
         SortTarget::Key,
@@ -537,11 +371,7 @@ fn ranges() -> Vec<Call> {
             let name = format!("by {target:?} {order:?}");
             calls.push(Call::unary(&name, RANGE, &sorted(target, order)));
             let name = format!("{name}, limit, keys");
-            let request = pb::RangeRequest {
-                limit: 2,
-                keys_only: true,
-                ..sorted(target, order)
-            };
+            let request = pb::RangeRequest { limit: 2, keys_only: true, ..sorted(target, order) };
             let call = Call::unary(&name, RANGE, &request);
             calls.push(match (target, order) {
                 // etcd sorts only the first three keys, and the fourth has the lowest value.
@@ -558,11 +388,7 @@ fn range_streams() -> Vec<Call> {
     let mut calls = Vec::new();
     for index in 0..45 {
         let value = "v".repeat(10 + index * 40);
-        calls.push(Call::unary(
-            "fill",
-            PUT,
-            &put(&format!("s{index:02}"), &value),
-        ));
+        calls.push(Call::unary("fill", PUT, &put(&format!("s{index:02}"), &value)));
     }
     let requests = [
         ("all", all()),
@@ -572,87 +398,18 @@ fn range_streams() -> Vec<Call> {
         ("inverted", range("t", "s")),
         ("limit", pb::RangeRequest { limit: 15, ..all() }),
         ("limit of a chunk", pb::RangeRequest { limit: 10, ..all() }),
-        (
-            "limit below a chunk",
-            pb::RangeRequest { limit: 3, ..all() },
-        ),
-        (
-            "count",
-            pb::RangeRequest {
-                count_only: true,
-                ..all()
-            },
-        ),
-        (
-            "keys",
-            pb::RangeRequest {
-                keys_only: true,
-                ..all()
-            },
-        ),
-        (
-            "serializable",
-            pb::RangeRequest {
-                serializable: true,
-                ..all()
-            },
-        ),
-        (
-            "old",
-            pb::RangeRequest {
-                revision: 30,
-                ..all()
-            },
-        ),
-        (
-            "future",
-            pb::RangeRequest {
-                revision: 999,
-                ..all()
-            },
-        ),
-        (
-            "ascending",
-            pb::RangeRequest {
-                sort_order: SortOrder::Ascend as i32,
-                ..all()
-            },
-        ),
-        (
-            "descending",
-            pb::RangeRequest {
-                sort_order: SortOrder::Descend as i32,
-                ..all()
-            },
-        ),
-        (
-            "by value",
-            pb::RangeRequest {
-                sort_target: SortTarget::Value as i32,
-                ..all()
-            },
-        ),
-        (
-            "min mod",
-            pb::RangeRequest {
-                min_mod_revision: 5,
-                ..all()
-            },
-        ),
-        (
-            "max create",
-            pb::RangeRequest {
-                max_create_revision: 5,
-                ..all()
-            },
-        ),
-        (
-            "unknown order",
-            pb::RangeRequest {
-                sort_order: 9,
-                ..all()
-            },
-        ),
+        ("limit below a chunk", pb::RangeRequest { limit: 3, ..all() }),
+        ("count", pb::RangeRequest { count_only: true, ..all() }),
+        ("keys", pb::RangeRequest { keys_only: true, ..all() }),
+        ("serializable", pb::RangeRequest { serializable: true, ..all() }),
+        ("old", pb::RangeRequest { revision: 30, ..all() }),
+        ("future", pb::RangeRequest { revision: 999, ..all() }),
+        ("ascending", pb::RangeRequest { sort_order: SortOrder::Ascend as i32, ..all() }),
+        ("descending", pb::RangeRequest { sort_order: SortOrder::Descend as i32, ..all() }),
+        ("by value", pb::RangeRequest { sort_target: SortTarget::Value as i32, ..all() }),
+        ("min mod", pb::RangeRequest { min_mod_revision: 5, ..all() }),
+        ("max create", pb::RangeRequest { max_create_revision: 5, ..all() }),
+        ("unknown order", pb::RangeRequest { sort_order: 9, ..all() }),
     ];
     for (name, request) in requests {
         let call = Call::unary(name, STREAM, &request);
@@ -671,37 +428,17 @@ fn txns() -> Vec<Call> {
     let value = |value: &str| Some(TargetUnion::Value(Bytes::copy_from_slice(value.as_bytes())));
     let mut calls = vec![
         Call::unary("empty", TXN, &txn(vec![], vec![], vec![])),
-        Call::unary(
-            "empty op",
-            TXN,
-            &txn(vec![], vec![pb::RequestOp { request: None }], vec![]),
-        )
-        .expected("key not found"),
+        Call::unary("empty op", TXN, &txn(vec![], vec![pb::RequestOp { request: None }], vec![]))
+            .expected("key not found"),
         Call::unary(
             "empty compare key",
             TXN,
-            &txn(
-                vec![compare("", Equal, Target::Value, None)],
-                vec![],
-                vec![],
-            ),
+            &txn(vec![compare("", Equal, Target::Value, None)], vec![], vec![]),
         )
         .expected("key is not provided"),
-        Call::unary(
-            "empty put key",
-            TXN,
-            &txn(vec![], vec![put_op("", "x")], vec![]),
-        ),
-        Call::unary(
-            "empty range key",
-            TXN,
-            &txn(vec![], vec![], vec![range_op("", "")]),
-        ),
-        Call::unary(
-            "empty delete key",
-            TXN,
-            &txn(vec![], vec![delete_op("", "")], vec![]),
-        ),
+        Call::unary("empty put key", TXN, &txn(vec![], vec![put_op("", "x")], vec![])),
+        Call::unary("empty range key", TXN, &txn(vec![], vec![], vec![range_op("", "")])),
+        Call::unary("empty delete key", TXN, &txn(vec![], vec![delete_op("", "")], vec![])),
         Call::unary(
             "put, put",
             TXN,
@@ -717,39 +454,23 @@ fn txns() -> Vec<Call> {
         Call::unary(
             "delete, delete",
             TXN,
-            &txn(
-                vec![],
-                vec![delete_op("d", ""), delete_op("a0", "e")],
-                vec![],
-            ),
+            &txn(vec![], vec![delete_op("d", ""), delete_op("a0", "e")], vec![]),
         ),
         Call::unary(
             "put, nested put",
             TXN,
-            &txn(
-                vec![],
-                vec![put_op("d", "1"), txn_op(vec![put_op("d", "2")], vec![])],
-                vec![],
-            ),
+            &txn(vec![], vec![put_op("d", "1"), txn_op(vec![put_op("d", "2")], vec![])], vec![]),
         )
         .expected("duplicate key"),
         Call::unary(
             "nested then and else",
             TXN,
-            &txn(
-                vec![],
-                vec![txn_op(vec![put_op("d", "2")], vec![put_op("d", "3")])],
-                vec![],
-            ),
+            &txn(vec![], vec![txn_op(vec![put_op("d", "2")], vec![put_op("d", "3")])], vec![]),
         ),
         Call::unary(
             "nested delete, put",
             TXN,
-            &txn(
-                vec![],
-                vec![txn_op(vec![delete_op("d", "e")], vec![]), put_op("d", "3")],
-                vec![],
-            ),
+            &txn(vec![], vec![txn_op(vec![delete_op("d", "e")], vec![]), put_op("d", "3")], vec![]),
         ),
         Call::unary(
             "two nested puts",
@@ -787,11 +508,7 @@ fn txns() -> Vec<Call> {
         Call::unary(
             "nested read",
             TXN,
-            &txn(
-                vec![],
-                vec![txn_op(vec![range_op("a", "")], vec![])],
-                vec![],
-            ),
+            &txn(vec![], vec![txn_op(vec![range_op("a", "")], vec![])], vec![]),
         ),
         Call::unary(
             "delete of a missing key",
@@ -805,10 +522,7 @@ fn txns() -> Vec<Call> {
                 vec![],
                 vec![
                     put_op("before", "x"),
-                    op(Request::RequestPut(pb::PutRequest {
-                        lease: 77,
-                        ..put("d", "x")
-                    })),
+                    op(Request::RequestPut(pb::PutRequest { lease: 77, ..put("d", "x") })),
                 ],
                 vec![],
             ),
@@ -845,10 +559,7 @@ fn txns() -> Vec<Call> {
                 vec![],
                 vec![
                     put_op("d", "x"),
-                    op(Request::RequestRange(pb::RangeRequest {
-                        revision: 999,
-                        ..range("a", "")
-                    })),
+                    op(Request::RequestRange(pb::RangeRequest { revision: 999, ..range("a", "") })),
                 ],
                 vec![],
             ),
@@ -867,75 +578,30 @@ fn txns() -> Vec<Call> {
         ),
     ];
     let compares = [
-        (
-            "value equal",
-            compare("k2", Equal, Target::Value, value("value of k2")),
-        ),
-        (
-            "value less",
-            compare("k2", Less, Target::Value, value("value of k3")),
-        ),
-        (
-            "value of a missing key",
-            compare("none", Equal, Target::Value, value("")),
-        ),
-        (
-            "value not equal, missing key",
-            compare("none", NotEqual, Target::Value, value("x")),
-        ),
-        (
-            "value without union",
-            compare("empty", Equal, Target::Value, None),
-        ),
+        ("value equal", compare("k2", Equal, Target::Value, value("value of k2"))),
+        ("value less", compare("k2", Less, Target::Value, value("value of k3"))),
+        ("value of a missing key", compare("none", Equal, Target::Value, value(""))),
+        ("value not equal, missing key", compare("none", NotEqual, Target::Value, value("x"))),
+        ("value without union", compare("empty", Equal, Target::Value, None)),
         (
             "version of a missing key",
-            compare(
-                "none",
-                Equal,
-                Target::Version,
-                Some(TargetUnion::Version(0)),
-            ),
+            compare("none", Equal, Target::Version, Some(TargetUnion::Version(0))),
         ),
-        (
-            "version",
-            compare("a", Greater, Target::Version, Some(TargetUnion::Version(1))),
-        ),
-        (
-            "create",
-            compare(
-                "a",
-                Equal,
-                Target::Create,
-                Some(TargetUnion::CreateRevision(2)),
-            ),
-        ),
-        (
-            "mod",
-            compare("a", Less, Target::Mod, Some(TargetUnion::ModRevision(99))),
-        ),
-        (
-            "lease",
-            compare("a", Equal, Target::Lease, Some(TargetUnion::Lease(0))),
-        ),
+        ("version", compare("a", Greater, Target::Version, Some(TargetUnion::Version(1)))),
+        ("create", compare("a", Equal, Target::Create, Some(TargetUnion::CreateRevision(2)))),
+        ("mod", compare("a", Less, Target::Mod, Some(TargetUnion::ModRevision(99)))),
+        ("lease", compare("a", Equal, Target::Lease, Some(TargetUnion::Lease(0)))),
         (
             "lease of a missing key",
             compare("none", NotEqual, Target::Lease, Some(TargetUnion::Lease(0))),
         ),
-        (
-            "other union",
-            compare("a", Equal, Target::Mod, Some(TargetUnion::Version(3))),
-        ),
+        ("other union", compare("a", Equal, Target::Mod, Some(TargetUnion::Version(3)))),
         ("no union", compare("none", Equal, Target::Mod, None)),
         (
             "a range",
             pb::Compare {
                 range_end: Bytes::from_static(b"l"),
-                ..compare(
-                    "k",
-                    Greater,
-                    Target::Create,
-                    Some(TargetUnion::CreateRevision(0)),
-                )
+                ..compare("k", Greater, Target::Create, Some(TargetUnion::CreateRevision(0)))
             },
         ),
         (
@@ -959,20 +625,8 @@ fn txns() -> Vec<Call> {
                 ..compare("x", Equal, Target::Value, value(""))
             },
         ),
-        (
-            "unknown result",
-            pb::Compare {
-                result: 9,
-                ..compare("a", Equal, Target::Version, None)
-            },
-        ),
-        (
-            "unknown target",
-            pb::Compare {
-                target: 9,
-                ..compare("a", Equal, Target::Version, None)
-            },
-        ),
+        ("unknown result", pb::Compare { result: 9, ..compare("a", Equal, Target::Version, None) }),
+        ("unknown target", pb::Compare { target: 9, ..compare("a", Equal, Target::Version, None) }),
     ];
     for (name, compare) in compares {
         let request = txn(vec![compare], vec![range_op("a", "")], vec![]);
@@ -984,17 +638,10 @@ fn txns() -> Vec<Call> {
 /// Limits of `--max-request-bytes=20000` and `--max-txn-ops=8`. A message may be 512 KiB larger
 /// than the former.
 fn limits() -> Vec<Call> {
-    let ops = |count: usize| {
-        (0..count)
-            .map(|i| put_op(&format!("o{i}"), "x"))
-            .collect::<Vec<_>>()
-    };
+    let ops = |count: usize| (0..count).map(|i| put_op(&format!("o{i}"), "x")).collect::<Vec<_>>();
     let nested = |outer: usize, inner: usize| {
         let mut all = ops(outer - 1);
-        all.push(txn_op(
-            (0..inner).map(|i| range_op(&format!("i{i}"), "")).collect(),
-            vec![],
-        ));
+        all.push(txn_op((0..inner).map(|i| range_op(&format!("i{i}"), "")).collect(), vec![]));
         txn(vec![], all, vec![])
     };
     let compares = |count: usize| {
@@ -1009,12 +656,8 @@ fn limits() -> Vec<Call> {
         Call::unary("9 compares", TXN, &txn(compares(9), vec![], vec![])),
         Call::unary("4 ops, 4 inside", TXN, &nested(4, 4)),
         Call::unary("4 ops, 5 inside", TXN, &nested(4, 5)).expected("too many operations"),
-        Call::unary(
-            "9 duplicates",
-            TXN,
-            &txn(vec![], vec![put_op("d", ""); 9], vec![]),
-        )
-        .expected("too many operations"),
+        Call::unary("9 duplicates", TXN, &txn(vec![], vec![put_op("d", ""); 9], vec![]))
+            .expected("too many operations"),
         Call::unary("just small enough", PUT, &put("big", &"x".repeat(19_900))),
         Call::unary("too large for raft", PUT, &put("big", &"x".repeat(20_001)))
             .expected("request is too large"),
@@ -1026,9 +669,7 @@ fn limits() -> Vec<Call> {
 }
 
 fn watch(request: RequestUnion) -> Step {
-    Step::Send(framed(&pb::WatchRequest {
-        request_union: Some(request),
-    }))
+    Step::Send(framed(&pb::WatchRequest { request_union: Some(request) }))
 }
 
 pub(crate) fn create(request: pb::WatchCreateRequest) -> Step {
@@ -1036,9 +677,7 @@ pub(crate) fn create(request: pb::WatchCreateRequest) -> Step {
 }
 
 fn cancel(watch_id: i64) -> Step {
-    watch(RequestUnion::CancelRequest(pb::WatchCancelRequest {
-        watch_id,
-    }))
+    watch(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
 }
 
 fn progress() -> Step {
@@ -1054,10 +693,7 @@ pub(crate) fn on(key: &str, end: &str) -> pb::WatchCreateRequest {
 }
 
 pub(crate) fn since(revision: i64, key: &str, end: &str) -> pb::WatchCreateRequest {
-    pb::WatchCreateRequest {
-        start_revision: revision,
-        ..on(key, end)
-    }
+    pb::WatchCreateRequest { start_revision: revision, ..on(key, end) }
 }
 
 fn watches() -> Vec<Call> {
@@ -1066,57 +702,36 @@ fn watches() -> Vec<Call> {
     vec![
         stream("now", vec![create(on("k", "")), Expect(1)]),
         stream("history", vec![create(since(1, "k", "l")), Expect(2)]),
-        stream(
-            "history, later part",
-            vec![create(since(10, "k", "l")), Expect(2)],
-        ),
+        stream("history, later part", vec![create(since(10, "k", "l")), Expect(2)]),
         stream(
             "history with prev",
-            vec![
-                create(pb::WatchCreateRequest {
-                    prev_kv: true,
-                    ..since(1, "k", "l")
-                }),
-                Expect(2),
-            ],
+            vec![create(pb::WatchCreateRequest { prev_kv: true, ..since(1, "k", "l") }), Expect(2)],
         ),
         stream(
             "no puts",
             vec![
-                create(pb::WatchCreateRequest {
-                    filters: vec![0],
-                    ..since(1, "k", "l")
-                }),
+                create(pb::WatchCreateRequest { filters: vec![0], ..since(1, "k", "l") }),
                 Expect(2),
             ],
         ),
         stream(
             "no deletes",
             vec![
-                create(pb::WatchCreateRequest {
-                    filters: vec![1],
-                    ..since(1, "k", "l")
-                }),
+                create(pb::WatchCreateRequest { filters: vec![1], ..since(1, "k", "l") }),
                 Expect(2),
             ],
         ),
         stream(
             "no puts, no deletes",
             vec![
-                create(pb::WatchCreateRequest {
-                    filters: vec![0, 1],
-                    ..since(1, "k", "l")
-                }),
+                create(pb::WatchCreateRequest { filters: vec![0, 1], ..since(1, "k", "l") }),
                 Expect(1),
             ],
         ),
         stream(
             "unknown filter",
             vec![
-                create(pb::WatchCreateRequest {
-                    filters: vec![5],
-                    ..since(1, "k2", "")
-                }),
+                create(pb::WatchCreateRequest { filters: vec![5], ..since(1, "k2", "") }),
                 Expect(2),
             ],
         ),
@@ -1129,30 +744,18 @@ fn watches() -> Vec<Call> {
         stream(
             "ID chosen by the client",
             vec![
-                create(pb::WatchCreateRequest {
-                    watch_id: 7,
-                    ..on("k", "")
-                }),
+                create(pb::WatchCreateRequest { watch_id: 7, ..on("k", "") }),
                 Expect(1),
                 create(on("k", "")),
                 Expect(1),
-                create(pb::WatchCreateRequest {
-                    watch_id: 7,
-                    ..on("k", "")
-                }),
+                create(pb::WatchCreateRequest { watch_id: 7, ..on("k", "") }),
                 Expect(1),
             ],
         )
         .expected("duplicate watch ID"),
         stream(
             "negative id",
-            vec![
-                create(pb::WatchCreateRequest {
-                    watch_id: -5,
-                    ..on("k", "")
-                }),
-                Expect(1),
-            ],
+            vec![create(pb::WatchCreateRequest { watch_id: -5, ..on("k", "") }), Expect(1)],
         ),
         stream(
             "cancel",
@@ -1168,10 +771,7 @@ fn watches() -> Vec<Call> {
             ],
         ),
         stream("progress without a watch", vec![progress()]).patient(),
-        stream(
-            "progress",
-            vec![create(on("k", "")), Expect(1), progress(), Expect(1)],
-        ),
+        stream("progress", vec![create(on("k", "")), Expect(1), progress(), Expect(1)]),
         stream(
             "progress after history",
             vec![
@@ -1189,11 +789,7 @@ fn watches() -> Vec<Call> {
         ),
         stream(
             "no request type",
-            vec![
-                Step::Send(framed(&pb::WatchRequest::default())),
-                create(on("k", "")),
-                Expect(1),
-            ],
+            vec![Step::Send(framed(&pb::WatchRequest::default())), create(on("k", "")), Expect(1)],
         ),
         stream("leader required", vec![create(on("k", "")), Expect(1)]).header("hasleader", "true"),
     ]
@@ -1206,35 +802,22 @@ fn fragments() -> Vec<Call> {
         .map(|index| Call::unary("fill", PUT, &put("fragment", &format!("{index:0>19000}"))))
         .collect();
     for (name, fragment, messages) in [("cut", true, 3), ("whole", false, 2)] {
-        let request = pb::WatchCreateRequest {
-            fragment,
-            ..since(1, "fragment", "")
-        };
+        let request = pb::WatchCreateRequest { fragment, ..since(1, "fragment", "") };
         let call = Call::new(name, WATCH, vec![create(request), Step::Expect(messages)]);
         // The parts are those of etcd, but each is a response of its own, with its own revision.
-        calls.push(if fragment {
-            call.masked(only_events)
-        } else {
-            call
-        });
+        calls.push(if fragment { call.masked(only_events) } else { call });
     }
     calls
 }
 
 fn only_events(payload: &Bytes) -> Bytes {
     let response = pb::WatchResponse::decode(payload.clone()).expect("a valid response");
-    let events = pb::WatchResponse {
-        events: response.events,
-        ..Default::default()
-    };
+    let events = pb::WatchResponse { events: response.events, ..Default::default() };
     events.encode_to_vec().into()
 }
 
 fn compactions() -> Vec<Call> {
-    let to = |revision: i64| pb::CompactionRequest {
-        revision,
-        physical: false,
-    };
+    let to = |revision: i64| pb::CompactionRequest { revision, physical: false };
     vec![
         Call::unary("all buckets", HASH, &pb::HashRequest {}),
         Call::unary("before", HASH_KV, &pb::HashKvRequest { revision: 0 }),
@@ -1242,52 +825,21 @@ fn compactions() -> Vec<Call> {
         Call::unary("future", HASH_KV, &pb::HashKvRequest { revision: 999 }).expected("future"),
         Call::unary("negative", COMPACT, &to(-4)),
         Call::unary("future", COMPACT, &to(999)).expected("future revision"),
-        Call::unary(
-            "done",
-            COMPACT,
-            &pb::CompactionRequest {
-                revision: 12,
-                physical: true,
-            },
-        ),
+        Call::unary("done", COMPACT, &pb::CompactionRequest { revision: 12, physical: true }),
         Call::unary("again", COMPACT, &to(12)).expected("has been compacted"),
         Call::unary("earlier", COMPACT, &to(4)).expected("has been compacted"),
         // As the first compaction, it would turn etcd's current hash into a constant.
         Call::unary("zero", COMPACT, &to(0)).expected("has been compacted"),
-        Call::unary(
-            "at it",
-            RANGE,
-            &pb::RangeRequest {
-                revision: 12,
-                ..range("k", "l")
-            },
-        ),
-        Call::unary(
-            "below it",
-            RANGE,
-            &pb::RangeRequest {
-                revision: 11,
-                ..range("k", "l")
-            },
-        )
-        .expected("has been compacted"),
-        Call::unary(
-            "below it",
-            STREAM,
-            &pb::RangeRequest {
-                revision: 11,
-                ..range("k", "l")
-            },
-        ),
+        Call::unary("at it", RANGE, &pb::RangeRequest { revision: 12, ..range("k", "l") }),
+        Call::unary("below it", RANGE, &pb::RangeRequest { revision: 11, ..range("k", "l") })
+            .expected("has been compacted"),
+        Call::unary("below it", STREAM, &pb::RangeRequest { revision: 11, ..range("k", "l") }),
         Call::unary(
             "read below it",
             TXN,
             &txn(
                 vec![],
-                vec![op(Request::RequestRange(pb::RangeRequest {
-                    revision: 5,
-                    ..range("a", "")
-                }))],
+                vec![op(Request::RequestRange(pb::RangeRequest { revision: 5, ..range("a", "") }))],
                 vec![],
             ),
         ),
@@ -1298,10 +850,7 @@ fn compactions() -> Vec<Call> {
                 vec![],
                 vec![
                     put_op("d", "x"),
-                    op(Request::RequestRange(pb::RangeRequest {
-                        revision: 5,
-                        ..range("a", "")
-                    })),
+                    op(Request::RequestRange(pb::RangeRequest { revision: 5, ..range("a", "") })),
                 ],
                 vec![],
             ),
@@ -1320,37 +869,18 @@ fn compactions() -> Vec<Call> {
 fn watches_after_compaction() -> Vec<Call> {
     use Step::Expect;
     vec![
-        Call::new(
-            "compacted",
-            WATCH,
-            vec![create(since(5, "k", "l")), Expect(2)],
-        ),
-        Call::new(
-            "at the compaction",
-            WATCH,
-            vec![create(since(12, "k", "l")), Expect(2)],
-        ),
+        Call::new("compacted", WATCH, vec![create(since(5, "k", "l")), Expect(2)]),
+        Call::new("at the compaction", WATCH, vec![create(since(12, "k", "l")), Expect(2)]),
         Call::new(
             "compacted, with another watch",
             WATCH,
-            vec![
-                create(on("k", "")),
-                Expect(1),
-                create(since(2, "k", "")),
-                Expect(2),
-            ],
+            vec![create(on("k", "")), Expect(1), create(since(2, "k", "")), Expect(2)],
         ),
         // etcd counts the cancelled watch among those that must be synced, and never responds.
         Call::new(
             "progress after a compacted watch",
             WATCH,
-            vec![
-                create(on("k", "")),
-                Expect(1),
-                create(since(2, "k", "")),
-                Expect(2),
-                progress(),
-            ],
+            vec![create(on("k", "")), Expect(1), create(since(2, "k", "")), Expect(2), progress()],
         )
         .patient()
         .differs(r"\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),
@@ -1365,10 +895,7 @@ fn leases() -> Vec<Call> {
     let remaining = |payload: &Bytes| -> Bytes {
         let mut response =
             pb::LeaseTimeToLiveResponse::decode(payload.clone()).expect("the response is valid");
-        assert!(
-            (0..60).contains(&(response.granted_ttl - response.ttl)),
-            "{response:?}"
-        );
+        assert!((0..60).contains(&(response.granted_ttl - response.ttl)), "{response:?}");
         response.ttl = 0;
         response.encode_to_vec().into()
     };
@@ -1387,42 +914,14 @@ fn leases() -> Vec<Call> {
             response.id = 1;
             response.encode_to_vec().into()
         }),
-        Call::unary(
-            "attached",
-            PUT,
-            &pb::PutRequest {
-                lease: 100,
-                ..put("l2", "x")
-            },
-        ),
-        Call::unary(
-            "attached",
-            PUT,
-            &pb::PutRequest {
-                lease: 100,
-                ..put("l1", "x")
-            },
-        ),
+        Call::unary("attached", PUT, &pb::PutRequest { lease: 100, ..put("l2", "x") }),
+        Call::unary("attached", PUT, &pb::PutRequest { lease: 100, ..put("l1", "x") }),
         Call::unary("with the lease", RANGE, &range("l", "m")),
-        Call::unary(
-            "keys",
-            RANGE,
-            &pb::RangeRequest {
-                keys_only: true,
-                ..range("l", "m")
-            },
-        ),
+        Call::unary("keys", RANGE, &pb::RangeRequest { keys_only: true, ..range("l", "m") }),
         Call::unary("unknown", TIME_TO_LIVE, &ttl(999, true)),
         Call::unary("none", TIME_TO_LIVE, &ttl(0, false)),
         Call::unary("known", TIME_TO_LIVE, &ttl(100, false)).masked(remaining),
-        Call::unary(
-            "one key",
-            PUT,
-            &pb::PutRequest {
-                lease: 104,
-                ..put("l3", "x")
-            },
-        ),
+        Call::unary("one key", PUT, &pb::PutRequest { lease: 104, ..put("l3", "x") }),
         Call::unary("keys", TIME_TO_LIVE, &ttl(104, true)).masked(remaining),
         Call::new(
             "keep-alive",
@@ -1443,20 +942,14 @@ fn leases() -> Vec<Call> {
         Call::unary("none", REVOKE, &pb::LeaseRevokeRequest { id: 0 }),
         Call::unary("with keys", REVOKE, &pb::LeaseRevokeRequest { id: 100 }),
         Call::unary("revoked", RANGE, &range("l", "m")),
-        Call::new(
-            "the revoked keys",
-            WATCH,
-            vec![create(since(20, "l", "m")), Step::Expect(2)],
-        )
-        .expected("l1"),
+        Call::new("the revoked keys", WATCH, vec![create(since(20, "l", "m")), Step::Expect(2)])
+            .expected("l1"),
         Call::unary("all", LEASES, &pb::LeaseLeasesRequest {}).masked(|payload| {
             let mut response =
                 pb::LeaseLeasesResponse::decode(payload.clone()).expect("the response is valid");
             // The ID that the server chose, and the two leases with the shortest TTL, which may
             // have expired.
-            response
-                .leases
-                .retain(|lease| [-5, 100, 104].contains(&lease.id));
+            response.leases.retain(|lease| [-5, 100, 104].contains(&lease.id));
             response.leases.sort_by_key(|lease| lease.id);
             response.header = None;
             response.encode_to_vec().into()
@@ -1484,46 +977,26 @@ fn cluster() -> Vec<Call> {
         calls.push(Call::unary(name, &member("Add"), &add(peers, false)));
     }
     calls.extend([
-        Call::unary(
-            "all",
-            &member("List"),
-            &pb::MemberListRequest { linearizable: true },
-        ),
+        Call::unary("all", &member("List"), &pb::MemberListRequest { linearizable: true }),
         Call::unary(
             "serializable",
             &member("List"),
-            &pb::MemberListRequest {
-                linearizable: false,
-            },
+            &pb::MemberListRequest { linearizable: false },
         ),
-        Call::unary(
-            "unknown",
-            &member("Remove"),
-            &pb::MemberRemoveRequest { id: 1 },
-        )
-        .expected("member not found"),
-        Call::unary(
-            "unknown",
-            &member("Promote"),
-            &pb::MemberPromoteRequest { id: 1 },
-        )
-        .expected("member not found"),
+        Call::unary("unknown", &member("Remove"), &pb::MemberRemoveRequest { id: 1 })
+            .expected("member not found"),
+        Call::unary("unknown", &member("Promote"), &pb::MemberPromoteRequest { id: 1 })
+            .expected("member not found"),
         Call::unary(
             "unknown",
             &member("Update"),
-            &pb::MemberUpdateRequest {
-                id: 1,
-                peer_urls: urls(&["http://127.0.0.1:9"]),
-            },
+            &pb::MemberUpdateRequest { id: 1, peer_urls: urls(&["http://127.0.0.1:9"]) },
         )
         .expected("member not found"),
         Call::unary(
             "without URLs",
             &member("Update"),
-            &pb::MemberUpdateRequest {
-                id: 1,
-                peer_urls: Vec::new(),
-            },
+            &pb::MemberUpdateRequest { id: 1, peer_urls: Vec::new() },
         ),
     ]);
     calls
@@ -1531,15 +1004,10 @@ fn cluster() -> Vec<Call> {
 
 fn maintenance() -> Vec<Call> {
     let method = |name: &str| format!("/etcdserverpb.Maintenance/{name}");
-    let alarm = |action: i32, member_id: u64, alarm: i32| pb::AlarmRequest {
-        action,
-        member_id,
-        alarm,
-    };
-    let downgrade = |action: i32, version: &str| pb::DowngradeRequest {
-        action,
-        version: version.to_owned(),
-    };
+    let alarm =
+        |action: i32, member_id: u64, alarm: i32| pb::AlarmRequest { action, member_id, alarm };
+    let downgrade =
+        |action: i32, version: &str| pb::DowngradeRequest { action, version: version.to_owned() };
     let sizes = |payload: &Bytes| -> Bytes {
         let status = pb::StatusResponse::decode(payload.clone()).expect("the response is valid");
         assert!(status.db_size >= status.db_size_in_use && status.db_size_in_use > 0);
@@ -1549,13 +1017,7 @@ fn maintenance() -> Vec<Call> {
             db_size_in_use: 0,
             raft_index: 0,
             raft_applied_index: 0,
-            errors: status
-                .errors
-                .iter()
-                .cloned()
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect(),
+            errors: status.errors.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect(),
             ..status
         }
         .encode_to_vec()
@@ -1564,9 +1026,7 @@ fn maintenance() -> Vec<Call> {
     let in_order = |payload: &Bytes| -> Bytes {
         let mut response =
             pb::AlarmResponse::decode(payload.clone()).expect("the response is valid");
-        response
-            .alarms
-            .sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
+        response.alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id));
         response.encode_to_vec().into()
     };
     let mut calls = vec![
@@ -1582,21 +1042,13 @@ fn maintenance() -> Vec<Call> {
         Call::unary("of a member", ALARM, &alarm(0, 42, 0)),
         Call::unary("of a type", ALARM, &alarm(0, 0, 2)),
         Call::unary("no space", PUT, &put("a", "x")).expected("database space exceeded"),
-        Call::unary(
-            "no space",
-            TXN,
-            &txn(vec![], vec![put_op("a", "x")], vec![]),
-        ),
+        Call::unary("no space", TXN, &txn(vec![], vec![put_op("a", "x")], vec![])),
         Call::unary(
             "no space, delete only",
             TXN,
             &txn(vec![], vec![delete_op("none", "")], vec![]),
         ),
-        Call::unary(
-            "no space",
-            GRANT,
-            &pb::LeaseGrantRequest { id: 200, ttl: 100 },
-        ),
+        Call::unary("no space", GRANT, &pb::LeaseGrantRequest { id: 200, ttl: 100 }),
         Call::unary("no space", DELETE, &delete("none", "")),
         Call::unary("no space", RANGE, &range("a", "")),
         Call::unary("deactivated for an unknown member", ALARM, &alarm(2, 0, 1)),
@@ -1608,25 +1060,10 @@ fn maintenance() -> Vec<Call> {
         Call::unary("corrupt", PUT, &put("a", "x")).expected("corrupt cluster"),
         Call::unary("corrupt", DELETE, &delete("none", "")),
         Call::unary("corrupt", TXN, &txn(vec![], vec![put_op("a", "x")], vec![])),
-        Call::unary(
-            "corrupt, a read-only txn",
-            TXN,
-            &txn(vec![], vec![range_op("a", "")], vec![]),
-        ),
+        Call::unary("corrupt, a read-only txn", TXN, &txn(vec![], vec![range_op("a", "")], vec![])),
         Call::unary("corrupt", RANGE, &range("a", "")),
-        Call::unary(
-            "corrupt",
-            COMPACT,
-            &pb::CompactionRequest {
-                revision: 20,
-                physical: false,
-            },
-        ),
-        Call::unary(
-            "corrupt",
-            GRANT,
-            &pb::LeaseGrantRequest { id: 201, ttl: 100 },
-        ),
+        Call::unary("corrupt", COMPACT, &pb::CompactionRequest { revision: 20, physical: false }),
+        Call::unary("corrupt", GRANT, &pb::LeaseGrantRequest { id: 201, ttl: 100 }),
         Call::unary("corrupt", REVOKE, &pb::LeaseRevokeRequest { id: 104 }),
         Call::unary("corrupt", STATUS, &pb::StatusRequest {}).masked(sizes),
         Call::unary("disarmed", ALARM, &alarm(2, 9, 2)),
@@ -1643,11 +1080,7 @@ fn maintenance() -> Vec<Call> {
             &pb::MoveLeaderRequest { target_id: 5 },
         )
         .expected("bad leader transferee"),
-        Call::unary(
-            "to zero",
-            &method("MoveLeader"),
-            &pb::MoveLeaderRequest { target_id: 0 },
-        ),
+        Call::unary("to zero", &method("MoveLeader"), &pb::MoveLeaderRequest { target_id: 0 }),
         Call::unary("possible", &method("Downgrade"), &downgrade(0, "3.6.0")),
         Call::unary("short", &method("Downgrade"), &downgrade(0, "3.6")),
         Call::unary("too far", &method("Downgrade"), &downgrade(0, "3.5.0"))
@@ -1660,62 +1093,39 @@ fn maintenance() -> Vec<Call> {
         Call::unary("begin again", &method("Downgrade"), &downgrade(1, "3.6.0")),
         Call::unary("during a downgrade", STATUS, &pb::StatusRequest {}).masked(sizes),
         Call::unary("cancel", &method("Downgrade"), &downgrade(2, "")),
-        Call::unary(
-            "unknown action",
-            &method("Downgrade"),
-            &downgrade(7, "3.6.0"),
-        ),
+        Call::unary("unknown action", &method("Downgrade"), &downgrade(7, "3.6.0")),
         Call::unary("after a downgrade", STATUS, &pb::StatusRequest {}).masked(sizes),
-        Call::unary(
-            "all",
-            "/grpc.health.v1.Health/Check",
-            &HealthCheckRequest::default(),
-        ),
+        Call::unary("all", "/grpc.health.v1.Health/Check", &HealthCheckRequest::default()),
         Call::unary(
             "unknown",
             "/grpc.health.v1.Health/Check",
-            &HealthCheckRequest {
-                service: "etcdserverpb.KV".to_owned(),
-            },
+            &HealthCheckRequest { service: "etcdserverpb.KV".to_owned() },
         ),
         Call::new(
             "all",
             "/grpc.health.v1.Health/Watch",
-            vec![
-                Step::Send(framed(&HealthCheckRequest::default())),
-                Step::Close,
-                Step::Expect(1),
-            ],
+            vec![Step::Send(framed(&HealthCheckRequest::default())), Step::Close, Step::Expect(1)],
         ),
         Call::new(
             "unknown",
             "/grpc.health.v1.Health/Watch",
             vec![
-                Step::Send(framed(&HealthCheckRequest {
-                    service: "x".to_owned(),
-                })),
+                Step::Send(framed(&HealthCheckRequest { service: "x".to_owned() })),
                 Step::Close,
                 Step::Expect(1),
             ],
         ),
-        Call::unary(
-            "a list",
-            "/grpc.health.v1.Health/List",
-            &HealthCheckRequest::default(),
-        )
-        .masked(|payload| {
-            // The empty key of a map may be encoded or omitted.
-            let list =
-                HealthListResponse::decode(payload.clone()).expect("the member list is returned");
-            list.encode_to_vec().into()
-        }),
+        Call::unary("a list", "/grpc.health.v1.Health/List", &HealthCheckRequest::default())
+            .masked(|payload| {
+                // The empty key of a map may be encoded or omitted.
+                let list = HealthListResponse::decode(payload.clone())
+                    .expect("the member list is returned");
+                list.encode_to_vec().into()
+            }),
     ];
-    let downgrade = calls
-        .iter()
-        .position(|call| call.name.starts_with("begin /"));
-    for call in calls
-        .iter_mut()
-        .skip(downgrade.expect("the list contains the start of a downgrade"))
+    let downgrade = calls.iter().position(|call| call.name.starts_with("begin /"));
+    for call in
+        calls.iter_mut().skip(downgrade.expect("the list contains the start of a downgrade"))
     {
         call.racy = true;
     }
@@ -1741,29 +1151,19 @@ pub(crate) fn quorate_only() -> Vec<Call> {
         Call::unary(
             "unknown action",
             ALARM,
-            &pb::AlarmRequest {
-                action: 9,
-                member_id: 9,
-                alarm: 0,
-            },
+            &pb::AlarmRequest { action: 9, member_id: 9, alarm: 0 },
         )
         .differs("etcdserver: unknown method"),
         Call::unary(
             "URL without a scheme",
             UPDATE,
-            &pb::MemberUpdateRequest {
-                id: MEMBER_ID,
-                peer_urls: vec!["nonsense".to_owned()],
-            },
+            &pb::MemberUpdateRequest { id: MEMBER_ID, peer_urls: vec!["nonsense".to_owned()] },
         )
         .differs("etcdserver: given member URLs are invalid"),
         Call::unary(
             "no URL",
             UPDATE,
-            &pb::MemberUpdateRequest {
-                id: MEMBER_ID,
-                peer_urls: Vec::new(),
-            },
+            &pb::MemberUpdateRequest { id: MEMBER_ID, peer_urls: Vec::new() },
         )
         .differs("etcdserver: given member URLs are invalid"),
         Call::unary("still serving", RANGE, &range("a", "")).differs("grpc-status: 0"),
@@ -1775,12 +1175,8 @@ fn auth() -> Vec<Call> {
     let method = |name: &str| format!("/etcdserverpb.Auth/{name}");
     let mut calls = vec![
         Call::unary("off", &method("AuthStatus"), &pb::AuthStatusRequest {}),
-        Call::unary(
-            "off",
-            &method("Authenticate"),
-            &pb::AuthenticateRequest::default(),
-        )
-        .expected("authentication is not enabled"),
+        Call::unary("off", &method("Authenticate"), &pb::AuthenticateRequest::default())
+            .expected("authentication is not enabled"),
         Call::unary("unknown", &method("NoSuch"), &pb::AuthStatusRequest {}),
     ];
     // None of these calls changes anything in etcd, because they contain no user and no role.
@@ -1809,9 +1205,7 @@ fn auth() -> Vec<Call> {
 
 fn gzip(payload: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder
-        .write_all(payload)
-        .expect("a write to memory succeeds");
+    encoder.write_all(payload).expect("a write to memory succeeds");
     encoder.finish().expect("a write to memory succeeds")
 }
 
@@ -1824,11 +1218,7 @@ fn transport() -> Vec<Call> {
     use Step::Close;
     let mut calls = vec![
         Call::unary("unknown method", "/etcdserverpb.KV/NoSuch", &range("a", "")),
-        Call::unary(
-            "unknown service",
-            "/etcdserverpb.NoSuch/Range",
-            &range("a", ""),
-        ),
+        Call::unary("unknown service", "/etcdserverpb.NoSuch/Range", &range("a", "")),
         Call::unary("no method", "/etcdserverpb.KV", &range("a", "")),
         Call::unary("no service", "/", &range("a", "")),
         Call::unary("three parts", "/a/b/c", &range("a", "")),
@@ -1849,42 +1239,21 @@ fn transport() -> Vec<Call> {
         call("gzip not announced", vec![zipped(), Close]),
         call("gzip accepted, not used", vec![plain(), Close])
             .header("grpc-accept-encoding", "gzip"),
-        call(
-            "invalid gzip",
-            vec![Step::Send(framed_bytes(1, b"invalid")), Close],
-        )
-        .header("grpc-encoding", "gzip"),
+        call("invalid gzip", vec![Step::Send(framed_bytes(1, b"invalid")), Close])
+            .header("grpc-encoding", "gzip"),
         call("gzip that grows too large", vec![bomb(), Close]).header("grpc-encoding", "gzip"),
         call("snappy", vec![plain(), Close]).header("grpc-encoding", "snappy"),
         call("identity", vec![plain(), Close]).header("grpc-encoding", "identity"),
         call("other flag", vec![Step::Send(framed_bytes(2, b"")), Close]),
         call("nothing", vec![Close]),
-        call(
-            "half a prefix",
-            vec![Step::Send(Bytes::from_static(b"\0\0")), Close],
-        ),
-        call(
-            "half a message",
-            vec![Step::Send(Bytes::from_static(b"\0\0\0\0\x09abc")), Close],
-        ),
+        call("half a prefix", vec![Step::Send(Bytes::from_static(b"\0\0")), Close]),
+        call("half a message", vec![Step::Send(Bytes::from_static(b"\0\0\0\0\x09abc")), Close]),
         call("two messages", vec![plain(), plain(), Close]),
         call("no end of the request", vec![plain(), Step::Expect(1)]).patient(),
-        call(
-            "invalid message",
-            vec![Step::Send(framed_bytes(0, b"\xff\xff\xff\xff")), Close],
-        ),
-        call(
-            "huge length",
-            vec![Step::Send(Bytes::from_static(b"\0\xff\xff\xff\xff")), Close],
-        ),
-        call(
-            "empty message",
-            vec![Step::Send(framed_bytes(0, b"")), Close],
-        ),
-        call(
-            "unknown field",
-            vec![Step::Send(framed_bytes(0, b"\x0a\x01a\xf8\x07\x01")), Close],
-        ),
+        call("invalid message", vec![Step::Send(framed_bytes(0, b"\xff\xff\xff\xff")), Close]),
+        call("huge length", vec![Step::Send(Bytes::from_static(b"\0\xff\xff\xff\xff")), Close]),
+        call("empty message", vec![Step::Send(framed_bytes(0, b"")), Close]),
+        call("unknown field", vec![Step::Send(framed_bytes(0, b"\x0a\x01a\xf8\x07\x01")), Close]),
         call("another content type", vec![plain(), Close])
             .header("content-type", "application/grpc+proto"),
         call("a content type of another codec", vec![plain(), Close])
@@ -1911,11 +1280,7 @@ fn transport() -> Vec<Call> {
             ],
         )
         .header("grpc-encoding", "gzip"),
-        Call::new(
-            "invalid message",
-            WATCH,
-            vec![Step::Send(framed_bytes(0, b"\xff\xff")), Close],
-        ),
+        Call::new("invalid message", WATCH, vec![Step::Send(framed_bytes(0, b"\xff\xff")), Close]),
         Call::new("bad api version", WATCH, vec![create(on("k", "")), Close])
             .header("client-api-version", b"\xff\xfe"),
     ];

@@ -39,9 +39,7 @@ impl http_body::Body for Chunks {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.0
-            .poll_recv(cx)
-            .map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
+        self.0.poll_recv(cx).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 }
 
@@ -76,18 +74,13 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub(crate) async fn connect(endpoint: &str) -> Self {
-        let socket = tokio::net::TcpStream::connect(endpoint)
-            .await
-            .expect("the member listens");
+        let socket = tokio::net::TcpStream::connect(endpoint).await.expect("the member listens");
         socket.set_nodelay(true).expect("the socket is open");
         let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(socket))
             .await
             .expect("the HTTP/2 handshake succeeds");
         tokio::spawn(connection);
-        Self {
-            sender,
-            endpoint: endpoint.to_owned(),
-        }
+        Self { sender, endpoint: endpoint.to_owned() }
     }
 
     /// Carries out the steps. Returns when the stream ends, or when nothing has arrived for
@@ -244,9 +237,7 @@ pub(crate) fn http1_with(
     body: &[u8],
 ) -> String {
     let mut socket = std::net::TcpStream::connect(endpoint).expect("the member listens");
-    socket
-        .set_read_timeout(Some(TIMEOUT))
-        .expect("the timeout is valid");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");
     write!(
         socket,
         "{method} {target} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",

@@ -53,9 +53,7 @@ fn go(version: &str, suffix: &str) {
     };
     for store in Store::with_and_without_tls() {
         let endpoint = format!("{}{suffix}", store.urls()[store.leader()]);
-        run(store
-            .client(clients.join(version))
-            .args([&endpoint, "20000"]));
+        run(store.client(clients.join(version)).args([&endpoint, "20000"]));
     }
 }
 
@@ -97,10 +95,7 @@ fn coredns_resolves_a_name() {
         let record = ["put", "/skydns/test/www", r#"{"host":"192.0.2.7"}"#];
         store.etcdctl(0).ok(&record);
         let (port, urls) = (ports::free(), store.urls().join(" "));
-        let tls = store
-            .tls
-            .as_ref()
-            .map(|(ca, _)| format!("tls {}", ca.cert()));
+        let tls = store.tls.as_ref().map(|(ca, _)| format!("tls {}", ca.cert()));
         let tls = tls.unwrap_or_default();
         let text = format!(
             "test:{port} {{\nbind 127.0.0.1\nerrors\netcd {{\nendpoint {urls}\n{tls}\n}}\n}}\n"
@@ -135,9 +130,7 @@ fn curl_calls_grpc_and_http() {
             let mut curl = store.client("curl");
             curl.args(["--silent", "--show-error", "--dump-header", "-"]);
             curl.args(store.tls.iter().flat_map(|(ca, _)| ["--cacert", ca.cert()]));
-            run(curl
-                .args(arguments)
-                .arg(format!("{}{path}", store.urls()[0])))
+            run(curl.args(arguments).arg(format!("{}{path}", store.urls()[0])))
         };
         let body = format!("@{}", put_request(&store).display());
         let put = ["--http2-prior-knowledge", "--data-binary", &body];
@@ -163,11 +156,7 @@ fn h2load_writes_on_many_streams() {
             return;
         };
         h2load
-            .args([
-                &format!("--requests={PUTS}"),
-                "--clients=4",
-                "--max-concurrent-streams=100",
-            ])
+            .args([&format!("--requests={PUTS}"), "--clients=4", "--max-concurrent-streams=100"])
             .args(GRPC_HEADERS)
             .arg("--data")
             .arg(put_request(&store))
@@ -182,11 +171,7 @@ fn h2load_writes_on_many_streams() {
 
 /// Writes the body of a put of `k` to a file.
 fn put_request(store: &Store) -> PathBuf {
-    let request = pb::PutRequest {
-        key: "k".into(),
-        value: "v".into(),
-        ..Default::default()
-    };
+    let request = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
     let file = store.cluster.dir().join("put");
     fs::write(&file, framed(&request)).expect("the directory is writable");
     file

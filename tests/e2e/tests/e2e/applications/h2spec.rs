@@ -42,11 +42,7 @@ fn compare(port: Port) {
         })
     };
     let [etcd, quorate] = run(&BTreeSet::new());
-    eprintln!(
-        "h2spec, {port:?}: etcd passes {}, Quorate {}",
-        etcd.len(),
-        quorate.len()
-    );
+    eprintln!("h2spec, {port:?}: etcd passes {}, Quorate {}", etcd.len(), quorate.len());
     assert!(etcd.len() > 50, "etcd passes only {etcd:#?}");
     let mut differences = &etcd - &quorate;
     for _ in 1..RUNS {
@@ -81,9 +77,5 @@ fn passed(h2spec: &Path, server: &Server, sections: &BTreeSet<&str>) -> BTreeSet
         // The content would be a failure, an error or a note that the case was skipped.
         content.starts_with("</testcase>").then_some(case)
     };
-    report
-        .split("<testcase ")
-        .skip(1)
-        .filter_map(case)
-        .collect()
+    report.split("<testcase ").skip(1).filter_map(case).collect()
 }

@@ -58,9 +58,7 @@ fn fail_over(store: Option<Store>) -> Option<()> {
     let mut edit = primary.patronictl();
     output(edit.args(["edit-config", "--force", "--pg=work_mem=5MB"])).expect("a new setting");
     for node in [&primary, &replica] {
-        eventually("the new setting", TIMEOUT, || {
-            equal(&node.sql("show work_mem")?, "5MB")
-        });
+        eventually("the new setting", TIMEOUT, || equal(&node.sql("show work_mem")?, "5MB"));
         // If watches fail, Patroni reads all keys again in a tight loop. A few failures are caused by
         // its own timeouts on a busy machine.
         let failures = node.process.output().matches("watchprefix failed").count();
@@ -72,10 +70,7 @@ fn fail_over(store: Option<Store>) -> Option<()> {
     store.cluster.members[leader].kill();
     eventually("the promotion of the replica", TIMEOUT, || {
         replica.assert_running();
-        equal(
-            &replica.list()?,
-            &format!("{} Leader running 2", replica.name),
-        )
+        equal(&replica.list()?, &format!("{} Leader running 2", replica.name))
     });
     replica.sql(write).expect("the new primary accepts writes");
     assert_eq!(replica.sql(read).as_deref(), Ok("before after"));
@@ -95,10 +90,7 @@ struct Node {
 impl Node {
     fn start(name: &'static str, store: &Store, postgresql: &Path) -> Option<Self> {
         let (dir, port) = (store.cluster.dir(), ports::free());
-        let (address, api) = (
-            format!("127.0.0.1:{port}"),
-            format!("127.0.0.1:{}", ports::free()),
-        );
+        let (address, api) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", ports::free()));
         let settings = json!({
             "scope": "test",
             "name": name,
@@ -145,11 +137,7 @@ impl Node {
     }
 
     fn assert_running(&mut self) {
-        let status = self
-            .process
-            .child
-            .try_wait()
-            .expect("it is a child process");
+        let status = self.process.child.try_wait().expect("it is a child process");
         assert_eq!(status, None, "Patroni {} has exited", self.name);
     }
 
@@ -174,23 +162,15 @@ impl Node {
         let server = format!("postgresql://postgres@127.0.0.1:{}", self.port);
         let mut psql = Command::new(self.postgresql.join("bin/psql"));
         psql.envs(libraries(&self.postgresql));
-        output(psql.args([
-            "--no-psqlrc",
-            "--no-align",
-            "--tuples-only",
-            "-c",
-            statements,
-            &server,
-        ]))
+        output(psql.args(["--no-psqlrc", "--no-align", "--tuples-only", "-c", statements, &server]))
     }
 }
 
 /// The section of Patroni's configuration for the store.
 fn etcd3(store: &Store) -> Value {
     let members = store.cluster.members.iter();
-    let hosts: Vec<&str> = members
-        .filter_map(|member| member.client_url.rsplit('/').next())
-        .collect();
+    let hosts: Vec<&str> =
+        members.filter_map(|member| member.client_url.rsplit('/').next()).collect();
     match &store.tls {
         None => json!({"hosts": hosts}),
         Some((authority, client)) => json!({

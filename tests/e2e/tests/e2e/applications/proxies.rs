@@ -8,33 +8,28 @@ use super::*;
 
 #[test]
 fn nginx_passes_grpc() {
-    through(
-        "nginx",
-        &["-e", "stderr", "-p", ".", "-c"],
-        |store, address| {
-            let servers = addresses(store).map(|member| format!("server {member};"));
-            let servers: String = servers.collect();
-            let (listen, pass) = match &store.tls {
-                None => (String::from(";"), String::from("grpc://members;")),
-                Some((authority, files)) => (
-                    format!(
-                        "ssl; ssl_certificate {}; ssl_certificate_key {};",
-                        files.cert(),
-                        files.key()
-                    ),
-                    format!(
-                        "grpcs://members; grpc_ssl_verify on; grpc_ssl_name localhost;
-                    grpc_ssl_trusted_certificate {};",
-                        authority.cert()
-                    ),
+    through("nginx", &["-e", "stderr", "-p", ".", "-c"], |store, address| {
+        let servers = addresses(store).map(|member| format!("server {member};"));
+        let servers: String = servers.collect();
+        let (listen, pass) = match &store.tls {
+            None => (String::from(";"), String::from("grpc://members;")),
+            Some((authority, files)) => (
+                format!(
+                    "ssl; ssl_certificate {}; ssl_certificate_key {};",
+                    files.cert(),
+                    files.key()
                 ),
-            };
-            let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-            let temporary = temporary
-                .map(|kind| format!("{kind}_temp_path {kind};"))
-                .concat();
-            format!(
-                "daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
+                format!(
+                    "grpcs://members; grpc_ssl_verify on; grpc_ssl_name localhost;
+                    grpc_ssl_trusted_certificate {};",
+                    authority.cert()
+                ),
+            ),
+        };
+        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+        let temporary = temporary.map(|kind| format!("{kind}_temp_path {kind};")).concat();
+        format!(
+            "daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
             http {{
                 access_log off; {temporary}
                 upstream members {{ {servers} keepalive 4; }}
@@ -43,9 +38,8 @@ fn nginx_passes_grpc() {
                     location / {{ grpc_pass {pass} }}
                 }}
             }}"
-            )
-        },
-    );
+        )
+    });
 }
 
 #[test]

@@ -16,9 +16,7 @@ fn eetcd_gets_every_response_and_every_event() {
         source("rabbitmq/use_eetcd.erl")
     );
     let mut erlang = erlang(&erl, store.cluster.dir());
-    run(erlang
-        .args(["-eval", &compile, "-extra"])
-        .args(store.urls()));
+    run(erlang.args(["-eval", &compile, "-extra"]).args(store.urls()));
 }
 
 #[test]
@@ -35,9 +33,7 @@ fn three_nodes_of_rabbitmq_form_a_cluster() {
     ];
     for (number, url) in store.urls().iter().enumerate() {
         let endpoint = url.trim_start_matches("http://");
-        settings.push(format!(
-            "cluster_formation.etcd.endpoints.{number} = {endpoint}"
-        ));
+        settings.push(format!("cluster_formation.etcd.endpoints.{number} = {endpoint}"));
     }
     let write = |name: &str, text: &str| {
         fs::write(dir.join(name), format!("{text}\n")).expect("the directory is writable");
@@ -88,17 +84,7 @@ fn three_nodes_of_rabbitmq_form_a_cluster() {
 fn erlang(erl: &Path, home: &Path) -> Command {
     let mut erlang = Command::new(erl);
     // Idle schedulers would spin, and take the cores from the members.
-    erlang.args([
-        "-noinput",
-        "+S",
-        "1",
-        "+sbwt",
-        "none",
-        "+sbwtdcpu",
-        "none",
-        "+sbwtdio",
-        "none",
-    ]);
+    erlang.args(["-noinput", "+S", "1", "+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"]);
     erlang.env("HOME", home).current_dir(home);
     erlang
 }

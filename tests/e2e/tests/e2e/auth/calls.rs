@@ -65,11 +65,7 @@ fn text(text: &str) -> Bytes {
 }
 
 fn permission(kind: i32, key: &str, end: &str) -> Permission {
-    Permission {
-        perm_type: kind,
-        key: text(key),
-        range_end: text(end),
-    }
+    Permission { perm_type: kind, key: text(key), range_end: text(end) }
 }
 
 const READ: i32 = Type::Read as i32;
@@ -78,36 +74,25 @@ const READ_WRITE: i32 = Type::Readwrite as i32;
 
 /// Logs in, and saves the token under the name of the user.
 fn login(name: &'static str, password: &str) -> Call {
-    let request = pb::AuthenticateRequest {
-        name: name.to_owned(),
-        password: password.to_owned(),
-    };
-    Call::unary(name, &auth("Authenticate"), &request)
-        .saved_as(name)
-        .masked(|payload| {
-            let response =
-                pb::AuthenticateResponse::decode(payload.clone()).expect("the response is valid");
-            let token = match response.token.split('.').collect::<Vec<_>>()[..] {
-                [random, index] if index.parse::<u64>().is_ok() => {
-                    let letters = random.bytes().all(|byte| byte.is_ascii_alphabetic());
-                    format!("{} letters: {letters}", random.len())
-                }
-                // The expiry of a JSON Web Token may be a second later on one side.
-                ref parts => format!("{} parts", parts.len()),
-            };
-            pb::AuthenticateResponse { token, ..response }
-                .encode_to_vec()
-                .into()
-        })
+    let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+    Call::unary(name, &auth("Authenticate"), &request).saved_as(name).masked(|payload| {
+        let response =
+            pb::AuthenticateResponse::decode(payload.clone()).expect("the response is valid");
+        let token = match response.token.split('.').collect::<Vec<_>>()[..] {
+            [random, index] if index.parse::<u64>().is_ok() => {
+                let letters = random.bytes().all(|byte| byte.is_ascii_alphabetic());
+                format!("{} letters: {letters}", random.len())
+            }
+            // The expiry of a JSON Web Token may be a second later on one side.
+            ref parts => format!("{} parts", parts.len()),
+        };
+        pb::AuthenticateResponse { token, ..response }.encode_to_vec().into()
+    })
 }
 
 impl User {
     fn call(self, path: &str, request: &(impl Message + Debug)) -> Call {
-        self.identify(Call::unary(
-            &format!("{}: {request:?}", self.0),
-            path,
-            request,
-        ))
+        self.identify(Call::unary(&format!("{}: {request:?}", self.0), path, request))
     }
 
     fn stream(self, name: &str, path: &str, steps: Vec<Step>) -> Call {
@@ -166,18 +151,13 @@ impl User {
     }
 
     fn grant_role(self, user: &str, role: &str) -> Call {
-        let request = pb::AuthUserGrantRoleRequest {
-            user: user.to_owned(),
-            role: role.to_owned(),
-        };
+        let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
         self.call(&auth("UserGrantRole"), &request)
     }
 
     fn revoke_role(self, user: &str, role: &str) -> Call {
-        let request = pb::AuthUserRevokeRoleRequest {
-            name: user.to_owned(),
-            role: role.to_owned(),
-        };
+        let request =
+            pb::AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() };
         self.call(&auth("UserRevokeRole"), &request)
     }
 
@@ -226,10 +206,7 @@ impl User {
     }
 
     fn put_with_lease(self, key: &str, lease: i64) -> Call {
-        let request = pb::PutRequest {
-            lease,
-            ..put(key, "leased")
-        };
+        let request = pb::PutRequest { lease, ..put(key, "leased") };
         self.call(PUT, &request)
     }
 
@@ -251,25 +228,23 @@ impl User {
     }
 
     fn time_to_live(self, id: i64, keys: bool) -> Call {
-        self.call(TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys })
-            .masked(|payload| {
-                // The remaining TTL may be a second less on one side.
-                let mut response = pb::LeaseTimeToLiveResponse::decode(payload.clone())
-                    .expect("the response is valid");
-                response.ttl = response.ttl.min(0);
-                response.keys.sort();
-                response.encode_to_vec().into()
-            })
+        self.call(TIME_TO_LIVE, &pb::LeaseTimeToLiveRequest { id, keys }).masked(|payload| {
+            // The remaining TTL may be a second less on one side.
+            let mut response = pb::LeaseTimeToLiveResponse::decode(payload.clone())
+                .expect("the response is valid");
+            response.ttl = response.ttl.min(0);
+            response.keys.sort();
+            response.encode_to_vec().into()
+        })
     }
 
     fn leases(self) -> Call {
-        self.call(LEASES, &pb::LeaseLeasesRequest {})
-            .masked(|payload| {
-                let mut response = pb::LeaseLeasesResponse::decode(payload.clone())
-                    .expect("the response is valid");
-                response.leases.sort_by_key(|lease| lease.id);
-                response.encode_to_vec().into()
-            })
+        self.call(LEASES, &pb::LeaseLeasesRequest {}).masked(|payload| {
+            let mut response =
+                pb::LeaseLeasesResponse::decode(payload.clone()).expect("the response is valid");
+            response.leases.sort_by_key(|lease| lease.id);
+            response.encode_to_vec().into()
+        })
     }
 
     /// Every method that changes or reads users, roles or the auth status, except a login. Neither
@@ -308,10 +283,7 @@ fn disabled() -> Vec<Call> {
         login("root", "x").expected("authentication is not enabled"),
         NOBODY.disable(),
         NOBODY.enable().expected("root user does not exist"),
-        NOBODY
-            .range("a", "")
-            .header("token", "ignored without auth")
-            .expected("grpc-status: 0"),
+        NOBODY.range("a", "").header("token", "ignored without auth").expected("grpc-status: 0"),
     ];
     for key in ["a", "b", "c", "d", "e", "m", "n", "o", "q", "q1", "x", "y"] {
         calls.push(NOBODY.put(key, "1"));
@@ -337,9 +309,7 @@ fn users() -> Vec<Call> {
         NOBODY.user_add("", "x").expected("user name is empty"),
         NOBODY.user_add("", &too_long).expected("72 bytes"),
         NOBODY.user_add("alice", "alice's password"),
-        NOBODY
-            .user_add("alice", "x")
-            .expected("user name already exists"),
+        NOBODY.user_add("alice", "x").expected("user name already exists"),
         NOBODY.user_add("alice", &too_long).expected("72 bytes"),
         NOBODY.user_add("long", &longest),
         NOBODY.user_add("empty", ""),
@@ -367,12 +337,8 @@ fn users() -> Vec<Call> {
         NOBODY.user_get("").expected("user name not found"),
         NOBODY.user_get("x").expected("user name not found"),
         NOBODY.user_list(),
-        NOBODY
-            .change_password("x", "x")
-            .expected("user name not found"),
-        NOBODY
-            .change_password("alice", &too_long)
-            .expected("72 bytes"),
+        NOBODY.change_password("x", "x").expected("user name not found"),
+        NOBODY.change_password("alice", &too_long).expected("72 bytes"),
         NOBODY.change_password("alice", "alice"),
         NOBODY.change_password("certificate", "x"),
         NOBODY.user_delete("x").expected("user name not found"),
@@ -395,23 +361,15 @@ fn roles() -> Vec<Call> {
         NOBODY.role_get("").expected("role name not found"),
         NOBODY.role_get("root").expected("role name not found"),
         NOBODY.role_list(),
-        NOBODY
-            .grant_role("x", "one")
-            .expected("user name not found"),
-        NOBODY
-            .grant_role("alice", "x")
-            .expected("role name not found"),
+        NOBODY.grant_role("x", "one").expected("user name not found"),
+        NOBODY.grant_role("alice", "x").expected("role name not found"),
         NOBODY.grant_role("alice", "three"),
         NOBODY.grant_role("alice", "one"),
         NOBODY.grant_role("alice", "one"),
         NOBODY.grant_role("alice", "two"),
         NOBODY.user_get("alice"),
-        NOBODY
-            .revoke_role("x", "one")
-            .expected("user name not found"),
-        NOBODY
-            .revoke_role("alice", "x")
-            .expected("role is not granted to the user"),
+        NOBODY.revoke_role("x", "one").expected("user name not found"),
+        NOBODY.revoke_role("alice", "x").expected("role is not granted to the user"),
         NOBODY.role_delete("x").expected("role name not found"),
         // The role is also taken from its users.
         NOBODY.role_delete("three"),
@@ -419,15 +377,10 @@ fn roles() -> Vec<Call> {
         NOBODY
             .call(
                 &auth("RoleGrantPermission"),
-                &pb::AuthRoleGrantPermissionRequest {
-                    name: "one".to_owned(),
-                    perm: None,
-                },
+                &pb::AuthRoleGrantPermissionRequest { name: "one".to_owned(), perm: None },
             )
             .expected("permission not given"),
-        NOBODY
-            .grant("x", READ, "a", "")
-            .expected("role name not found"),
+        NOBODY.grant("x", READ, "a", "").expected("role name not found"),
     ];
     for (key, end) in [("", ""), ("", "\0"), ("", "b"), ("b", "a"), ("a", "a")] {
         let call = NOBODY.grant("one", READ, key, end);
@@ -454,9 +407,7 @@ fn roles() -> Vec<Call> {
         NOBODY.role_get("one"),
         NOBODY.role_get("two"),
         NOBODY.revoke("x", "a", "").expected("role name not found"),
-        NOBODY
-            .revoke("one", "a", "b")
-            .expected("permission is not granted to the role"),
+        NOBODY.revoke("one", "a", "b").expected("permission is not granted to the role"),
         NOBODY.revoke("one", "b", "c"),
         NOBODY.role_get("one"),
         NOBODY.role_add("many"),
@@ -490,9 +441,7 @@ fn roles() -> Vec<Call> {
 fn enable() -> Vec<Call> {
     vec![
         NOBODY.user_add("root", "root"),
-        NOBODY
-            .enable()
-            .expected("root user does not have root role"),
+        NOBODY.enable().expected("root user does not have root role"),
         // The role needs no entry.
         NOBODY.grant_role("root", "root"),
         NOBODY.enable(),
@@ -531,8 +480,7 @@ fn management() -> Vec<Call> {
         ROOT.user_delete("root").expected(message),
         ROOT.revoke_role("root", "root").expected(message),
         ROOT.role_delete("root").expected(message),
-        ROOT.revoke_role("root", "one")
-            .expected("role is not granted"),
+        ROOT.revoke_role("root", "one").expected("role is not granted"),
         ROOT.role_add("root"),
         ROOT.role_get("root"),
         ROOT.role_delete("root").expected(message),
@@ -615,10 +563,7 @@ fn permissions() -> Vec<Call> {
     }
     for user in [NOBODY, BOB, ALICE, ROOT] {
         for (key, end) in [("a", ""), ("b", "d"), ("x", "\0"), ("secret", "")] {
-            let serializable = pb::RangeRequest {
-                serializable: true,
-                ..range(key, end)
-            };
+            let serializable = pb::RangeRequest { serializable: true, ..range(key, end) };
             calls.extend([
                 user.range(key, end),
                 user.call(RANGE, &serializable),
@@ -632,10 +577,7 @@ fn permissions() -> Vec<Call> {
 
 fn writes() -> Vec<Call> {
     let mut calls = Vec::new();
-    let with_previous = |key: &str| pb::PutRequest {
-        prev_kv: true,
-        ..put(key, "3")
-    };
+    let with_previous = |key: &str| pb::PutRequest { prev_kv: true, ..put(key, "3") };
     let deletion = |key: &str, end: &str, prev_kv: bool| pb::DeleteRangeRequest {
         prev_kv,
         ..delete(key, end)
@@ -649,25 +591,11 @@ fn writes() -> Vec<Call> {
         // Invalid requests are rejected before the permission is checked, or after it.
         BOB.put("", "x").expected("key is not provided"),
         BOB.put_with_lease("a", 999).expected("permission denied"),
-        ALICE
-            .put_with_lease("a", 999)
-            .expected("requested lease not found"),
-        BOB.call(
-            PUT,
-            &pb::PutRequest {
-                ignore_value: true,
-                ..put("missing", "")
-            },
-        )
-        .expected("permission denied"),
-        BOB.call(
-            RANGE,
-            &pb::RangeRequest {
-                revision: 100_000,
-                ..range("a", "")
-            },
-        )
-        .expected("permission denied"),
+        ALICE.put_with_lease("a", 999).expected("requested lease not found"),
+        BOB.call(PUT, &pb::PutRequest { ignore_value: true, ..put("missing", "") })
+            .expected("permission denied"),
+        BOB.call(RANGE, &pb::RangeRequest { revision: 100_000, ..range("a", "") })
+            .expected("permission denied"),
         ALICE.call(DELETE, &deletion("d", "f", true)),
         ALICE.call(DELETE, &deletion("d", "f", false)),
         ALICE.call(DELETE, &deletion("d", "g", false)),
@@ -678,10 +606,7 @@ fn writes() -> Vec<Call> {
         ROOT.range("\0", "\0"),
     ]);
     for user in [NOBODY, BOB, ERIN, ROOT] {
-        let request = pb::CompactionRequest {
-            revision: 5,
-            physical: true,
-        };
+        let request = pb::CompactionRequest { revision: 5, physical: true };
         calls.push(user.call(COMPACT, &request));
     }
     calls
@@ -724,10 +649,7 @@ fn txns() -> Vec<Call> {
             ALICE.txn(vec![put_a(), forbidden.clone()], vec![]),
             ALICE.txn(vec![put_a()], inner()),
             ALICE.txn(vec![put_a(), txn_op(inner(), vec![])], vec![]),
-            ALICE.txn(
-                vec![put_a()],
-                vec![txn_op(vec![txn_op(vec![], inner())], vec![])],
-            ),
+            ALICE.txn(vec![put_a()], vec![txn_op(vec![txn_op(vec![], inner())], vec![])]),
         ]);
     }
     for compares in [
@@ -742,11 +664,7 @@ fn txns() -> Vec<Call> {
             ALICE.call(TXN, &txn(compares.clone(), vec![range_op("a", "")], vec![])),
             ALICE.call(TXN, &txn(compares.clone(), vec![put_a()], vec![])),
             ALICE.txn(
-                vec![op(pb::request_op::Request::RequestTxn(txn(
-                    compares,
-                    vec![put_a()],
-                    vec![],
-                )))],
+                vec![op(pb::request_op::Request::RequestTxn(txn(compares, vec![put_a()], vec![])))],
                 vec![],
             ),
         ]);
@@ -757,10 +675,7 @@ fn txns() -> Vec<Call> {
 
 fn watches() -> Vec<Call> {
     use Step::Expect;
-    let with_previous = pb::WatchCreateRequest {
-        prev_kv: true,
-        ..since(15, "a", "")
-    };
+    let with_previous = pb::WatchCreateRequest { prev_kv: true, ..since(15, "a", "") };
     vec![
         ALICE.stream(
             "three watches, one of them denied",
@@ -774,21 +689,12 @@ fn watches() -> Vec<Call> {
                 Expect(1),
             ],
         ),
-        ALICE
-            .stream("history", WATCH, vec![create(with_previous), Expect(2)])
-            .expected("txn"),
+        ALICE.stream("history", WATCH, vec![create(with_previous), Expect(2)]).expected("txn"),
         ALICE.watch(since(-1, "secret", "")),
-        ALICE.stream(
-            "compacted",
-            WATCH,
-            vec![create(since(2, "a", "")), Expect(2)],
-        ),
+        ALICE.stream("compacted", WATCH, vec![create(since(2, "a", "")), Expect(2)]),
         BOB.watch(since(2, "a", "")).expected("permission denied"),
         NOBODY.watch(on("a", "")).expected("user name is empty"),
-        NOBODY
-            .watch(on("a", ""))
-            .header("token", "invalid")
-            .expected("invalid auth token"),
+        NOBODY.watch(on("a", "")).header("token", "invalid").expected("invalid auth token"),
     ]
 }
 
@@ -805,9 +711,7 @@ const UNKNOWN: i64 = 6;
 fn leases() -> Vec<Call> {
     let grant = |id: i64| pb::LeaseGrantRequest { id, ttl: 5000 };
     let mut calls = vec![
-        NOBODY
-            .call(GRANT, &grant(EMPTY))
-            .expected("user name is empty"),
+        NOBODY.call(GRANT, &grant(EMPTY)).expected("user name is empty"),
         BOB.call(GRANT, &grant(EMPTY)),
         ALICE.call(GRANT, &grant(WITH_SECRET)),
         ALICE.call(GRANT, &grant(WITH_A)),
@@ -831,10 +735,7 @@ fn leases() -> Vec<Call> {
     }
     // A user who may not write the other keys of a lease cannot attach a key to it.
     for lease in [WITH_SECRET, WITH_B, WITH_D] {
-        calls.extend([
-            ALICE.put_with_lease("m", lease),
-            ROOT.call(RANGE, &range("m", "")),
-        ]);
+        calls.extend([ALICE.put_with_lease("m", lease), ROOT.call(RANGE, &range("m", ""))]);
     }
     for user in [NOBODY, BOB, ALICE, ROOT] {
         for id in [EMPTY, WITH_SECRET, WITH_A, WITH_B, WITH_D, UNKNOWN] {
@@ -848,24 +749,12 @@ fn leases() -> Vec<Call> {
 fn members_and_maintenance() -> Vec<Call> {
     let cluster = |method: &str| format!("/etcdserverpb.Cluster/Member{method}");
     let maintenance = |method: &str| format!("/etcdserverpb.Maintenance/{method}");
-    let alarm = |action: i32, alarm: i32| pb::AlarmRequest {
-        action,
-        member_id: 42,
-        alarm,
-    };
+    let alarm = |action: i32, alarm: i32| pb::AlarmRequest { action, member_id: 42, alarm };
     let mut calls = Vec::new();
     for user in [NOBODY, BOB, ERIN, ROOT] {
         calls.extend([
-            user.call(
-                &cluster("List"),
-                &pb::MemberListRequest { linearizable: true },
-            ),
-            user.call(
-                &cluster("List"),
-                &pb::MemberListRequest {
-                    linearizable: false,
-                },
-            ),
+            user.call(&cluster("List"), &pb::MemberListRequest { linearizable: true }),
+            user.call(&cluster("List"), &pb::MemberListRequest { linearizable: false }),
             user.call(
                 &cluster("Add"),
                 &pb::MemberAddRequest {
@@ -875,10 +764,7 @@ fn members_and_maintenance() -> Vec<Call> {
             ),
             user.call(&cluster("Remove"), &pb::MemberRemoveRequest { id: 1 }),
             user.call(&cluster("Promote"), &pb::MemberPromoteRequest { id: 1 }),
-            user.call(
-                &cluster("Promote"),
-                &pb::MemberPromoteRequest { id: MEMBER_ID },
-            ),
+            user.call(&cluster("Promote"), &pb::MemberPromoteRequest { id: MEMBER_ID }),
             user.call(
                 &cluster("Update"),
                 &pb::MemberUpdateRequest {
@@ -903,31 +789,17 @@ fn members_and_maintenance() -> Vec<Call> {
             user.call(HASH, &pb::HashRequest {}).masked(|payload| {
                 let response =
                     pb::HashResponse::decode(payload.clone()).expect("the response is valid");
-                pb::HashResponse {
-                    hash: 0,
-                    ..response
-                }
-                .encode_to_vec()
-                .into()
+                pb::HashResponse { hash: 0, ..response }.encode_to_vec().into()
             }),
             user.call(HASH_KV, &pb::HashKvRequest { revision: 0 }),
             user.call(&maintenance("Defragment"), &pb::DefragmentRequest {}),
-            user.call(
-                &maintenance("MoveLeader"),
-                &pb::MoveLeaderRequest { target_id: 5 },
-            ),
+            user.call(&maintenance("MoveLeader"), &pb::MoveLeaderRequest { target_id: 5 }),
             user.call(
                 &maintenance("Downgrade"),
-                &pb::DowngradeRequest {
-                    action: 0,
-                    version: "3.6.0".to_owned(),
-                },
+                &pb::DowngradeRequest { action: 0, version: "3.6.0".to_owned() },
             ),
             cancel_downgrade(user),
-            user.call(
-                "/grpc.health.v1.Health/Check",
-                &api::health::HealthCheckRequest::default(),
-            ),
+            user.call("/grpc.health.v1.Health/Check", &api::health::HealthCheckRequest::default()),
             // Read, raise, read, disarm.
             user.call(ALARM, &alarm(0, 0)),
             user.call(ALARM, &alarm(1, 1)),
@@ -935,11 +807,9 @@ fn members_and_maintenance() -> Vec<Call> {
             user.call(ALARM, &alarm(2, 1)),
         ]);
     }
-    for (user, denied) in [
-        (NOBODY, "user name is empty"),
-        (BOB, "permission denied"),
-        (ERIN, "permission denied"),
-    ] {
+    for (user, denied) in
+        [(NOBODY, "user name is empty"), (BOB, "permission denied"), (ERIN, "permission denied")]
+    {
         // etcd checks the URLs first.
         let invalid = user.call(&cluster("Add"), &pb::MemberAddRequest::default());
         calls.extend([
@@ -978,15 +848,10 @@ fn advisories() -> Vec<Call> {
         CAROL.txn(vec![inner], vec![]).expected(denied)
     };
     let leased = |lease: i64| {
-        op(pb::request_op::Request::RequestPut(pb::PutRequest {
-            lease,
-            ..put("a", "x")
-        }))
+        op(pb::request_op::Request::RequestPut(pb::PutRequest { lease, ..put("a", "x") }))
     };
-    let previous = op(pb::request_op::Request::RequestPut(pb::PutRequest {
-        prev_kv: true,
-        ..put("d", "x")
-    }));
+    let previous =
+        op(pb::request_op::Request::RequestPut(pb::PutRequest { prev_kv: true, ..put("d", "x") }));
     let grant = pb::LeaseGrantRequest { id: 8, ttl: 5000 };
     let parts = [
         case(
@@ -1006,9 +871,7 @@ fn advisories() -> Vec<Call> {
                 ALICE.txn(vec![previous.clone()], vec![]).expected(denied),
                 ALICE.txn(vec![], vec![previous]).expected(denied),
                 ALICE.txn(vec![leased(grant.id)], vec![]).expected(denied),
-                ALICE
-                    .txn(vec![txn_op(vec![leased(grant.id)], vec![])], vec![])
-                    .expected(denied),
+                ALICE.txn(vec![txn_op(vec![leased(grant.id)], vec![])], vec![]).expected(denied),
             ],
         ),
         case(
@@ -1024,31 +887,15 @@ fn advisories() -> Vec<Call> {
             "CVE-2026-33413, calls without a user",
             vec![
                 NOBODY
-                    .call(
-                        "/etcdserverpb.Cluster/MemberList",
-                        &pb::MemberListRequest::default(),
-                    )
+                    .call("/etcdserverpb.Cluster/MemberList", &pb::MemberListRequest::default())
                     .expected(empty),
                 NOBODY.call(STATUS, &pb::StatusRequest {}).expected(empty),
                 NOBODY
-                    .call(
-                        ALARM,
-                        &pb::AlarmRequest {
-                            action: 1,
-                            member_id: 0,
-                            alarm: 1,
-                        },
-                    )
+                    .call(ALARM, &pb::AlarmRequest { action: 1, member_id: 0, alarm: 1 })
                     .expected(empty),
-                NOBODY
-                    .call(COMPACT, &pb::CompactionRequest::default())
-                    .expected(empty),
-                NOBODY
-                    .call(GRANT, &pb::LeaseGrantRequest { id: 9, ttl: 5000 })
-                    .expected(empty),
-                NOBODY
-                    .call(REVOKE, &pb::LeaseRevokeRequest { id: grant.id })
-                    .expected(empty),
+                NOBODY.call(COMPACT, &pb::CompactionRequest::default()).expected(empty),
+                NOBODY.call(GRANT, &pb::LeaseGrantRequest { id: 9, ttl: 5000 }).expected(empty),
+                NOBODY.call(REVOKE, &pb::LeaseRevokeRequest { id: grant.id }).expected(empty),
                 NOBODY.keep_alive(grant.id).expected(empty),
                 NOBODY.time_to_live(grant.id, false).expected(empty),
                 NOBODY.leases().expected(empty),
@@ -1065,10 +912,8 @@ fn advisories() -> Vec<Call> {
         case(
             "a permission for an empty range",
             vec![
-                ROOT.grant("a", READ, "b", "b")
-                    .expected("invalid auth management"),
-                ROOT.grant("a", READ, "b", "a")
-                    .expected("invalid auth management"),
+                ROOT.grant("a", READ, "b", "b").expected("invalid auth management"),
+                ROOT.grant("a", READ, "b", "a").expected("invalid auth management"),
                 CAROL.range("b", "").expected(denied),
             ],
         ),
@@ -1095,9 +940,7 @@ fn tokens() -> Vec<Call> {
         sent_in("authorization", "Bearer Bearer ").expected(invalid),
         sent_in("token", "Bearer ").expected("grpc-status: 0"),
         sent_in("token", "").header("authorization", "x"),
-        sent_in("authorization", "Bearer ")
-            .header("token", "x")
-            .expected(invalid),
+        sent_in("authorization", "Bearer ").header("token", "x").expected(invalid),
         sent_in("token", "").header("token", "x"),
     ];
     for token in [
@@ -1135,10 +978,7 @@ fn tokens() -> Vec<Call> {
 
 /// There is no downgrade, which only Quorate reports.
 fn cancel_downgrade(user: User) -> Call {
-    let request = pb::DowngradeRequest {
-        action: 2,
-        version: String::new(),
-    };
+    let request = pb::DowngradeRequest { action: 2, version: String::new() };
     let call = user.call("/etcdserverpb.Maintenance/Downgrade", &request);
     if user.0 == ROOT.0 {
         return call.differs("no inflight downgrade job");
@@ -1169,8 +1009,7 @@ fn changes() -> Vec<Call> {
         // A second user with the role `root`, until it is revoked.
         ROOT.grant_role("bob", "root"),
         BOB.range("\0", "\0").expected("secret"),
-        BOB.revoke_role("root", "root")
-            .expected("invalid auth management"),
+        BOB.revoke_role("root", "root").expected("invalid auth management"),
         BOB.user_list().expected("grpc-status: 0"),
         BOB.revoke_role("bob", "root"),
         BOB.user_list().expected(denied),
@@ -1238,9 +1077,7 @@ pub(super) fn with_json_web_tokens() -> Vec<Call> {
         NOBODY.status().expected("\\x07"),
     ];
     for line in include_str!("../../../testdata/jwt.txt").lines() {
-        let (name, token) = line
-            .split_once('\t')
-            .expect("a line has a name, a tab and a token");
+        let (name, token) = line.split_once('\t').expect("a line has a name, a tab and a token");
         let with = |call: Call| call.header("token", token);
         calls.extend(case(
             name,

@@ -23,42 +23,28 @@ const ROOT: &str = "--user=root:root";
 /// The users that write. Each may write below its own name, and has its name as password.
 const WRITERS: [&str; 3] = ["u0", "u1", "u2"];
 /// The buckets that must be equal on all members, whatever program they run.
-const REPLICATED: [Bucket; 5] = [
-    Bucket::Key,
-    Bucket::Lease,
-    Bucket::Auth,
-    Bucket::AuthUsers,
-    Bucket::AuthRoles,
-];
+const REPLICATED: [Bucket; 5] =
+    [Bucket::Key, Bucket::Lease, Bucket::Auth, Bucket::AuthUsers, Bucket::AuthRoles];
 
 #[test]
 fn auth_is_replicated_from_and_to_one_etcd_member_of_three() {
-    replicate(
-        "auth_one_etcd_member",
-        [Kind::Quorate, Kind::Etcd, Kind::Quorate],
-    );
+    replicate("auth_one_etcd_member", [Kind::Quorate, Kind::Etcd, Kind::Quorate]);
 }
 
 #[test]
 fn auth_is_replicated_from_and_to_one_quorate_member_of_three() {
-    replicate(
-        "auth_one_quorate_member",
-        [Kind::Etcd, Kind::Quorate, Kind::Etcd],
-    );
+    replicate("auth_one_quorate_member", [Kind::Etcd, Kind::Quorate, Kind::Etcd]);
 }
 
 /// Changes users, roles and permissions through all members during permitted and denied writes. The
 /// second member, the only one of its program, misses a part of the changes and receives them in a
 /// snapshot.
 fn replicate(name: &str, kinds: [Kind; 3]) {
-    let spec = Spec {
-        kinds: kinds.to_vec(),
-        flags: Vec::new(),
-    }
-    .flag(BCRYPT_COST)
-    .flag("--snapshot-count=100")
-    .flag("--snapshot-catchup-entries=50")
-    .flag("--max-wals=1");
+    let spec = Spec { kinds: kinds.to_vec(), flags: Vec::new() }
+        .flag(BCRYPT_COST)
+        .flag("--snapshot-count=100")
+        .flag("--snapshot-catchup-entries=50")
+        .flag("--max-wals=1");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test(name, MISSING);
     };
@@ -97,9 +83,7 @@ fn replicate(name: &str, kinds: [Kind; 3]) {
 /// Creates `root` and the writers, each through another member, and enables auth.
 fn enable(cluster: &Cluster) {
     let run = |index: usize, arguments: &[&str]| {
-        cluster.members[index % cluster.members.len()]
-            .etcdctl()
-            .ok(arguments);
+        cluster.members[index % cluster.members.len()].etcdctl().ok(arguments);
     };
     run(0, &["user", "add", "root:root"]);
     run(1, &["user", "grant-role", "root", "root"]);
@@ -194,14 +178,10 @@ fn assert_leases(cluster: &Cluster) {
     let user = WRITERS[0];
     let credentials = format!("--user={user}:{user}");
     let key = format!("{user}/leased");
-    let granted = cluster.members[0]
-        .etcdctl()
-        .json(&[&credentials, "lease", "grant", "3"]);
+    let granted = cluster.members[0].etcdctl().json(&[&credentials, "lease", "grant", "3"]);
     let lease = format!("{:x}", granted["ID"].as_u64().expect("the lease has an ID"));
     let option = format!("--lease={lease}");
-    cluster.members[1]
-        .etcdctl()
-        .ok(&[&credentials, "put", &option, &key, "x"]);
+    cluster.members[1].etcdctl().ok(&[&credentials, "put", &option, &key, "x"]);
     for member in &cluster.members {
         let etcdctl = member.etcdctl();
         etcdctl.ok(&[&credentials, "lease", "keep-alive", "--once", &lease]);
@@ -226,9 +206,7 @@ fn assert_same_buckets(cluster: &mut Cluster) {
     let status = |cluster: &Cluster, field: &str| -> Vec<u64> {
         let json = cluster.etcdctl().json(&[ROOT, "endpoint", "status"]);
         let members = json.as_array().into_iter().flatten();
-        members
-            .filter_map(|member| member["Status"][field].as_u64())
-            .collect()
+        members.filter_map(|member| member["Status"][field].as_u64()).collect()
     };
     // The login of each request adds an entry, so the members never have equal positions for long.
     let last = status(cluster, "raftIndex").into_iter().max();
@@ -252,9 +230,7 @@ fn assert_same_buckets(cluster: &mut Cluster) {
     for (member, content) in cluster.members.iter().zip(&contents) {
         for (entry, value) in &contents[0] {
             assert_eq!(
-                content
-                    .get(entry)
-                    .map(|value| value.escape_ascii().to_string()),
+                content.get(entry).map(|value| value.escape_ascii().to_string()),
                 Some(value.escape_ascii().to_string()),
                 "{} ({:?}) and m0 differ in {entry:?}",
                 member.name,
@@ -314,12 +290,7 @@ fn swap(name: &str, first: Kind, second: Kind) {
         state
     };
     let mut steps = 3..;
-    for (kind, kill) in [
-        (second, true),
-        (first, true),
-        (second, false),
-        (first, false),
-    ] {
+    for (kind, kill) in [(second, true), (first, true), (second, false), (first, false)] {
         let before = state(&cluster);
         assert!(before.contains("Authentication Status: true"), "{before}");
         if kill {
@@ -350,10 +321,7 @@ impl Session {
             .connect_timeout(Duration::from_secs(2))
             .timeout(Duration::from_secs(10))
             .connect_lazy();
-        let request = pb::AuthenticateRequest {
-            name: user.to_owned(),
-            password: user.to_owned(),
-        };
+        let request = pb::AuthenticateRequest { name: user.to_owned(), password: user.to_owned() };
         let mut auth = AuthClient::new(channel.clone());
         let token = auth.authenticate(request).await?.into_inner().token;
         Ok(Session { channel, token })
@@ -388,20 +356,11 @@ impl Load {
         let mut tasks = Vec::new();
         for endpoint in endpoints {
             for user in WRITERS {
-                let task = write(
-                    endpoint.clone(),
-                    user,
-                    Arc::clone(&stop),
-                    Arc::clone(&written),
-                );
+                let task = write(endpoint.clone(), user, Arc::clone(&stop), Arc::clone(&written));
                 tasks.push(runtime().spawn(task));
             }
         }
-        Load {
-            stop,
-            written,
-            tasks,
-        }
+        Load { stop, written, tasks }
     }
 
     fn wait_for_writes(&self, by: u64) {

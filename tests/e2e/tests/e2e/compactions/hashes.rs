@@ -11,10 +11,7 @@ const CHECKED: &str = "finished peer corruption check";
 
 /// A cluster of two members that Quorate leads. The compactions of the member `slow` never finish.
 fn mixed(slow: Option<usize>) -> Option<Cluster> {
-    let spec = Spec {
-        kinds: vec![Kind::Quorate, Kind::Etcd],
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd], flags: Vec::new() };
     let mut cluster = Cluster::prepare(&spec.flag("--corrupt-check-time=100ms"))?;
     if let Some(slow) = slow {
         let flags = &mut cluster.members[slow].flags;

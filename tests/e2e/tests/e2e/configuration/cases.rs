@@ -34,10 +34,7 @@ const PLAIN: [(&str, &str); 8] = [
 
 /// The plain port stays, so that the member can be observed whomever the others admit.
 const TLS_URLS: [(&str, &str); 3] = [
-    (
-        "listen-client-urls",
-        "http://127.0.0.1:2379,https://127.0.0.1:2443",
-    ),
+    ("listen-client-urls", "http://127.0.0.1:2379,https://127.0.0.1:2443"),
     ("listen-peer-urls", "https://127.0.0.1:2380"),
     ("initial-advertise-peer-urls", "https://127.0.0.1:2380"),
 ];
@@ -100,11 +97,7 @@ pub(super) fn values() -> Vec<Case> {
         for value in values {
             let named = |way: &str| {
                 let name = format!("{way} {flag}={}", value.replace(&long, "LONG"));
-                Case {
-                    is_selected: SELECTED.contains(&name.as_str()),
-                    name,
-                    ..Case::default()
-                }
+                Case { is_selected: SELECTED.contains(&name.as_str()), name, ..Case::default() }
             };
             let variable = format!("ETCD_{}", flag.replace('-', "_").to_uppercase());
             let mut file = as_json(&others);
@@ -120,10 +113,7 @@ pub(super) fn values() -> Vec<Case> {
                     variables: vec![(variable, (*value).to_owned())],
                     ..named("variable")
                 },
-                Case {
-                    file: Some(file.into_bytes()),
-                    ..named("file")
-                },
+                Case { file: Some(file.into_bytes()), ..named("file") },
             ]);
         }
     }
@@ -243,9 +233,7 @@ fn flags() -> BTreeMap<String, Type> {
 }
 
 fn is_tls(flag: &str) -> bool {
-    let parts = [
-        "cert-", "key-file", "ca-file", "auto-tls", "-san-", "crl", "cipher",
-    ];
+    let parts = ["cert-", "key-file", "ca-file", "auto-tls", "-san-", "crl", "cipher"];
     parts.iter().any(|part| flag.contains(part))
 }
 
@@ -328,7 +316,5 @@ fn as_yaml(settings: &Settings) -> String {
 
 fn as_flags(settings: &Settings) -> Vec<String> {
     let flags = settings.iter();
-    flags
-        .map(|(flag, value)| format!("--{flag}={value}"))
-        .collect()
+    flags.map(|(flag, value)| format!("--{flag}={value}")).collect()
 }

@@ -104,12 +104,7 @@ impl Machine {
         let journal = UnixDatagram::bind("/run/systemd/journal/socket").expect("a new socket");
         journal.set_nonblocking(true).expect("an open socket");
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        Machine {
-            dir,
-            callers,
-            journal,
-            runtime: runtime.enable_all().build().expect("a runtime"),
-        }
+        Machine { dir, callers, journal, runtime: runtime.enable_all().build().expect("a runtime") }
     }
 
     pub(super) fn observe(&self, program: &Path, case: &Case) -> Outcome {
@@ -117,10 +112,7 @@ impl Machine {
         let _ = fs::remove_dir_all(&home);
         fs::create_dir(&home).expect("a new directory");
         if let Some(flags) = case.first_start.clone() {
-            let first = Case {
-                flags,
-                ..Case::default()
-            };
+            let first = Case { flags, ..Case::default() };
             assert_eq!(self.run(program, &first, &home)["start"], "serves");
         }
         let mut facts = self.run(program, case, &home);
@@ -251,10 +243,7 @@ async fn members() -> Result<(Connection, Option<String>), Error> {
     let member = member.filter(|member| !member.client_urls.is_empty());
     let text = member.map(|member| {
         let (name, peers, clients) = (&member.name, &member.peer_urls, &member.client_urls);
-        format!(
-            "{cluster:x} {:x} {name:.20} {peers:?} {clients:?}",
-            member.id
-        )
+        format!("{cluster:x} {:x} {name:.20} {peers:?} {clients:?}", member.id)
     });
     Ok((connection, text))
 }
@@ -275,14 +264,9 @@ async fn limits(connection: &mut Connection, facts: &mut Facts) {
         facts.insert(name, text(put.await.map(drop)));
     }
     for (name, operations) in [("small txn", 1), ("large txn", 129)] {
-        let compare = pb::Compare {
-            key: "k".into(),
-            ..pb::Compare::default()
-        };
-        let request = pb::TxnRequest {
-            compare: vec![compare; operations],
-            ..pb::TxnRequest::default()
-        };
+        let compare = pb::Compare { key: "k".into(), ..pb::Compare::default() };
+        let request =
+            pb::TxnRequest { compare: vec![compare; operations], ..pb::TxnRequest::default() };
         let txn = connection.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &request);
         facts.insert(name, text(txn.await.map(drop)));
     }

@@ -26,10 +26,7 @@ pub(super) struct Case {
 
 /// All cases that are not generated.
 pub(super) fn table(id: u32) -> Vec<Case> {
-    let mut table = Table {
-        id,
-        cases: Vec::new(),
-    };
+    let mut table = Table { id, cases: Vec::new() };
     table.header_values();
     table.header_lists();
     table.http_requests();
@@ -75,11 +72,7 @@ pub(super) fn generated(rng: &mut SeededRng, id: u32) -> Case {
             bodies.remove(index);
         }
     }
-    Case {
-        name: format!("{count} generated calls"),
-        frames,
-        calls,
-    }
+    Case { name: format!("{count} generated calls"), frames, calls }
 }
 
 fn generated_headers(rng: &mut SeededRng, mut frames: Burst, stream: u32) -> Burst {
@@ -147,29 +140,18 @@ impl Table {
     /// Adds frames that contain a complete request on the stream `id`.
     fn call(&mut self, name: impl Into<String>, frames: Burst) {
         let (name, calls) = (name.into(), vec![self.id]);
-        self.cases.push(Case {
-            name,
-            frames,
-            calls,
-        });
+        self.cases.push(Case { name, frames, calls });
     }
 
     /// Adds frames that need no response.
     fn other(&mut self, name: impl Into<String>, frames: Burst) {
         let (name, calls) = (name.into(), Vec::new());
-        self.cases.push(Case {
-            name,
-            frames,
-            calls,
-        });
+        self.cases.push(Case { name, frames, calls });
     }
 
     /// Adds a range with this header block.
     fn range_with(&mut self, name: impl Into<String>, block: &[u8]) {
-        self.call(
-            name,
-            frame(HEADERS, END_HEADERS, self.id, block).body(self.id),
-        );
+        self.call(name, frame(HEADERS, END_HEADERS, self.id, block).body(self.id));
     }
 
     fn header_values(&mut self) {
@@ -275,11 +257,7 @@ impl Table {
 
     /// etcd serves these only on [`Port::Tls`].
     fn http_requests(&mut self) {
-        let get = [
-            (":method", "GET"),
-            (":scheme", "https"),
-            (":path", "/version"),
-        ];
+        let get = [(":method", "GET"), (":scheme", "https"), (":path", "/version")];
         for more in [
             &[][..],
             &[(":authority", "x")],
@@ -306,65 +284,28 @@ impl Table {
             ("table size 0", resize(0), none()),
             ("table size 4096", resize(4096), none()),
             ("table size 4097", resize(4097), none()),
-            (
-                "two table sizes",
-                [resize(0), resize(4096)].concat(),
-                none(),
-            ),
-            (
-                "three table sizes",
-                [resize(0), resize(9), resize(99)].concat(),
-                none(),
-            ),
+            ("two table sizes", [resize(0), resize(4096)].concat(), none()),
+            ("three table sizes", [resize(0), resize(9), resize(99)].concat(), none()),
             ("table size at the end", resize(0), resize(4096)),
-            (
-                "table size after an entry",
-                resize(4096),
-                [&indexed[..], &resize(0)].concat(),
-            ),
-            (
-                "an entry and its index",
-                resize(4096),
-                [&indexed[..], &newest].concat(),
-            ),
-            (
-                "an entry in a table of size 0",
-                resize(0),
-                [&indexed[..], &newest].concat(),
-            ),
+            ("table size after an entry", resize(4096), [&indexed[..], &resize(0)].concat()),
+            ("an entry and its index", resize(4096), [&indexed[..], &newest].concat()),
+            ("an entry in a table of size 0", resize(0), [&indexed[..], &newest].concat()),
             ("an entry that exceeds the table", none(), too_large),
             ("index 0", none(), vec![0x80]),
             ("index 1000", none(), integer(0x80, 7, 1000)),
-            (
-                "an integer with leading zeros",
-                none(),
-                vec![0x0f, 0x84, 0x80, 0x80, 0, 0],
-            ),
+            ("an integer with leading zeros", none(), vec![0x0f, 0x84, 0x80, 0x80, 0, 0]),
             ("an integer that overflows", none(), vec![0xff; 12]),
             ("an incomplete field", none(), vec![0, 5, b'x']),
             ("Huffman code", none(), vec![0, 1, b'x', 0x81, 0x1f]),
             ("empty Huffman code", none(), vec![0, 1, b'x', 0x80]),
-            (
-                "Huffman code padded with zeros",
-                none(),
-                vec![0, 1, b'x', 0x81, 0x18],
-            ),
-            (
-                "Huffman code with long padding",
-                none(),
-                vec![0, 1, b'x', 0x82, 0x1f, 0xff],
-            ),
+            ("Huffman code padded with zeros", none(), vec![0, 1, b'x', 0x81, 0x18]),
+            ("Huffman code with long padding", none(), vec![0, 1, b'x', 0x82, 0x1f, 0xff]),
         ] {
             self.range_with(name, &[before, usual.clone(), after].concat());
         }
         // The table must also take the entries of a request that is rejected.
         let (id, next) = (self.id, self.id + 2);
-        let rejected = [
-            &resize(4096)[..],
-            &usual,
-            &indexed,
-            &block(&[("connection", "x")]),
-        ];
+        let rejected = [&resize(4096)[..], &usual, &indexed, &block(&[("connection", "x")])];
         let frames = frame(HEADERS, END_HEADERS | END_STREAM, id, &rejected.concat())
             .frame(HEADERS, END_HEADERS, next, &[usual, newest].concat())
             .body(next);
@@ -382,11 +323,7 @@ impl Table {
         for (name, flags, payload) in [
             ("no padding", PADDED, padded(&usual, 0)),
             ("most padding", PADDED, padded(&usual, 255)),
-            (
-                "padding that is not zero",
-                PADDED,
-                [&[1], &usual[..], &[7]].concat(),
-            ),
+            ("padding that is not zero", PADDED, [&[1], &usual[..], &[7]].concat()),
             ("too much padding", PADDED, [&[255], &usual[..]].concat()),
             ("no length of the padding", PADDED, Vec::new()),
             ("a priority", HAS_PRIORITY, depends_on(id + 1000)),
@@ -410,10 +347,7 @@ impl Table {
             self.call(format!("DATA with {name}"), frames);
         }
         let reserved = id | 1 << 31;
-        self.call(
-            "the reserved bit",
-            Burst::default().call(reserved, RANGE).body(reserved),
-        );
+        self.call("the reserved bit", Burst::default().call(reserved, RANGE).body(reserved));
         let empty = (0..200).fold(open(), |frames, _| frames.frame(DATA, 0, id, &[]));
         self.call("200 empty DATA frames", empty.body(id));
 
@@ -425,10 +359,7 @@ impl Table {
             ("empty ones", empty),
             ("PING", begun().frame(PING, 0, 0, &[0; 8])),
             ("an unknown frame", begun().frame(UNKNOWN, 0, id, &[])),
-            (
-                "one of another stream",
-                begun().frame(CONTINUATION, 0, id + 2, &[]),
-            ),
+            ("one of another stream", begun().frame(CONTINUATION, 0, id + 2, &[])),
             ("END_HEADERS", open()),
         ] {
             let frames = frames.frame(CONTINUATION, END_HEADERS, id, second).body(id);
@@ -436,20 +367,15 @@ impl Table {
         }
         let frames = frame(HEADERS, 0, id, &[]).frame(CONTINUATION, END_HEADERS, id, &usual);
         self.call("all headers in CONTINUATION", frames.body(id));
-        let frames = usual
-            .chunks(1)
-            .skip(1)
-            .fold(frame(HEADERS, 0, id, &usual[..1]), |frames, byte| {
+        let frames =
+            usual.chunks(1).skip(1).fold(frame(HEADERS, 0, id, &usual[..1]), |frames, byte| {
                 frames.frame(CONTINUATION, 0, id, byte)
             });
         let frames = frames.frame(CONTINUATION, END_HEADERS, id, &[]).body(id);
         self.call("one CONTINUATION for each byte", frames);
         let frames = open().frame(DATA, 0, id, &range());
         let trailers = block(&[("x", "y")]);
-        self.call(
-            "trailers",
-            frames.frame(HEADERS, END_HEADERS | END_STREAM, id, &trailers),
-        );
+        self.call("trailers", frames.frame(HEADERS, END_HEADERS | END_STREAM, id, &trailers));
     }
 
     /// Each kind of frame on a stream in each state.
@@ -464,16 +390,8 @@ impl Table {
             ("an even stream", Burst::default(), id + 1),
             ("a skipped stream", Burst::default().call(id + 2, WATCH), id),
             ("an open stream", watch(), id),
-            (
-                "a half-closed stream",
-                watch().frame(DATA, END_STREAM, id, &[]),
-                id,
-            ),
-            (
-                "a reset stream",
-                watch().frame(RST_STREAM, 0, id, &CANCEL),
-                id,
-            ),
+            ("a half-closed stream", watch().frame(DATA, END_STREAM, id, &[]), id),
+            ("a reset stream", watch().frame(RST_STREAM, 0, id, &CANCEL), id),
             ("a closed stream", Burst::default(), id - 2),
         ] {
             let on_itself = [&stream.to_be_bytes()[..], &[0]].concat();
@@ -489,12 +407,7 @@ impl Table {
                 ("RST_STREAM", RST_STREAM, 0, &[0xff; 4]),
                 ("a window of 1", WINDOW_UPDATE, 0, &[0, 0, 0, 1]),
                 ("a window of 0", WINDOW_UPDATE, 0, &[0; 4]),
-                (
-                    "too large a window",
-                    WINDOW_UPDATE,
-                    0,
-                    &LARGEST.to_be_bytes(),
-                ),
+                ("too large a window", WINDOW_UPDATE, 0, &LARGEST.to_be_bytes()),
                 ("PUSH_PROMISE", PUSH_PROMISE, END_HEADERS, &[0, 0, 0, 2]),
                 ("an unknown frame", UNKNOWN, 0xff, b"ignored"),
             ] {
@@ -530,20 +443,8 @@ impl Table {
             self.other(name, Burst::default().settings(settings));
         }
         for (name, kind, flags, stream, payload) in [
-            (
-                "an acknowledgement of no settings",
-                SETTINGS,
-                ACK,
-                0,
-                &[][..],
-            ),
-            (
-                "an acknowledgement with settings",
-                SETTINGS,
-                ACK,
-                0,
-                &[0; 6],
-            ),
+            ("an acknowledgement of no settings", SETTINGS, ACK, 0, &[][..]),
+            ("an acknowledgement with settings", SETTINGS, ACK, 0, &[0; 6]),
             ("half a setting", SETTINGS, 0, 0, &[0; 3]),
             ("SETTINGS on a stream", SETTINGS, 0, id, &[]),
             ("PING", PING, 0xfe, 0, &[7; 8]),
@@ -556,13 +457,7 @@ impl Table {
             ("GOAWAY on a stream", GOAWAY, 0, id, &[0; 8]),
             ("a short RST_STREAM", RST_STREAM, 0, id - 2, &[0; 3]),
             ("a short WINDOW_UPDATE", WINDOW_UPDATE, 0, 0, &[1; 3]),
-            (
-                "a window with the reserved bit",
-                WINDOW_UPDATE,
-                0,
-                0,
-                &[0x80, 0, 0, 1],
-            ),
+            ("a window with the reserved bit", WINDOW_UPDATE, 0, 0, &[0x80, 0, 0, 1]),
             ("PRIORITY_UPDATE", 0x10, 0, 0, b"\0\0\0\x01u=1"),
             ("the largest unknown frame", UNKNOWN, 0, 0, &[0; 16_384]),
         ] {
@@ -572,13 +467,8 @@ impl Table {
         let blocked = || window(Burst::default(), 0).call(id, RANGE).body(id);
         self.call("a window that settings open", window(blocked(), 65_535));
         let bytewise = (0..100).fold(blocked(), |frames, _| frames.window(id, 1));
-        self.call(
-            "a window that opens by single bytes",
-            window(bytewise, 65_535),
-        );
-        let full = window(Burst::default(), 0)
-            .call(id, WATCH)
-            .window(id, LARGEST);
+        self.call("a window that opens by single bytes", window(bytewise, 65_535));
+        let full = window(Burst::default(), 0).call(id, WATCH).window(id, LARGEST);
         self.other("settings that overflow a window", window(full, 65_535));
     }
 }

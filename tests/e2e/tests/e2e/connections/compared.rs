@@ -106,10 +106,7 @@ impl<'a> Sequence<'a> {
         let mut is_usable = etcd.iter().all(|outcome| *outcome <= Outcome::Refused);
         if is_usable {
             let quorate = self.clients[1].outcomes(&streams, TIMEOUT);
-            is_usable = quorate
-                .iter()
-                .zip(&etcd)
-                .all(|(ours, theirs)| ours <= theirs);
+            is_usable = quorate.iter().zip(&etcd).all(|(ours, theirs)| ours <= theirs);
             self.differences.extend((!is_usable).then(|| {
                 let (name, names) = (&case.name, &self.names);
                 format!("{name}: etcd {etcd:?}, Quorate {quorate:?}\n    after {names:?}")
@@ -124,11 +121,7 @@ impl<'a> Sequence<'a> {
     }
 
     fn assert_no_differences(&self) {
-        assert!(
-            self.differences.is_empty(),
-            "{}",
-            self.differences.join("\n")
-        );
+        assert!(self.differences.is_empty(), "{}", self.differences.join("\n"));
     }
 }
 

@@ -83,41 +83,28 @@ fn floods(port: Port) -> Vec<Flood> {
             reads: false,
             ..flood(
                 "PING",
-                if port == Port::Tls {
-                    "unsent_output"
-                } else {
-                    "pings"
-                },
+                if port == Port::Tls { "unsent_output" } else { "pings" },
                 |frames, _| frames.frame(PING, 0, 0, &[0; 8]),
             )
         },
         Flood {
             reads: false,
-            ..flood("SETTINGS", "unsent_output", |frames, _| {
-                frames.settings(&[])
-            })
+            ..flood("SETTINGS", "unsent_output", |frames, _| frames.settings(&[]))
         },
         Flood {
             start: open_call,
-            ..flood("empty DATA", "work", |frames, _| {
-                frames.frame(DATA, 0, 1, &[])
-            })
+            ..flood("empty DATA", "work", |frames, _| frames.frame(DATA, 0, 1, &[]))
         },
         Flood {
             start: open_call,
-            ..flood("window updates", "work", |frames, _| {
-                frames.window(0, 1).window(1, 1)
-            })
+            ..flood("window updates", "work", |frames, _| frames.window(0, 1).window(1, 1))
         },
         flood("streams", "streams", |frames, id| frames.call(id, WATCH)),
         Flood {
             start: |frames| frames.settings(&[(INITIAL_WINDOW_SIZE, 0)]),
             metric: "quorate_client_memory_waits_total".to_owned(),
             ..flood("windows that never open", "", |frames, id| {
-                let large = pb::RangeRequest {
-                    key: "large".into(),
-                    ..Default::default()
-                };
+                let large = pb::RangeRequest { key: "large".into(), ..Default::default() };
                 frames.unary(id, RANGE, &large)
             })
         },
@@ -168,14 +155,9 @@ fn withstand(port: Port) {
         }
     }
     eventually("the release of all memory", TIMEOUT, || {
-        let gauges = [
-            "quorate_client_held_bytes",
-            "etcd_debugging_mvcc_watcher_total",
-        ];
+        let gauges = ["quorate_client_held_bytes", "etcd_debugging_mvcc_watcher_total"];
         let values = gauges.map(|gauge| server.metric(gauge));
-        (values == [0.0; 2])
-            .then_some(())
-            .ok_or(format!("{gauges:?}: {values:?}"))
+        (values == [0.0; 2]).then_some(()).ok_or(format!("{gauges:?}: {values:?}"))
     });
 }
 
@@ -188,11 +170,7 @@ struct Sender {
 
 impl Sender {
     fn connect(server: &Server, flood: &Flood) -> Self {
-        Self {
-            client: server.connect(),
-            unsent: (flood.start)(Burst::default()),
-            stream: 1,
-        }
+        Self { client: server.connect(), unsent: (flood.start)(Burst::default()), stream: 1 }
     }
 
     /// Sends one part. Returns false if the member has closed the connection.
@@ -201,8 +179,7 @@ impl Sender {
             self.stream += 2;
             self.unsent = (flood.repeat)(std::mem::take(&mut self.unsent), self.stream);
         }
-        self.client
-            .push(&mut self.unsent.0, flood.reads, PART_TIME_MAX)
+        self.client.push(&mut self.unsent.0, flood.reads, PART_TIME_MAX)
     }
 }
 
@@ -217,11 +194,7 @@ fn a_stream_that_is_not_read_holds_back_no_other() {
     let (unread, read, call) = (1, 3, 5);
     let mut connection = Connection::open(&server.member().endpoint(), 1000);
     for stream in [unread, read] {
-        connection.send(
-            Burst::default()
-                .call(stream, WATCH)
-                .message(stream, &watch_of("w")),
-        );
+        connection.send(Burst::default().call(stream, WATCH).message(stream, &watch_of("w")));
         connection.messages::<pb::WatchResponse>(stream, 1);
     }
     connection.send(Burst::default().window(read, 1 << 30));
@@ -242,10 +215,7 @@ fn a_stream_that_is_not_read_holds_back_no_other() {
         receive(&mut connection, read, puts * VALUE_BYTES);
     }
     connection.send(Burst::default().call(call, RANGE).body(call));
-    assert!(
-        receive(&mut connection, call, 1) < 1000,
-        "the window is exceeded"
-    );
+    assert!(receive(&mut connection, call, 1) < 1000, "the window is exceeded");
     connection.send(Burst::default().window(unread, 1 << 30));
     receive(&mut connection, unread, PUTS * VALUE_BYTES);
 }

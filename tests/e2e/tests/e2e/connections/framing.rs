@@ -68,17 +68,11 @@ fn keep_alives(server: &Server) {
 
 fn observe(server: &Server) {
     let mut client = server.connect();
-    let grant = pb::LeaseGrantRequest {
-        id: LEASE,
-        ttl: TTL,
-    };
+    let grant = pb::LeaseGrantRequest { id: LEASE, ttl: TTL };
     client.send(&Burst::default().unary(1, "/etcdserverpb.Lease/LeaseGrant", &grant));
     message::<pb::LeaseGrantResponse>(&mut client);
-    let campaign = election::CampaignRequest {
-        name: "e".into(),
-        lease: LEASE,
-        value: "first".into(),
-    };
+    let campaign =
+        election::CampaignRequest { name: "e".into(), lease: LEASE, value: "first".into() };
     client.send(&Burst::default().unary(3, "/v3electionpb.Election/Campaign", &campaign));
     let leader = message::<election::CampaignResponse>(&mut client).leader;
     let request = election::LeaderRequest { name: "e".into() };
@@ -88,10 +82,8 @@ fn observe(server: &Server) {
         response.kv.expect("there is a leader").value
     };
     assert_eq!(next_value(), "first");
-    let proclaim = |value: String| election::ProclaimRequest {
-        leader: leader.clone(),
-        value: value.into(),
-    };
+    let proclaim =
+        |value: String| election::ProclaimRequest { leader: leader.clone(), value: value.into() };
     write_concurrently(server, "/v3electionpb.Election/Proclaim", proclaim);
     let values: BTreeSet<_> = (0..WRITES).map(|_| next_value()).collect();
     assert_eq!(values.len(), WRITES);
@@ -99,12 +91,8 @@ fn observe(server: &Server) {
 
 fn gateway_lines(server: &Server) {
     let mut client = server.connect();
-    let headers = [
-        (":method", "POST"),
-        (":scheme", "https"),
-        (":path", "/v3/watch"),
-        (":authority", "x"),
-    ];
+    let headers =
+        [(":method", "POST"), (":scheme", "https"), (":path", "/v3/watch"), (":authority", "x")];
     let key = BASE64_STANDARD.encode("k");
     let create = serde_json::json!({"create_request": {"key": key}}).to_string();
     let burst = Burst::default().headers(1, &headers).window(1, 1 << 20);
@@ -126,11 +114,7 @@ fn gateway_lines(server: &Server) {
 }
 
 fn put(value: String) -> pb::PutRequest {
-    pb::PutRequest {
-        key: "k".into(),
-        value: value.into(),
-        ..Default::default()
-    }
+    pb::PutRequest { key: "k".into(), value: value.into(), ..Default::default() }
 }
 
 /// Makes [`WRITES`] calls on several connections at once, each with another value.

@@ -52,11 +52,7 @@ fn pings_that_are_too_early_close_a_connection_as_in_etcd() {
         let Some(servers) = Server::pair(port, &[&flag]) else {
             return report_skipped_test("client_pings", MISSING);
         };
-        let activities = [
-            Activity::Nothing,
-            Activity::SilentWatch,
-            Activity::CallAfterEachPing,
-        ];
+        let activities = [Activity::Nothing, Activity::SilentWatch, Activity::CallAfterEachPing];
         for (activity, is_closed) in activities.into_iter().zip(expected) {
             let [etcd, quorate] = servers.each_ref().map(|server| ping(server, activity));
             assert_eq!(quorate, etcd, "{port:?}, {activity:?}");
@@ -100,16 +96,9 @@ fn ping(server: &Server, activity: Activity) -> (usize, Option<GoAway>) {
 
 #[test]
 fn a_silent_client_is_pinged_and_closed_unless_it_answers() {
-    let flags = [
-        "--grpc-keepalive-interval=1s",
-        "--grpc-keepalive-timeout=2s",
-    ];
+    let flags = ["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=2s"];
     let pairs = [Port::Plain, Port::Tls].map(|port| Server::pair(port, &flags));
-    let [
-        Some([etcd, quorate]),
-        Some([etcd_with_tls, quorate_with_tls]),
-    ] = &pairs
-    else {
+    let [Some([etcd, quorate]), Some([etcd_with_tls, quorate_with_tls])] = &pairs else {
         return report_skipped_test("server_pings", MISSING);
     };
     let silent = |server: &Server| {

@@ -14,17 +14,11 @@ const HELD: &str = "quorate_client_held_bytes";
 const REFUSED: &str = "quorate_client_memory_refused_total";
 
 pub(super) fn put(key: &str, value: impl Into<Bytes>) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.into(),
-        ..Default::default()
-    }
+    pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() }
 }
 
 fn op(request: Request) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
-    }
+    pb::RequestOp { request: Some(request) }
 }
 
 /// Transactions within each other; the innermost puts `key`.
@@ -36,10 +30,7 @@ fn nested(depth: usize, key: &str) -> pb::TxnRequest {
             ..Default::default()
         });
     }
-    pb::TxnRequest {
-        success: vec![op(request)],
-        ..Default::default()
-    }
+    pb::TxnRequest { success: vec![op(request)], ..Default::default() }
 }
 
 pub(super) fn call(
@@ -83,10 +74,7 @@ pub(super) fn small_member() -> Option<Cluster> {
 
 #[test]
 fn a_request_that_only_etcd_accepts_has_the_same_effect_on_all_members() {
-    let spec = Spec {
-        kinds: vec![Kind::Etcd, Kind::Quorate, Kind::Quorate],
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: vec![Kind::Etcd, Kind::Quorate, Kind::Quorate], flags: Vec::new() };
     let Some(cluster) = Cluster::start(&spec) else {
         return report_skipped_test("nested", MISSING);
     };
@@ -166,9 +154,7 @@ fn unfinished_requests_hold_a_limited_amount_of_memory() {
     // A message of 2 MB is announced, and an eighth of it is sent: as much as the windows allow.
     let mut burst = Burst::default();
     for stream in (0..STREAMS).map(|number| 1 + 2 * number) {
-        burst = burst
-            .call(stream, PUT)
-            .frame(DATA, 0, stream, &[0, 0, 0x1f, 0, 0]);
+        burst = burst.call(stream, PUT).frame(DATA, 0, stream, &[0, 0, 0x1f, 0, 0]);
         for _ in 0..FRAMES {
             burst = burst.frame(DATA, 0, stream, &[0; 16_384]);
         }
@@ -178,10 +164,7 @@ fn unfinished_requests_hold_a_limited_amount_of_memory() {
             let mut connection = Connection::open(&endpoint, 1 << 20);
             // The window of the connection is larger than at first from this frame on.
             while connection.next().kind != WINDOW_UPDATE {}
-            connection
-                .0
-                .write_all(&burst.0)
-                .expect("the frames are sent");
+            connection.0.write_all(&burst.0).expect("the frames are sent");
             connection
         })
         .collect();
@@ -198,11 +181,9 @@ fn unfinished_requests_hold_a_limited_amount_of_memory() {
     let response = call(&endpoint, PUT, &[], framed(&put("small", "v")));
     assert_eq!(status(&response), Some("0"), "{response:?}");
     drop(connections);
-    eventually("free memory", Duration::from_secs(20), || {
-        match metric(&endpoint, HELD) {
-            0.0 => Ok(()),
-            held => Err(format!("{held} bytes are held")),
-        }
+    eventually("free memory", Duration::from_secs(20), || match metric(&endpoint, HELD) {
+        0.0 => Ok(()),
+        held => Err(format!("{held} bytes are held")),
     });
 }
 
@@ -213,16 +194,10 @@ fn long_lists_are_rejected_before_they_are_decoded() {
     };
     let endpoint = cluster.members[0].endpoint();
     // A million empty operations, and as many empty URLs.
-    for (path, item, limit) in [
-        (TXN, [0x12, 0], "txn_size"),
-        ("/etcdserverpb.Cluster/MemberAdd", [0x0a, 0], "peer_urls"),
-    ] {
-        let response = call(
-            &endpoint,
-            path,
-            &[],
-            framed_bytes(0, &item.repeat(1_000_000)),
-        );
+    for (path, item, limit) in
+        [(TXN, [0x12, 0], "txn_size"), ("/etcdserverpb.Cluster/MemberAdd", [0x0a, 0], "peer_urls")]
+    {
+        let response = call(&endpoint, path, &[], framed_bytes(0, &item.repeat(1_000_000)));
         assert_eq!(status(&response), Some("3"), "{response:?}");
         assert_eq!(requests_over_limit(&endpoint, limit), 1.0);
     }
@@ -263,24 +238,13 @@ fn only_a_user_who_may_read_keys_gets_their_number() {
     let (endpoint, etcdctl) = (cluster.members[0].endpoint(), cluster.members[0].etcdctl());
     for batch in 0..32 {
         let puts = (0..128).map(|key| op(Request::RequestPut(put(&format!("k{batch}/{key}"), ""))));
-        let txn = pb::TxnRequest {
-            success: puts.collect(),
-            ..Default::default()
-        };
+        let txn = pb::TxnRequest { success: puts.collect(), ..Default::default() };
         assert_eq!(status(&call(&endpoint, TXN, &[], framed(&txn))), Some("0"));
     }
     // 256 ranges of 4096 keys.
-    let all = pb::RangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        ..Default::default()
-    };
+    let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     let ranges = vec![op(Request::RequestRange(all)); 128];
-    let mut txn = pb::TxnRequest {
-        success: ranges.clone(),
-        failure: ranges,
-        ..Default::default()
-    };
+    let mut txn = pb::TxnRequest { success: ranges.clone(), failure: ranges, ..Default::default() };
     // The limit is for the applier: confd reads many prefixes in one transaction.
     let mut counts = txn.clone();
     for op in &mut counts.success {
@@ -288,10 +252,7 @@ fn only_a_user_who_may_read_keys_gets_their_number() {
             range.count_only = true;
         }
     }
-    assert_eq!(
-        status(&call(&endpoint, TXN, &[], framed(&counts))),
-        Some("0")
-    );
+    assert_eq!(status(&call(&endpoint, TXN, &[], framed(&counts))), Some("0"));
     txn.success[0] = op(Request::RequestPut(put("a", "")));
     let error = || call(&endpoint, TXN, &[], framed(&txn)).headers.join("\n");
     assert!(error().contains("too many operations"));
@@ -309,9 +270,8 @@ fn watchers_hold_a_limited_amount_of_memory() {
     let endpoint = cluster.members[0].endpoint();
     let watch = |count: usize| {
         let request = Step::Send(framed(&watch_of(&"k".repeat(1 << 20))));
-        let steps: Vec<Step> = (0..count)
-            .flat_map(|_| [request.clone(), Step::Expect(1)])
-            .collect();
+        let steps: Vec<Step> =
+            (0..count).flat_map(|_| [request.clone(), Step::Expect(1)]).collect();
         let response = runtime().block_on(async {
             let wire = Wire::connect(&endpoint).await;
             wire.call(WATCH, &[], &steps, Duration::ZERO).await
@@ -323,15 +283,9 @@ fn watchers_hold_a_limited_amount_of_memory() {
     };
     assert_eq!(watch(40), 32);
     assert_eq!(requests_over_limit(&endpoint, "watchers"), 8.0);
-    eventually(
-        "a watch after the end of the others",
-        Duration::from_secs(20),
-        || {
-            (watch(1) == 1)
-                .then_some(())
-                .ok_or("it is cancelled".to_owned())
-        },
-    );
+    eventually("a watch after the end of the others", Duration::from_secs(20), || {
+        (watch(1) == 1).then_some(()).ok_or("it is cancelled".to_owned())
+    });
 }
 
 #[test]
@@ -356,12 +310,7 @@ fn responses_hold_a_limited_amount_of_memory() {
     let exhausted = |response: Response| status(&response) == Some("8");
     let response = call(&endpoint, RANGE, &[], framed(&range("m", 10)));
     assert_eq!(status(&response), Some("0"));
-    assert!(exhausted(call(
-        &endpoint,
-        RANGE,
-        &[],
-        framed(&range("m", 0))
-    )));
+    assert!(exhausted(call(&endpoint, RANGE, &[], framed(&range("m", 0)))));
     // A small request for the same key again and again.
     let txn = pb::TxnRequest {
         success: vec![op(Request::RequestRange(range("", 0))); 100],
@@ -385,31 +334,24 @@ fn responses_hold_a_limited_amount_of_memory() {
         &endpoint,
         RANGE,
         &[],
-        framed(&pb::RangeRequest {
-            key: "none".into(),
-            ..Default::default()
-        }),
+        framed(&pb::RangeRequest { key: "none".into(), ..Default::default() }),
     );
     assert_eq!(status(&response), Some("0"), "{response:?}");
     // Others get large responses again, because the connection is closed after a while.
     let closed_after = Duration::from_secs(60);
-    eventually(
-        "the close of the connection",
-        closed_after,
-        || match metric(&endpoint, "quorate_client_connections_closed_unread_total") {
+    eventually("the close of the connection", closed_after, || {
+        match metric(&endpoint, "quorate_client_connections_closed_unread_total") {
             0.0 => Err("it is open".to_owned()),
             _ => Ok(()),
-        },
-    );
+        }
+    });
     let response = call(&endpoint, RANGE, &[], framed(&range("", 0)));
     assert_eq!(status(&response), Some("0"), "{:?}", response.headers);
     let closed = metric(&endpoint, "quorate_client_connections_closed_unread_total");
     assert_eq!(closed, 1.0);
-    eventually("free memory", Duration::from_secs(20), || {
-        match metric(&endpoint, HELD) {
-            0.0 => Ok(()),
-            held => Err(format!("{held} bytes are held")),
-        }
+    eventually("free memory", Duration::from_secs(20), || match metric(&endpoint, HELD) {
+        0.0 => Ok(()),
+        held => Err(format!("{held} bytes are held")),
     });
 }
 
@@ -431,12 +373,10 @@ fn idle_connections_do_not_use_up_the_file_descriptors() {
 
     // Connections beyond the limit of the peer port wait in the queue of its listener.
     let peer_port = member.peer_url.replace("http://", "");
-    let _peers: Vec<TcpStream> = (0..128)
-        .map(|_| TcpStream::connect(&peer_port).expect("the member listens"))
-        .collect();
-    let idle: Vec<TcpStream> = (0..IDLE)
-        .map(|_| TcpStream::connect(&endpoint).expect("the member listens"))
-        .collect();
+    let _peers: Vec<TcpStream> =
+        (0..128).map(|_| TcpStream::connect(&peer_port).expect("the member listens")).collect();
+    let idle: Vec<TcpStream> =
+        (0..IDLE).map(|_| TcpStream::connect(&endpoint).expect("the member listens")).collect();
     let health = http1(&endpoint, "GET", "/health");
     assert!(health.contains(r#""health":"true""#), "{health}");
     let response = call(&endpoint, PUT, &[], framed(&put("k", "v")));
@@ -464,9 +404,7 @@ fn health_checks_are_answered_while_a_large_response_is_encoded() {
         // Not compressible, and different for each key.
         let mut state = u64::from(number) + 1;
         let value: Vec<u8> = std::iter::repeat_with(|| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 56) as u8
         })
         .take(1 << 20)
@@ -475,11 +413,7 @@ fn health_checks_are_answered_while_a_large_response_is_encoded() {
         let response = call(&endpoint, PUT, &[], framed(&put));
         assert_eq!(status(&response), Some("0"), "{response:?}");
     }
-    let all = pb::RangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        ..Default::default()
-    };
+    let all = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     let mut connection = Connection::open(&endpoint, i32::MAX as u32);
     let compressed = [&call_headers(RANGE)[..], &[("grpc-encoding", "gzip")]].concat();
     connection.send(Burst::default().headers(1, &compressed).frame(
@@ -504,10 +438,7 @@ fn health_checks_are_answered_while_a_large_response_is_encoded() {
         }
     }
     // One may have been faster than the call.
-    assert!(
-        answered >= 20,
-        "only {answered} requests were answered before the response began"
-    );
+    assert!(answered >= 20, "only {answered} requests were answered before the response began");
 }
 
 /// docs/known-differences.md: etcd announces no limit of streams, and 16 MiB of headers.
@@ -516,17 +447,12 @@ fn the_limits_of_a_connection_are_announced() {
     const STREAMS: u16 = 3;
     const HEADER_BYTES: u16 = 6;
     let limits = |flags: &[&str]| {
-        let spec = flags
-            .iter()
-            .fold(Spec::of(Kind::Quorate, 1), |spec, flag| spec.flag(flag));
+        let spec = flags.iter().fold(Spec::of(Kind::Quorate, 1), |spec, flag| spec.flag(flag));
         let cluster = Cluster::start(&spec)?;
         let socket = TcpStream::connect(cluster.members[0].endpoint());
         let mut connection = Connection(socket.expect("the member listens"));
         let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-        connection
-            .0
-            .write_all(preface)
-            .expect("the preface is sent");
+        connection.0.write_all(preface).expect("the preface is sent");
         connection.send(Burst::default().frame(SETTINGS, 0, 0, &[]));
         let settings = loop {
             let frame = connection.next_alive();
@@ -598,11 +524,7 @@ fn metrics_show_how_close_clients_are_to_the_limits_of_calls_and_headers() {
     let metric = |name| metrics::total(&metrics::of(&endpoint), name);
     let mut connection = Connection::open(&endpoint, 1 << 20);
     for stream in [1, 3, 5] {
-        connection.send(
-            Burst::default()
-                .call(stream, WATCH)
-                .message(stream, &watch_of("k")),
-        );
+        connection.send(Burst::default().call(stream, WATCH).message(stream, &watch_of("k")));
         connection.messages::<pb::WatchResponse>(stream, 1);
     }
     assert_eq!(metric("quorate_client_busiest_connection_calls"), 3.0);
@@ -610,11 +532,7 @@ fn metrics_show_how_close_clients_are_to_the_limits_of_calls_and_headers() {
     assert!(metric("quorate_client_largest_headers_bytes") < 1000.0);
     let value = "v".repeat(100);
     let headers = [&call_headers(WATCH)[..], &[("x", &*value); 50]].concat();
-    connection.send(
-        Burst::default()
-            .headers(7, &headers)
-            .message(7, &watch_of("k")),
-    );
+    connection.send(Burst::default().headers(7, &headers).message(7, &watch_of("k")));
     connection.messages::<pb::WatchResponse>(7, 1);
     assert!(metric("quorate_client_largest_headers_bytes") > 5000.0);
 }
@@ -634,10 +552,7 @@ fn the_error_for_large_headers_names_them() {
         let response = with(kib);
         assert_eq!(status(&response), Some("8"), "{response:?}");
         let text = response.headers.concat();
-        assert!(
-            text.contains("headers (metadata) of the request have"),
-            "{text}"
-        );
+        assert!(text.contains("headers (metadata) of the request have"), "{text}");
     }
     let header = format!("Host: {endpoint}\r\nX: {}", "v".repeat(40 * 1024));
     let response = http1_with(&endpoint, "GET", "/health", &header, &[]);
@@ -666,34 +581,20 @@ fn the_error_for_the_response_of_a_write_states_that_it_was_applied() {
         range_end: "m".into(),
         ..Default::default()
     }));
-    let txn = |success| {
-        framed(&pb::TxnRequest {
-            success,
-            ..Default::default()
-        })
-    };
+    let txn = |success| framed(&pb::TxnRequest { success, ..Default::default() });
     assert!(!error(TXN, txn(vec![range.clone()])).contains("applied"));
     // Above the limit of a response, and above the memory of the process.
     for (ranges, key) in [(1, "a"), (8, "b")] {
-        let ops = [
-            vec![range.clone(); ranges],
-            vec![op(Request::RequestPut(put(key, "v")))],
-        ];
+        let ops = [vec![range.clone(); ranges], vec![op(Request::RequestPut(put(key, "v")))]];
         let text = error(TXN, txn(ops.concat()));
         assert!(text.contains("the request was applied"), "{text}");
     }
-    let delete = pb::DeleteRangeRequest {
-        key: "l".into(),
-        range_end: "m".into(),
-        prev_kv: true,
-    };
+    let delete = pb::DeleteRangeRequest { key: "l".into(), range_end: "m".into(), prev_kv: true };
     let text = error("/etcdserverpb.KV/DeleteRange", framed(&delete));
     assert!(text.contains("the request was applied"), "{text}");
     // The applier has stopped reading each time.
     assert_eq!(requests_over_limit(&endpoint, "txn_results"), 3.0);
-    let keys = cluster
-        .etcdctl()
-        .ok(&["get", "", "--prefix", "--keys-only"]);
+    let keys = cluster.etcdctl().ok(&["get", "", "--prefix", "--keys-only"]);
     assert_eq!(keys.split_whitespace().collect::<String>(), "ab");
 }
 
@@ -718,9 +619,7 @@ fn paused_watchers_do_not_slow_other_streams_down_and_are_closed() {
     let wait_for_held = |is_reached: fn(f64) -> bool| {
         eventually("the held memory", Duration::from_secs(90), || {
             let held = metric(&endpoint, HELD);
-            is_reached(held)
-                .then_some(())
-                .ok_or(format!("{held} bytes"))
+            is_reached(held).then_some(()).ok_or(format!("{held} bytes"))
         });
     };
     wait_for_held(|held| held > f64::from(16 << 20));
@@ -728,18 +627,9 @@ fn paused_watchers_do_not_slow_other_streams_down_and_are_closed() {
     // A pause of 250 ms for each 96 KiB would take half a minute.
     let began = std::time::Instant::now();
     let snapshot = framed(&pb::SnapshotRequest {});
-    let response = call(
-        &endpoint,
-        "/etcdserverpb.Maintenance/Snapshot",
-        &[],
-        snapshot,
-    );
+    let response = call(&endpoint, "/etcdserverpb.Maintenance/Snapshot", &[], snapshot);
     assert_eq!(status(&response), Some("0"));
-    assert!(
-        began.elapsed() < Duration::from_secs(15),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
 
     wait_for_held(|held| held < f64::from(16 << 20));
     let closed = metric(&endpoint, "quorate_client_connections_closed_unread_total");
@@ -755,9 +645,7 @@ fn a_write_may_be_as_large_as_the_flag_of_its_member_allows() {
     let Some(mut cluster) = Cluster::prepare(&spec) else {
         return report_skipped_test("large write", MISSING);
     };
-    cluster.members[1]
-        .flags
-        .push("--max-request-bytes=1000000000".to_owned());
+    cluster.members[1].flags.push("--max-request-bytes=1000000000".to_owned());
     cluster.start_all();
     let [leader, follower] = [0, 1].map(|index| cluster.members[index].etcdctl());
     if cluster.leader() == 1 {
@@ -771,10 +659,7 @@ fn a_write_may_be_as_large_as_the_flag_of_its_member_allows() {
     written.expect("the flag allows it");
     cluster.members[0].kill();
     cluster.members[0].start();
-    let range = pb::RangeRequest {
-        key: "large".into(),
-        ..Default::default()
-    };
+    let range = pb::RangeRequest { key: "large".into(), ..Default::default() };
     let read = runtime().block_on(client(&cluster.endpoints()[..1]).range(range));
     let read = read.expect("the value can be read").into_inner();
     assert_eq!(read.kvs[0].value.len(), VALUE_BYTES);

@@ -121,10 +121,7 @@ fn a_peak_of_events_reads_or_requests_ends_no_call() {
     write(&endpoint, "k", VALUE_BYTES);
     let mut waits = read_after_peak(watchers, 0.0);
 
-    let range = pb::RangeRequest {
-        key: "k".into(),
-        ..Default::default()
-    };
+    let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
     for path in [RANGE, "/etcdserverpb.KV/RangeStream"] {
         let mut readers = connect(CLIENTS, 1000);
         for connection in &mut readers {
@@ -133,19 +130,13 @@ fn a_peak_of_events_reads_or_requests_ends_no_call() {
         waits = read_after_peak(readers, waits);
     }
 
-    let large = pb::RangeRequest {
-        key: vec![b'x'; VALUE_BYTES].into(),
-        ..Default::default()
-    };
+    let large = pb::RangeRequest { key: vec![b'x'; VALUE_BYTES].into(), ..Default::default() };
     // What their windows let in cannot wait, and must fit between the limit and twice as much.
     on_all(connect(80, 1000), |mut connection| {
         connection.send_large(1, RANGE, &large);
         connection.expect_data(1, 0);
     });
-    assert_eq!(
-        metric(&endpoint, "quorate_client_memory_refused_total"),
-        0.0
-    );
+    assert_eq!(metric(&endpoint, "quorate_client_memory_refused_total"), 0.0);
 }
 
 #[test]
@@ -168,11 +159,7 @@ fn catch_ups_that_are_not_read_hold_limited_memory_and_delay_no_other() {
         unread.expect_data(stream, 0);
     }
     let mut reader = Connection::open(&endpoint, 1 << 30);
-    reader.send(
-        Burst::default()
-            .call(1, WATCH)
-            .message(1, &since_start("k")),
-    );
+    reader.send(Burst::default().call(1, WATCH).message(1, &since_start("k")));
     reader.expect_data(1, 20 * 200_000);
     // A quarter for responses, and a sixteenth for events.
     let growth = member.peak_memory_bytes() - before;
@@ -183,12 +170,7 @@ fn catch_ups_that_are_not_read_hold_limited_memory_and_delay_no_other() {
 type Call = fn(Burst, u32) -> Burst;
 
 fn plain_request(method: &str, path: &str) -> Vec<u8> {
-    block(&[
-        (":method", method),
-        (":scheme", "http"),
-        (":path", path),
-        (":authority", "x"),
-    ])
+    block(&[(":method", method), (":scheme", "http"), (":path", path), (":authority", "x")])
 }
 
 /// The first call of a connection puts a field into the table of HPACK; the others repeat it.
@@ -204,9 +186,7 @@ fn repeated(stream: u32, name: &str, value: &str, count: usize) -> Vec<u8> {
 fn idle_calls_without_a_login_hold_limited_memory_and_lock_nobody_out() {
     let calls: [(&str, Call); 7] = [
         ("watches", |frames, id| frames.call(id, WATCH)),
-        ("locks without a request", |frames, id| {
-            frames.call(id, "/v3lockpb.Lock/Lock")
-        }),
+        ("locks without a request", |frames, id| frames.call(id, "/v3lockpb.Lock/Lock")),
         ("long tokens", |frames, id| {
             let token = repeated(id, "token", &"t".repeat(4000), 1);
             let fields = [block(&call_headers(KEEP_ALIVE)), token].concat();
@@ -300,9 +280,7 @@ fn streams_do_not_keep_their_large_requests() {
     };
     let member = &cluster.members[0];
     let before = member.peak_memory_bytes();
-    let request = api::health::HealthCheckRequest {
-        service: "x".repeat(1_000_000),
-    };
+    let request = api::health::HealthCheckRequest { service: "x".repeat(1_000_000) };
     let mut connection = Connection::open(&member.endpoint(), 1000);
     for stream in (0..40).map(|number| 1 + 2 * number) {
         connection.send_large(stream, "/grpc.health.v1.Health/Watch", &request);
@@ -376,8 +354,5 @@ fn thousands_of_watch_streams_fit_into_a_small_member() {
     // The member must not count much less than its process needs.
     let growth = member.peak_memory_bytes() - before;
     let counted = metric(&endpoint, "quorate_client_connection_bytes") as u64;
-    assert!(
-        growth < counted / 4 * 5,
-        "{growth} bytes, {counted} counted"
-    );
+    assert!(growth < counted / 4 * 5, "{growth} bytes, {counted} counted");
 }

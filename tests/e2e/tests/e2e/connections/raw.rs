@@ -89,11 +89,7 @@ impl Server {
             }
             crate::tls::secure(&mut cluster, true, &flags);
         }
-        Some(Self {
-            cluster,
-            port,
-            metrics,
-        })
+        Some(Self { cluster, port, metrics })
     }
 
     pub(crate) fn member(&self) -> &Member {
@@ -118,20 +114,13 @@ impl Server {
             if self.port == Port::Plain {
                 return Ok(tls::Stream::Plain(socket));
             }
-            let settings = tls::Settings {
-                skip_server_verification: true,
-                ..tls::Settings::default()
-            };
+            let settings =
+                tls::Settings { skip_server_verification: true, ..tls::Settings::default() };
             let connector = tls::Connector::new(settings, tls::Protocols::Http2);
             connector.connect("127.0.0.1", socket).await
         });
         let (reader, writer) = tokio::io::split(stream.expect("the member accepts connections"));
-        let mut client = Client {
-            reader,
-            writer,
-            input: Vec::new(),
-            runtime,
-        };
+        let mut client = Client { reader, writer, input: Vec::new(), runtime };
         let preface = Burst(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec());
         client.send(&preface.settings(&[]).window(0, 1 << 30));
         assert_eq!(client.next().map(|frame| frame.kind), Some(SETTINGS));
@@ -172,9 +161,7 @@ impl Client {
             self.writer.write_all(&burst.0).await?;
             self.writer.flush().await
         };
-        let written = self
-            .runtime
-            .block_on(async { timeout(TIMEOUT, write).await });
+        let written = self.runtime.block_on(async { timeout(TIMEOUT, write).await });
         let _ = written.expect("the server reads");
     }
 
@@ -296,11 +283,7 @@ impl Burst {
 
 /// A serializable range of the key `k`, with the prefix of gRPC.
 pub(super) fn range() -> Vec<u8> {
-    let request = pb::RangeRequest {
-        key: "k".into(),
-        serializable: true,
-        ..Default::default()
-    };
+    let request = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     framed(&request).to_vec()
 }
 

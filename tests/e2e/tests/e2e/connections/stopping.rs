@@ -60,11 +60,7 @@ fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
         let etcdctl = running.expect("a member runs").etcdctl();
         eventually("a put", TIMEOUT, || {
             let output = etcdctl.run(&["--command-timeout=2s", "put", "k", value]);
-            output
-                .status
-                .success()
-                .then_some(())
-                .ok_or(format!("{output:?}"))
+            output.status.success().then_some(()).ok_or(format!("{output:?}"))
         });
     };
     let mut watchers: Vec<Watcher> = Vec::new();
@@ -86,16 +82,10 @@ fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
             watchers.push(watcher);
             let count =
                 metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_watcher_total");
-            (count >= 2.0)
-                .then_some(())
-                .ok_or(format!("{count} watches"))
+            (count >= 2.0).then_some(()).ok_or(format!("{count} watches"))
         });
         let mut connection = Connection::open(&endpoint, 1 << 20);
-        connection.send(
-            Burst::default()
-                .call(1, WATCH)
-                .message(1, &watch_of("other")),
-        );
+        connection.send(Burst::default().call(1, WATCH).message(1, &watch_of("other")));
         connection.messages::<pb::WatchResponse>(1, 1);
         let renewal = pb::LeaseKeepAliveRequest { id: 1 };
         connection.send(Burst::default().call(3, KEEP_ALIVE).message(3, &renewal));
@@ -142,11 +132,7 @@ fn a_stopping_member_completes_large_responses_and_snapshots() {
             client.put(put).await.expect("the put succeeds");
         }
     });
-    let range = pb::RangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        ..Default::default()
-    };
+    let range = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     let gateway = |path, json: &str| {
         let headers = Burst::default().headers(1, &call_headers(path)[..4]);
         headers.frame(DATA, END_STREAM, 1, json.as_bytes())

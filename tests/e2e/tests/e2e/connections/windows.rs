@@ -19,10 +19,7 @@ struct Sender {
 
 impl Sender {
     fn connect(server: &Server) -> Self {
-        Self {
-            client: server.connect(),
-            offsets: BTreeMap::new(),
-        }
+        Self { client: server.connect(), offsets: BTreeMap::new() }
     }
 
     fn window(&self, stream: u32) -> usize {
@@ -111,18 +108,14 @@ fn a_large_request_waits_for_its_window_only_once() {
     let Some(server) = start(1 << 30) else {
         return report_skipped_test("large_request", MISSING);
     };
-    let put = pb::PutRequest {
-        key: "k".into(),
-        value: vec![0; 1_400_000].into(),
-        ..Default::default()
-    };
+    let put =
+        pb::PutRequest { key: "k".into(), value: vec![0; 1_400_000].into(), ..Default::default() };
     let json = format!(r#"{{"key":"aw==","value":"{}"}}"#, "AAAA".repeat(200_000));
     let gateway = &call_headers("/v3/kv/put")[..4];
     let mut sender = Sender::connect(&server);
-    for (stream, headers, body) in [
-        (1, &call_headers(PUT)[..], &framed(&put)[..]),
-        (3, gateway, json.as_bytes()),
-    ] {
+    for (stream, headers, body) in
+        [(1, &call_headers(PUT)[..], &framed(&put)[..]), (3, gateway, json.as_bytes())]
+    {
         let (first, rest) = body.split_at(FRAME_BYTES);
         let headers = Burst::default().headers(stream, headers);
         sender.client.send(&headers);

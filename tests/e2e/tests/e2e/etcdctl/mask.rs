@@ -6,13 +6,7 @@ use super::cases::Case;
 
 /// Numeric fields that differ: log positions depend on elections, and database sizes on the pages
 /// that each batch wrote.
-const NUMBERS: &[&str] = &[
-    "raftterm",
-    "raftindex",
-    "raftappliedindex",
-    "dbsize",
-    "dbsizeinuse",
-];
+const NUMBERS: &[&str] = &["raftterm", "raftindex", "raftappliedindex", "dbsize", "dbsizeinuse"];
 
 /// The error of a second downgrade, until the leader has lowered the cluster version.
 const DOWNGRADE_UNDER_WAY: &str = "cluster has a downgrade job in progress";
@@ -28,31 +22,18 @@ pub(super) struct Mask {
 impl Mask {
     /// Reads the IDs and addresses of a cluster.
     pub(super) fn new(cluster: &Cluster) -> Self {
-        let mut mask = Self {
-            values: Vec::new(),
-            known: Vec::new(),
-        };
+        let mut mask = Self { values: Vec::new(), known: Vec::new() };
         let list = cluster.members[0].etcdctl().json(&["member", "list"]);
-        let cluster_id = list["header"]["cluster_id"]
-            .as_u64()
-            .expect("the response has the cluster ID");
+        let cluster_id =
+            list["header"]["cluster_id"].as_u64().expect("the response has the cluster ID");
         mask.add_id("cluster", cluster_id);
         for (index, member) in cluster.members.iter().enumerate() {
             let members = list["members"].as_array().expect("members");
-            if let Some(known) = members
-                .iter()
-                .find(|one| one["peerURLs"][0] == member.peer_url)
-            {
-                mask.add_id(
-                    &format!("id{index}"),
-                    known["ID"].as_u64().expect("a member's ID"),
-                );
+            if let Some(known) = members.iter().find(|one| one["peerURLs"][0] == member.peer_url) {
+                mask.add_id(&format!("id{index}"), known["ID"].as_u64().expect("a member's ID"));
             }
             mask.add_text(&format!("client{index}"), &member.endpoint());
-            mask.add_text(
-                &format!("peer{index}"),
-                member.peer_url.trim_start_matches("http://"),
-            );
+            mask.add_text(&format!("peer{index}"), member.peer_url.trim_start_matches("http://"));
         }
         mask.add_text("dir", &cluster.dir().display().to_string());
         mask
@@ -60,12 +41,10 @@ impl Mask {
 
     fn add_id(&mut self, name: &str, id: u64) {
         self.values.push((name.to_owned(), format!("{id:x}")));
-        self.values
-            .push((format!("{name}.decimal"), id.to_string()));
+        self.values.push((format!("{name}.decimal"), id.to_string()));
         self.known.push((format!("{id:016x}"), format!("<{name}>")));
         // The simple output format pads to sixteen digits after a space.
-        self.known
-            .push((format!(" {id:>16x}"), format!(" <{name}>")));
+        self.known.push((format!(" {id:>16x}"), format!(" <{name}>")));
         self.known.push((format!("{id:x}"), format!("<{name}>")));
         self.known.push((id.to_string(), format!("<{name}>")));
     }
@@ -92,9 +71,7 @@ impl Mask {
         // in hexadecimal.
         let decimal = out.split_once("\"ID\"").and_then(|(_, after)| {
             let after = after.trim_start_matches([' ', ':']);
-            after[..after.find(|char: char| !char.is_ascii_digit())?]
-                .parse()
-                .ok()
+            after[..after.find(|char: char| !char.is_ascii_digit())?].parse().ok()
         });
         let hex = || {
             out.split(|char: char| !char.is_ascii_hexdigit())
@@ -163,12 +140,7 @@ fn mask_log(line: &str) -> String {
 
 /// Sorts the items between the quotes, which etcd orders by ID.
 fn in_order(line: &str) -> String {
-    let mut items: Vec<&str> = line
-        .split('"')
-        .nth(1)
-        .unwrap_or_default()
-        .split(',')
-        .collect();
+    let mut items: Vec<&str> = line.split('"').nth(1).unwrap_or_default().split(',').collect();
     items.sort_unstable();
     items.join(",")
 }
@@ -190,13 +162,10 @@ fn mask_columns(line: &str) -> String {
     if columns.len() < 12 || line.starts_with('{') {
         return line.to_owned();
     }
-    let masked = columns
-        .iter()
-        .enumerate()
-        .map(|(index, column)| match index {
-            4..=6 | 10..=12 => "~",
-            _ => column,
-        });
+    let masked = columns.iter().enumerate().map(|(index, column)| match index {
+        4..=6 | 10..=12 => "~",
+        _ => column,
+    });
     masked.collect::<Vec<_>>().join(", ")
 }
 
@@ -207,9 +176,8 @@ fn mask_durations(line: &str) -> String {
     while let Some(at) = rest.find(|char: char| char.is_ascii_digit()) {
         let (before, number) = rest.split_at(at);
         out.push_str(before);
-        let end = number
-            .find(|char: char| !char.is_ascii_digit() && char != '.')
-            .unwrap_or(number.len());
+        let end =
+            number.find(|char: char| !char.is_ascii_digit() && char != '.').unwrap_or(number.len());
         let unit = ["ns", "µs", "ms", "s"].into_iter().find(|unit| {
             number[end..]
                 .strip_prefix(unit)
@@ -238,16 +206,10 @@ fn mask_numbers(line: &str, fields: &[&str]) -> String {
     while let Some(colon) = rest.find(':') {
         let (before, after) = rest.split_at(colon + 1);
         out.push_str(before);
-        let name = before[..colon]
-            .trim_end()
-            .trim_end_matches('"')
-            .rsplit('"')
-            .next();
+        let name = before[..colon].trim_end().trim_end_matches('"').rsplit('"').next();
         let name = name.unwrap_or_default().replace('_', "").to_lowercase();
         let digits = after.trim_start();
-        let digits = digits
-            .find(|char: char| !char.is_ascii_digit())
-            .unwrap_or(digits.len());
+        let digits = digits.find(|char: char| !char.is_ascii_digit()).unwrap_or(digits.len());
         if digits > 0 && fields.contains(&name.as_str()) {
             out.push('~');
             rest = &after.trim_start()[digits..];

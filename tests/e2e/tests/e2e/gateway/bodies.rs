@@ -81,10 +81,7 @@ impl Generator<'_> {
                 _ => json + &self.one_of(&["x", "}", ",", "{}", "{", "\0", " null", "\u{e000}"]),
             },
         };
-        let invalid = *pick(
-            self.rng,
-            &[&b"\xff"[..], b"\xc0\x80", b"\xed\xa0\x80", b"\xe2\x82"],
-        );
+        let invalid = *pick(self.rng, &[&b"\xff"[..], b"\xc0\x80", b"\xed\xa0\x80", b"\xe2\x82"]);
         let parts: Vec<&[u8]> = json.split(NOT_UTF8).map(str::as_bytes).collect();
         let mut body = parts.join(invalid);
         if self.may_change_values && self.is_mistake() {
@@ -94,10 +91,8 @@ impl Generator<'_> {
     }
 
     fn message(&mut self, message: &MessageDescriptor, depth: usize) -> String {
-        let alternatives: Vec<_> = message
-            .oneofs()
-            .flat_map(|one| one.fields().collect::<Vec<_>>())
-            .collect();
+        let alternatives: Vec<_> =
+            message.oneofs().flat_map(|one| one.fields().collect::<Vec<_>>()).collect();
         // Most requests of a watch stream create a watch.
         let chosen = match message.name() == "WatchRequest" && self.rng.one_in(2) {
             true => alternatives.first(),
@@ -134,9 +129,8 @@ impl Generator<'_> {
             }
         }
         while self.is_odd() {
-            let name = self.one_of(&[
-                "unknown", "", "Key", "id", "ttl", "@type", "[a.b]", "1", "é",
-            ]);
+            let name =
+                self.one_of(&["unknown", "", "Key", "id", "ttl", "@type", "[a.b]", "1", "é"]);
             let nesting = *pick(self.rng, &[0, 0, 1, 20]);
             let value = self.any_value();
             let value = format!("{}{value}{}", "[".repeat(nesting), "]".repeat(nesting));
@@ -154,10 +148,7 @@ impl Generator<'_> {
     fn name(&mut self, field: &FieldDescriptor) -> String {
         let name = *pick(self.rng, &[field.name(), field.json_name()]);
         match self.is_mistake() && self.rng.one_in(2) {
-            true => format!(
-                "\"{}\"",
-                pick(self.rng, &[name.to_uppercase(), name.to_lowercase()])
-            ),
+            true => format!("\"{}\"", pick(self.rng, &[name.to_uppercase(), name.to_lowercase()])),
             false => self.quoted(name),
         }
     }
@@ -182,10 +173,7 @@ impl Generator<'_> {
             Kind::String => self.text(field),
             Kind::Bytes => self.bytes(field, depth),
             Kind::Int64 | Kind::Uint64 => self.integer(field, depth),
-            other => panic!(
-                "{} is a {other:?}, which needs a generator",
-                field.full_name()
-            ),
+            other => panic!("{} is a {other:?}, which needs a generator", field.full_name()),
         }
     }
 
@@ -200,11 +188,7 @@ impl Generator<'_> {
         let values: Vec<_> = values.values().collect();
         let value = pick(self.rng, &values);
         if self.is_odd() {
-            let unknown = [
-                value.name().to_lowercase(),
-                value.number().to_string(),
-                String::new(),
-            ];
+            let unknown = [value.name().to_lowercase(), value.number().to_string(), String::new()];
             return format!("\"{}\"", pick(self.rng, &unknown));
         }
         if self.may_change_values && self.is_odd() {
@@ -267,10 +251,9 @@ impl Generator<'_> {
             _ if number == 0 => self.one_of(&["-0", "0.0", "-0.0", "0e9", "0E-9", "0e99999999999"]),
             (true, 0) => format!("{number:e}"),
             (true, 1) => format!("{number}00e-2"),
-            (true, _) => format!(
-                "{number}{}",
-                pick(self.rng, &[".0", ".000", "e0", "E+00", ".0e-0"])
-            ),
+            (true, _) => {
+                format!("{number}{}", pick(self.rng, &[".0", ".000", "e0", "E+00", ".0e-0"]))
+            }
         }
     }
 
@@ -280,14 +263,7 @@ impl Generator<'_> {
             "peerURLs" => &[ADVERTISED_URL, ADVERTISED_URL, "", "no URL"],
             "version" => &["3.7", "3.5.0", "3.8", "", "x"],
             "password" | "hashedPassword" => &["p", "p", "p", "cA==", ""],
-            _ => &[
-                "u",
-                "u",
-                "u",
-                "v",
-                "",
-                "é\u{1f600}\u{2028}<&>\"\\/\n\0\u{7f}\u{fffd}",
-            ],
+            _ => &["u", "u", "u", "v", "", "é\u{1f600}\u{2028}<&>\"\\/\n\0\u{7f}\u{fffd}"],
         });
         self.quoted(&text)
     }
@@ -306,11 +282,8 @@ impl Generator<'_> {
         };
         let mut text = match self.style {
             Style::Usual => STANDARD.encode(bytes),
-            _ => pick(
-                self.rng,
-                &[STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD],
-            )
-            .encode(bytes),
+            _ => pick(self.rng, &[STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD])
+                .encode(bytes),
         };
         // Go skips line ends, but counts them when it decides whether it expects padding.
         if self.is_odd() {

@@ -119,10 +119,7 @@ fn expect_lines(pair: &mut Pair, call: &mut Call, count: usize) {
 }
 
 fn open_body(path: &'static str, start: &str) -> Request {
-    Request {
-        framing: Framing::Open,
-        ..Request::post(path, start).http2()
-    }
+    Request { framing: Framing::Open, ..Request::post(path, start).http2() }
 }
 
 fn watch_with_later_requests(pair: &mut Pair) {
@@ -178,15 +175,9 @@ fn observe_and_wait_for_a_lock(pair: &mut Pair) {
     expect_lines(pair, &mut observe, 2);
 
     pair.succeed(&Request::post("/v3/lease/grant", r#"{"ID":2,"TTL":3600}"#));
-    let mut waiter = pair.open(&Request::post(
-        "/v3/watch",
-        r#"{"create_request":{"key":"bC8y"}}"#,
-    ));
+    let mut waiter = pair.open(&Request::post("/v3/watch", r#"{"create_request":{"key":"bC8y"}}"#));
     expect_lines(pair, &mut waiter, 1);
-    let mut lock = pair.open(&Request::post(
-        "/v3/lock/lock",
-        r#"{"name":"bA==","lease":2}"#,
-    ));
+    let mut lock = pair.open(&Request::post("/v3/lock/lock", r#"{"name":"bA==","lease":2}"#));
     expect_lines(pair, &mut waiter, 2);
     pair.succeed(&Request::post("/v3/lock/unlock", r#"{"key":"bC8x"}"#));
     expect_lines(pair, &mut lock, 1);
@@ -196,25 +187,17 @@ fn observe_and_wait_for_a_lock(pair: &mut Pair) {
 /// messages.
 fn large_responses(pair: &mut Pair) {
     let put = |key: &str, bytes: usize| {
-        let body = format!(
-            r#"{{"key":"{key}","value":"{}"}}"#,
-            "+/9A".repeat(bytes / 3)
-        );
+        let body = format!(r#"{{"key":"{key}","value":"{}"}}"#, "+/9A".repeat(bytes / 3));
         Request::post("/v3/kv/put", body)
     };
     for key in ["eDE=", "eDI=", "eDM="] {
         pair.succeed(&put(key, 1_500_000));
     }
-    pair.succeed(&Request::post(
-        "/v3/kv/range",
-        r#"{"key":"eA==","range_end":"eQ=="}"#,
-    ));
+    pair.succeed(&Request::post("/v3/kv/range", r#"{"key":"eA==","range_end":"eQ=="}"#));
     assert_eq!(pair.compare(&put("eDQ=", 1_600_000))[0].status, 400);
     for response in pair.succeed(&Request::post("/v3/maintenance/snapshot", "")) {
         let lines = response.lines();
-        let blobs = lines
-            .iter()
-            .map(|line| line["result"]["blob"].as_str().unwrap());
+        let blobs = lines.iter().map(|line| line["result"]["blob"].as_str().unwrap());
         let bytes: usize = blobs.map(|blob| STANDARD.decode(blob).unwrap().len()).sum();
         assert!(lines[0]["result"]["remaining_bytes"].is_string());
         // Whole pages and a SHA-256.

@@ -42,9 +42,7 @@ pub(super) fn vary_transport(rng: &mut SeededRng, request: &mut Request) {
 /// Changes the method or the path, and adds headers.
 pub(super) fn vary(rng: &mut SeededRng, request: &mut Request) {
     if rng.one_in(6) {
-        let methods = [
-            "GET", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "OPTIONS", "post",
-        ];
+        let methods = ["GET", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS", "OPTIONS", "post"];
         request.method = *pick(rng, &methods);
         request.framing = Framing::Whole;
     }
@@ -80,15 +78,11 @@ pub(super) fn vary(rng: &mut SeededRng, request: &mut Request) {
         request.target = pick(rng, &targets).clone();
     }
     if rng.one_in(6) && !request.target.contains('?') {
-        request
-            .headers
-            .push(("x-http-method-override", "get".to_owned()));
+        request.headers.push(("x-http-method-override", "get".to_owned()));
     }
     for (name, values) in HEADERS {
         if rng.one_in(6) {
-            request
-                .headers
-                .push((name, (*pick(rng, values)).to_owned()));
+            request.headers.push((name, (*pick(rng, values)).to_owned()));
         }
     }
 }
@@ -101,24 +95,15 @@ pub(super) fn add_token(rng: &mut SeededRng, request: &mut Request) {
         request.port = Port::TlsAsRoot;
     }
     for _ in 0..*pick(rng, &[0, 1, 1, 1, 1, 1, 1, 2]) {
-        let token = *pick(
-            rng,
-            &[
-                "$root", "$root", "$root", "$user", "$user", "wrong.1", "wrong", "",
-            ],
-        );
+        let token =
+            *pick(rng, &["$root", "$root", "$root", "$user", "$user", "wrong.1", "wrong", ""]);
         let (name, prefix) = match rng.below(12) {
             0 => ("grpc-metadata-token", ""),
             1 => ("token", ""),
-            2 => (
-                "authorization",
-                *pick(rng, &["bearer ", "Bearer  ", "Basic "]),
-            ),
+            2 => ("authorization", *pick(rng, &["bearer ", "Bearer  ", "Basic "])),
             3..6 => ("authorization", "Bearer "),
             _ => ("authorization", ""),
         };
-        request
-            .headers
-            .push((name, format!("{prefix}{token}").trim().to_owned()));
+        request.headers.push((name, format!("{prefix}{token}").trim().to_owned()));
     }
 }

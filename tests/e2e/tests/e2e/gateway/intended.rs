@@ -16,10 +16,7 @@ pub(super) fn is_intended(request: &Request, [etcd, quorate]: &[Response; 2]) ->
     let message = quorate.message();
     let statuses = (etcd.status, quorate.status);
     if statuses == (421, 421) {
-        return quorate
-            .json()
-            .as_str()
-            .is_some_and(|text| text.contains("--host-whitelist"));
+        return quorate.json().as_str().is_some_and(|text| text.contains("--host-whitelist"));
     }
     match request.path {
         // The first request of a stream is not valid, and etcd does not respond to it.
@@ -61,44 +58,17 @@ fn the_gateways_differ_in_limits_web_pages_and_unusual_headers() {
     let differs = |request: Request, statuses: [u16; 2], cause: &str| {
         let responses = pair.send(&request);
         let message = responses[1].message();
-        assert_eq!(
-            responses.map(|one| one.status),
-            statuses,
-            "{request}\n{message}"
-        );
+        assert_eq!(responses.map(|one| one.status), statuses, "{request}\n{message}");
         assert!(message.contains(cause), "{request}\n{message}");
     };
     let put = |more: &str| Request::post("/v3/kv/put", format!(r#"{{"key":"YQ==","x":{more}}}"#));
-    differs(
-        put("1").with("origin", "http://page.test"),
-        [200, 403],
-        "--cors",
-    );
-    differs(
-        put(&("[".repeat(200) + &"]".repeat(200))),
-        [200, 400],
-        "levels",
-    );
-    differs(
-        put(&format!("[{}1]", "1,".repeat(500_000))),
-        [200, 400],
-        "JSON values",
-    );
-    differs(
-        put(&format!("\"{}\"", "x".repeat(7 << 20))),
-        [200, 429],
-        "--max-request-bytes",
-    );
-    differs(
-        Request::post("/v3/lease/keepalive", r#"{"ID":"x"}"#),
-        [200, 400],
-        "JSON",
-    );
+    differs(put("1").with("origin", "http://page.test"), [200, 403], "--cors");
+    differs(put(&("[".repeat(200) + &"]".repeat(200))), [200, 400], "levels");
+    differs(put(&format!("[{}1]", "1,".repeat(500_000))), [200, 400], "JSON values");
+    differs(put(&format!("\"{}\"", "x".repeat(7 << 20))), [200, 429], "--max-request-bytes");
+    differs(Request::post("/v3/lease/keepalive", r#"{"ID":"x"}"#), [200, 400], "JSON");
     let counts = pair.send(&Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#));
-    assert_eq!(
-        counts.map(|one| one.json()["count"].clone()),
-        [json!("1"), json!(null)]
-    );
+    assert_eq!(counts.map(|one| one.json()["count"].clone()), [json!("1"), json!(null)]);
 
     let range = || Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#);
     differs(range().with("authorization", "é"), [500, 200], "");
@@ -111,18 +81,12 @@ fn the_gateways_differ_in_limits_web_pages_and_unusual_headers() {
 /// etcd's gateway calls the gRPC port with the member's own certificate.
 #[test]
 fn the_certificate_of_the_member_is_never_the_user_of_the_gateway() {
-    for (kind, status) in [
-        (Kind::Etcd, "HTTP/1.1 200 "),
-        (Kind::Quorate, "HTTP/1.1 400 "),
-    ] {
+    for (kind, status) in [(Kind::Etcd, "HTTP/1.1 200 "), (Kind::Quorate, "HTTP/1.1 400 ")] {
         let Some(mut cluster) = Cluster::prepare(&Spec::of(kind, 1)) else {
             return report_skipped_test("gateway", "etcd or etcdctl is missing; run `make tools`");
         };
         let authority = Authority::new(cluster.dir(), "ca");
-        let own = authority.issue(&pki::Request {
-            common_name: "root",
-            ..pki::Request::default()
-        });
+        let own = authority.issue(&pki::Request { common_name: "root", ..pki::Request::default() });
         let member = &mut cluster.members[0];
         member.flags.extend([
             format!("--listen-client-urls=https://127.0.0.1:{}", ports::free()),
@@ -135,13 +99,7 @@ fn the_certificate_of_the_member_is_never_the_user_of_the_gateway() {
         ]);
         member.start();
         let post = |path, body: &str| {
-            http1_with(
-                &member.endpoint(),
-                "POST",
-                path,
-                "Host: 127.0.0.1",
-                body.as_bytes(),
-            )
+            http1_with(&member.endpoint(), "POST", path, "Host: 127.0.0.1", body.as_bytes())
         };
         post("/v3/auth/user/add", r#"{"name":"root","password":"p"}"#);
         post("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);

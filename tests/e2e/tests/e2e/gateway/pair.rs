@@ -60,11 +60,7 @@ impl Pair {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new(dir.path(), "ca");
         let issue = |file, common_name| {
-            authority.issue(&pki::Request {
-                file,
-                common_name,
-                ..pki::Request::default()
-            })
+            authority.issue(&pki::Request { file, common_name, ..pki::Request::default() })
         };
         let (without_name, root) = (issue("without-name", ""), issue("root", "root"));
         let spawn = |kind| {
@@ -72,10 +68,7 @@ impl Pair {
             let member = &mut cluster.members[0];
             let tls_endpoint = format!("127.0.0.1:{}", ports::free());
             member.flags.extend([
-                format!(
-                    "--listen-client-urls={},https://{tls_endpoint}",
-                    member.client_url
-                ),
+                format!("--listen-client-urls={},https://{tls_endpoint}", member.client_url),
                 format!("--advertise-client-urls={ADVERTISED_URL}"),
                 format!("--initial-advertise-peer-urls={ADVERTISED_URL}"),
                 format!("--initial-cluster=m0={ADVERTISED_URL}"),
@@ -87,11 +80,7 @@ impl Pair {
             let flags = common.iter().chain(flags);
             member.flags.extend(flags.map(|flag| (*flag).to_owned()));
             member.spawn();
-            Some(Side {
-                cluster,
-                tls_endpoint,
-                variables: BTreeMap::new(),
-            })
+            Some(Side { cluster, tls_endpoint, variables: BTreeMap::new() })
         };
         let (Some(etcd), Some(quorate)) = (spawn(Kind::Etcd), spawn(Kind::Quorate)) else {
             report_skipped_test("gateway", "etcd or etcdctl is missing; run `make tools`");
@@ -102,14 +91,7 @@ impl Pair {
             side.cluster.start_all();
             until_version(&side.cluster.members[0].endpoint());
         }
-        Some(Pair {
-            members,
-            without_name,
-            root,
-            compared: 0,
-            differences: Vec::new(),
-            _dir: dir,
-        })
+        Some(Pair { members, without_name, root, compared: 0, differences: Vec::new(), _dir: dir })
     }
 
     /// Sets a variable to the text at `pointer` in each member's response, if it has one.
@@ -265,9 +247,7 @@ impl Call {
                 self.receive(TIMEOUT),
                 "a response is incomplete: {}\n{:#?}",
                 self.request,
-                self.responses
-                    .each_ref()
-                    .map(|one| one.comparable("", false).to_string())
+                self.responses.each_ref().map(|one| one.comparable("", false).to_string())
             );
         }
     }
@@ -275,7 +255,6 @@ impl Call {
     /// Returns whether something has arrived; at once if both responses have ended.
     fn receive(&mut self, within: Duration) -> bool {
         let next = self.parts.recv_timeout(within);
-        next.map(|(index, part)| self.responses[index].add(part))
-            .is_ok()
+        next.map(|(index, part)| self.responses[index].add(part)).is_ok()
     }
 }

@@ -20,12 +20,8 @@ const HEADERS: &[&str] = &[
 ];
 
 /// How the errors of Go's parsers begin. Only their code must be equal.
-const PARSER_ERRORS: &[&str] = &[
-    "proto:",
-    "invalid character",
-    "unexpected EOF",
-    "invalid binary header",
-];
+const PARSER_ERRORS: &[&str] =
+    &["proto:", "invalid character", "unexpected EOF", "invalid binary header"];
 
 /// What has arrived so far.
 #[derive(Default, Clone)]
@@ -62,9 +58,7 @@ impl Response {
         let lines = self.body.split_inclusive(|byte| *byte == b'\n');
         let lines = lines.filter(|line| self.has_ended || line.ends_with(b"\n"));
         let text = |line| Value::from(String::from_utf8_lossy(line));
-        lines
-            .map(|line| serde_json::from_slice(line).unwrap_or_else(|_| text(line)))
-            .collect()
+        lines.map(|line| serde_json::from_slice(line).unwrap_or_else(|_| text(line))).collect()
     }
 
     /// The first line of the body.
@@ -136,9 +130,7 @@ pub(super) fn is_chosen_by(member: u64, lease: u64) -> bool {
 fn mask(value: &mut Value, path: &str, member: Option<u64>) {
     let is_chosen = |digits: &str, radix| {
         let lease = u64::from_str_radix(digits, radix).ok();
-        member
-            .zip(lease)
-            .is_some_and(|(member, lease)| is_chosen_by(member, lease))
+        member.zip(lease).is_some_and(|(member, lease)| is_chosen_by(member, lease))
     };
     let is_learner = value["isLearner"] == true;
     let fields = match value {
@@ -157,8 +149,7 @@ fn mask(value: &mut Value, path: &str, member: Option<u64>) {
             "ID" | "lease" => is_learner || is_chosen(text, 10),
             "key" => STANDARD.decode(text).is_ok_and(|key| {
                 let key = String::from_utf8_lossy(&key);
-                key.rsplit_once('/')
-                    .is_some_and(|(_, lease)| is_chosen(lease, 16))
+                key.rsplit_once('/').is_some_and(|(_, lease)| is_chosen(lease, 16))
             }),
             _ => false,
         };

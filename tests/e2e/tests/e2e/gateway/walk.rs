@@ -26,10 +26,7 @@ pub(super) fn routes() -> Vec<(&'static str, MethodDescriptor)> {
         let method = service.methods().find(|method| method.name() == name);
         (path, method.unwrap())
     };
-    lines
-        .filter(|line| !line.starts_with('#'))
-        .map(route)
-        .collect()
+    lines.filter(|line| !line.starts_with('#')).map(route).collect()
 }
 
 /// What a walk varies, in addition to methods and values.
@@ -61,13 +58,8 @@ impl Walk {
             };
             routes.extend(vec![(path, method); more]);
         }
-        let mut walk = Walk {
-            pair,
-            subject,
-            rng: SeededRng::new(seed),
-            state: State::default(),
-            routes,
-        };
+        let mut walk =
+            Walk { pair, subject, rng: SeededRng::new(seed), state: State::default(), routes };
         if subject == Subject::Tokens {
             walk.add_users();
             walk.enable_auth();
@@ -80,29 +72,20 @@ impl Walk {
         let request = self.request();
         if matches!(request.path, "/v3/lock/lock" | "/v3/election/campaign") {
             // No key is left for which the call could wait.
-            self.prepare(
-                "/v3/kv/deleterange",
-                &json!({"key": "AA==", "range_end": "AA=="}),
-            );
+            self.prepare("/v3/kv/deleterange", &json!({"key": "AA==", "range_end": "AA=="}));
         }
         if request.path == "/v3/election/proclaim" && !self.state.leader.0.is_empty() {
             // For a missing key and revision 0, only etcd would create the key.
             let key = STANDARD.encode(&self.state.leader.0);
             let is_missing = json!({"key": key, "target": "CREATE"});
             let put = json!({"request_put": {"key": key}});
-            self.prepare(
-                "/v3/kv/txn",
-                &json!({"compare": [is_missing], "success": [put]}),
-            );
+            self.prepare("/v3/kv/txn", &json!({"compare": [is_missing], "success": [put]}));
         }
         let responses = self.pair.compare(&request);
         if responses.iter().all(|response| response.status == 200) {
             self.follow(request.path, &responses);
         }
-        if ["lock", "election", "lease/grant"]
-            .iter()
-            .any(|part| request.path.contains(part))
-        {
+        if ["lock", "election", "lease/grant"].iter().any(|part| request.path.contains(part)) {
             self.remove_chosen_lease();
         }
         responses
@@ -117,10 +100,9 @@ impl Walk {
         };
         let mut generator = Generator {
             style: match self.subject {
-                Subject::Json => *pick(
-                    rng,
-                    &[Style::Usual, Style::Odd, Style::Hostile, Style::Hostile],
-                ),
+                Subject::Json => {
+                    *pick(rng, &[Style::Usual, Style::Odd, Style::Hostile, Style::Hostile])
+                }
                 Subject::Http | Subject::Tokens => Style::Usual,
             },
             // An unknown action of an alarm crashes etcd; another URL or version changes the cluster;
@@ -134,9 +116,7 @@ impl Walk {
             state: &self.state,
             rng,
         };
-        let body: Vec<u8> = (0..count)
-            .flat_map(|_| generator.body(&method.input()))
-            .collect();
+        let body: Vec<u8> = (0..count).flat_map(|_| generator.body(&method.input())).collect();
         let mut request = Request::post(path, body);
         envelopes::vary_transport(rng, &mut request);
         if method.is_client_streaming()
@@ -161,15 +141,11 @@ impl Walk {
             // It would expire at different moments, and may have expired already.
             "/v3/lease/grant" if number(&etcd["TTL"]) < 3600 => {
                 self.pair.set("$lease", responses, "/ID");
-                self.pair
-                    .send(&as_root("/v3/lease/revoke", &json!({"ID": "$lease"})));
+                self.pair.send(&as_root("/v3/lease/revoke", &json!({"ID": "$lease"})));
             }
             "/v3/election/campaign" if !is_chosen(etcd, &etcd["leader"]["lease"]) => {
                 let key = etcd["leader"]["key"].as_str().unwrap_or_default();
-                self.state.leader = (
-                    STANDARD.decode(key).unwrap(),
-                    number(&etcd["leader"]["rev"]),
-                );
+                self.state.leader = (STANDARD.decode(key).unwrap(), number(&etcd["leader"]["rev"]));
             }
             "/v3/maintenance/alarm" if etcd["alarms"].is_array() => {
                 let active = self.prepare("/v3/maintenance/alarm", &json!({}))[0].json();
@@ -189,11 +165,7 @@ impl Walk {
         let list = self.prepare("/v3/auth/role/list", &json!({}))[0].json();
         for role in list["roles"].as_array().into_iter().flatten() {
             let got = self.prepare("/v3/auth/role/get", &json!({"role": role}))[0].json();
-            for pair in got["perm"]
-                .as_array()
-                .map_or(&[][..], Vec::as_slice)
-                .windows(2)
-            {
+            for pair in got["perm"].as_array().map_or(&[][..], Vec::as_slice).windows(2) {
                 let later = &pair[1];
                 if later["key"] == pair[0]["key"] {
                     let range =
@@ -219,10 +191,7 @@ impl Walk {
         self.prepare("/v3/lease/revoke", &json!({"ID": "$lease"}));
         let put = self.prepare("/v3/kv/put", &json!({"key": "YQ=="}))[0].json();
         let revision = &put["header"]["revision"];
-        self.prepare(
-            "/v3/kv/compaction",
-            &json!({"revision": revision, "physical": true}),
-        );
+        self.prepare("/v3/kv/compaction", &json!({"revision": revision, "physical": true}));
         self.state.revision = number(revision);
     }
 
@@ -234,19 +203,14 @@ impl Walk {
             self.prepare("/v3/auth/user/grant", &json!({"user": name, "role": name}));
         }
         let permission = json!({"permType": "READWRITE", "key": "YQ==", "range_end": "bQ=="});
-        self.prepare(
-            "/v3/auth/role/grant",
-            &json!({"name": "user", "perm": permission}),
-        );
+        self.prepare("/v3/auth/role/grant", &json!({"name": "user", "perm": permission}));
     }
 
     fn enable_auth(&mut self) {
         self.pair.succeed(&Request::post("/v3/auth/enable", ""));
         for variable in ["$root", "$user"] {
             let login = json!({"name": variable[1..], "password": "p"}).to_string();
-            let responses = self
-                .pair
-                .succeed(&Request::post("/v3/auth/authenticate", login));
+            let responses = self.pair.succeed(&Request::post("/v3/auth/authenticate", login));
             self.pair.set(variable, &responses, "/token");
         }
     }
@@ -262,10 +226,7 @@ fn as_root(path: &'static str, body: &Value) -> Request {
 }
 
 fn is_chosen(response: &Value, lease: &Value) -> bool {
-    is_chosen_by(
-        number(&response["header"]["member_id"]) as u64,
-        number(lease) as u64,
-    )
+    is_chosen_by(number(&response["header"]["member_id"]) as u64, number(lease) as u64)
 }
 
 /// A 64-bit integer of a response, which omits 0.

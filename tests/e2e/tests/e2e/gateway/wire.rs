@@ -132,9 +132,7 @@ pub(super) async fn exchange(
         }
     });
 
-    let mut head = http::Request::builder()
-        .method(request.method)
-        .version(request.version);
+    let mut head = http::Request::builder().method(request.method).version(request.version);
     let mut host = "127.0.0.1";
     for (name, value) in &request.headers {
         match *name {

@@ -44,10 +44,7 @@ fn ask(socket: &mut Socket, request: &str) -> Value {
 
 fn watching(endpoint: &str, key: &str) -> Socket {
     let mut socket = open(endpoint, "/v3/watch", &[]);
-    assert_eq!(
-        ask(&mut socket, &watch_of(key)),
-        json!({"result": {"created": true}})
-    );
+    assert_eq!(ask(&mut socket, &watch_of(key)), json!({"result": {"created": true}}));
     socket
 }
 
@@ -67,9 +64,7 @@ fn watch_and_keep_alive(endpoint: &str) -> Vec<Value> {
     assert_eq!(socket.read().unwrap(), Message::Pong("data".into()));
     seen.push(ask(&mut socket, r#"{"progress_request":{}}"#));
     // A request may be binary, and may continue in the next message.
-    socket
-        .send(Message::binary(&br#"{"cancel_request":"#[..]))
-        .unwrap();
+    socket.send(Message::binary(&br#"{"cancel_request":"#[..])).unwrap();
     seen.push(ask(&mut socket, r#"{"watch_id":"7"}}"#));
     socket.close(None).unwrap();
     assert!(socket.read().unwrap().is_close());
@@ -138,24 +133,13 @@ fn websockets_get_the_messages_and_permissions_of_etcd() {
     let with_header =
         |endpoint, token| ask(&mut open(endpoint, "/v3/watch", &[token]), &watch_of("k"));
     assert_eq!(with_header(&endpoint, &token), seen[0]);
-    assert_eq!(
-        with_header(&etcd, &token_of_etcd)["result"]["canceled"],
-        true
-    );
+    assert_eq!(with_header(&etcd, &token_of_etcd)["result"]["canceled"], true);
 
     let key = r#"{"key":"aw=="}"#;
     assert_response(post(&endpoint, "/v3/kv/range", &[&token], key), 200, "kvs");
-    assert_response(
-        post(&endpoint, "/v3/kv/range", &[], key),
-        400,
-        "user name is empty",
-    );
+    assert_response(post(&endpoint, "/v3/kv/range", &[], key), 400, "user name is empty");
     for path in ["/v3/kv/put", "/v3/maintenance/snapshot"] {
-        assert_response(
-            post(&endpoint, path, &[&token], key),
-            403,
-            "permission denied",
-        );
+        assert_response(post(&endpoint, path, &[&token], key), 403, "permission denied");
     }
 }
 
@@ -166,9 +150,7 @@ fn websockets_that_never_read_hold_limited_memory_and_end_with_the_member() {
     };
     let unread: Vec<Socket> = (0..8).map(|_| watching(&endpoint, "k")).collect();
     for socket in &unread {
-        socket2::SockRef::from(socket.get_ref())
-            .set_recv_buffer_size(4096)
-            .unwrap();
+        socket2::SockRef::from(socket.get_ref()).set_recv_buffer_size(4096).unwrap();
     }
     let mut reader = watching(&endpoint, "other");
     // 80 MiB of events.
@@ -177,19 +159,13 @@ fn websockets_that_never_read_hold_limited_memory_and_end_with_the_member() {
     }
     wait_for_metric(&endpoint, HELD, |bytes| bytes > 16 * MIB);
     put(&endpoint, "other", vec![0; MIB / 4]);
-    assert_eq!(
-        next(&mut reader)["result"]["events"][0]["kv"]["key"],
-        base64("other")
-    );
+    assert_eq!(next(&mut reader)["result"]["events"][0]["kv"]["key"], base64("other"));
     let held = metric(&endpoint, HELD) as usize;
     assert!(held < 32 * MIB, "{held} bytes");
     assert!(metric(&endpoint, "quorate_client_connections") >= 10.0);
 
     assert_eq!(cluster.members[0].terminate(), Some(0));
-    assert_eq!(
-        next(&mut reader)["error"]["message"],
-        "etcdserver: server stopped"
-    );
+    assert_eq!(next(&mut reader)["error"]["message"], "etcdserver: server stopped");
     assert!(reader.read().unwrap().is_close());
 }
 
@@ -226,10 +202,7 @@ fn the_messages_of_a_websocket_are_limited_and_counted() {
     };
     let begin_frame = |socket: &mut Socket, length: usize, sent: usize| {
         let header = [&[0x81, 0xff][..], &(length as u64).to_be_bytes(), &[0; 4]].concat();
-        socket
-            .get_mut()
-            .write_all(&[header, vec![b' '; sent]].concat())
-            .unwrap();
+        socket.get_mut().write_all(&[header, vec![b' '; sent]].concat()).unwrap();
     };
     let mut huge = watching(&endpoint, "k");
     begin_frame(&mut huge, 1 << 40, 100);
@@ -250,16 +223,11 @@ fn a_listener_for_http_serves_the_gateway() {
         return report_skipped_test("websockets", MISSING);
     };
     let endpoint = format!("127.0.0.1:{}", testkit::ports::free());
-    cluster.members[0]
-        .flags
-        .push(format!("--listen-client-http-urls=http://{endpoint}"));
+    cluster.members[0].flags.push(format!("--listen-client-http-urls=http://{endpoint}"));
     cluster.start_all();
     let mut socket = watching(&endpoint, "k");
     put(&endpoint, "k", "v");
-    assert_eq!(
-        next(&mut socket)["result"]["events"][0]["kv"]["value"],
-        base64("v")
-    );
+    assert_eq!(next(&mut socket)["result"]["events"][0]["kv"]["value"], base64("v"));
 }
 
 #[test]

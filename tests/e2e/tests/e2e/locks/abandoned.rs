@@ -11,9 +11,8 @@ use super::{Client, MISSING, TIMEOUT, unknown};
 #[test]
 fn a_waiter_that_loses_its_key_fails_at_once() {
     // The short election timeout allows a TTL of one second.
-    let spec = Spec::of(Kind::Quorate, 1)
-        .flag("--heartbeat-interval=50")
-        .flag("--election-timeout=500");
+    let spec =
+        Spec::of(Kind::Quorate, 1).flag("--heartbeat-interval=50").flag("--election-timeout=500");
     let Some(cluster) = Cluster::start(&spec) else {
         return report_skipped_test("locks_expired", MISSING);
     };
@@ -59,10 +58,7 @@ fn an_abandoned_call_deletes_its_key_unless_another_call_uses_it() {
     client.lock("l", 1).ok();
 
     // A deadline, a reset and a closed connection.
-    let (code, _) = client
-        .within(Duration::from_millis(100))
-        .lock("l", 2)
-        .error();
+    let (code, _) = client.within(Duration::from_millis(100)).lock("l", 2).error();
     assert!(matches!(code, Code::DeadlineExceeded | Code::Cancelled));
     wait_until_idle(0);
     client.wait_for_keys("l/", 1);

@@ -125,11 +125,7 @@ fn compare(test: &str, script: impl Fn(&mut Session<'_>) + Sync) {
             waiters: Vec::new(),
             leaders: Vec::new(),
         };
-        let status = call!(
-            session.client,
-            MaintenanceClient::status,
-            pb::StatusRequest {}
-        );
+        let status = call!(session.client, MaintenanceClient::status, pb::StatusRequest {});
         let header = status.ok().header.expect("a header");
         script(&mut session);
         let lines = session.transcript.iter().map(|line| {
@@ -197,12 +193,7 @@ impl Session<'_> {
         if !has_key {
             return self.finish(call);
         }
-        self.waiters.push(Waiter {
-            prefix: format!("{name}/"),
-            key,
-            lease,
-            call,
-        });
+        self.waiters.push(Waiter { prefix: format!("{name}/"), key, lease, call });
     }
 
     /// Waits for the calls whose key is the oldest of their lock.
@@ -250,26 +241,17 @@ impl Session<'_> {
     fn proclaim(&mut self, client: &Client, leader: Option<LeaderKey>, value: &str) {
         let value = bytes(value);
         let request = ProclaimRequest { leader, value };
-        self.note(
-            "proclaim",
-            call!(client, ElectionClient::proclaim, request).wait(),
-        );
+        self.note("proclaim", call!(client, ElectionClient::proclaim, request).wait());
     }
 
     fn resign(&mut self, client: &Client, leader: Option<LeaderKey>) {
         let request = ResignRequest { leader };
-        self.note(
-            "resign",
-            call!(client, ElectionClient::resign, request).wait(),
-        );
+        self.note("resign", call!(client, ElectionClient::resign, request).wait());
     }
 
     fn leader(&mut self, client: &Client, name: &str) {
         let request = LeaderRequest { name: bytes(name) };
-        self.note(
-            "leader",
-            call!(client, ElectionClient::leader, request).wait(),
-        );
+        self.note("leader", call!(client, ElectionClient::leader, request).wait());
     }
 
     fn invalid_calls(&mut self) {
@@ -342,20 +324,13 @@ impl Session<'_> {
         enable_auth(self.member);
         self.client = login(&anonymous, "root");
         let user = login(&anonymous, "user");
-        let forged = Client {
-            token: Some("forged.1".to_owned()),
-            ..anonymous.clone()
-        };
+        let forged = Client { token: Some("forged.1".to_owned()), ..anonymous.clone() };
         for client in [anonymous, forged, user.clone()] {
             for name in ["all", "read", "write", "none"] {
                 self.note(name, client.lock(name, 4).wait());
                 self.note(name, client.campaign(name, 4, "v").wait());
-                let leader = LeaderKey {
-                    name: bytes(name),
-                    key: bytes(&key_of(name, 4)),
-                    rev: 1,
-                    lease: 4,
-                };
+                let leader =
+                    LeaderKey { name: bytes(name), key: bytes(&key_of(name, 4)), rev: 1, lease: 4 };
                 self.leader(&client, name);
                 let observed = observe(&client, name).wait();
                 self.note("observed", observed.map(|mut stream| next(&mut stream)));
@@ -436,10 +411,7 @@ fn enable_auth(member: &Member) {
 }
 
 fn login(client: &Client, name: &str) -> Client {
-    let request = pb::AuthenticateRequest {
-        name: name.to_owned(),
-        password: name.to_owned(),
-    };
+    let request = pb::AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
     Client {
         token: Some(call!(client, AuthClient::authenticate, request).ok().token),
         ..client.clone()

@@ -31,9 +31,8 @@ fn many_waiters_use_no_cpu_time_and_get_the_lock_in_order() {
     other.lock("l", holder).ok();
 
     let before = resident_bytes(member);
-    let mut calls: Vec<_> = (1..=waiters)
-        .map(|lease| Some(connections[lease as usize % 4].lock("l", lease)))
-        .collect();
+    let mut calls: Vec<_> =
+        (1..=waiters).map(|lease| Some(connections[lease as usize % 4].lock("l", lease))).collect();
     other.lock("unrelated", holder).ok();
     other.wait_for_keys("l/", holder as usize);
     let bytes = (resident_bytes(member) - before) / waiters;
@@ -45,9 +44,7 @@ fn many_waiters_use_no_cpu_time_and_get_the_lock_in_order() {
         std::thread::sleep(Duration::from_secs(1));
         let used = cpu_time(member) - before;
         println!("{used:?} of CPU time in {:?}", began.elapsed());
-        (used <= IDLE_CPU_MAX)
-            .then_some(())
-            .ok_or(format!("{used:?}"))
+        (used <= IDLE_CPU_MAX).then_some(()).ok_or(format!("{used:?}"))
     });
 
     let keys = other.keys("l/");
@@ -92,10 +89,7 @@ fn waiters_hold_a_limited_amount_of_memory() {
     assert_eq!(code, Code::ResourceExhausted, "{message}");
     assert!(message.contains("wait with fewer calls"), "{message}");
     let counter = "quorate_client_requests_over_limit_total{limit=\"locks\"}";
-    assert_eq!(
-        metrics::total(&metrics::of(&member.endpoint()), counter),
-        1.0
-    );
+    assert_eq!(metrics::total(&metrics::of(&member.endpoint()), counter), 1.0);
     client.campaign("free", 6, &value).ok();
     client.unlock("l/1").ok();
     waiters.remove(0).ok();

@@ -32,10 +32,7 @@ struct Contest {
 
 #[test]
 fn a_lock_has_one_holder_in_a_mixed_cluster_whose_leader_is_killed() {
-    let spec = Spec {
-        kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Quorate],
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Etcd, Kind::Quorate], flags: Vec::new() };
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("locks_mixed", MISSING);
     };
@@ -73,10 +70,7 @@ fn a_lock_has_one_holder_in_a_mixed_cluster_whose_leader_is_killed() {
     client.unlock("kept/1").ok();
     waiter.ok();
     let second = next(&mut observer).expect("the stream continues");
-    assert_eq!(
-        second.and_then(|it| it.kv).expect("a leader").value,
-        "second"
-    );
+    assert_eq!(second.and_then(|it| it.kv).expect("a leader").value, "second");
 }
 
 /// The mutex and the election of the Go client share a queue with the services.
@@ -130,11 +124,9 @@ impl Contest {
                 self.holders.fetch_sub(1, SeqCst);
                 self.turns[member].fetch_add(1, SeqCst);
             }
-            eventually("the revocation", TIMEOUT, || {
-                match survivor.revoke(lease).wait() {
-                    Ok(_) | Err((Code::NotFound, _)) => Ok(()),
-                    Err(error) => Err(format!("{error:?}")),
-                }
+            eventually("the revocation", TIMEOUT, || match survivor.revoke(lease).wait() {
+                Ok(_) | Err((Code::NotFound, _)) => Ok(()),
+                Err(error) => Err(format!("{error:?}")),
             });
         }
     }
@@ -155,9 +147,8 @@ impl Contest {
 /// first from the log, and the rest from a snapshot whose history is compacted.
 #[test]
 fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
-    let spec = Spec::of(Kind::Quorate, 3)
-        .flag("--snapshot-count=10")
-        .flag("--snapshot-catchup-entries=5");
+    let spec =
+        Spec::of(Kind::Quorate, 3).flag("--snapshot-count=10").flag("--snapshot-catchup-entries=5");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("locks_behind", MISSING);
     };
@@ -191,10 +182,7 @@ fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
     assert_eq!(expired.error(), unknown("election: session is expired"));
     holder.ok();
     let observed = next(&mut observer).expect("the stream continues");
-    assert_eq!(
-        observed.and_then(|it| it.kv).expect("a leader").value,
-        "holder"
-    );
+    assert_eq!(observed.and_then(|it| it.kv).expect("a leader").value, "holder");
     let snapshots = "etcd_network_snapshot_receive_success";
     assert!(metrics::total(&metrics::of(&paused.endpoint()), snapshots) >= 1.0);
     assert!(!last.has_ended());

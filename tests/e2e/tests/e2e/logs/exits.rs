@@ -49,9 +49,7 @@ fn a_removed_member_exits_as_a_success_like_etcd() {
             if !is_down {
                 assert_eq!(exit_of(member).code(), Some(0), "{kind:?}");
             }
-            member
-                .env
-                .push(("NOTIFY_SOCKET".into(), path.clone().into()));
+            member.env.push(("NOTIFY_SOCKET".into(), path.clone().into()));
             member.spawn();
             let code = exit_of(member).code();
             exits.push((code, systemd.recv(&mut [0; 16]).is_ok()));

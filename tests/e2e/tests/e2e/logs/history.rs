@@ -64,10 +64,8 @@ const COUNTED: &[&str] = &[
 ];
 
 /// Quorate logs the loss of a connection only at its reading end.
-const NOT_LOGGED: (&str, &str) = (
-    "lost TCP streaming connection with remote peer",
-    "stream-writer-type",
-);
+const NOT_LOGGED: (&str, &str) =
+    ("lost TCP streaming connection with remote peer", "stream-writer-type");
 
 #[test]
 fn one_history_leaves_the_messages_that_analysers_count_in_both_logs() {
@@ -90,18 +88,10 @@ fn one_history_leaves_the_messages_that_analysers_count_in_both_logs() {
     compare(COUNTED, &etcd, &quorate);
     for lines in [&etcd, &quorate] {
         for (message, field, part) in [
-            (
-                "apply request took too long",
-                "request",
-                "put:<key:\"written\"",
-            ),
+            ("apply request took too long", "request", "put:<key:\"written\""),
             ("apply request took too long", "request", "key:\"read\""),
             ("apply request took too long", "request", "key:\"compared\""),
-            (
-                "apply request took too long",
-                "response",
-                "range_response_count:0 size:",
-            ),
+            ("apply request took too long", "response", "range_response_count:0 size:"),
             ("apply request took too long", "error", "context "),
             ("failed to apply request", "error", "lease not found"),
         ] {
@@ -137,10 +127,7 @@ fn requests(cluster: &Cluster) {
     etcdctl.ok(&["get", "read"]);
     assert!(!etcdctl.run(&["lease", "revoke", "1234"]).status.success());
     let txn = pb::TxnRequest {
-        compare: vec![pb::Compare {
-            key: "compared".into(),
-            ..Default::default()
-        }],
+        compare: vec![pb::Compare { key: "compared".into(), ..Default::default() }],
         ..Default::default()
     };
     let response = runtime().block_on(client(&cluster.endpoints()).txn(txn));
@@ -167,18 +154,14 @@ pub(super) fn loss_of_quorum(cluster: &Cluster, message: &str) {
     leader.signal(SIGSTOP);
     paused.signal(SIGSTOP);
     eventually("a member without a leader", PATIENCE, || {
-        alone
-            .etcdctl()
-            .run(&["--command-timeout=1s", "get", "read"]);
+        alone.etcdctl().run(&["--command-timeout=1s", "get", "read"]);
         logged(cluster, message)?;
         logged(cluster, "raft.node: # lost leader # at term #")
     });
     paused.signal(SIGCONT);
     let read = |member: &testkit::Member| {
         eventually("a read", PATIENCE, || {
-            let output = member
-                .etcdctl()
-                .run(&["--command-timeout=1s", "get", "read"]);
+            let output = member.etcdctl().run(&["--command-timeout=1s", "get", "read"]);
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
             output.status.success().then_some(()).ok_or(error)
         });
@@ -197,10 +180,7 @@ fn catch_up(cluster: &mut Cluster) {
     for _ in 0..10 {
         let puts = (0..25).map(|_| {
             let mut kv = kv.clone();
-            let put = pb::PutRequest {
-                key: "filler".into(),
-                ..Default::default()
-            };
+            let put = pb::PutRequest { key: "filler".into(), ..Default::default() };
             async move { kv.put(put).await }
         });
         // On a busy machine, a change of the leader may fail some of them.
@@ -236,10 +216,7 @@ pub(super) fn all_lines(cluster: &Cluster) -> Vec<Line> {
     let mut lines = Vec::new();
     for member in &cluster.members {
         let log = std::fs::read_to_string(member.log_path()).unwrap_or_default();
-        lines.extend(
-            log.lines()
-                .filter_map(|line| serde_json::from_str::<Line>(line).ok()),
-        );
+        lines.extend(log.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok()));
     }
     lines
 }

@@ -39,10 +39,7 @@ fn start_with_pipe() -> Option<(Cluster, File)> {
 
 fn log_long_lines(member: &Member, count: usize) {
     let mut kv = client(&[member.endpoint()]);
-    let range = pb::RangeRequest {
-        key: vec![b'k'; KEY_BYTES].into(),
-        ..Default::default()
-    };
+    let range = pb::RangeRequest { key: vec![b'k'; KEY_BYTES].into(), ..Default::default() };
     for _ in 0..count {
         let response = runtime().block_on(kv.range(range.clone()));
         response.expect("the member serves");
@@ -51,9 +48,8 @@ fn log_long_lines(member: &Member, count: usize) {
 
 fn dropped_lines(member: &Member) -> u64 {
     let metrics = http_get(&member.endpoint(), "/metrics");
-    let mut values = metrics
-        .lines()
-        .filter_map(|line| line.strip_prefix("quorate_log_lines_dropped_total "));
+    let mut values =
+        metrics.lines().filter_map(|line| line.strip_prefix("quorate_log_lines_dropped_total "));
     let value = values.next().expect("the metric exists");
     value.parse().expect("a number")
 }
@@ -100,10 +96,7 @@ fn an_unread_log_does_not_prevent_the_exit() {
         stopping.push((cluster, pipe));
     }
     assert_eq!(exit_of(&mut stopping[0].0.members[0]).code(), Some(0));
-    assert_eq!(
-        exit_of(&mut stopping[1].0.members[0]).signal(),
-        Some(SIGBUS)
-    );
+    assert_eq!(exit_of(&mut stopping[1].0.members[0]).signal(), Some(SIGBUS));
 }
 
 #[test]
@@ -114,14 +107,12 @@ fn a_member_continues_when_the_reader_of_its_log_has_ended() {
     drop(pipe);
     let member = &mut cluster.members[0];
     log_long_lines(member, 3);
-    testkit::eventually(
-        "the count of the lines",
-        super::PATIENCE,
-        || match dropped_lines(member) {
+    testkit::eventually("the count of the lines", super::PATIENCE, || {
+        match dropped_lines(member) {
             3.. => Ok(()),
             dropped => Err(format!("{dropped} lines")),
-        },
-    );
+        }
+    });
     assert_eq!(member.terminate(), Some(0));
 }
 
@@ -139,12 +130,7 @@ fn a_log_file_has_the_mode_and_the_order_of_keys_of_etcd() {
         let text = fs::read_to_string(&path).expect("the file exists");
         let ready = text.lines().find(|line| line.contains("ready to serve"));
         let parts = ready.expect("the line exists").split('"');
-        let keys: Vec<String> = parts
-            .skip(1)
-            .step_by(4)
-            .take(4)
-            .map(str::to_owned)
-            .collect();
+        let keys: Vec<String> = parts.skip(1).step_by(4).take(4).map(str::to_owned).collect();
         let metadata = fs::metadata(&path).expect("the file exists");
         Some((metadata.permissions().mode() & 0o777, keys))
     };

@@ -48,34 +48,17 @@ fn invalid_urls_and_ids_return_the_errors_of_etcd() {
         let mut differences = Vec::new();
         for urls in lists {
             let shown = format!("{:.60}", format!("{urls:?}"));
-            let results = [
-                add(&mut etcd, urls.clone()).await,
-                add(&mut quorate, urls).await,
-            ];
+            let results = [add(&mut etcd, urls.clone()).await, add(&mut quorate, urls).await];
             if results[0] != results[1] {
-                differences.push(format!(
-                    "add {shown}\n  etcd {}\n  quorate {}",
-                    results[0], results[1]
-                ));
+                differences
+                    .push(format!("add {shown}\n  etcd {}\n  quorate {}", results[0], results[1]));
             }
         }
         for id in [0, 1, u64::MAX] {
             for (call, results) in [
-                (
-                    "remove",
-                    [remove(&mut etcd, id).await, remove(&mut quorate, id).await],
-                ),
-                (
-                    "promote",
-                    [
-                        promote(&mut etcd, id).await,
-                        promote(&mut quorate, id).await,
-                    ],
-                ),
-                (
-                    "update",
-                    [update(&mut etcd, id).await, update(&mut quorate, id).await],
-                ),
+                ("remove", [remove(&mut etcd, id).await, remove(&mut quorate, id).await]),
+                ("promote", [promote(&mut etcd, id).await, promote(&mut quorate, id).await]),
+                ("update", [update(&mut etcd, id).await, update(&mut quorate, id).await]),
             ] {
                 if results[0] != results[1] {
                     differences.push(format!(
@@ -105,18 +88,10 @@ fn result_text<T>(result: Result<T, Status>) -> String {
 /// Removes a member that was added unexpectedly, so that the next URLs are tested under the same
 /// conditions.
 async fn add(client: &mut ClusterClient<Channel>, peer_urls: Vec<String>) -> String {
-    let request = pb::MemberAddRequest {
-        peer_urls,
-        is_learner: true,
-    };
+    let request = pb::MemberAddRequest { peer_urls, is_learner: true };
     let added = client.member_add(request).await;
     if let Ok(added) = &added {
-        let id = added
-            .get_ref()
-            .member
-            .as_ref()
-            .expect("the response has the added member")
-            .id;
+        let id = added.get_ref().member.as_ref().expect("the response has the added member").id;
         let removed = client.member_remove(pb::MemberRemoveRequest { id }).await;
         removed.expect("a learner can always be removed");
     }
@@ -133,9 +108,5 @@ async fn promote(client: &mut ClusterClient<Channel>, id: u64) -> String {
 
 async fn update(client: &mut ClusterClient<Channel>, id: u64) -> String {
     let peer_urls = vec!["http://a:1".to_owned()];
-    result_text(
-        client
-            .member_update(pb::MemberUpdateRequest { id, peer_urls })
-            .await,
-    )
+    result_text(client.member_update(pb::MemberUpdateRequest { id, peer_urls }).await)
 }

@@ -40,10 +40,7 @@ fn result_text<T>(result: Result<T, Status>) -> String {
 }
 
 async fn add(client: &mut ClusterClient<Channel>, url: &str) -> Result<pb::Member, Status> {
-    let request = pb::MemberAddRequest {
-        peer_urls: vec![url.to_owned()],
-        is_learner: true,
-    };
+    let request = pb::MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
     let response = client.member_add(request).await?.into_inner();
     Ok(response.member.expect("the response has the added member"))
 }
@@ -74,10 +71,7 @@ fn invalid_calls_return_the_errors_of_etcd() {
             differences.push(format!("{situation}: expected {}, got {result}", row[1]));
         }
         if !text.starts_with("quorate: ") && etcd[situation] != *result {
-            differences.push(format!(
-                "{situation}: etcd {}, quorate {result}",
-                etcd[situation]
-            ));
+            differences.push(format!("{situation}: etcd {}, quorate {result}", etcd[situation]));
         }
     }
     // Rows that `learners.rs`, `mixed.rs` and other tests here cover.
@@ -106,21 +100,10 @@ async fn calls(cluster: &Cluster) -> BTreeMap<&'static str, String> {
     let mut client = client(cluster, 0).await;
     let mut seen = BTreeMap::new();
     let list = client.member_list(pb::MemberListRequest { linearizable: true });
-    let voter = list
-        .await
-        .expect("the member list is returned")
-        .into_inner()
-        .members[0]
-        .clone();
-    let removed = add(&mut client, "http://127.0.0.1:2")
-        .await
-        .expect("the learner is added")
-        .id;
+    let voter = list.await.expect("the member list is returned").into_inner().members[0].clone();
+    let removed = add(&mut client, "http://127.0.0.1:2").await.expect("the learner is added").id;
     let remove = pb::MemberRemoveRequest { id: removed };
-    client
-        .member_remove(remove)
-        .await
-        .expect("the learner can be removed");
+    client.member_remove(remove).await.expect("the learner can be removed");
     for (situation, id) in [
         ("an ID that is unknown", 1),
         ("an ID that is zero", 0),
@@ -130,16 +113,9 @@ async fn calls(cluster: &Cluster) -> BTreeMap<&'static str, String> {
         let results = [
             result_text(client.member_remove(pb::MemberRemoveRequest { id }).await),
             result_text(client.member_promote(pb::MemberPromoteRequest { id }).await),
-            result_text(
-                client
-                    .member_update(pb::MemberUpdateRequest { id, peer_urls })
-                    .await,
-            ),
+            result_text(client.member_update(pb::MemberUpdateRequest { id, peer_urls }).await),
         ];
-        assert!(
-            results.iter().all(|result| *result == results[0]),
-            "{situation}: {results:?}"
-        );
+        assert!(results.iter().all(|result| *result == results[0]), "{situation}: {results:?}");
         seen.insert(situation, results[0].clone());
     }
     let id = voter.id;
@@ -151,26 +127,18 @@ async fn calls(cluster: &Cluster) -> BTreeMap<&'static str, String> {
         "remove the last voter",
         result_text(client.member_remove(pb::MemberRemoveRequest { id }).await),
     );
-    seen.insert(
-        "invalid peer URLs",
-        result_text(add(&mut client, "something").await),
-    );
+    seen.insert("invalid peer URLs", result_text(add(&mut client, "something").await));
     seen.insert(
         "a peer URL of another member",
         result_text(add(&mut client, &voter.peer_urls[0]).await),
     );
-    let learner = add(&mut client, UNUSED_URL)
-        .await
-        .expect("the learner is added")
-        .id;
+    let learner = add(&mut client, UNUSED_URL).await.expect("the learner is added").id;
     let promote = pb::MemberPromoteRequest { id: learner };
     seen.insert(
         "promote a learner that has not started",
         result_text(client.member_promote(promote).await),
     );
-    add(&mut client, "http://127.0.0.1:3")
-        .await
-        .expect("the learner is added");
+    add(&mut client, "http://127.0.0.1:3").await.expect("the learner is added");
     seen.insert(
         "more learners than the limit",
         result_text(add(&mut client, "http://127.0.0.1:4").await),
@@ -182,9 +150,7 @@ async fn calls(cluster: &Cluster) -> BTreeMap<&'static str, String> {
         ] {
             let mut request = Request::new(pb::MemberRemoveRequest { id: learner });
             let digest = digest.parse().expect("the value is ASCII");
-            request
-                .metadata_mut()
-                .insert("quorate-expected-membership", digest);
+            request.metadata_mut().insert("quorate-expected-membership", digest);
             seen.insert(situation, result_text(client.member_remove(request).await));
         }
     }
@@ -204,16 +170,8 @@ fn only_one_of_many_concurrent_additions_succeeds() {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     let etcd = runtime.block_on(at_once(&etcd));
     let quorate = runtime.block_on(at_once(&quorate));
-    assert_eq!(
-        quorate.get("ok"),
-        Some(&1),
-        "etcd {etcd:?}, quorate {quorate:?}"
-    );
-    assert_eq!(
-        etcd.get("ok"),
-        Some(&1),
-        "etcd {etcd:?}, quorate {quorate:?}"
-    );
+    assert_eq!(quorate.get("ok"), Some(&1), "etcd {etcd:?}, quorate {quorate:?}");
+    assert_eq!(etcd.get("ok"), Some(&1), "etcd {etcd:?}, quorate {quorate:?}");
     // The ID is a hash of URL and time in seconds, so calls in the next second get another ID with
     // the same URL.
     for result in quorate.keys().filter(|result| *result != "ok") {
@@ -233,9 +191,7 @@ async fn at_once(cluster: &Cluster) -> BTreeMap<String, usize> {
     }
     let mut results = BTreeMap::new();
     while let Some(result) = callers.join_next().await {
-        *results
-            .entry(result.expect("the task does not panic"))
-            .or_default() += 1;
+        *results.entry(result.expect("the task does not panic")).or_default() += 1;
     }
     results
 }
@@ -265,21 +221,13 @@ fn thousands_of_rejected_calls_neither_block_the_cluster_nor_fill_the_log() {
     let unhealthy = "Unavailable etcdserver: unhealthy cluster";
     let url = "http://127.0.0.1:2";
     // The leader detects the failure when the connection breaks.
-    testkit::eventually(
-        "detection of the dead member",
-        Duration::from_secs(10),
-        || {
-            let result = runtime.block_on(async {
-                let mut client = client(&cluster, leader).await;
-                result_text(add(&mut client, url).await)
-            });
-            if result == unhealthy {
-                Ok(())
-            } else {
-                Err(result)
-            }
-        },
-    );
+    testkit::eventually("detection of the dead member", Duration::from_secs(10), || {
+        let result = runtime.block_on(async {
+            let mut client = client(&cluster, leader).await;
+            result_text(add(&mut client, url).await)
+        });
+        if result == unhealthy { Ok(()) } else { Err(result) }
+    });
     let call = Call::Add(url.to_owned());
     runtime.block_on(flood(&cluster, contacted, unhealthy, call));
     let refusal = runtime.block_on(async {
@@ -338,11 +286,8 @@ async fn flood(cluster: &Cluster, contacted: [usize; 2], expected: &'static str,
 #[test]
 fn without_a_quorum_a_removal_is_rejected_immediately() {
     // With these timeouts the leader steps down only five seconds after it has lost its quorum.
-    let spec = |kind| {
-        Spec::of(kind, 3)
-            .flag("--heartbeat-interval=500")
-            .flag("--election-timeout=5000")
-    };
+    let spec =
+        |kind| Spec::of(kind, 3).flag("--heartbeat-interval=500").flag("--election-timeout=5000");
     let etcd = Cluster::start(&spec(Kind::Etcd));
     let quorate = Cluster::start(&spec(Kind::Quorate));
     let (Some(etcd), Some(quorate)) = (etcd, quorate) else {

@@ -31,10 +31,7 @@ fn a_change_with_an_expected_membership_is_rejected_if_it_differs() {
     // another URL than below.
     let other = "http://127.0.0.1:2";
     let url = format!("--peer-urls={other}");
-    assert_eq!(
-        super::member_command(&etcdctl, &["add", "l", "--learner", &url]),
-        "ok"
-    );
+    assert_eq!(super::member_command(&etcdctl, &["add", "l", "--learner", &url]), "ok");
     let id = super::id_of(&etcdctl, other);
     assert_eq!(super::member_command(&etcdctl, &["remove", &id]), "ok");
     let of_leader = cluster.members[leader].log_text();
@@ -48,34 +45,23 @@ fn a_change_with_an_expected_membership_is_rejected_if_it_differs() {
     let of_follower = cluster.members[follower].log_text();
     assert!(!of_follower.contains("as follower"), "{of_follower}");
     // The field by which a follower recognizes a Quorate leader.
-    let peer = cluster.members[leader]
-        .peer_url
-        .trim_start_matches("http://");
+    let peer = cluster.members[leader].peer_url.trim_start_matches("http://");
     let version = super::http_get(peer, "/version");
     assert!(version.contains("\"quorate\":"), "{version}");
 
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     runtime.block_on(async {
-        let mut clients = [
-            connect(&cluster.members[leader]).await,
-            connect(&cluster.members[follower]).await,
-        ];
+        let mut clients =
+            [connect(&cluster.members[leader]).await, connect(&cluster.members[follower]).await];
         let first = digest(&mut clients[0]).await;
         assert_eq!(digest(&mut clients[1]).await, first);
-        assert_eq!(
-            digest_by_documented_command(&cluster.members[follower]),
-            first
-        );
+        assert_eq!(digest_by_documented_command(&cluster.members[follower]), first);
 
         let bad = add(&mut clients[1], "something else")
             .await
             .expect_err("an invalid digest is rejected");
         assert_eq!(bad.code(), Code::InvalidArgument);
-        assert!(
-            bad.message().contains("16 hexadecimal digits"),
-            "{}",
-            bad.message()
-        );
+        assert!(bad.message().contains("16 hexadecimal digits"), "{}", bad.message());
 
         // Through the follower, which passes the condition on, and through the leader.
         for client in &mut clients {
@@ -96,26 +82,18 @@ fn a_change_with_an_expected_membership_is_rejected_if_it_differs() {
         };
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert!(
-            refused
-                .message()
-                .contains("list the members and check the change again"),
+            refused.message().contains("list the members and check the change again"),
             "{refused:?}"
         );
 
         let second = digest(&mut clients[1]).await;
         assert_ne!(second, first);
-        assert_eq!(
-            digest_by_documented_command(&cluster.members[leader]),
-            second
-        );
+        assert_eq!(digest_by_documented_command(&cluster.members[leader]), second);
 
         let id = added.member.expect("the response has the added member").id;
         let mut remove = Request::new(pb::MemberRemoveRequest { id });
         set_expected_membership(&mut remove, &second);
-        clients[1]
-            .member_remove(remove)
-            .await
-            .expect("the membership has not changed since");
+        clients[1].member_remove(remove).await.expect("the membership has not changed since");
         assert_eq!(digest(&mut clients[0]).await, first);
     });
 }
@@ -124,31 +102,22 @@ fn a_change_with_an_expected_membership_is_rejected_if_it_differs() {
 /// the earlier change makes the condition false, so nothing is appended.
 #[test]
 fn the_expected_membership_is_checked_when_the_change_is_appended() {
-    let spec = Spec::of(Kind::Quorate, 1)
-        .flag("--strict-reconfig-check=false")
-        .flag("--max-learners=2");
+    let spec =
+        Spec::of(Kind::Quorate, 1).flag("--strict-reconfig-check=false").flag("--max-learners=2");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test("membership_held", MISSING);
     };
     let second = cluster.add_member(Kind::Quorate, &spec.flags);
-    let (name, url) = (
-        second.name.clone(),
-        format!("--peer-urls={}", second.peer_url),
-    );
+    let (name, url) = (second.name.clone(), format!("--peer-urls={}", second.peer_url));
     let etcdctl = cluster.members[0].etcdctl();
     etcdctl.ok(&["member", "add", &name, &url]);
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     let (first, late) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
     let mut client = runtime.block_on(connect(&cluster.members[0]));
-    let request = pb::MemberListRequest {
-        linearizable: false,
-    };
+    let request = pb::MemberListRequest { linearizable: false };
     let list = runtime.block_on(client.member_list(request));
     let list = list.expect("the member list is returned");
-    let seen = list
-        .metadata()
-        .get(METADATA)
-        .expect("the response has the digest");
+    let seen = list.metadata().get(METADATA).expect("the response has the digest");
     let seen = seen.to_str().expect("hexadecimal digits").to_owned();
     // One of two voters has not started, so the first call cannot be committed.
     let mut other = client.clone();
@@ -177,10 +146,7 @@ fn the_expected_membership_is_checked_when_the_change_is_appended() {
         found.map(|(id, _)| id.clone()).ok_or(format!("{ids:?}"))
     });
     assert_eq!(super::member_command(&etcdctl, &["remove", &id]), "ok");
-    let urls: Vec<String> = super::ids(&etcdctl)
-        .into_iter()
-        .map(|(_, url)| url)
-        .collect();
+    let urls: Vec<String> = super::ids(&etcdctl).into_iter().map(|(_, url)| url).collect();
     assert!(!urls.iter().any(|url| url == late), "{urls:?}");
 }
 
@@ -195,33 +161,19 @@ fn a_learner_is_promoted_automatically_on_request() {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     runtime.block_on(async {
         let mut client = connect(&cluster.members[0]).await;
-        let mut request = Request::new(pb::MemberAddRequest {
-            peer_urls: vec![peer_url],
-            is_learner: true,
-        });
+        let mut request =
+            Request::new(pb::MemberAddRequest { peer_urls: vec![peer_url], is_learner: true });
         let metadata = request.metadata_mut();
-        metadata.insert(
-            "quorate-promote-when-ready",
-            "true".parse().expect("the value is ASCII"),
-        );
-        client
-            .member_add(request)
-            .await
-            .expect("the learner is added");
+        metadata.insert("quorate-promote-when-ready", "true".parse().expect("the value is ASCII"));
+        client.member_add(request).await.expect("the learner is added");
         cluster.members[1].start();
     });
     let etcdctl = cluster.members[0].etcdctl();
     eventually("the promotion", Duration::from_secs(20), || {
         let json = etcdctl.json(&["member", "list"]);
         let learners = json["members"].as_array().into_iter().flatten();
-        let learners = learners
-            .filter(|member| member["isLearner"] == true)
-            .count();
-        if learners == 0 {
-            Ok(())
-        } else {
-            Err(json.to_string())
-        }
+        let learners = learners.filter(|member| member["isLearner"] == true).count();
+        if learners == 0 { Ok(()) } else { Err(json.to_string()) }
     });
 }
 
@@ -232,14 +184,8 @@ async fn connect(member: &Member) -> ClusterClient<Channel> {
 
 async fn digest(client: &mut ClusterClient<Channel>) -> String {
     let request = pb::MemberListRequest { linearizable: true };
-    let response = client
-        .member_list(request)
-        .await
-        .expect("the member list is returned");
-    let digest = response
-        .metadata()
-        .get(METADATA)
-        .expect("the response has the digest");
+    let response = client.member_list(request).await.expect("the member list is returned");
+    let digest = response.metadata().get(METADATA).expect("the response has the digest");
     digest.to_str().expect("hexadecimal digits").to_owned()
 }
 
@@ -255,10 +201,8 @@ async fn add_at(
     url: &str,
     expected: Option<&str>,
 ) -> Result<pb::MemberAddResponse, Status> {
-    let mut request = Request::new(pb::MemberAddRequest {
-        peer_urls: vec![url.to_owned()],
-        is_learner: true,
-    });
+    let mut request =
+        Request::new(pb::MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true });
     if let Some(expected) = expected {
         set_expected_membership(&mut request, expected);
     }
@@ -282,9 +226,7 @@ fn set_expected_membership<T>(request: &mut Request<T>, digest: &str) {
 fn digest_by_documented_command(member: &Member) -> String {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/membership.md");
     let docs = std::fs::read_to_string(docs).expect("the document exists");
-    let (_, rest) = docs
-        .split_once("```sh\n")
-        .expect("the document has a code block");
+    let (_, rest) = docs.split_once("```sh\n").expect("the document has a code block");
     let (command, _) = rest.split_once("```").expect("the code block is closed");
     let tools = tool("etcdctl").expect("etcdctl was found before the cluster was created");
     let folder = tools.parent().expect("the path has a parent").to_owned();
@@ -295,12 +237,6 @@ fn digest_by_documented_command(member: &Member) -> String {
         .env("ETCDCTL_ENDPOINTS", member.endpoint())
         .output()
         .expect("sh starts");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8_lossy(&output.stdout)
-        .trim_end()
-        .to_owned()
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
 }

@@ -21,10 +21,7 @@ const HANGS: Duration = Duration::from_secs(3600);
 /// Starts members, each Quorate member with a delay for the syncs of the files with its suffix. The
 /// first one leads.
 fn start(members: &[(Kind, &str)]) -> Option<(Cluster, Vec<SyncDelay>)> {
-    let spec = Spec {
-        kinds: members.iter().map(|(kind, _)| *kind).collect(),
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: members.iter().map(|(kind, _)| *kind).collect(), flags: Vec::new() };
     let mut cluster = Cluster::prepare(&spec)?;
     let dir = cluster.dir().to_owned();
     let delays = cluster
@@ -42,9 +39,7 @@ fn start(members: &[(Kind, &str)]) -> Option<(Cluster, Vec<SyncDelay>)> {
 fn ids(cluster: &Cluster) -> Vec<String> {
     let etcdctl = cluster.members[0].etcdctl();
     let members = cluster.members.iter();
-    members
-        .map(|member| id_of(&etcdctl, &member.peer_url))
-        .collect()
+    members.map(|member| id_of(&etcdctl, &member.peer_url)).collect()
 }
 
 fn explain(cluster: &Cluster) -> Value {
@@ -215,13 +210,7 @@ fn the_rule_of_the_called_member_applies() {
     cluster.members[2].kill();
     let strict = cluster.members[0].etcdctl();
     let lenient = cluster.members[1].etcdctl();
-    assert_eq!(
-        member_command(&strict, &add),
-        "etcdserver: unhealthy cluster"
-    );
-    lenient.ok(&[
-        "move-leader",
-        &id_of(&lenient, &cluster.members[0].peer_url),
-    ]);
+    assert_eq!(member_command(&strict, &add), "etcdserver: unhealthy cluster");
+    lenient.ok(&["move-leader", &id_of(&lenient, &cluster.members[0].peer_url)]);
     assert_eq!(member_command(&lenient, &add), "ok");
 }

@@ -20,9 +20,7 @@ fn log_of_removed(member: &mut Member) -> String {
 
 fn log_of_exit(member: &mut Member, code: i32) -> String {
     let status = eventually("exit of the member", Duration::from_secs(20), || {
-        member
-            .exited()
-            .ok_or_else(|| "it is still running".to_owned())
+        member.exited().ok_or_else(|| "it is still running".to_owned())
     });
     assert_eq!(status.code(), Some(code), "{}", member.log_text());
     member.log_text()
@@ -43,10 +41,7 @@ fn a_removed_member_exits_and_never_starts_again() {
     for _ in 0..2 {
         cluster.members[2].spawn();
         let log = log_of_removed(&mut cluster.members[2]);
-        assert!(
-            log.contains("reports that this member was removed"),
-            "{log}"
-        );
+        assert!(log.contains("reports that this member was removed"), "{log}");
         assert!(
             log.contains("by the conf change at index"),
             "the index of the conf change is missing: {log}"
@@ -194,10 +189,7 @@ fn a_member_of_another_cluster_is_rejected() {
     let joiner = &mut other.members[0];
     for flag in &mut joiner.flags {
         if let Some(initial) = flag.strip_prefix("--initial-cluster=") {
-            *flag = format!(
-                "--initial-cluster={initial},one={}",
-                one.members[0].peer_url
-            );
+            *flag = format!("--initial-cluster={initial},one={}", one.members[0].peer_url);
         } else if flag.starts_with("--initial-cluster-state=") {
             "--initial-cluster-state=existing".clone_into(flag);
         }
@@ -221,33 +213,23 @@ fn learners_are_limited_caught_up_and_promoted() {
     }
     let learner = super::add_learner(&mut cluster, Kind::Quorate, &flags, 0);
     let add = |url: &str| {
-        member_command(
-            &etcdctl,
-            &["add", "l", "--learner", &format!("--peer-urls={url}")],
-        )
+        member_command(&etcdctl, &["add", "l", "--learner", &format!("--peer-urls={url}")])
     };
     assert_eq!(add(super::UNUSED_URL), "ok");
-    assert_eq!(
-        add("http://127.0.0.1:2"),
-        "etcdserver: too many learner members in cluster"
-    );
+    assert_eq!(add("http://127.0.0.1:2"), "etcdserver: too many learner members in cluster");
     // The learner has caught up, but is promoted only after it has been connected for two seconds;
     // the call waits.
     let id = id_of(&etcdctl, &cluster.members[learner].peer_url);
-    eventually(
-        "the promotion",
-        Duration::from_secs(20),
-        || match member_command(&etcdctl, &["promote", &id]).as_str() {
+    eventually("the promotion", Duration::from_secs(20), || {
+        match member_command(&etcdctl, &["promote", &id]).as_str() {
             "ok" => Ok(()),
             other if other.ends_with("in sync with leader") => Err(other.to_owned()),
             other => panic!("{other}"),
-        },
-    );
+        }
+    });
     let text = "waits until the learner has been connected long enough";
     assert!(cluster.members[0].log_text().contains(text));
-    let read = cluster.members[learner]
-        .etcdctl()
-        .ok(&["get", "k199", "--print-value-only"]);
+    let read = cluster.members[learner].etcdctl().ok(&["get", "k199", "--print-value-only"]);
     assert_eq!(read.trim_end(), "v");
 }
 
@@ -277,7 +259,5 @@ fn a_member_restarts_although_the_cluster_has_too_many_learners() {
 }
 
 fn etcdctl_put(cluster: &Cluster, n: usize) {
-    cluster.members[0]
-        .etcdctl()
-        .ok(&["put", &format!("k{n}"), "v"]);
+    cluster.members[0].etcdctl().ok(&["put", &format!("k{n}"), "v"]);
 }

@@ -19,9 +19,7 @@ fn put(cluster: &Cluster, key: &str, bytes: usize) {
     .spawn()
     .expect("etcdctl starts");
     let mut stdin = child.stdin.take().expect("the pipe exists");
-    stdin
-        .write_all(&vec![b'v'; bytes])
-        .expect("etcdctl reads its input");
+    stdin.write_all(&vec![b'v'; bytes]).expect("etcdctl reads its input");
     drop(stdin);
     assert!(child.wait().expect("the child process exists").success());
 }
@@ -62,9 +60,8 @@ fn the_promotion_error_names_a_full_disk_of_the_learner() {
         return report_skipped_test(NAME, "a tmpfs cannot be mounted here; run as root");
     }
     let unmount = crate::faults::Unmount(mount.path().to_owned());
-    let spec = Spec::of(Kind::Quorate, 1)
-        .flag("--snapshot-count=10")
-        .flag("--snapshot-catchup-entries=5");
+    let spec =
+        Spec::of(Kind::Quorate, 1).flag("--snapshot-count=10").flag("--snapshot-catchup-entries=5");
     let Some(mut cluster) = Cluster::start(&spec) else {
         return report_skipped_test(NAME, MISSING);
     };
@@ -91,8 +88,7 @@ fn the_promotion_error_names_a_full_disk_of_the_learner() {
     let log = cluster.members[0].log_text();
     let words = "the last database snapshot did not arrive";
     assert!(
-        log.lines()
-            .any(|line| line.contains(words) && line.contains("No space left on device")),
+        log.lines().any(|line| line.contains(words) && line.contains("No space left on device")),
         "{log}"
     );
     drop(cluster);

@@ -52,14 +52,8 @@ fn in_a_mixed_cluster_quorate_checks_additions_and_removals_under_any_leader() {
     // As a follower, Quorate uses its own view of the members, in which the dead one is unhealthy
     // once it has missed a probe.
     let error = member_command(&quorate, &add);
-    assert!(
-        error.contains("desc = quorate: add a voter: refused"),
-        "{error}"
-    );
-    assert!(
-        error.contains("5 voters, 4 healthy, 3 needed, any one may crash"),
-        "{error}"
-    );
+    assert!(error.contains("desc = quorate: add a voter: refused"), "{error}");
+    assert!(error.contains("5 voters, 4 healthy, 3 needed, any one may crash"), "{error}");
     assert_log(&cluster, QUORATE, "as follower: the leader runs etcd");
     call_with_stale_digest(&cluster, SECOND_QUORATE);
     assert_checks_total(&cluster, SECOND_QUORATE, "refused", "expectation", false, 1);
@@ -75,35 +69,19 @@ fn in_a_mixed_cluster_quorate_checks_additions_and_removals_under_any_leader() {
         let quorate = cluster.members[index].etcdctl();
         eventually("the same members", Duration::from_secs(5), || {
             let (quorate, etcds) = (list(&quorate), list(&etcd));
-            (quorate == etcds)
-                .then_some(())
-                .ok_or(format!("{quorate} and {etcds}"))
+            (quorate == etcds).then_some(()).ok_or(format!("{quorate} and {etcds}"))
         });
         quorate.ok(&["put", "six", "voters"]);
     }
-    assert_eq!(
-        member_command(&etcd, &["remove", &id_of(&etcd, UNUSED_URL)]),
-        "ok"
-    );
+    assert_eq!(member_command(&etcd, &["remove", &id_of(&etcd, UNUSED_URL)]), "ok");
 
     move_leader(&cluster, QUORATE);
     // etcd allows the change and forwards the proposal; the Quorate leader does not append it.
     timed_out(&etcd, &["add", "more", &url]);
     let forwarded_by = id_of(&etcd, &cluster.members[ETCD].peer_url);
-    assert_log(
-        &cluster,
-        QUORATE,
-        &format!("\"forwarded-by\":\"{forwarded_by}\""),
-    );
+    assert_log(&cluster, QUORATE, &format!("\"forwarded-by\":\"{forwarded_by}\""));
     for forwarded in [false, true] {
-        assert_checks_total(
-            &cluster,
-            QUORATE,
-            "refused",
-            "crashes_become_fatal",
-            forwarded,
-            1,
-        );
+        assert_checks_total(&cluster, QUORATE, "refused", "crashes_become_fatal", forwarded, 1);
     }
 
     // A restarted member counts as unhealthy for five more seconds.
@@ -122,10 +100,7 @@ fn in_a_mixed_cluster_quorate_checks_additions_and_removals_under_any_leader() {
     assert_eq!(member_command(&etcd, &["remove", &dead]), "ok");
     move_leader(&cluster, SECOND_DEAD);
     assert_eq!(member_command(&quorate, &add), "ok");
-    assert_eq!(
-        member_command(&quorate, &["remove", &id_of(&quorate, UNUSED_URL)]),
-        "ok"
-    );
+    assert_eq!(member_command(&quorate, &["remove", &id_of(&quorate, UNUSED_URL)]), "ok");
 }
 
 /// In a healthy cluster a learner is promoted through either program. With two of five voters dead,
@@ -139,10 +114,8 @@ fn in_a_mixed_cluster_quorate_checks_promotions_under_any_leader() {
     let etcd = cluster.members[ETCD].etcdctl();
 
     // First through Quorate with an etcd leader, then through etcd with a Quorate leader.
-    for (leader, contacted, kind) in [
-        (ETCD, &quorate, Kind::Quorate),
-        (QUORATE, &etcd, Kind::Etcd),
-    ] {
+    for (leader, contacted, kind) in [(ETCD, &quorate, Kind::Quorate), (QUORATE, &etcd, Kind::Etcd)]
+    {
         move_leader(&cluster, leader);
         let learner = add_learner(&mut cluster, kind, &[], ETCD);
         let id = id_of(contacted, &cluster.members[learner].peer_url);
@@ -166,48 +139,31 @@ fn in_a_mixed_cluster_quorate_checks_promotions_under_any_leader() {
         cluster.members[dead].kill();
     }
     move_leader(&cluster, QUORATE);
-    let error = eventually(
-        "a rejection because of the dead voters",
-        Duration::from_secs(20),
-        || {
+    let error =
+        eventually("a rejection because of the dead voters", Duration::from_secs(20), || {
             let error = member_command(&quorate, &["promote", &id]);
             assert_ne!(error, "ok");
-            if error.contains(FATAL) {
-                Ok(error)
-            } else {
-                Err(error)
-            }
-        },
-    );
+            if error.contains(FATAL) { Ok(error) } else { Err(error) }
+        });
     assert!(error.contains("5 voters, 3 healthy, 3 needed"), "{error}");
     let before = checks_total(&cluster, QUORATE, "refused", "crashes_become_fatal", false);
     let output = etcd.run(&["--command-timeout=2s", "member", "promote", &id]);
-    assert!(
-        !output.status.success(),
-        "the leader accepted the promotion"
-    );
+    assert!(!output.status.success(), "the leader accepted the promotion");
     // The call arrived on the peer port and was checked by the leader like any other.
     let after = checks_total(&cluster, QUORATE, "refused", "crashes_become_fatal", false);
     assert!(after > before, "{before} before, {after} after");
     assert_log(&cluster, QUORATE, "as leader");
 
     // A paused learner is still connected.
-    let pid = cluster.members[learner]
-        .pid()
-        .expect("the process runs")
-        .to_string();
+    let pid = cluster.members[learner].pid().expect("the process runs").to_string();
     let stopped = Command::new("kill").args(["-STOP", &pid]).status();
     assert!(stopped.is_ok_and(|status| status.success()));
-    let error = eventually(
-        "detection of the paused learner",
-        Duration::from_secs(20),
-        || {
-            let error = member_command(&quorate, &["promote", &id]);
-            assert_ne!(error, "ok");
-            let silent = error.contains("last sent a message");
-            if silent { Ok(error) } else { Err(error) }
-        },
-    );
+    let error = eventually("detection of the paused learner", Duration::from_secs(20), || {
+        let error = member_command(&quorate, &["promote", &id]);
+        assert_ne!(error, "ok");
+        let silent = error.contains("last sent a message");
+        if silent { Ok(error) } else { Err(error) }
+    });
     assert_documented(&error, HANGS);
 }
 
@@ -227,9 +183,7 @@ fn promote(etcdctl: &Etcdctl, id: &str) {
 
 fn wait_in_sync(cluster: &Cluster, learner: usize) {
     let applied = |index: usize| {
-        let json = cluster.members[index]
-            .etcdctl()
-            .json(&["endpoint", "status"]);
+        let json = cluster.members[index].etcdctl().json(&["endpoint", "status"]);
         json[0]["Status"]["raftAppliedIndex"].as_u64().unwrap_or(0)
     };
     eventually("the learner's log", Duration::from_secs(20), || {
@@ -241,10 +195,8 @@ fn wait_in_sync(cluster: &Cluster, learner: usize) {
 /// Sends a call that expects another membership.
 fn call_with_stale_digest(cluster: &Cluster, index: usize) {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
-    let error = runtime.block_on(super::digest::add_expecting(
-        &cluster.members[index],
-        "0123456789abcdef",
-    ));
+    let error =
+        runtime.block_on(super::digest::add_expecting(&cluster.members[index], "0123456789abcdef"));
     let error = error.expect_err("the expected membership is stale");
     assert_eq!(error.code(), tonic::Code::FailedPrecondition, "{error:?}");
     assert_documented(error.message(), "an expected membership that differs");

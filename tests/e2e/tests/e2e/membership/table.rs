@@ -159,11 +159,7 @@ const SITUATIONS: &[Situation] = &[
     Situation {
         name: "two voters",
         voters: 2,
-        rows: &[
-            (AddVoter, Both("ok")),
-            (AddLearner, Both("ok")),
-            (RemoveHealthy, Both("ok")),
-        ],
+        rows: &[(AddVoter, Both("ok")), (AddLearner, Both("ok")), (RemoveHealthy, Both("ok"))],
         ..DEFAULT
     },
     Situation {
@@ -311,11 +307,7 @@ const SITUATIONS: &[Situation] = &[
         name: "four voters",
         voters: 4,
         long: true,
-        rows: &[
-            (AddLearner, Both("ok")),
-            (AddVoter, Both("ok")),
-            (RemoveHealthy, Both("ok")),
-        ],
+        rows: &[(AddLearner, Both("ok")), (AddVoter, Both("ok")), (RemoveHealthy, Both("ok"))],
         ..DEFAULT
     },
     Situation {
@@ -362,11 +354,7 @@ const SITUATIONS: &[Situation] = &[
         voters: 2,
         learner: Learner::Alive,
         long: true,
-        rows: &[
-            (AddLearner, Both(TOO_MANY)),
-            (AddVoter, Both("ok")),
-            (PromoteLearner, Both("ok")),
-        ],
+        rows: &[(AddLearner, Both(TOO_MANY)), (AddVoter, Both("ok")), (PromoteLearner, Both("ok"))],
         ..DEFAULT
     },
     Situation {
@@ -404,11 +392,7 @@ const SITUATIONS: &[Situation] = &[
         voters: 4,
         learner: Learner::Alive,
         long: true,
-        rows: &[
-            (AddLearner, Both(TOO_MANY)),
-            (AddVoter, Both("ok")),
-            (PromoteLearner, Both("ok")),
-        ],
+        rows: &[(AddLearner, Both(TOO_MANY)), (AddVoter, Both("ok")), (PromoteLearner, Both("ok"))],
         ..DEFAULT
     },
     Situation {
@@ -512,11 +496,7 @@ const SITUATIONS: &[Situation] = &[
         flags: NO_STRICT_CHECK,
         at_leader: true,
         long: true,
-        rows: &[
-            (AddLearner, Both("ok")),
-            (RemoveDead, Both("ok")),
-            (RemoveHealthy, Both("ok")),
-        ],
+        rows: &[(AddLearner, Both("ok")), (RemoveDead, Both("ok")), (RemoveHealthy, Both("ok"))],
         ..DEFAULT
     },
 ];
@@ -540,20 +520,16 @@ fn every_membership_change_has_the_result_of_etcd_or_a_stricter_one() {
                     let next = queue.lock().expect("the mutex is not poisoned").next();
                     let Some(situation) = next else { return };
                     match differences(situation, &observed) {
-                        Some(mut found) => problems
-                            .lock()
-                            .expect("the mutex is not poisoned")
-                            .append(&mut found),
+                        Some(mut found) => {
+                            problems.lock().expect("the mutex is not poisoned").append(&mut found)
+                        }
                         None => *tools_missing.lock().expect("the mutex is not poisoned") = true,
                     }
                 }
             });
         }
     });
-    if tools_missing
-        .into_inner()
-        .expect("the mutex is not poisoned")
-    {
+    if tools_missing.into_inner().expect("the mutex is not poisoned") {
         return report_skipped_test("membership_table", MISSING);
     }
     let mut problems = problems.into_inner().expect("the mutex is not poisoned");
@@ -588,22 +564,16 @@ fn undocumented(observed: &[Observed], long: bool) -> Vec<String> {
         }
         for (_, _, text) in observed_for_row {
             if !documented::matches(text, pattern) {
-                problems.push(format!(
-                    "{situation}: {step}: expected\n  {pattern}\ngot\n  {text}"
-                ));
+                problems.push(format!("{situation}: {step}: expected\n  {pattern}\ngot\n  {text}"));
             }
         }
     }
     for result @ (situation, step, text) in observed {
         let described =
             |row: &documented::Row| row[1] == step.name() && documented::matches(text, &row[2]);
-        let has_row = rows
-            .iter()
-            .any(|row| observed_for_row(observed, row).contains(&result));
+        let has_row = rows.iter().any(|row| observed_for_row(observed, row).contains(&result));
         if text != "ok" && !has_row && !rows.iter().any(described) {
-            problems.push(format!(
-                "{situation}: {step:?}: not in the document: {text}"
-            ));
+            problems.push(format!("{situation}: {step:?}: not in the document: {text}"));
         }
     }
     problems
@@ -634,9 +604,7 @@ fn differences(situation: &Situation, observed: &Mutex<Vec<Observed>>) -> Option
     });
     let (etcd, quorate) = (etcd?, quorate?);
     for ((step, _), text) in situation.rows.iter().zip(&quorate) {
-        let text = text
-            .rsplit_once(" desc = ")
-            .map_or(&text[..], |(_, text)| text);
+        let text = text.rsplit_once(" desc = ").map_or(&text[..], |(_, text)| text);
         let mut observed = observed.lock().expect("the mutex is not poisoned");
         observed.push((situation.name, *step, text.to_owned()));
     }
@@ -652,9 +620,7 @@ fn differences(situation: &Situation, observed: &Mutex<Vec<Observed>>) -> Option
             }
             NoLeader => {
                 quorate.contains(TIMED_OUT)
-                    && [TIMED_OUT, NO_LEADER]
-                        .iter()
-                        .any(|text| etcd.contains(text))
+                    && [TIMED_OUT, NO_LEADER].iter().any(|text| etcd.contains(text))
             }
         };
         if !as_expected {
@@ -668,18 +634,11 @@ fn differences(situation: &Situation, observed: &Mutex<Vec<Observed>>) -> Option
 }
 
 fn run_changes(situation: &Situation, kind: Kind) -> Option<Vec<String>> {
-    let mut flags: Vec<String> = situation
-        .flags
-        .iter()
-        .map(|&flag| flag.to_owned())
-        .collect();
+    let mut flags: Vec<String> = situation.flags.iter().map(|&flag| flag.to_owned()).collect();
     if kind == Kind::Quorate {
         flags.extend(situation.quorate.iter().map(|&flag| flag.to_owned()));
     }
-    let spec = Spec {
-        kinds: vec![kind; situation.voters],
-        flags: flags.clone(),
-    };
+    let spec = Spec { kinds: vec![kind; situation.voters], flags: flags.clone() };
     let mut cluster = Cluster::start(&spec)?;
     wait_connected(&cluster);
     let leader = cluster.leader();
@@ -709,23 +668,13 @@ fn run_changes(situation: &Situation, kind: Kind) -> Option<Vec<String>> {
         cluster,
         contacted_index: contacted,
         // A member other than the one that receives the calls; the leader if there is no other.
-        healthy: followers
-            .next()
-            .or(healthy)
-            .filter(|index| *index != contacted)
-            .unwrap_or(leader),
+        healthy: followers.next().or(healthy).filter(|index| *index != contacted).unwrap_or(leader),
         dead,
         learner,
         added: None,
         adds: 0,
     };
-    Some(
-        situation
-            .rows
-            .iter()
-            .map(|(step, _)| environment.run(*step))
-            .collect(),
-    )
+    Some(situation.rows.iter().map(|(step, _)| environment.run(*step)).collect())
 }
 
 struct Environment {
@@ -746,18 +695,16 @@ impl Environment {
             AddVoterAndKeep => self.add(&["add", "added"], true),
             AddLearner => self.add(&["add", "added", "--learner"], false),
             AddLearnerAndKeep => self.add(&["add", "added", "--learner"], true),
-            PromoteUnstarted => self.on(
-                "promote",
-                self.added.as_deref().expect("the member was added before"),
-            ),
+            PromoteUnstarted => {
+                self.on("promote", self.added.as_deref().expect("the member was added before"))
+            }
             RemoveAdded => {
                 let added = self.added.take().expect("the member was added before");
                 self.on("remove", &added)
             }
-            PromoteLearner => self.on(
-                "promote",
-                &self.id(self.learner.expect("the situation has a learner")),
-            ),
+            PromoteLearner => {
+                self.on("promote", &self.id(self.learner.expect("the situation has a learner")))
+            }
             PromoteVoter => self.on("promote", &self.id(self.contacted_index)),
             PromoteUnknown => self.on("promote", "1"),
             RemoveHealthy => self.on("remove", &self.id(self.healthy)),
@@ -769,14 +716,8 @@ impl Environment {
                 &["update", "1", &format!("--peer-urls={UNUSED_URL}")],
             ),
             UpdateToTaken => {
-                let taken = format!(
-                    "--peer-urls={}",
-                    self.cluster.members[self.healthy].peer_url
-                );
-                member_command(
-                    &self.contacted,
-                    &["update", &self.id(self.contacted_index), &taken],
-                )
+                let taken = format!("--peer-urls={}", self.cluster.members[self.healthy].peer_url);
+                member_command(&self.contacted, &["update", &self.id(self.contacted_index), &taken])
             }
         }
     }

@@ -44,23 +44,17 @@ struct Watch {
 impl Watch {
     async fn open(channel: &Channel, key: &str, start_revision: i64) -> Self {
         let (requests, sent) = mpsc::unbounded_channel();
-        requests
-            .send(create(key, start_revision))
-            .expect("the channel is open");
+        requests.send(create(key, start_revision)).expect("the channel is open");
         let mut client = WatchClient::new(channel.clone());
         let responses = client.watch(UnboundedReceiverStream::new(sent)).await;
-        let mut watch = Self {
-            requests,
-            responses: responses.expect("the stream opens").into_inner(),
-        };
+        let mut watch =
+            Self { requests, responses: responses.expect("the stream opens").into_inner() };
         assert!(watch.next().await.created);
         watch
     }
 
     fn send(&self, request: RequestUnion) {
-        let request = pb::WatchRequest {
-            request_union: Some(request),
-        };
+        let request = pb::WatchRequest { request_union: Some(request) };
         self.requests.send(request).expect("the stream is open");
     }
 
@@ -109,10 +103,7 @@ pub(super) async fn run(endpoint: &str) -> History {
     let learner = learner(&channel).await;
     health(endpoint);
     alarms(&channel, endpoint).await;
-    History {
-        learner,
-        _open: (watch, renewals),
-    }
+    History { learner, _open: (watch, renewals) }
 }
 
 fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Status>, code: Code) {
@@ -149,10 +140,7 @@ fn delete(key: &str, range_end: &str) -> pb::DeleteRangeRequest {
 async fn lease_that_expires(channel: &Channel) {
     let mut lease = LeaseClient::new(channel.clone());
     let request = pb::LeaseGrantRequest { id: 1, ttl: 1 };
-    lease
-        .lease_grant(request)
-        .await
-        .expect("the lease is granted");
+    lease.lease_grant(request).await.expect("the lease is granted");
 }
 
 async fn keys(channel: &Channel) {
@@ -161,61 +149,31 @@ async fn keys(channel: &Channel) {
         let put = put(&format!("k{number}"), &"v".repeat(100 * number));
         kv.put(put).await.expect("the put succeeds");
     }
-    let again = pb::PutRequest {
-        prev_kv: true,
-        ..put("k0", "again")
-    };
-    kv.put(again)
-        .await
-        .expect("the put returns the previous value");
-    let kept = pb::PutRequest {
-        ignore_value: true,
-        ..put("k0", "")
-    };
-    kv.put(kept)
-        .await
-        .expect("the put with ignore_value succeeds");
+    let again = pb::PutRequest { prev_kv: true, ..put("k0", "again") };
+    kv.put(again).await.expect("the put returns the previous value");
+    let kept = pb::PutRequest { ignore_value: true, ..put("k0", "") };
+    kv.put(kept).await.expect("the put with ignore_value succeeds");
     assert_rejected(kv.put(put("", "value")).await, Code::InvalidArgument);
-    let leased = pb::PutRequest {
-        lease: 12345,
-        ..put("k0", "value")
-    };
+    let leased = pb::PutRequest { lease: 12345, ..put("k0", "value") };
     assert_rejected(kv.put(leased).await, Code::NotFound);
 
     for serializable in [false, true, true] {
-        let range = pb::RangeRequest {
-            serializable,
-            ..range("k", "l")
-        };
+        let range = pb::RangeRequest { serializable, ..range("k", "l") };
         kv.range(range).await.expect("the range succeeds");
     }
-    let future = pb::RangeRequest {
-        revision: 1000,
-        ..range("k0", "")
-    };
+    let future = pb::RangeRequest { revision: 1000, ..range("k0", "") };
     assert_rejected(kv.range(future).await, Code::OutOfRange);
     assert_rejected(kv.range(range("", "")).await, Code::InvalidArgument);
 
-    kv.delete_range(delete("k1", ""))
-        .await
-        .expect("the deletion succeeds");
-    kv.delete_range(delete("absent", ""))
-        .await
-        .expect("the deletion of a missing key succeeds");
-    let previous = pb::DeleteRangeRequest {
-        prev_kv: true,
-        ..delete("k3", "k5")
-    };
-    kv.delete_range(previous)
-        .await
-        .expect("the deletion returns the previous values");
+    kv.delete_range(delete("k1", "")).await.expect("the deletion succeeds");
+    kv.delete_range(delete("absent", "")).await.expect("the deletion of a missing key succeeds");
+    let previous = pb::DeleteRangeRequest { prev_kv: true, ..delete("k3", "k5") };
+    kv.delete_range(previous).await.expect("the deletion returns the previous values");
 }
 
 async fn transactions(channel: &Channel) {
     let mut kv = KvClient::new(channel.clone());
-    let op = |request| pb::RequestOp {
-        request: Some(request),
-    };
+    let op = |request| pb::RequestOp { request: Some(request) };
     let txn = |success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>| pb::TxnRequest {
         compare: vec![pb::Compare {
             result: CompareResult::Greater as i32,
@@ -228,12 +186,8 @@ async fn transactions(channel: &Channel) {
         failure,
     };
     let writes = || Request::RequestPut(put("t0", "value"));
-    let reads = |serializable| {
-        Request::RequestRange(pb::RangeRequest {
-            serializable,
-            ..range("k", "l")
-        })
-    };
+    let reads =
+        |serializable| Request::RequestRange(pb::RangeRequest { serializable, ..range("k", "l") });
     let deletes = Request::RequestDeleteRange(delete("t1", ""));
     let inner = txn(vec![op(writes()), op(reads(false))], vec![]);
     for txn in [
@@ -256,38 +210,23 @@ async fn leases(channel: &Channel) -> Streaming<pb::LeaseKeepAliveResponse> {
     let mut lease = LeaseClient::new(channel.clone());
     for (id, ttl) in [(2, 100), (3, 600), (4, 600)] {
         let request = pb::LeaseGrantRequest { id, ttl };
-        lease
-            .lease_grant(request)
-            .await
-            .expect("the lease is granted");
+        lease.lease_grant(request).await.expect("the lease is granted");
     }
     let same = pb::LeaseGrantRequest { id: 2, ttl: 100 };
     assert_rejected(lease.lease_grant(same).await, Code::FailedPrecondition);
     for key in ["l0", "l1"] {
-        let leased = pb::PutRequest {
-            lease: 3,
-            ..put(key, "value")
-        };
+        let leased = pb::PutRequest { lease: 3, ..put(key, "value") };
         kv.put(leased).await.expect("the put with a lease succeeds");
     }
     for id in [3, 4] {
         let revoke = pb::LeaseRevokeRequest { id };
-        lease
-            .lease_revoke(revoke)
-            .await
-            .expect("the lease is revoked");
+        lease.lease_revoke(revoke).await.expect("the lease is revoked");
     }
     let revoke = pb::LeaseRevokeRequest { id: 3 };
     assert_rejected(lease.lease_revoke(revoke).await, Code::NotFound);
     let query = pb::LeaseTimeToLiveRequest { id: 2, keys: true };
-    lease
-        .lease_time_to_live(query)
-        .await
-        .expect("the time to live is returned");
-    lease
-        .lease_leases(pb::LeaseLeasesRequest {})
-        .await
-        .expect("the leases are listed");
+    lease.lease_time_to_live(query).await.expect("the time to live is returned");
+    lease.lease_leases(pb::LeaseLeasesRequest {}).await.expect("the leases are listed");
     // Two renewals of a lease, and one of a lease that does not exist.
     let renewals = [2, 2, 3].map(|id| pb::LeaseKeepAliveRequest { id });
     let more = tokio_stream::StreamExt::chain(
@@ -324,9 +263,7 @@ async fn watches(channel: &Channel) -> Watch {
     let first = first.into_inner().kvs[0].mod_revision;
     let mut past = Watch::open(channel, "w", first).await;
     past.events(3).await;
-    past.send(RequestUnion::CancelRequest(pb::WatchCancelRequest {
-        watch_id: 0,
-    }));
+    past.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 }));
     assert!(past.next().await.canceled);
     drop(past.requests);
     drop(past.responses);
@@ -338,47 +275,19 @@ async fn maintenance(channel: &Channel) {
     let mut maintenance =
         MaintenanceClient::new(channel.clone()).max_decoding_message_size(1 << 30);
     let revision = kv.range(range("k0", "")).await.expect("the range succeeds");
-    let revision = revision
-        .into_inner()
-        .header
-        .expect("the response has a header")
-        .revision
-        - 2;
-    let compact = pb::CompactionRequest {
-        revision,
-        physical: true,
-    };
+    let revision = revision.into_inner().header.expect("the response has a header").revision - 2;
+    let compact = pb::CompactionRequest { revision, physical: true };
     kv.compact(compact).await.expect("the compaction succeeds");
     assert_rejected(kv.compact(compact).await, Code::OutOfRange);
-    let compacted = pb::RangeRequest {
-        revision: revision - 1,
-        ..range("k0", "")
-    };
+    let compacted = pb::RangeRequest { revision: revision - 1, ..range("k0", "") };
     assert_rejected(kv.range(compacted).await, Code::OutOfRange);
-    maintenance
-        .defragment(pb::DefragmentRequest {})
-        .await
-        .expect("the defragmentation succeeds");
-    maintenance
-        .hash(pb::HashRequest {})
-        .await
-        .expect("the hash is returned");
-    maintenance
-        .hash_kv(pb::HashKvRequest { revision: 0 })
-        .await
-        .expect("the hash is returned");
-    maintenance
-        .status(pb::StatusRequest {})
-        .await
-        .expect("the status is returned");
+    maintenance.defragment(pb::DefragmentRequest {}).await.expect("the defragmentation succeeds");
+    maintenance.hash(pb::HashRequest {}).await.expect("the hash is returned");
+    maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await.expect("the hash is returned");
+    maintenance.status(pb::StatusRequest {}).await.expect("the status is returned");
     let snapshot = maintenance.snapshot(pb::SnapshotRequest {}).await;
     let mut snapshot = snapshot.expect("the snapshot starts").into_inner();
-    while snapshot
-        .message()
-        .await
-        .expect("the stream has no error")
-        .is_some()
-    {}
+    while snapshot.message().await.expect("the stream has no error").is_some() {}
     let target = pb::MoveLeaderRequest { target_id: 1 };
     let moved = maintenance.move_leader(target).await;
     assert_rejected(moved, Code::FailedPrecondition);
@@ -386,24 +295,14 @@ async fn maintenance(channel: &Channel) {
 
 async fn learner(channel: &Channel) -> u64 {
     let mut cluster = ClusterClient::new(channel.clone());
-    let add = pb::MemberAddRequest {
-        peer_urls: vec![LEARNER_URL.to_owned()],
-        is_learner: true,
-    };
+    let add = pb::MemberAddRequest { peer_urls: vec![LEARNER_URL.to_owned()], is_learner: true };
     let added = cluster.member_add(add).await.expect("the learner is added");
-    let id = added
-        .into_inner()
-        .member
-        .expect("the response has the member")
-        .id;
+    let id = added.into_inner().member.expect("the response has the member").id;
     let promote = pb::MemberPromoteRequest { id };
     let promoted = cluster.member_promote(promote).await;
     assert_rejected(promoted, Code::FailedPrecondition);
     let remove = pb::MemberRemoveRequest { id };
-    cluster
-        .member_remove(remove)
-        .await
-        .expect("the member is removed");
+    cluster.member_remove(remove).await.expect("the member is removed");
     cluster
         .member_list(pb::MemberListRequest { linearizable: true })
         .await
@@ -422,21 +321,15 @@ fn health(endpoint: &str) {
 async fn alarms(channel: &Channel, endpoint: &str) {
     let mut kv = KvClient::new(channel.clone());
     let mut maintenance = MaintenanceClient::new(channel.clone());
-    for action in [
-        AlarmAction::Activate,
-        AlarmAction::Deactivate,
-        AlarmAction::Activate,
-        AlarmAction::Get,
-    ] {
+    for action in
+        [AlarmAction::Activate, AlarmAction::Deactivate, AlarmAction::Activate, AlarmAction::Get]
+    {
         let alarm = pb::AlarmRequest {
             action: action as i32,
             member_id: 7,
             alarm: pb::AlarmType::Nospace as i32,
         };
-        maintenance
-            .alarm(alarm)
-            .await
-            .expect("the alarm request succeeds");
+        maintenance.alarm(alarm).await.expect("the alarm request succeeds");
     }
     assert_rejected(kv.put(put("k0", "value")).await, Code::ResourceExhausted);
     for path in ["/health", "/livez"] {

@@ -41,37 +41,13 @@ const RULES: &[(&str, Rule, &str)] = &[
         Rule::Differs,
         "the test polls the metrics",
     ),
-    (
-        "etcd_server_go_version",
-        Rule::Differs,
-        "quorate has no Go runtime",
-    ),
+    ("etcd_server_go_version", Rule::Differs, "quorate has no Go runtime"),
     ("process_", Rule::Differs, "the processes differ"),
-    (
-        "os_fd_used",
-        Rule::Differs,
-        "etcd reads it every ten minutes",
-    ),
-    (
-        "etcd_mvcc_db_open_read_transactions",
-        Rule::Differs,
-        "etcd always has one open",
-    ),
-    (
-        "etcd_debugging_disk_backend_commit_",
-        Rule::Empty,
-        "not measured separately",
-    ),
-    (
-        "etcd_debugging_mvcc_index_compaction_pause",
-        Rule::Empty,
-        "not measured separately",
-    ),
-    (
-        "etcd_debugging_server_watch_send_loop_",
-        Rule::Empty,
-        "not measured separately",
-    ),
+    ("os_fd_used", Rule::Differs, "etcd reads it every ten minutes"),
+    ("etcd_mvcc_db_open_read_transactions", Rule::Differs, "etcd always has one open"),
+    ("etcd_debugging_disk_backend_commit_", Rule::Empty, "not measured separately"),
+    ("etcd_debugging_mvcc_index_compaction_pause", Rule::Empty, "not measured separately"),
+    ("etcd_debugging_server_watch_send_loop_", Rule::Empty, "not measured separately"),
     (
         "etcd_disk_backend_commit_duration_seconds",
         Rule::Present,
@@ -82,46 +58,18 @@ const RULES: &[(&str, Rule, &str)] = &[
         Rule::Present,
         "the batches differ in size",
     ),
-    (
-        "etcd_disk_wal_fsync_duration_seconds",
-        Rule::Present,
-        "the batches differ",
-    ),
-    (
-        "etcd_disk_wal_write_duration_seconds",
-        Rule::Present,
-        "the batches differ",
-    ),
+    ("etcd_disk_wal_fsync_duration_seconds", Rule::Present, "the batches differ"),
+    ("etcd_disk_wal_write_duration_seconds", Rule::Present, "the batches differ"),
     (
         "etcd_disk_wal_write_bytes_total",
         Rule::Within(2.0),
         "hard states are written at other times",
     ),
-    (
-        "etcd_mvcc_db_total_size_in_bytes",
-        Rule::Present,
-        "the file grows in different steps",
-    ),
-    (
-        "etcd_mvcc_db_total_size_in_use_in_bytes",
-        Rule::Within(3.0),
-        "pages are filled differently",
-    ),
-    (
-        "etcd_debugging_mvcc_db_compaction_last",
-        Rule::Within(1.001),
-        "a timestamp",
-    ),
-    (
-        "etcd_debugging_lease_ttl_total",
-        Rule::Equal,
-        "its values are not durations of requests",
-    ),
-    (
-        "etcd_mvcc_range_total",
-        Rule::Fewer(1.0),
-        "etcd also reads a key for each compaction",
-    ),
+    ("etcd_mvcc_db_total_size_in_bytes", Rule::Present, "the file grows in different steps"),
+    ("etcd_mvcc_db_total_size_in_use_in_bytes", Rule::Within(3.0), "pages are filled differently"),
+    ("etcd_debugging_mvcc_db_compaction_last", Rule::Within(1.001), "a timestamp"),
+    ("etcd_debugging_lease_ttl_total", Rule::Equal, "its values are not durations of requests"),
+    ("etcd_mvcc_range_total", Rule::Fewer(1.0), "etcd also reads a key for each compaction"),
     (
         "etcd_network_peer_sent_failures_total",
         Rule::Differs,
@@ -205,10 +153,7 @@ fn differences(etcd: &Metrics, quorate: &Metrics, elapsed: Duration) -> Vec<Stri
         let labels: BTreeSet<&String> = etcd.keys().chain(quorate.keys()).collect();
         for labels in labels {
             let series = format!("{name}{labels}");
-            let rule = match RULES
-                .iter()
-                .find(|(prefix, _, _)| series.starts_with(prefix))
-            {
+            let rule = match RULES.iter().find(|(prefix, _, _)| series.starts_with(prefix)) {
                 Some((_, Rule::Differs, _)) => continue,
                 Some((_, rule, _)) => rule,
                 None if kind == "histogram" => &Rule::Durations,
@@ -225,11 +170,7 @@ fn differences(etcd: &Metrics, quorate: &Metrics, elapsed: Duration) -> Vec<Stri
                 // Go's value may be rounded down to zero.
                 Rule::Present if labels == "_sum" && etcd == 0.0 => true,
                 Rule::Durations if labels.starts_with("_sum") => {
-                    let unit = if name.ends_with("_milliseconds") {
-                        1000.0
-                    } else {
-                        1.0
-                    };
+                    let unit = if name.ends_with("_milliseconds") { 1000.0 } else { 1.0 };
                     // Go's value may be rounded down to zero.
                     quorate <= elapsed.as_secs_f64() * unit && (quorate > 0.0 || etcd == 0.0)
                 }
@@ -280,10 +221,6 @@ fn metrics_have_etcds_values_after_the_same_history() {
     // The lease has to expire, and the end of a stream is counted a moment later.
     eventually("equal metrics", Duration::from_secs(10), || {
         let differences = differences(&read(&etcd), &read(&quorate), began.elapsed());
-        if differences.is_empty() {
-            Ok(())
-        } else {
-            Err(format!("\n{}", differences.join("\n")))
-        }
+        if differences.is_empty() { Ok(()) } else { Err(format!("\n{}", differences.join("\n"))) }
     });
 }

@@ -73,10 +73,8 @@ impl Dialer {
         let fill = async |first: usize| {
             let mut connection = None;
             for number in (first..count).step_by(AT_ONCE) {
-                let request = pb::PutRequest {
-                    value: value.clone(),
-                    ..put(&format!("data/{number}"))
-                };
+                let request =
+                    pb::PutRequest { value: value.clone(), ..put(&format!("data/{number}")) };
                 let deadline = Instant::now() + PATIENCE;
                 loop {
                     let attempt = async {
@@ -156,11 +154,7 @@ pub(crate) struct Clients {
 impl Clients {
     /// Starts the clients, and grants the leases, each with a key.
     pub(crate) fn start(dialer: &Dialer, urls: Vec<String>, load: Load) -> Clients {
-        let Load {
-            write_pause,
-            leases,
-            ttl_s,
-        } = load;
+        let Load { write_pause, leases, ttl_s } = load;
         let first = urls[0].clone();
         let before = eventually("a first write", PATIENCE, || {
             dialer.call::<pb::PutResponse>(&first, PUT, &put("start"))
@@ -174,10 +168,7 @@ impl Clients {
             })),
             turn: 0,
         };
-        let client = |turn| Client {
-            turn,
-            ..shared.clone()
-        };
+        let client = |turn| Client { turn, ..shared.clone() };
         let (mut tasks, handle) = (JoinSet::new(), runtime().handle());
         for number in 0..WRITERS {
             tasks.spawn_on(client(number).write(number, write_pause), handle);
@@ -188,10 +179,7 @@ impl Clients {
         tasks.spawn_on(client(0).renew(), handle);
         for id in 1..=leases {
             let grant = pb::LeaseGrantRequest { id, ttl: ttl_s };
-            let put = pb::PutRequest {
-                lease: id,
-                ..put(&format!("lease/{id}"))
-            };
+            let put = pb::PutRequest { lease: id, ..put(&format!("lease/{id}")) };
             eventually("a lease with a key", PATIENCE, || {
                 // If the lease does not exist, the put fails.
                 let _: Result<pb::LeaseGrantResponse, _> =
@@ -200,11 +188,7 @@ impl Clients {
             });
             shared.record().leases = id;
         }
-        Clients {
-            shared,
-            leases,
-            _tasks: tasks,
-        }
+        Clients { shared, leases, _tasks: tasks }
     }
 
     /// Gives the clients other endpoints. Each keeps its connection until that fails.
@@ -233,32 +217,22 @@ impl Clients {
                 let (stored, leases) = (self.read(&url, "load/")?, self.read(&url, "lease/")?);
                 Ok((url, stored.kvs, leases.count))
             };
-            urls.into_iter()
-                .map(read)
-                .collect::<Result<Vec<_>, String>>()
+            urls.into_iter().map(read).collect::<Result<Vec<_>, String>>()
         });
         let mut history = Vec::new();
         for (url, stored, leases) in members {
             let found: BTreeMap<_, _> = stored.iter().map(|kv| (&kv.key, kv)).collect();
             for (key, revision) in &acknowledged {
-                let found = found
-                    .get(key)
-                    .map(|kv| (kv.mod_revision, kv.version, &kv.value));
+                let found = found.get(key).map(|kv| (kv.mod_revision, kv.version, &kv.value));
                 assert_eq!(found, Some((*revision, 1, key)), "{key:?} on {url}");
             }
             assert_eq!(leases, self.leases, "leases on {url}");
-            history = stored
-                .into_iter()
-                .map(|kv| (kv.mod_revision, kv.key))
-                .collect();
+            history = stored.into_iter().map(|kv| (kv.mod_revision, kv.key)).collect();
         }
         history.sort();
         let last = history.last().expect("a write");
         self.wait("the last event", |record| {
-            record
-                .events
-                .iter()
-                .all(|events| events.last() >= Some(last))
+            record.events.iter().all(|events| events.last() >= Some(last))
         });
         // The first of the two may have begun before this check.
         self.wait("renewals", |record| record.renewals >= renewals + 2);
@@ -308,13 +282,7 @@ impl Client {
 
     /// Any error is expected during a move, except that the token is not valid.
     async fn note(&self, error: Error) {
-        if matches!(
-            error,
-            Error::Status {
-                code: UNAUTHENTICATED,
-                ..
-            }
-        ) {
+        if matches!(error, Error::Status { code: UNAUTHENTICATED, .. }) {
             self.record().failures.insert(error.to_string());
         }
         sleep(RETRY_PAUSE).await;
@@ -361,9 +329,7 @@ impl Client {
     /// Records the events after the last recorded one, until the stream ends.
     async fn follow(&self, mut connection: Connection, watcher: usize) -> Result<(), Error> {
         let before = self.record().revision_before;
-        let last = self.record().events[watcher]
-            .last()
-            .map_or(before, |event| event.0);
+        let last = self.record().events[watcher].last().map_or(before, |event| event.0);
         let create = pb::WatchCreateRequest {
             key: "load/".into(),
             range_end: "load0".into(),
@@ -377,9 +343,7 @@ impl Client {
         while let Some(response) = stream.next::<pb::WatchResponse>().await? {
             let mut record = self.record();
             if response.canceled {
-                record
-                    .failures
-                    .insert(format!("a watch was cancelled: {response:?}"));
+                record.failures.insert(format!("a watch was cancelled: {response:?}"));
             }
             let kvs = response.events.into_iter().filter_map(|event| event.kv);
             record.events[watcher].extend(kvs.map(|kv| (kv.mod_revision, kv.key)));
@@ -398,9 +362,7 @@ impl Client {
 
     /// Renews all leases again and again, until the stream ends.
     async fn keep_alive(&self, mut connection: Connection) -> Result<(), Error> {
-        let mut stream = connection
-            .exchange("/etcdserverpb.Lease/LeaseKeepAlive")
-            .await?;
+        let mut stream = connection.exchange("/etcdserverpb.Lease/LeaseKeepAlive").await?;
         loop {
             let leases = self.record().leases;
             for id in 1..=leases {
@@ -425,10 +387,7 @@ impl Client {
 /// Writes one key with a put, or several with a transaction. Returns the revision.
 async fn write(connection: &mut Connection, keys: &[String]) -> Result<i64, Error> {
     let header = if let [key] = keys {
-        connection
-            .unary::<pb::PutResponse>(PUT, &put(key))
-            .await?
-            .header
+        connection.unary::<pb::PutResponse>(PUT, &put(key)).await?.header
     } else {
         let absent = keys.iter().map(|key| pb::Compare {
             target: pb::compare::CompareTarget::Create.into(),
@@ -444,10 +403,7 @@ async fn write(connection: &mut Connection, keys: &[String]) -> Result<i64, Erro
             success: puts.collect(),
             failure: Vec::new(),
         };
-        connection
-            .unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &txn)
-            .await?
-            .header
+        connection.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &txn).await?.header
     };
     Ok(header.unwrap_or_default().revision)
 }

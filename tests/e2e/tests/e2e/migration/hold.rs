@@ -25,14 +25,9 @@ fn etcd_3_5_starts_again_with_the_hold_and_not_without_it() {
     world.members[0].terminate();
     world.spawn(0, Step::named("start-etcd"));
     let etcd = &mut world.members[0];
-    let status = eventually("the exit of etcd", PATIENCE, || {
-        etcd.exited().ok_or_else(String::new)
-    });
+    let status = eventually("the exit of etcd", PATIENCE, || etcd.exited().ok_or_else(String::new));
     let log = etcd.log_text();
-    assert!(
-        !status.success() && log.contains("invalid downgrade"),
-        "{log}"
-    );
+    assert!(!status.success() && log.contains("invalid downgrade"), "{log}");
 }
 
 #[test]
@@ -81,11 +76,7 @@ fn one_member_holds(others: &str) {
     for (step, version) in [("start-held", "3.5"), ("start-final", "3.7")] {
         restart(&mut world, third, step);
         // A new leader checks the versions at once.
-        let next = if world.leader() == first {
-            second
-        } else {
-            first
-        };
+        let next = if world.leader() == first { second } else { first };
         world.lead(next);
         world.await_version(version);
         if (others, version) == ("start-final", "3.5") {
@@ -125,10 +116,7 @@ fn etcd_3_5_and_quorate_start_on_a_snapshot_of_a_held_cluster() {
         let step = step.on("node4", own).on("node5", next).on("node6", last);
         world.run(&step);
     }
-    for (index, step) in machines
-        .into_iter()
-        .zip(["start-etcd", "start-held", "start-held"])
-    {
+    for (index, step) in machines.into_iter().zip(["start-etcd", "start-held", "start-held"]) {
         world.spawn(index, Step::named(step));
     }
     for index in machines {
@@ -178,10 +166,7 @@ fn restart(world: &mut World, index: usize, step: &str) {
 }
 
 fn assert_has_key(world: &mut World, index: usize) {
-    let get = format!(
-        "etcdctl --endpoints={} get data/0",
-        world.members[index].client_url
-    );
+    let get = format!("etcdctl --endpoints={} get data/0", world.members[index].client_url);
     assert_eq!(world.repeat(&get, None).as_deref(), Some("data/0\nxxx\n"));
 }
 

@@ -8,11 +8,8 @@ use super::clients::{Clients, Load};
 use super::page::Step;
 use super::world::{Access, ETCD_3_5, Source, World};
 
-const LOAD: Load = Load {
-    write_pause: std::time::Duration::from_millis(50),
-    leases: 20,
-    ttl_s: 120,
-};
+const LOAD: Load =
+    Load { write_pause: std::time::Duration::from_millis(50), leases: 20, ttl_s: 120 };
 
 const EQUAL: &str = "to switch, run `kill -USR1 ";
 
@@ -33,9 +30,7 @@ impl Process {
     }
 
     fn signal(&self, world: &World, signal: &str) {
-        world
-            .shell(&format!("kill -{signal} {}", self.0))
-            .expect("the mirror runs");
+        world.shell(&format!("kill -{signal} {}", self.0)).expect("the mirror runs");
     }
 }
 
@@ -44,9 +39,7 @@ impl Drop for Process {
         let command = std::fs::read(format!("/proc/{}/cmdline", self.0)).unwrap_or_default();
         if String::from_utf8_lossy(&command).contains("migrate\0mirror") {
             let kill = format!("kill -9 {}", self.0);
-            let _ = std::process::Command::new("sh")
-                .args(["-c", &kill])
-                .status();
+            let _ = std::process::Command::new("sh").args(["-c", &kill]).status();
         }
     }
 }
@@ -69,9 +62,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     let Some(mut world) = World::new(source, access) else {
         return;
     };
-    world
-        .flags
-        .push("--quota-backend-bytes=8000000000".to_owned());
+    world.flags.push("--quota-backend-bytes=8000000000".to_owned());
     let old = world.machine();
     world.start(old, Step::named("start-etcd"));
     if access == Access::Password {
@@ -80,9 +71,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     let old_url = world.members[old].client_url.clone();
     world.dialer.fill(&old_url, keys, value_bytes);
     let etcdctl = |world: &mut World, url: &str, words: &str| {
-        world
-            .repeat(&format!("etcdctl --endpoints={url} {words}"), None)
-            .expect("its output")
+        world.repeat(&format!("etcdctl --endpoints={url} {words}"), None).expect("its output")
     };
 
     let new = world.machine();
@@ -94,10 +83,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     };
     let step = Step::named("mirror")
         .with("--stop-writes", &format!("--stop-writes {flags}"))
-        .with(
-            "/var/lib/quorate",
-            &world.members[new].data_dir.display().to_string(),
-        )
+        .with("/var/lib/quorate", &world.members[new].data_dir.display().to_string())
         .on("node1", &world.members[old])
         .on("node4", &world.members[new]);
     world.spawn(new, step);
@@ -117,10 +103,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     etcdctl(&mut world, &old_url, "put a b");
     etcdctl(&mut world, &old_url, "del --prefix a");
     let compact = |world: &mut World| {
-        let put = pb::PutRequest {
-            key: "compacted".into(),
-            ..Default::default()
-        };
+        let put = pb::PutRequest { key: "compacted".into(), ..Default::default() };
         let put: pb::PutResponse = world.ask(old, "/etcdserverpb.KV/Put", &put);
         let revision = put.header.expect("a header").revision;
         etcdctl(world, &old_url, &format!("compact --physical {revision}"));
@@ -130,9 +113,7 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     mirror.signal(&world, "CONT");
     world.until("equal hashes after the compaction", |world| {
         let log = world.members[new].log_text();
-        (log.matches(EQUAL).count() > before)
-            .then_some(())
-            .ok_or(log)
+        (log.matches(EQUAL).count() > before).then_some(()).ok_or(log)
     });
 
     // A compaction that the mirror follows, and leases with and without keys.
@@ -149,19 +130,12 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     let hash = |world: &mut World, index, revision| {
         let path = "/etcdserverpb.Maintenance/HashKV";
         let hash: pb::HashKvResponse = world.ask(index, path, &pb::HashKvRequest { revision });
-        (
-            hash.hash,
-            hash.compact_revision,
-            hash.header.expect("a header").revision,
-        )
+        (hash.hash, hash.compact_revision, hash.header.expect("a header").revision)
     };
     let gaps = clients.take_gaps();
     let (expected, compacted, revision) = hash(&mut world, old, 0);
     let log = world.members[new].log_text();
-    assert!(
-        log.contains(&format!("switched at revision {revision}, ")),
-        "{log}"
-    );
+    assert!(log.contains(&format!("switched at revision {revision}, ")), "{log}");
     let found = hash(&mut world, new, revision);
     assert_eq!((found.0, found.1), (expected, compacted));
     let ttl = etcdctl(&mut world, &new_url, &format!("lease timetolive {lease}"));
@@ -181,8 +155,6 @@ pub(super) fn run(source: Source, access: Access, keys: usize, value_bytes: usiz
     );
     // The harness captures only the macros for printing.
     if keys * value_bytes > 1_000_000 {
-        std::io::stderr()
-            .write_all(figure.as_bytes())
-            .expect("standard error is open");
+        std::io::stderr().write_all(figure.as_bytes()).expect("standard error is open");
     }
 }

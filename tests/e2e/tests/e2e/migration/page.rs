@@ -23,23 +23,11 @@ impl Step {
         let (block, _) = below.split_once("\n```").expect("the end of the block");
         let (language, text) = block.split_once('\n').expect("a language");
         if language == "sh" {
-            return Step {
-                script: text.to_owned(),
-                output: None,
-            };
+            return Step { script: text.to_owned(), output: None };
         }
-        let script: Vec<&str> = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("$ "))
-            .collect();
-        let output: Vec<&str> = text
-            .lines()
-            .filter(|line| !line.starts_with("$ "))
-            .collect();
-        Step {
-            script: script.join("\n"),
-            output: Some(output.join("\n")),
-        }
+        let script: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
+        let output: Vec<&str> = text.lines().filter(|line| !line.starts_with("$ ")).collect();
+        Step { script: script.join("\n"), output: Some(output.join("\n")) }
     }
 
     /// Replaces a text of the example.
@@ -83,17 +71,12 @@ fn shape(text: &str) -> Vec<&str> {
 #[test]
 fn the_commands_of_the_readme_are_those_of_the_page() {
     let readme = include_str!("../../../../../README.md");
-    let (_, section) = readme
-        .split_once("## Move from etcd\n")
-        .expect("the section");
+    let (_, section) = readme.split_once("## Move from etcd\n").expect("the section");
     let block = section.split("```").nth(1).expect("a block");
     for line in block.lines().skip(1) {
         let command = line.split(" #").next().unwrap_or_default().trim();
         let mut lines = PAGE.lines().map(|line| line.trim_start_matches("$ "));
-        assert!(
-            lines.any(|line| line == command),
-            "the page has no `{command}`"
-        );
+        assert!(lines.any(|line| line == command), "the page has no `{command}`");
     }
 }
 
@@ -112,9 +95,6 @@ fn each_block_of_the_page_is_a_step_of_a_test() {
         let name = pair[0].strip_prefix("<!-- step: ");
         let name = name.and_then(|rest| rest.strip_suffix(" -->"));
         let name = name.unwrap_or_else(|| panic!("the block after {:?} has no name", pair[0]));
-        assert!(
-            tests.contains(&format!("\"{name}\"")),
-            "no test runs {name}"
-        );
+        assert!(tests.contains(&format!("\"{name}\"")), "no test runs {name}");
     }
 }

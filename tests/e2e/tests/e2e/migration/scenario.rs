@@ -23,18 +23,10 @@ const LONG_KEYS_MIN: usize = 1000;
 const SHORT_KEYS: usize = 200;
 
 /// A lease would expire during a move if its renewals were lost.
-const LONG_LOAD: Load = Load {
-    write_pause: Duration::from_millis(30),
-    leases: 100,
-    ttl_s: 20,
-};
+const LONG_LOAD: Load = Load { write_pause: Duration::from_millis(30), leases: 100, ttl_s: 20 };
 
 /// No lease expires because the machine is busy.
-const SHORT_LOAD: Load = Load {
-    write_pause: Duration::from_millis(100),
-    leases: 5,
-    ttl_s: 120,
-};
+const SHORT_LOAD: Load = Load { write_pause: Duration::from_millis(100), leases: 5, ttl_s: 120 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Procedure {
@@ -67,11 +59,7 @@ pub(super) fn run(source: Source, access: Access, procedure: Procedure, form: Fo
     let mut cluster = Move::prepare(world, access, form, megabytes);
     let stages: &[(Kind, usize)] = match (form, procedure) {
         (Form::Short, Procedure::Join) => &[(Kind::Quorate, MEMBERS), (Kind::Etcd, 1)],
-        _ => &[
-            (Kind::Quorate, MEMBERS),
-            (Kind::Etcd, MEMBERS),
-            (Kind::Quorate, MEMBERS),
-        ],
+        _ => &[(Kind::Quorate, MEMBERS), (Kind::Etcd, MEMBERS), (Kind::Quorate, MEMBERS)],
     };
     for &(to, count) in stages {
         cluster.clients.take_gaps();
@@ -108,9 +96,7 @@ pub(super) fn run(source: Source, access: Access, procedure: Procedure, form: Fo
         cluster.clients.check();
     }
     if form == Form::Long {
-        cluster.each_member(MEMBERS, |cluster, name| {
-            cluster.restart(name, "start-final")
-        });
+        cluster.each_member(MEMBERS, |cluster, name| cluster.restart(name, "start-final"));
         cluster.world.await_version("3.7");
         cluster.clients.check();
     }
@@ -134,11 +120,7 @@ impl Move {
         };
         // The logs are so short that each joining member needs a snapshot. With 1 GB, they keep as
         // many entries as by default.
-        let prefix = if world.held == "3.7" {
-            ""
-        } else {
-            "experimental-"
-        };
+        let prefix = if world.held == "3.7" { "" } else { "experimental-" };
         world.flags.extend([
             format!("--snapshot-count={}", keys / 4),
             format!("--{prefix}snapshot-catchup-entries={}", keys / 4),
@@ -153,27 +135,20 @@ impl Move {
         if access == Access::Password {
             world.enable_auth();
         }
-        world
-            .dialer
-            .fill(&world.members[0].client_url, keys, value_bytes);
+        world.dialer.fill(&world.members[0].client_url, keys, value_bytes);
         let clients = Clients::start(&world.dialer, urls(&world), load);
         for step in ["check", "snapshot", "status"] {
             world.run(&Step::named(step).on("node1", &world.members[0]));
         }
-        Move {
-            world,
-            clients,
-            form,
-        }
+        Move { world, clients, form }
     }
 
     /// Takes a step for `count` of the members that exist now, the leader last, and compares the
     /// members after each; in a short form only after the last.
     fn each_member(&mut self, count: usize, mut step: impl FnMut(&mut Move, &str)) {
         let leader = self.world.leader();
-        let mut names: Vec<String> = (self.world.members.iter())
-            .map(|one| one.name.clone())
-            .collect();
+        let mut names: Vec<String> =
+            (self.world.members.iter()).map(|one| one.name.clone()).collect();
         names.rotate_left(leader + 1);
         for (done, name) in (1..=count).zip(names) {
             step(self, &name);
@@ -194,8 +169,7 @@ impl Move {
             Form::Long => drop(self.world.members[index].terminate()),
         }
         self.world.start(index, Step::named(step));
-        self.world
-            .run(&Step::named("health").on("node1", &self.world.members[index]));
+        self.world.run(&Step::named("health").on("node1", &self.world.members[index]));
     }
 
     /// Adds a member that a step of the page starts, promotes it, and removes the old one.
@@ -210,12 +184,8 @@ impl Move {
         for index in 0..MEMBERS {
             world.await_members(index);
         }
-        let hosts = ["node1", "node2", "node3", "node4"]
-            .into_iter()
-            .zip(&world.members);
-        let join = hosts.fold(Step::named(step), |step, (host, member)| {
-            step.on(host, member)
-        });
+        let hosts = ["node1", "node2", "node3", "node4"].into_iter().zip(&world.members);
+        let join = hosts.fold(Step::named(step), |step, (host, member)| step.on(host, member));
         world.start(new, join);
         world.await_log(new, "applied snapshot");
 
@@ -250,19 +220,10 @@ impl Move {
         world.run(&Step::named("check").on("node1", &world.members[0]));
         for name in ["hashes", "members"] {
             let hosts = ["node1", "node2", "node3"].into_iter().zip(&world.members);
-            let step = hosts.fold(Step::named(name), |step, (host, member)| {
-                step.on(host, member)
-            });
+            let step = hosts.fold(Step::named(name), |step, (host, member)| step.on(host, member));
             let output = world.run(&step);
-            let values: BTreeSet<_> = output
-                .lines()
-                .map(|line| line.rsplit(", ").next())
-                .collect();
-            assert_eq!(
-                (output.lines().count(), values.len()),
-                (MEMBERS, 1),
-                "{output}"
-            );
+            let values: BTreeSet<_> = output.lines().map(|line| line.rsplit(", ").next()).collect();
+            assert_eq!((output.lines().count(), values.len()), (MEMBERS, 1), "{output}");
         }
     }
 
@@ -279,21 +240,14 @@ impl Move {
 }
 
 fn urls(world: &World) -> Vec<String> {
-    world
-        .members
-        .iter()
-        .map(|one| one.client_url.clone())
-        .collect()
+    world.members.iter().map(|one| one.client_url.clone()).collect()
 }
 
 /// Prints a line, and appends it to the file of `QUORATE_FIGURES`, which `make more` prints.
 fn figure(line: &str) {
     eprintln!("{line}");
     if let Some(path) = std::env::var_os("QUORATE_FIGURES") {
-        let file = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(path);
+        let file = std::fs::File::options().create(true).append(true).open(path);
         file.and_then(|mut file| writeln!(file, "{line}"))
             .expect("the file of QUORATE_FIGURES is writable");
     }

@@ -31,18 +31,9 @@ pub(super) struct Source {
     tool: &'static str,
 }
 
-pub(super) const ETCD_3_5: Source = Source {
-    version: "3.5",
-    tool: "etcd-3.5.35",
-};
-pub(super) const ETCD_3_6: Source = Source {
-    version: "3.6",
-    tool: "etcd-last-release",
-};
-pub(super) const ETCD_3_7: Source = Source {
-    version: "3.7",
-    tool: "etcd",
-};
+pub(super) const ETCD_3_5: Source = Source { version: "3.5", tool: "etcd-3.5.35" };
+pub(super) const ETCD_3_6: Source = Source { version: "3.6", tool: "etcd-last-release" };
+pub(super) const ETCD_3_7: Source = Source { version: "3.7", tool: "etcd" };
 
 /// How the cluster is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,10 +91,7 @@ impl World {
             held: source.version,
             flags: Vec::new(),
             dialer: Dialer::default(),
-            shell_env: vec![
-                ("PATH".into(), path),
-                ("CURL_HOME".into(), dir.path().into()),
-            ],
+            shell_env: vec![("PATH".into(), path), ("CURL_HOME".into(), dir.path().into())],
             scheme: "http",
             names: 0,
             dir,
@@ -166,10 +154,7 @@ impl World {
     /// Gives the clients that start from now on a token of root.
     pub(super) fn log_in(&mut self) {
         self.dialer.token = None;
-        let request = pb::AuthenticateRequest {
-            name: "root".into(),
-            password: PASSWORD.into(),
-        };
+        let request = pb::AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
         let response: pb::AuthenticateResponse =
             self.ask(0, "/etcdserverpb.Auth/Authenticate", &request);
         self.dialer.token = Some(response.token);
@@ -211,11 +196,7 @@ impl World {
             false => Kind::Quorate,
         };
         member.program = Some("bash".into());
-        let exec = if script.contains("exec ") {
-            ""
-        } else {
-            "exec "
-        };
+        let exec = if script.contains("exec ") { "" } else { "exec " };
         member.flags = vec!["-c".to_owned(), format!("{exec}{script}")];
         member.env.clone_from(&self.shell_env);
         member.env.push(("FLAGS".into(), flags.join(" ").into()));
@@ -251,19 +232,14 @@ impl World {
     fn find_leader(&self) -> Result<usize, String> {
         let leads = |index: &usize| {
             let status = self.status(*index).unwrap_or_default();
-            status
-                .header
-                .is_some_and(|header| header.member_id == status.leader)
+            status.header.is_some_and(|header| header.member_id == status.leader)
         };
         let mut all = 0..self.members.len();
         all.find(leads).ok_or_else(|| "no member leads".to_owned())
     }
 
     fn status(&self, index: usize) -> Result<pb::StatusResponse, String> {
-        let (url, path) = (
-            &self.members[index].client_url,
-            "/etcdserverpb.Maintenance/Status",
-        );
+        let (url, path) = (&self.members[index].client_url, "/etcdserverpb.Maintenance/Status");
         self.dialer.call(url, path, &pb::StatusRequest::default())
     }
 
@@ -276,19 +252,13 @@ impl World {
     /// Waits until a voter lists exactly the members of this world.
     pub(super) fn await_members(&mut self, index: usize) {
         self.until("the expected members", |world| {
-            let (url, path) = (
-                &world.members[index].client_url,
-                "/etcdserverpb.Cluster/MemberList",
-            );
+            let (url, path) =
+                (&world.members[index].client_url, "/etcdserverpb.Cluster/MemberList");
             let list: pb::MemberListResponse =
-                world
-                    .dialer
-                    .call(url, path, &pb::MemberListRequest::default())?;
+                world.dialer.call(url, path, &pb::MemberListRequest::default())?;
             let listed: BTreeSet<_> = list.members.iter().flat_map(|one| &one.peer_urls).collect();
             let expected: BTreeSet<_> = world.members.iter().map(|one| &one.peer_url).collect();
-            (listed == expected)
-                .then_some(())
-                .ok_or(format!("{listed:?}"))
+            (listed == expected).then_some(()).ok_or(format!("{listed:?}"))
         });
     }
 
@@ -324,9 +294,7 @@ impl World {
         let names = format!("\"members\":\"{}\"", names.join(","));
         self.until("the leader's line about the holds", |world| {
             let logs: String = world.members.iter().map(Member::log_text).collect();
-            let mut lines = logs
-                .lines()
-                .filter(|line| line.contains("hold the cluster version"));
+            let mut lines = logs.lines().filter(|line| line.contains("hold the cluster version"));
             let found = lines.any(|line| line.contains(&names));
             found.then_some(()).ok_or(format!("no line has {names}"))
         });
@@ -336,9 +304,7 @@ impl World {
         self.until(&format!("the log line {text:?}"), |world| {
             let member = &world.members[index];
             let found = member.log_text().contains(text);
-            found
-                .then_some(())
-                .ok_or(format!("{} has none", member.name))
+            found.then_some(()).ok_or(format!("{} has none", member.name))
         });
     }
 
@@ -409,11 +375,7 @@ impl World {
         eventually(what, PATIENCE, || {
             for member in &mut self.members {
                 if let Some(status) = member.exited() {
-                    panic!(
-                        "{} exited with {status}:\n{}",
-                        member.name,
-                        member.log_text()
-                    );
+                    panic!("{} exited with {status}:\n{}", member.name, member.log_text());
                 }
             }
             attempt(self)

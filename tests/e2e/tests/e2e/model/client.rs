@@ -32,18 +32,12 @@ pub(crate) struct Client {
 impl Client {
     /// Connects at the first call.
     pub(crate) fn connect(endpoint: &str) -> Client {
-        Client {
-            channel: channel(endpoint),
-            tokens: Vec::new(),
-        }
+        Client { channel: channel(endpoint), tokens: Vec::new() }
     }
 
     /// A client of another member, with the same tokens.
     pub(crate) fn of_member(&self, endpoint: &str) -> Client {
-        Client {
-            channel: channel(endpoint),
-            tokens: self.tokens.clone(),
-        }
+        Client { channel: channel(endpoint), tokens: self.tokens.clone() }
     }
 
     /// Adds `root`, and `user` with these new roles.
@@ -65,9 +59,7 @@ impl Client {
                     user: user.to_owned(),
                     role: (*role).to_owned(),
                 };
-                runtime()
-                    .block_on(auth.user_grant_role(grant))
-                    .expect("both exist");
+                runtime().block_on(auth.user_grant_role(grant)).expect("both exist");
             }
         }
     }
@@ -75,9 +67,7 @@ impl Client {
     /// Enables authentication, and logs both users in.
     pub(crate) fn enable_auth(&mut self) {
         let mut auth = AuthClient::new(self.channel.clone());
-        runtime()
-            .block_on(auth.auth_enable(pb::AuthEnableRequest {}))
-            .expect("root exists");
+        runtime().block_on(auth.auth_enable(pb::AuthEnableRequest {})).expect("root exists");
         for user in USERS {
             let login = auth.authenticate(pb::AuthenticateRequest {
                 name: user.to_owned(),
@@ -97,9 +87,7 @@ impl Client {
         };
         let mut request = tonic::Request::new(message);
         if let Some(token) = token {
-            request
-                .metadata_mut()
-                .insert("token", token.parse().expect("a token is ASCII"));
+            request.metadata_mut().insert("token", token.parse().expect("a token is ASCII"));
         }
         request
     }
@@ -137,21 +125,16 @@ impl Client {
             }
             Request::Compact(revision) => {
                 let physical = true;
-                kv.compact(self.by(caller, pb::CompactionRequest { revision, physical }))
-                    .await?;
+                kv.compact(self.by(caller, pb::CompactionRequest { revision, physical })).await?;
                 Answer::Done
             }
             Request::LeaseGrant(id) => {
                 let ttl = TTL_SECONDS;
-                leases
-                    .lease_grant(self.by(caller, pb::LeaseGrantRequest { id, ttl }))
-                    .await?;
+                leases.lease_grant(self.by(caller, pb::LeaseGrantRequest { id, ttl })).await?;
                 Answer::Done
             }
             Request::LeaseRevoke(id) => {
-                leases
-                    .lease_revoke(self.by(caller, pb::LeaseRevokeRequest { id }))
-                    .await?;
+                leases.lease_revoke(self.by(caller, pb::LeaseRevokeRequest { id })).await?;
                 Answer::Done
             }
             Request::LeaseKeys(id) => {
@@ -179,9 +162,8 @@ impl Client {
             }
             Request::RoleGet(role) => {
                 let role = role.to_owned();
-                let response = auth
-                    .role_get(self.by(caller, pb::AuthRoleGetRequest { role }))
-                    .await?;
+                let response =
+                    auth.role_get(self.by(caller, pb::AuthRoleGetRequest { role })).await?;
                 Answer::of_permissions(&response.into_inner().perm)
             }
         })
@@ -192,15 +174,10 @@ impl Client {
         &self,
         caller: Caller,
         create: pb::WatchCreateRequest,
-    ) -> (
-        UnboundedSender<pb::WatchRequest>,
-        Streaming<pb::WatchResponse>,
-    ) {
+    ) -> (UnboundedSender<pb::WatchRequest>, Streaming<pb::WatchResponse>) {
         let (requests, sent) = mpsc::unbounded_channel();
         let request_union = Some(RequestUnion::CreateRequest(create));
-        requests
-            .send(pb::WatchRequest { request_union })
-            .expect("the receiver exists");
+        requests.send(pb::WatchRequest { request_union }).expect("the receiver exists");
         let mut client = WatchClient::new(self.channel.clone());
         let stream = client.watch(self.by(caller, UnboundedReceiverStream::new(sent)));
         let responses = runtime().block_on(stream).expect("a stream opens");
@@ -224,10 +201,7 @@ async fn merge(
     while let Some(chunk) = chunks.message().await? {
         let chunk = chunk.range_response.unwrap_or_default();
         merged.kvs.extend(chunk.kvs);
-        merged = pb::RangeResponse {
-            kvs: merged.kvs,
-            ..chunk
-        };
+        merged = pb::RangeResponse { kvs: merged.kvs, ..chunk };
     }
     Ok(merged)
 }

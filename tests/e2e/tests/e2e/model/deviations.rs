@@ -54,10 +54,7 @@ impl Deviations {
         if kind == Kind::Etcd {
             listed.extend(ONLY_OF_ETCD);
         }
-        Deviations {
-            listed,
-            seen: BTreeSet::new(),
-        }
+        Deviations { listed, seen: BTreeSet::new() }
     }
 
     /// Whether the program deviates, for a request that meets the case.

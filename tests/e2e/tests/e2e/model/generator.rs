@@ -44,12 +44,7 @@ pub(super) struct Generator {
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Generator {
-        Generator {
-            rng: SeededRng::new(seed),
-            revision: 1,
-            compacted: -1,
-            may_be_empty: true,
-        }
+        Generator { rng: SeededRng::new(seed), revision: 1, compacted: -1, may_be_empty: true }
     }
 
     pub(super) fn step(&mut self, model: &Model) -> (Caller, Step) {
@@ -87,10 +82,7 @@ impl Generator {
             key,
             range_end,
             revision: self.rarely(3, Self::any_revision),
-            limit: *pick(
-                &mut self.rng,
-                &[0, 0, 0, 1, 1, 2, 3, 10, 11, -1, i64::MAX, i64::MIN],
-            ),
+            limit: *pick(&mut self.rng, &[0, 0, 0, 1, 1, 2, 3, 10, 11, -1, i64::MAX, i64::MIN]),
             sort_order: *pick(&mut self.rng, &[0, 0, 1, 2]),
             sort_target: self.rng.below(5) as i32,
             serializable: self.rng.one_in(4),
@@ -134,11 +126,7 @@ impl Generator {
         if !self.rng.one_in(3) {
             range_end = Bytes::new();
         }
-        pb::DeleteRangeRequest {
-            key,
-            range_end,
-            prev_kv: self.rng.one_in(2),
-        }
+        pb::DeleteRangeRequest { key, range_end, prev_kv: self.rng.one_in(2) }
     }
 
     fn txn(&mut self, depth: usize) -> pb::TxnRequest {
@@ -166,15 +154,10 @@ impl Generator {
     /// Nested transactions that put, delete and compare one key, which others rarely do.
     fn siblings(&mut self) -> pb::TxnRequest {
         let put = self.put();
-        let delete = pb::DeleteRangeRequest {
-            key: put.key.clone(),
-            ..pb::DeleteRangeRequest::default()
-        };
-        let compare = pb::Compare {
-            key: put.key.clone(),
-            range_end: Bytes::new(),
-            ..self.compare()
-        };
+        let delete =
+            pb::DeleteRangeRequest { key: put.key.clone(), ..pb::DeleteRangeRequest::default() };
+        let compare =
+            pb::Compare { key: put.key.clone(), range_end: Bytes::new(), ..self.compare() };
         let nested = |compare, request| {
             op(Op::RequestTxn(pb::TxnRequest {
                 compare,
@@ -190,32 +173,17 @@ impl Generator {
         if self.rng.one_in(4) {
             success.reverse();
         }
-        pb::TxnRequest {
-            success,
-            ..pb::TxnRequest::default()
-        }
+        pb::TxnRequest { success, ..pb::TxnRequest::default() }
     }
 
     fn compare(&mut self) -> pb::Compare {
         let (key, range_end) = self.keys(1);
         let (target, operand) = match self.rng.below(5) {
-            0 => (
-                CompareTarget::Version,
-                TargetUnion::Version(self.rng.below(5) as i64 - 1),
-            ),
-            1 => (
-                CompareTarget::Create,
-                TargetUnion::CreateRevision(self.any_revision()),
-            ),
-            2 => (
-                CompareTarget::Mod,
-                TargetUnion::ModRevision(self.any_revision()),
-            ),
+            0 => (CompareTarget::Version, TargetUnion::Version(self.rng.below(5) as i64 - 1)),
+            1 => (CompareTarget::Create, TargetUnion::CreateRevision(self.any_revision())),
+            2 => (CompareTarget::Mod, TargetUnion::ModRevision(self.any_revision())),
             3 => (CompareTarget::Value, TargetUnion::Value(self.value())),
-            _ => (
-                CompareTarget::Lease,
-                TargetUnion::Lease(self.rng.below(3) as i64),
-            ),
+            _ => (CompareTarget::Lease, TargetUnion::Lease(self.rng.below(3) as i64)),
         };
         pb::Compare {
             result: self.rng.below(4) as i32,
@@ -230,11 +198,7 @@ impl Generator {
         let (key, range_end) = self.keys(4);
         pb::WatchCreateRequest {
             // Undocumented: an empty key, which is the lowest one here.
-            key: if key.is_empty() {
-                Bytes::from_static(KEYS[0])
-            } else {
-                key
-            },
+            key: if key.is_empty() { Bytes::from_static(KEYS[0]) } else { key },
             range_end,
             start_revision: self.rarely(2, Self::any_revision),
             filters: (0..2).filter(|_| self.rng.one_in(6)).collect(),
@@ -256,11 +220,7 @@ impl Generator {
                 range_end = self.end_after(&key);
             }
         }
-        let permission = Permission {
-            perm_type: self.rng.below(3) as i32,
-            key,
-            range_end,
-        };
+        let permission = Permission { perm_type: self.rng.below(3) as i32, key, range_end };
         if known.len() >= PERMISSIONS_MAX || self.rng.one_in(8) {
             return Request::Revoke(role, permission);
         }
@@ -315,10 +275,6 @@ impl Generator {
 
     /// Generates a value once in `one_in` calls, and otherwise returns the default.
     fn rarely<T: Default>(&mut self, one_in: u64, generate: impl FnOnce(&mut Self) -> T) -> T {
-        if self.rng.one_in(one_in) {
-            generate(self)
-        } else {
-            T::default()
-        }
+        if self.rng.one_in(one_in) { generate(self) } else { T::default() }
     }
 }

@@ -30,10 +30,7 @@ impl Permissions {
     ) {
         let permissions = self.roles.entry(role).or_default();
         let first_at_key = permissions.iter().position(|known| known.key == new.key);
-        match permissions
-            .iter()
-            .position(|known| has_same_range(known, new))
-        {
+        match permissions.iter().position(|known| has_same_range(known, new)) {
             Some(at)
                 if Some(at) == first_at_key
                     || !deviations.meets(Deviation::GrantAddsPermission) =>
@@ -81,9 +78,8 @@ impl Permissions {
             return Ok(());
         }
         let all = self.roles.values().flatten();
-        let granted: Vec<&Permission> = all
-            .filter(|known| [access, Type::Readwrite].contains(&known.perm_type()))
-            .collect();
+        let granted: Vec<&Permission> =
+            all.filter(|known| [access, Type::Readwrite].contains(&known.perm_type())).collect();
         // The first key without a permission is that of the range, or follows a permission.
         let after = granted.iter().map(|known| match &known.range_end[..] {
             b"" => [&known.key[..], b"\0"].concat(),
@@ -93,9 +89,7 @@ impl Permissions {
             .filter(|candidate| contains(key, end, candidate))
             .chain([key.to_vec()])
             .all(|candidate| {
-                granted
-                    .iter()
-                    .any(|known| contains(&known.key, &known.range_end, &candidate))
+                granted.iter().any(|known| contains(&known.key, &known.range_end, &candidate))
             });
         is_covered.then_some(()).ok_or(Error::PermissionDenied)
     }

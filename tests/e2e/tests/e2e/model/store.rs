@@ -90,9 +90,7 @@ impl Model {
             Request::Delete(delete) => Op::RequestDeleteRange(delete),
             Request::Txn(txn) => Op::RequestTxn(txn),
             _ => {
-                return self
-                    .answer_other(caller, request, seen)
-                    .map_err(|error| vec![error]);
+                return self.answer_other(caller, request, seen).map_err(|error| vec![error]);
             }
         };
         let seen = match seen {
@@ -134,14 +132,11 @@ impl Model {
             }
             Request::LeaseKeys(id) => {
                 self.check_lease(caller, Type::Read, *id)?;
-                return Ok(Answer::Keys(
-                    self.leases.contains(id).then(|| self.keys_of(*id)),
-                ));
+                return Ok(Answer::Keys(self.leases.contains(id).then(|| self.keys_of(*id))));
             }
             Request::Grant(role, permission) => {
                 self.permissions.check_root(caller)?;
-                self.permissions
-                    .grant(role, permission, &mut self.deviations);
+                self.permissions.grant(role, permission, &mut self.deviations);
             }
             Request::Revoke(role, range) => {
                 self.permissions.check_root(caller)?;
@@ -158,23 +153,16 @@ impl Model {
     /// Undocumented: to use a lease is to access all its keys.
     pub(super) fn check_lease(&self, caller: Caller, access: Type, id: i64) -> Result<(), Error> {
         let keys = self.keys_of(id);
-        keys.iter()
-            .try_for_each(|key| self.permissions.check(caller, access, key, b""))
+        keys.iter().try_for_each(|key| self.permissions.check(caller, access, key, b""))
     }
 
     fn keys_of(&self, lease: i64) -> Vec<Bytes> {
-        let attached = self
-            .pairs()
-            .values()
-            .filter(|kv| kv.lease == lease && lease != 0);
+        let attached = self.pairs().values().filter(|kv| kv.lease == lease && lease != 0);
         attached.map(|kv| kv.key.clone()).collect()
     }
 
     pub(super) fn next_revision(&self) -> Revision {
-        Revision {
-            pairs: self.pairs().clone(),
-            events: Vec::new(),
-        }
+        Revision { pairs: self.pairs().clone(), events: Vec::new() }
     }
 
     /// The revision "is incremented each time the key space is modified".
@@ -193,10 +181,8 @@ impl Model {
         if revision <= self.compacted.max(0) {
             return Err(Error::Compacted);
         }
-        let Revision { pairs, events } = self
-            .history
-            .get_mut(revision as usize)
-            .ok_or(Error::FutureRevision)?;
+        let Revision { pairs, events } =
+            self.history.get_mut(revision as usize).ok_or(Error::FutureRevision)?;
         // Only `DeleteAfterSiblingPut` puts a key that its revision does not have.
         events.retain(|event| {
             event.r#type() == EventType::Delete
@@ -217,25 +203,16 @@ impl Model {
             // "If revision is less or equal to zero, the range is over the newest key-value store."
             ..=0 => newest,
             revision if revision < self.compacted => return Err(Error::Compacted),
-            revision => {
-                &self
-                    .history
-                    .get(revision as usize)
-                    .ok_or(Error::FutureRevision)?
-                    .pairs
-            }
+            revision => &self.history.get(revision as usize).ok_or(Error::FutureRevision)?.pairs,
         };
-        let inside = pairs
-            .values()
-            .filter(|kv| contains(&request.key, &request.range_end, &kv.key));
+        let inside =
+            pairs.values().filter(|kv| contains(&request.key, &request.range_end, &kv.key));
         let mut kvs: Vec<KeyValue> = inside.cloned().collect();
         // "It is unaffected by limits and filters."
         let count = kvs.len() as i64;
         kvs.retain(|kv| !request.count_only && passes_filters(request, kv));
         // Undocumented: a negative limit is none, like 0.
-        let limit = usize::try_from(request.limit)
-            .ok()
-            .filter(|limit| *limit > 0);
+        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
         let limit = limit.unwrap_or(usize::MAX);
         let more = kvs.len() > limit;
         if kvs.len() - usize::from(more) > limit
@@ -259,12 +236,7 @@ impl Model {
                 }
             }
         }
-        Ok(pb::RangeResponse {
-            header: None,
-            kvs,
-            more,
-            count,
-        })
+        Ok(pb::RangeResponse { header: None, kvs, more, count })
     }
 }
 
@@ -278,20 +250,12 @@ impl Revision {
     /// deletion".
     pub(super) fn delete(&mut self, key: &Bytes, mod_revision: i64) {
         self.pairs.remove(key);
-        let deleted = KeyValue {
-            key: key.clone(),
-            mod_revision,
-            ..KeyValue::default()
-        };
+        let deleted = KeyValue { key: key.clone(), mod_revision, ..KeyValue::default() };
         self.add_event(EventType::Delete, deleted);
     }
 
     fn add_event(&mut self, kind: EventType, kv: KeyValue) {
-        self.events.push(Event {
-            r#type: kind.into(),
-            kv: Some(kv),
-            prev_kv: None,
-        });
+        self.events.push(Event { r#type: kind.into(), kv: Some(kv), prev_kv: None });
     }
 }
 

@@ -43,12 +43,7 @@ impl Txn<'_> {
         op: &Op,
         seen: Option<&Response>,
     ) -> Result<(Response, Revision), Vec<Error>> {
-        let mut txn = Txn {
-            next: model.next_revision(),
-            model,
-            caller,
-            errors: Vec::new(),
-        };
+        let mut txn = Txn { next: model.next_revision(), model, caller, errors: Vec::new() };
         txn.check(op);
         if let Op::RequestTxn(request) = op {
             txn.check_conflicts(request);
@@ -73,10 +68,7 @@ impl Txn<'_> {
                 }
                 let lease = self.model.check_lease(self.caller, Type::Write, put.lease);
                 self.errors.extend(lease.err());
-                self.reject_if(
-                    put.ignore_value && !put.value.is_empty(),
-                    Error::ValueProvided,
-                );
+                self.reject_if(put.ignore_value && !put.value.is_empty(), Error::ValueProvided);
                 self.reject_if(put.ignore_lease && put.lease != 0, Error::LeaseProvided);
             }
             Op::RequestDeleteRange(delete) => {
@@ -107,10 +99,7 @@ impl Txn<'_> {
         let conflicts = conflicts(request);
         let is_rejected = conflicts.contains(&Conflict::Plain)
             || conflicts.contains(&Conflict::LaterSibling)
-                && !self
-                    .model
-                    .deviations
-                    .meets(Deviation::DeleteAfterSiblingPut);
+                && !self.model.deviations.meets(Deviation::DeleteAfterSiblingPut);
         self.reject_if(is_rejected, Error::DuplicateKey);
     }
 
@@ -157,10 +146,7 @@ impl Txn<'_> {
             kv.lease = put.lease;
         }
         self.next.put(kv);
-        pb::PutResponse {
-            header: None,
-            prev_kv: prior.filter(|_| put.prev_kv),
-        }
+        pb::PutResponse { header: None, prev_kv: prior.filter(|_| put.prev_kv) }
     }
 
     fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
@@ -183,18 +169,11 @@ impl Txn<'_> {
         let mut succeeded = all_hold(&self.next.pairs);
         let old = self.model.pairs().clone();
         if all_hold(&old) != succeeded
-            && self
-                .model
-                .deviations
-                .meets(Deviation::NestedComparisonSeesOldState)
+            && self.model.deviations.meets(Deviation::NestedComparisonSeesOldState)
         {
             succeeded = !succeeded;
         }
-        let branch = if succeeded {
-            &request.success
-        } else {
-            &request.failure
-        };
+        let branch = if succeeded { &request.success } else { &request.failure };
         let mut responses = Vec::new();
         for (position, op) in ops(branch).enumerate() {
             let seen = match seen {
@@ -202,30 +181,21 @@ impl Txn<'_> {
                 _ => None,
             };
             if matches!(op, Op::RequestRange(range) if range.revision < self.model.compacted.min(0))
-                && self
-                    .model
-                    .deviations
-                    .meets(Deviation::NegativeRevisionInTxn)
+                && self.model.deviations.meets(Deviation::NegativeRevisionInTxn)
             {
                 self.errors.push(Error::Compacted);
             }
             let response = Some(self.run(op, seen.and_then(|seen| seen.response.as_ref())));
             responses.push(pb::ResponseOp { response });
         }
-        pb::TxnResponse {
-            header: None,
-            succeeded,
-            responses,
-        }
+        pb::TxnResponse { header: None, succeeded, responses }
     }
 }
 
 /// "Compares the given target to all keys in the range". Undocumented: without a key, no comparison
 /// of the value holds, and all numbers are 0.
 fn holds(compare: &pb::Compare, pairs: &Pairs) -> bool {
-    let inside = pairs
-        .values()
-        .filter(|kv| contains(&compare.key, &compare.range_end, &kv.key));
+    let inside = pairs.values().filter(|kv| contains(&compare.key, &compare.range_end, &kv.key));
     let mut compared: Vec<KeyValue> = inside.cloned().collect();
     let operand = compare.target_union.as_ref().expect("it has an operand");
     if compared.is_empty() {
@@ -294,10 +264,9 @@ fn add_conflicts(putting: &Op, other: &Op, with_delete: Conflict, found: &mut BT
 /// An operation, or those of a transaction on all levels.
 fn leaves(op: &Op) -> Vec<&Op> {
     match op {
-        Op::RequestTxn(txn) => ops(&txn.success)
-            .chain(ops(&txn.failure))
-            .flat_map(leaves)
-            .collect(),
+        Op::RequestTxn(txn) => {
+            ops(&txn.success).chain(ops(&txn.failure)).flat_map(leaves).collect()
+        }
         _ => vec![op],
     }
 }

@@ -46,20 +46,14 @@ impl Watch {
             responses,
             id: 0,
             // "No start_revision is "now"."
-            next: if start == 0 {
-                model.revision() + 1
-            } else {
-                start
-            },
+            next: if start == 0 { model.revision() + 1 } else { start },
             may_be_behind: start != 0 && start <= model.revision(),
             request,
         };
         let created = watch.response();
         let request = &watch.request;
         let permitted =
-            model
-                .permissions
-                .check(caller, Type::Read, &request.key, &request.range_end);
+            model.permissions.check(caller, Type::Read, &request.key, &request.range_end);
         // Undocumented: a negative revision and an empty range are rejected.
         let is_empty = !contains(&request.key, &request.range_end, &request.key);
         let is_rejected = permitted.is_err() || start < 0 || is_empty;
@@ -76,11 +70,7 @@ impl Watch {
         // revision."
         if watch.next < model.compacted {
             let canceled = watch.response();
-            let seen = (
-                canceled.canceled,
-                canceled.compact_revision,
-                canceled.events.len(),
-            );
+            let seen = (canceled.canceled, canceled.compact_revision, canceled.events.len());
             assert_eq!(seen, (true, model.compacted, 0), "{:?}", watch.request);
             return None;
         }
@@ -98,11 +88,7 @@ impl Watch {
             let rest = expected.split_off(response.events.len().min(expected.len()));
             let request = &self.request;
             assert!(!response.canceled, "{request:?}\n{response:?}");
-            assert_eq!(
-                response.events, expected,
-                "compacted to {}: {request:?}",
-                model.compacted
-            );
+            assert_eq!(response.events, expected, "compacted to {}: {request:?}", model.compacted);
             let last = expected.last().map_or(0, mod_revision);
             assert!(revision_of(&response) >= last, "{response:?}");
             // "Updates in the same revision over multiple keys will not be split."
@@ -117,15 +103,9 @@ impl Watch {
         self.receive_events(model);
         let cancel = pb::WatchCancelRequest { watch_id: self.id };
         let request_union = Some(RequestUnion::CancelRequest(cancel));
-        self.requests
-            .send(pb::WatchRequest { request_union })
-            .expect("the stream is open");
+        self.requests.send(pb::WatchRequest { request_union }).expect("the stream is open");
         let last = self.response();
-        assert!(
-            last.canceled && last.events.is_empty(),
-            "{:?}\n{last:?}",
-            self.request
-        );
+        assert!(last.canceled && last.events.is_empty(), "{:?}\n{last:?}", self.request);
     }
 
     fn events_at(&self, model: &Model, revision: i64) -> Vec<Event> {

@@ -37,23 +37,14 @@ fn a_transaction_without_operations_is_linearizable() {
     world.put(put("owner", "new"));
 
     let old = Some(TargetUnion::Value("old".into()));
-    let is_old = || {
-        vec![compare(
-            "owner",
-            CompareResult::Equal,
-            CompareTarget::Value,
-            old.clone(),
-        )]
-    };
+    let is_old = || vec![compare("owner", CompareResult::Equal, CompareTarget::Value, old.clone())];
     let send = |request| {
         let mut kv = KvClient::new(world.follower.channel.clone());
         let request = world.follower.by(Caller::Root, request);
         async move { kv.txn(request).await.map(tonic::Response::into_inner) }
     };
-    let serializable = op(Op::RequestRange(pb::RangeRequest {
-        serializable: true,
-        ..range("owner", "")
-    }));
+    let serializable =
+        op(Op::RequestRange(pb::RangeRequest { serializable: true, ..range("owner", "") }));
     let stale = runtime().block_on(send(txn(is_old(), vec![serializable], vec![])));
     assert!(stale.expect("it needs no quorum").succeeded);
 
@@ -70,9 +61,7 @@ fn a_transaction_without_operations_is_linearizable() {
     }
     world.network.heal();
     let current = eventually("an answer", TIMEOUT, || {
-        runtime()
-            .block_on(send(requests[0].clone()))
-            .map_err(|status| status.to_string())
+        runtime().block_on(send(requests[0].clone())).map_err(|status| status.to_string())
     });
     assert!(!current.succeeded);
 }
@@ -95,24 +84,16 @@ fn a_follower_that_is_behind_renews_a_lease_by_its_old_keys() {
         world.call(&Request::LeaseGrant(id));
         renew(&world.follower, id)?;
         world.cut_off_follower();
-        world.put(pb::PutRequest {
-            lease: id,
-            ..put("secret", "")
-        });
+        world.put(pb::PutRequest { lease: id, ..put("secret", "") });
         let renewed = renew(&world.follower, id);
-        assert_eq!(
-            renew(&world.leader, id),
-            Err(api::Error::PermissionDenied.to_string())
-        );
+        assert_eq!(renew(&world.leader, id), Err(api::Error::PermissionDenied.to_string()));
         renewed
     });
 }
 
 impl World {
     fn start() -> Option<World> {
-        let spec = FLAGS
-            .iter()
-            .fold(Spec::of(Kind::Quorate, 3), |spec, flag| spec.flag(flag));
+        let spec = FLAGS.iter().fold(Spec::of(Kind::Quorate, 3), |spec, flag| spec.flag(flag));
         let Some(mut cluster) = Cluster::prepare(&spec) else {
             report_skipped_test("behind", "etcdctl is missing; run `make tools`");
             return None;
@@ -140,9 +121,7 @@ impl World {
     }
 
     fn call(&self, request: &Request) {
-        self.leader
-            .call(Caller::Root, request)
-            .expect("the leader has a quorum");
+        self.leader.call(Caller::Root, request).expect("the leader has a quorum");
     }
 
     fn put(&self, put: pb::PutRequest) {
@@ -152,29 +131,16 @@ impl World {
     /// Cuts the follower off when it has applied everything.
     fn cut_off_follower(&self) {
         let read = Request::Range(range("any", ""));
-        eventually("a read", TIMEOUT, || {
-            self.follower.call(Caller::Root, &read)
-        });
-        self.network
-            .cut_off(&self.cluster.members[self.follower_index], self.follower_id);
+        eventually("a read", TIMEOUT, || self.follower.call(Caller::Root, &read));
+        self.network.cut_off(&self.cluster.members[self.follower_index], self.follower_id);
     }
 }
 
 /// Renews a lease as `user`.
 fn renew(client: &Client, id: i64) -> Result<(), String> {
     let mut leases = LeaseClient::new(client.channel.clone());
-    let requests = client.by(
-        Caller::User,
-        tokio_stream::once(pb::LeaseKeepAliveRequest { id }),
-    );
-    let renewed = async {
-        leases
-            .lease_keep_alive(requests)
-            .await?
-            .into_inner()
-            .message()
-            .await
-    };
+    let requests = client.by(Caller::User, tokio_stream::once(pb::LeaseKeepAliveRequest { id }));
+    let renewed = async { leases.lease_keep_alive(requests).await?.into_inner().message().await };
     match runtime().block_on(renewed) {
         Ok(Some(response)) if response.ttl > 0 => Ok(()),
         Ok(other) => Err(format!("{other:?}")),

@@ -76,23 +76,14 @@ pub(super) fn methods(targets: &Targets) -> Vec<Method> {
         serializable: true,
         ..Default::default()
     };
-    let put = pb::PutRequest {
-        key: "written".into(),
-        ..Default::default()
-    };
-    let only = |request| {
-        vec![pb::RequestOp {
-            request: Some(request),
-        }]
-    };
+    let put = pb::PutRequest { key: "written".into(), ..Default::default() };
+    let only = |request| vec![pb::RequestOp { request: Some(request) }];
     let watch = |start_revision| {
-        Some(pb::watch_request::RequestUnion::CreateRequest(
-            pb::WatchCreateRequest {
-                key: SECRET.into(),
-                start_revision,
-                ..Default::default()
-            },
-        ))
+        Some(pb::watch_request::RequestUnion::CreateRequest(pb::WatchCreateRequest {
+            key: SECRET.into(),
+            start_revision,
+            ..Default::default()
+        }))
     };
     let urls = || vec![targets.peer_url.clone()];
     let (user, role) = (|| "reader".to_owned(), || "none".to_owned());
@@ -145,14 +136,8 @@ pub(super) fn methods(targets: &Targets) -> Vec<Method> {
         "Lock" => LockRequest { name: SECRET.into(), lease: LEASE + 1 };
         "Unlock" => UnlockRequest { key: "written".into() };
     }
-    let leader = || {
-        Some(LeaderKey {
-            name: SECRET.into(),
-            key: "written".into(),
-            rev: 1,
-            lease: LEASE + 1,
-        })
-    };
+    let leader =
+        || Some(LeaderKey { name: SECRET.into(), key: "written".into(), rev: 1, lease: LEASE + 1 });
     add! { v3electionpb."Election":
         "Campaign" => CampaignRequest { name: SECRET.into(), lease: LEASE + 1 };
         "Proclaim" => ProclaimRequest { leader: leader() };
@@ -214,9 +199,8 @@ impl Client {
                 connector.connect("127.0.0.1", socket).await.ok()?
             }
         };
-        let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream))
-            .await
-            .ok()?;
+        let (sender, connection) =
+            handshake(TokioExecutor::new(), TokioIo::new(stream)).await.ok()?;
         tokio::spawn(connection);
         let metadata = caller.metadata;
         Some(Client { sender, metadata })
@@ -255,9 +239,7 @@ impl Client {
                 }
             }
         }
-        let text = status
-            .get("grpc-message")
-            .and_then(|text| text.to_str().ok());
+        let text = status.get("grpc-message").and_then(|text| text.to_str().ok());
         Some(match of_error(text.unwrap_or_default()) {
             Verdict::Failed if status["grpc-status"] == "14" => Verdict::Unanswered,
             verdict => verdict,

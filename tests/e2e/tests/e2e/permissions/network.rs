@@ -24,10 +24,7 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new() -> Network {
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         Network {
             cut: watch::Sender::new(None),
             runtime: runtime.expect("the runtime can be created"),
@@ -42,14 +39,10 @@ impl Network {
                 *flag = format!("--listen-peer-urls=http://{behind}");
             }
         }
-        let listener = self
-            .runtime
-            .block_on(TcpListener::bind(member.peer_url.replace("http://", "")));
+        let listener =
+            self.runtime.block_on(TcpListener::bind(member.peer_url.replace("http://", "")));
         let listener = listener.expect("the port is free");
-        let (route, cut) = (
-            Arc::new((member.peer_url.clone(), behind)),
-            self.cut.subscribe(),
-        );
+        let (route, cut) = (Arc::new((member.peer_url.clone(), behind)), self.cut.subscribe());
         let proxy = async move {
             while let Ok((socket, _)) = listener.accept().await {
                 let (route, cut) = (route.clone(), cut.clone());

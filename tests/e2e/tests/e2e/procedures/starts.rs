@@ -66,16 +66,11 @@ fn a_missing_database_directory_is_rebuilt_from_a_complete_log() {
     world.agree();
     world.until("a snapshot", |world| {
         let log = world.nodes[1].member.log_text();
-        log.contains("saved snapshot to disk")
-            .then_some(())
-            .ok_or(log)
+        log.contains("saved snapshot to disk").then_some(()).ok_or(log)
     });
     let snap = remove_directory(&mut world);
     let log = world.failure(1);
-    assert!(
-        log.contains("remove this member") && !snap.exists(),
-        "{log}"
-    );
+    assert!(log.contains("remove this member") && !snap.exists(), "{log}");
 }
 
 #[test]
@@ -95,10 +90,7 @@ fn the_last_copy_of_the_data_is_never_to_be_deleted() {
         let flags = ["--force-new-cluster", "--initial-cluster-state=existing"];
         world.start_as(0, Quorate.with(&flags));
         let log = world.failure(0);
-        assert!(
-            log.contains(cause) && log.contains("--skip-hash-check"),
-            "{log}"
-        );
+        assert!(log.contains(cause) && log.contains("--skip-hash-check"), "{log}");
         assert!(!log.contains("delete"), "{log}");
         crate::start::copy_directory(&old, &wal);
     }
@@ -130,10 +122,7 @@ fn a_directory_of_etcd_3_5_keeps_its_storage_version_and_its_v2_keys_are_reporte
         let mut response = String::new();
         let _ = stream.write_all(b"PUT /v2/keys/old?value=1 HTTP/1.0\r\n\r\n");
         let _ = stream.read_to_string(&mut response);
-        response
-            .contains(r#""action":"set""#)
-            .then_some(())
-            .ok_or(response)
+        response.contains(r#""action":"set""#).then_some(()).ok_or(response)
     });
     world.write(4);
     // The first member has the key in its snapshot, the second one in its log.
@@ -143,10 +132,7 @@ fn a_directory_of_etcd_3_5_keeps_its_storage_version_and_its_v2_keys_are_reporte
         assert!(log.contains("the v2 store has keys"), "{log}");
         if index == 0 {
             world.await_version("3.5.0");
-            let status = world.nodes[0]
-                .member
-                .etcdctl()
-                .json(&["endpoint", "status"]);
+            let status = world.nodes[0].member.etcdctl().json(&["endpoint", "status"]);
             assert_eq!(status[0]["Status"]["storageVersion"], "3.5.0");
         }
     }
@@ -175,18 +161,11 @@ fn a_member_proposes_nothing_next_to_etcd_3_4() {
     for flag in members.iter_mut().flat_map(|member| &mut member.flags) {
         *flag = flag.replace(&third.peer_url, &old);
     }
-    let [first, second] = members else {
-        unreachable!("three members")
-    };
+    let [first, second] = members else { unreachable!("three members") };
     let refused = |member: &mut testkit::Member| {
-        eventually("the exit", PATIENCE, || {
-            member.exited().ok_or_else(|| "it runs".to_owned())
-        });
+        eventually("the exit", PATIENCE, || member.exited().ok_or_else(|| "it runs".to_owned()));
         let log = member.log_text();
-        assert!(
-            log.contains("has version 3.4.23") && !log.contains("published local"),
-            "{log}"
-        );
+        assert!(log.contains("has version 3.4.23") && !log.contains("published local"), "{log}");
     };
     // Both start while the old member is down, and one at a time, so that they have no leader.
     for member in [&mut *second, &mut *first] {
@@ -205,8 +184,7 @@ fn a_member_proposes_nothing_next_to_etcd_3_4() {
     let stopped = eventually("an exit", PATIENCE, || {
         let first_stops = first.log_text().contains("the member stops");
         let any = first_stops || second.log_text().contains("the member stops");
-        any.then_some(first_stops)
-            .ok_or_else(|| "both run".to_owned())
+        any.then_some(first_stops).ok_or_else(|| "both run".to_owned())
     });
     let member = if stopped { first } else { second };
     refused(member);

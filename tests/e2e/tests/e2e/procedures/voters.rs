@@ -54,19 +54,11 @@ fn a_stale_conf_state_is_not_used_and_not_sent() {
 }
 
 fn put_into_database(member: &Member, key: &[u8], value: String) {
-    let opened = Backend::open(
-        Arc::new(RealDisk),
-        &member.database(),
-        backend::Options::default(),
-    );
+    let opened = Backend::open(Arc::new(RealDisk), &member.database(), backend::Options::default());
     let (_backend, mut writer, mut committer) = opened.expect("the database of a stopped member");
     writer.put(Bucket::Meta, key, value.into());
     writer.end_local();
-    assert!(
-        committer
-            .commit_all(Duration::from_secs(60))
-            .expect("a commit")
-    );
+    assert!(committer.commit_all(Duration::from_secs(60)).expect("a commit"));
 }
 
 /// Two voters of etcd 3.5.16. Their databases list the second one as a learner, at its first URL.
@@ -109,12 +101,7 @@ fn changes_that_etcd_3_5_16_has_not_stored_are_taken_from_its_snapshot_message()
     world.exchange(0, Etcd3_5_16.with(&flags));
     world.lead(0);
     let first = world.join(0, Quorate.plain());
-    assert!(
-        world.nodes[first]
-            .member
-            .log_text()
-            .contains("applied snapshot")
-    );
+    assert!(world.nodes[first].member.log_text().contains("applied snapshot"));
     world.promote(0, first);
     world.join(0, Quorate.plain());
     world.exchange(first, Quorate.plain());
@@ -130,13 +117,8 @@ fn in_a_cluster_of_version_3_5_one_learner_is_allowed_whatever_the_flag_is() {
     for leader in [0, 1] {
         world.lead(leader);
         world.until("a rejection", |world| {
-            let error = world
-                .request_learner(leader, &new_url())
-                .expect_err("a second learner");
-            error
-                .contains("too many learner")
-                .then_some(())
-                .ok_or(error)
+            let error = world.request_learner(leader, &new_url()).expect_err("a second learner");
+            error.contains("too many learner").then_some(()).ok_or(error)
         });
         world.agree();
     }

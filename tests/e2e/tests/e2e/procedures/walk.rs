@@ -158,10 +158,7 @@ impl Choices {
     fn flags(&mut self, program: Program) -> Run {
         self.log_of_3_5 |= program.minor() == 5;
         self.records_of_3_5_16 |= program == Program::Etcd3_5_16;
-        let mut flags = vec![format!(
-            "--snapshot-count={}",
-            self.one_of(&[4, 15, 10_000])
-        )];
+        let mut flags = vec![format!("--snapshot-count={}", self.one_of(&[4, 15, 10_000]))];
         let catchup = self.one_of(&[2, 5000]);
         if program == Program::Etcd3_5_35 {
             flags.push(format!("--experimental-snapshot-catchup-entries={catchup}"));

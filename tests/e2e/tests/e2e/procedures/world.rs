@@ -139,10 +139,7 @@ impl World {
     fn initial_cluster(&self) -> String {
         let members = self.nodes.iter().map(|node| &node.member);
         let members = members.map(|member| format!("{}={}", member.name, member.peer_url));
-        format!(
-            "--initial-cluster={}",
-            members.collect::<Vec<_>>().join(",")
-        )
+        format!("--initial-cluster={}", members.collect::<Vec<_>>().join(","))
     }
 
     fn set_initial(&mut self, index: usize, state: &str) {
@@ -152,12 +149,7 @@ impl World {
 
     /// Starts the process of a member without waiting for it.
     pub(super) fn spawn(&mut self, index: usize) {
-        let Node {
-            member,
-            run: Run(program, flags),
-            initial,
-            ..
-        } = &mut self.nodes[index];
+        let Node { member, run: Run(program, flags), initial, .. } = &mut self.nodes[index];
         member.program = program.path();
         member.flags = vec![
             format!("--name={}", member.name),
@@ -229,14 +221,9 @@ impl World {
     }
 
     pub(super) fn request_learner(&self, via: usize, url: &str) -> Result<(), String> {
-        let request = pb::MemberAddRequest {
-            peer_urls: vec![url.to_owned()],
-            is_learner: true,
-        };
-        self.call(via, async |channel| {
-            ClusterClient::new(channel).member_add(request).await
-        })
-        .map(drop)
+        let request = pb::MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
+        self.call(via, async |channel| ClusterClient::new(channel).member_add(request).await)
+            .map(drop)
     }
 
     /// Adds a learner and starts it. Returns its index.
@@ -258,9 +245,7 @@ impl World {
         let index = self.add(via, run);
         // A joining etcd member requests the members from any peer.
         for other in 0..index {
-            self.until("the same members", |world| {
-                world.check_members(other, false)
-            });
+            self.until("the same members", |world| world.check_members(other, false));
         }
         self.spawn(index);
         self.agree();
@@ -268,10 +253,7 @@ impl World {
     }
 
     pub(super) fn promote(&mut self, via: usize, index: usize) {
-        let (id, url) = (
-            self.id(via, index),
-            self.nodes[index].member.peer_url.clone(),
-        );
+        let (id, url) = (self.id(via, index), self.nodes[index].member.peer_url.clone());
         self.until("a promotion", |world| {
             if world.listed(via, &url)?["isLearner"] != true {
                 return Ok(());
@@ -286,10 +268,7 @@ impl World {
 
     /// Removes a member through another one, and returns it.
     pub(super) fn remove(&mut self, via: usize, index: usize) -> Node {
-        let (id, url) = (
-            self.id(via, index),
-            self.nodes[index].member.peer_url.clone(),
-        );
+        let (id, url) = (self.id(via, index), self.nodes[index].member.peer_url.clone());
         // It may end at any time from now on.
         let mut node = self.nodes.remove(index);
         let via = via - usize::from(index < via);
@@ -313,10 +292,7 @@ impl World {
             if world.listed(via, &url).is_ok() {
                 return Ok(());
             }
-            let request = pb::MemberUpdateRequest {
-                id,
-                peer_urls: vec![url.clone()],
-            };
+            let request = pb::MemberUpdateRequest { id, peer_urls: vec![url.clone()] };
             let update = async |channel| ClusterClient::new(channel).member_update(request).await;
             world.call(via, update).map(drop)
         });
@@ -328,10 +304,7 @@ impl World {
     /// member. The first `kept` members keep their names and URLs.
     pub(super) fn restore(&mut self, from: usize, runs: &[Run], kept: usize, token: &str) {
         let file = self.dir.path().join("snapshot.db").display().to_string();
-        self.nodes[from]
-            .member
-            .etcdctl()
-            .ok(&["snapshot", "save", &file]);
+        self.nodes[from].member.etcdctl().ok(&["snapshot", "save", &file]);
         for node in &mut self.nodes {
             node.member.kill();
             std::fs::remove_dir_all(&node.member.data_dir).expect("the test's own directory");
@@ -403,10 +376,7 @@ impl World {
         &self,
         action: pb::downgrade_request::DowngradeAction,
     ) -> Result<(), String> {
-        let request = pb::DowngradeRequest {
-            action: action.into(),
-            version: "3.6".to_owned(),
-        };
+        let request = pb::DowngradeRequest { action: action.into(), version: "3.6".to_owned() };
         self.call(self.voters()[0], async |channel| {
             MaintenanceClient::new(channel).downgrade(request).await
         })
@@ -417,14 +387,7 @@ impl World {
     pub(super) fn await_version(&mut self, expected: &str) {
         for index in 0..self.nodes.len() {
             let has_storage = self.nodes[index].run.0.minor() > 5;
-            for field in [
-                "etcdcluster",
-                if has_storage {
-                    "storage"
-                } else {
-                    "etcdcluster"
-                },
-            ] {
+            for field in ["etcdcluster", if has_storage { "storage" } else { "etcdcluster" }] {
                 self.until(&format!("{field} {expected}"), |world| {
                     let version = world.version(index, field);
                     (version == expected).then_some(()).ok_or(version)
@@ -458,12 +421,8 @@ impl World {
         let mut hashes = BTreeSet::new();
         for index in 0..self.nodes.len() {
             let name = self.nodes[index].member.name.clone();
-            self.until(&format!("the members of {name}"), |world| {
-                world.check_members(index, true)
-            });
-            self.until(&format!("the keys of {name}"), |world| {
-                world.check_keys(index)
-            });
+            self.until(&format!("the members of {name}"), |world| world.check_members(index, true));
+            self.until(&format!("the keys of {name}"), |world| world.check_keys(index));
             if !self.nodes[index].is_learner {
                 hashes.insert(self.until(&format!("the hash of {name}"), |world| {
                     let request = pb::HashKvRequest { revision };
@@ -483,11 +442,7 @@ impl World {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let found = list.as_array().into_iter().flatten().map(|member| {
             let name = names.then(|| text(&member["name"]));
-            (
-                text(&member["peerURLs"][0]),
-                member["isLearner"] == true,
-                name,
-            )
+            (text(&member["peerURLs"][0]), member["isLearner"] == true, name)
         });
         let expected = self.nodes.iter().map(|node| {
             let name = names.then(|| node.member.name.clone());
@@ -496,9 +451,7 @@ impl World {
         let (mut found, mut expected): (Vec<_>, Vec<_>) = (found.collect(), expected.collect());
         found.sort();
         expected.sort();
-        (found == expected)
-            .then_some(())
-            .ok_or(format!("{found:?}, expected {expected:?}"))
+        (found == expected).then_some(()).ok_or(format!("{found:?}, expected {expected:?}"))
     }
 
     /// A voter reads through raft, and so proves that its leader counts it.
@@ -510,14 +463,9 @@ impl World {
             serializable: self.nodes[index].is_learner,
             ..pb::RangeRequest::default()
         };
-        let count = self
-            .call(index, async |channel| {
-                KvClient::new(channel).range(request).await
-            })?
-            .count;
-        (count == self.keys)
-            .then_some(())
-            .ok_or(format!("{count} keys of {}", self.keys))
+        let count =
+            self.call(index, async |channel| KvClient::new(channel).range(request).await)?.count;
+        (count == self.keys).then_some(()).ok_or(format!("{count} keys of {}", self.keys))
     }
 
     /// Pauses half of the voters, rounded up and counted from the voter `first`, and checks that the
@@ -547,11 +495,8 @@ impl World {
                 let mut attempts = tokio::time::interval(MINORITY_TIME / 10);
                 loop {
                     attempts.tick().await;
-                    let put = async {
-                        KvClient::new(connect(&url).await?)
-                            .put(put("minority"))
-                            .await
-                    };
+                    let put =
+                        async { KvClient::new(connect(&url).await?).put(put("minority")).await };
                     if let Ok(Ok(_)) = tokio::time::timeout(MINORITY_TIME / 5, put).await {
                         return name;
                     }
@@ -562,10 +507,7 @@ impl World {
         let first = self
             .runtime
             .block_on(async { tokio::time::timeout(MINORITY_TIME, writes.join_next()).await });
-        assert!(
-            first.is_err(),
-            "a minority has acknowledged a write: {first:?}"
-        );
+        assert!(first.is_err(), "a minority has acknowledged a write: {first:?}");
     }
 
     /// Waits until a member has exited with an error, and returns its log.
@@ -601,9 +543,8 @@ impl World {
     }
 
     fn put(&self, via: usize, key: &str) -> Result<i64, String> {
-        let response = self.call(via, async |channel| {
-            KvClient::new(channel).put(put(key)).await
-        })?;
+        let response =
+            self.call(via, async |channel| KvClient::new(channel).put(put(key)).await)?;
         Ok(response.header.unwrap_or_default().revision)
     }
 
@@ -648,10 +589,7 @@ pub(super) fn new_url() -> String {
 }
 
 fn put(key: &str) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_owned().into(),
-        ..pb::PutRequest::default()
-    }
+    pb::PutRequest { key: key.to_owned().into(), ..pb::PutRequest::default() }
 }
 
 async fn connect(url: &str) -> Result<Channel, tonic::Status> {
@@ -692,10 +630,7 @@ pub(super) fn pause(member: &Member) {
     signal(member, "-STOP");
     let threads = format!("/proc/{}/task", member.pid().expect("the process runs"));
     eventually("a pause", PATIENCE, || {
-        for thread in std::fs::read_dir(&threads)
-            .expect("a child process")
-            .flatten()
-        {
+        for thread in std::fs::read_dir(&threads).expect("a child process").flatten() {
             let status = std::fs::read_to_string(thread.path().join("status"));
             if status.is_ok_and(|status| !status.contains("State:\tT")) {
                 return Err("a thread runs".to_owned());

@@ -51,9 +51,7 @@ fn compare(cluster: &mut Cluster) {
             let found = facts(member);
             assert_eq!(found.0.as_array().map(Vec::len), Some(1), "{kind:?}");
             let keys =
-                member
-                    .etcdctl()
-                    .ok(&["get", "", "--prefix", "--count-only", "-w", "fields"]);
+                member.etcdctl().ok(&["get", "", "--prefix", "--count-only", "-w", "fields"]);
             assert!(keys.contains("\"Count\" : 30"), "{kind:?}: {keys}");
             member.terminate();
             found
@@ -62,18 +60,12 @@ fn compare(cluster: &mut Cluster) {
     assert_eq!(results[0], results[1], "etcd, then quorate");
 
     // Each program continues with the result of the other, without the flag.
-    member
-        .flags
-        .retain(|flag| !flag.starts_with("--force-new-cluster"));
+    member.flags.retain(|flag| !flag.starts_with("--force-new-cluster"));
     for (created_by, continued_by) in [(Kind::Etcd, Kind::Quorate), (Kind::Quorate, Kind::Etcd)] {
         move_to(member, &dir.join(format!("{created_by:?}")));
         member.kind = continued_by;
         member.start();
-        assert_eq!(
-            facts(member),
-            results[0],
-            "{continued_by:?} on the disk of {created_by:?}"
-        );
+        assert_eq!(facts(member), results[0], "{continued_by:?} on the disk of {created_by:?}");
         member.etcdctl().ok(&["put", "after", "v"]);
         member.terminate();
     }
@@ -95,11 +87,7 @@ fn force_new_cluster_works_on_the_disk_of_a_learner() {
     eventually("the learner's data", Duration::from_secs(20), || {
         let output = own.run(&["get", "k", "--consistency=s", "--print-value-only"]);
         let value = String::from_utf8_lossy(&output.stdout).into_owned();
-        if value.trim() == "v" {
-            Ok(())
-        } else {
-            Err(value)
-        }
+        if value.trim() == "v" { Ok(()) } else { Err(value) }
     });
     cluster.members[0].kill();
     let learner = &mut cluster.members[1];

@@ -50,14 +50,8 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
     assert!(text.contains("Nothing was changed."), "{text}");
     let (member, cluster_id) = ids(&text);
     for (member, cluster_id) in [(member.as_str(), "1"), ("1", &cluster_id)] {
-        let wrong = recover(&[
-            "--data-dir",
-            &dir,
-            "--member-id",
-            member,
-            "--cluster-id",
-            cluster_id,
-        ]);
+        let wrong =
+            recover(&["--data-dir", &dir, "--member-id", member, "--cluster-id", cluster_id]);
         assert!(!wrong.status.success());
         let text = stderr(&wrong);
         assert!(text.contains("found: member"), "{text}");
@@ -77,11 +71,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
     ];
     let done = recover(&arguments);
     assert!(done.status.success(), "{}", stderr(&done));
-    assert!(
-        stdout(&done).contains("is the only member of cluster"),
-        "{}",
-        stdout(&done)
-    );
+    assert!(stdout(&done).contains("is the only member of cluster"), "{}", stdout(&done));
     assert_eq!(listing(&copy), before, "the copy is the disk as it was");
 
     // No client may write once the member runs again.
@@ -111,12 +101,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
         let place = cluster.add_member(Kind::Quorate, &[]);
         let url = place.peer_url.clone();
         let etcdctl = cluster.members[survivor].etcdctl();
-        let name = cluster
-            .members
-            .last()
-            .expect("the member was added")
-            .name
-            .clone();
+        let name = cluster.members.last().expect("the member was added").name.clone();
         eventually("a member added", Duration::from_secs(20), || {
             let added = etcdctl.run(&["member", "add", &name, &format!("--peer-urls={url}")]);
             if added.status.success() {
@@ -143,9 +128,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
         member.etcdctl().ok(&["get", "k"]);
         assert_holds(&read(member, revision).1, &written);
     }
-    cluster.members[survivor]
-        .etcdctl()
-        .ok(&["put", "after", "v"]);
+    cluster.members[survivor].etcdctl().ok(&["put", "after", "v"]);
 }
 
 /// Two of three disks are a quorum, so nothing has to be lost. With one disk, the one with the
@@ -159,15 +142,12 @@ fn recovery_is_rejected_if_it_would_lose_more_than_necessary() {
     let (short, lost) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.members[short].terminate();
     for key in 0..5 {
-        cluster.members[leader]
-            .etcdctl()
-            .ok(&["put", &format!("k{key}"), "v"]);
+        cluster.members[leader].etcdctl().ok(&["put", &format!("k{key}"), "v"]);
     }
     cluster.members[lost].kill();
     cluster.members[leader].kill();
-    let dirs: Vec<String> = [short, leader]
-        .map(|index| cluster.members[index].data_dir.display().to_string())
-        .into();
+    let dirs: Vec<String> =
+        [short, leader].map(|index| cluster.members[index].data_dir.display().to_string()).into();
     let shown = recover(&["--data-dir", &dirs[0], "--data-dir", &dirs[1]]);
     let text = stdout(&shown);
     let (best, cluster_id) = ids(&text);
@@ -176,13 +156,7 @@ fn recovery_is_rejected_if_it_would_lose_more_than_necessary() {
     let (short, _) = ids(&of_short);
     assert_ne!(best, short, "the longest log is proposed");
     let run = |member: &str, more: &[&str]| {
-        let mut arguments = vec![
-            "--data-dir",
-            &dirs[0],
-            "--data-dir",
-            &dirs[1],
-            "--member-id",
-        ];
+        let mut arguments = vec!["--data-dir", &dirs[0], "--data-dir", &dirs[1], "--member-id"];
         arguments.extend([member, "--cluster-id", &cluster_id]);
         arguments.extend(more);
         let member = member.to_owned();
@@ -190,10 +164,7 @@ fn recovery_is_rejected_if_it_would_lose_more_than_necessary() {
         (member, output.status.success(), stderr(&output))
     };
     let (_, ok, text) = run(&best, &[]);
-    assert!(
-        !ok && text.contains("the quorum is not lost: the disks of 2 of 3"),
-        "{text}"
-    );
+    assert!(!ok && text.contains("the quorum is not lost: the disks of 2 of 3"), "{text}");
     let (_, ok, text) = run(&short, &[]);
     assert!(!ok && text.contains("entries that member"), "{text}");
     let (_, ok, text) = run(&short, &["--accept-loss"]);
@@ -212,11 +183,7 @@ fn ids(text: &str) -> (String, String) {
 /// All files with their checksums.
 fn listing(dir: &str) -> String {
     let output = std::process::Command::new("sh")
-        .args([
-            "-c",
-            "cd \"$0\" && find . -type f | sort | xargs sha256sum",
-            dir,
-        ])
+        .args(["-c", "cd \"$0\" && find . -type f | sort | xargs sha256sum", dir])
         .output()
         .expect("sh starts");
     stdout(&output)
@@ -226,9 +193,7 @@ fn listing(dir: &str) -> String {
 /// one. Also returns the latest revision.
 fn read(member: &Member, revision: i64) -> (i64, Acknowledged) {
     let at = format!("--rev={revision}");
-    let json = member
-        .etcdctl()
-        .json(&["get", "k", "--prefix", "--consistency=s", &at]);
+    let json = member.etcdctl().json(&["get", "k", "--prefix", "--consistency=s", &at]);
     let latest = json["header"]["revision"].as_i64().expect("a revision");
     let kvs = json["kvs"].as_array().expect("keys").iter().map(|kv| {
         let bytes = |name: &str| decode(kv[name].as_str().unwrap_or_default());

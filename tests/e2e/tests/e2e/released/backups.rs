@@ -18,10 +18,7 @@ fn the_backups_of_every_release_are_restored_and_expire() {
     if tool("etcdctl").is_none() {
         return report_skipped_test("released backups", "etcdctl is missing; run `make tools`");
     }
-    for release in Release::ALL
-        .into_iter()
-        .filter(|one| *one != Release::FIRST)
-    {
+    for release in Release::ALL.into_iter().filter(|one| *one != Release::FIRST) {
         if release.is_recorded_now() {
             record(release);
         }
@@ -29,11 +26,7 @@ fn the_backups_of_every_release_are_restored_and_expire() {
         release.unpack(FIXTURE, dir.path());
         for name in STORES {
             let program = testkit::quorate().with_file_name("quorate-backup");
-            let store = Store {
-                program,
-                dir: dir.path(),
-                name,
-            };
+            let store = Store { program, dir: dir.path(), name };
             let points = description[name].as_array().unwrap();
             for point in points {
                 store.assert_restores(point);
@@ -42,14 +35,8 @@ fn the_backups_of_every_release_are_restored_and_expire() {
             run(store.command("delete").arg("--name=first"));
             assert!((2..before).contains(&store.files("revisions")), "{name}");
             store.assert_restores(points.last().unwrap());
-            run(store
-                .command("delete")
-                .args(["--name=second", "--abandoned"]));
-            assert_eq!(
-                [store.files("snapshots"), store.files("revisions")],
-                [0, 0],
-                "{name}"
-            );
+            run(store.command("delete").args(["--name=second", "--abandoned"]));
+            assert_eq!([store.files("snapshots"), store.files("revisions")], [0, 0], "{name}");
         }
     }
 }
@@ -63,15 +50,9 @@ struct Store<'a> {
 impl Store<'_> {
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(&self.program);
-        command
-            .env_clear()
-            .arg(name)
-            .arg("--store")
-            .arg(self.dir.join(self.name));
+        command.env_clear().arg(name).arg("--store").arg(self.dir.join(self.name));
         if self.name == "encrypted" {
-            command
-                .arg("--encryption-key-file")
-                .arg(self.dir.join("key"));
+            command.arg("--encryption-key-file").arg(self.dir.join("key"));
         }
         command.args((name != "restore").then_some("--directory=d"));
         command
@@ -85,24 +66,15 @@ impl Store<'_> {
     fn assert_restores(&self, point: &Value) {
         let dir = tempfile::tempdir().unwrap();
         let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", ports::free()));
-        let mut member = Member::new(
-            Kind::Quorate,
-            "new",
-            client.clone(),
-            peer.clone(),
-            dir.path(),
-        );
+        let mut member =
+            Member::new(Kind::Quorate, "new", client.clone(), peer.clone(), dir.path());
         member.flags = vec![
             "--name=new".to_owned(),
             format!("--data-dir={}", member.data_dir.display()),
             format!("--initial-advertise-peer-urls={peer}"),
             "--initial-cluster-token=new".to_owned(),
         ];
-        let flags = point["flags"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter_map(Value::as_str);
+        let flags = point["flags"].as_array().unwrap().iter().filter_map(Value::as_str);
         run(self.command("restore").args(&member.flags).args(flags));
         member.flags.extend([
             format!("--initial-cluster=new={peer}"),
@@ -114,12 +86,7 @@ impl Store<'_> {
         let etcdctl = member.etcdctl();
         let found = keys(&etcdctl, 0);
         assert_eq!(found, point["keys"], "{}", point["flags"]);
-        for lease in found
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter_map(|key| key["lease"].as_i64())
-        {
+        for lease in found.as_array().unwrap().iter().filter_map(|key| key["lease"].as_i64()) {
             let text = etcdctl.ok(&["lease", "timetolive", &format!("{lease:x}")]);
             assert!(text.contains("TTL(86400s)"), "{text}");
         }
@@ -129,11 +96,7 @@ impl Store<'_> {
 #[track_caller]
 fn run(command: &mut Command) -> String {
     let output = command.output().expect("quorate-backup is built");
-    assert!(
-        output.status.success(),
-        "{command:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -144,14 +107,7 @@ fn record(release: Release) {
     for name in STORES {
         fs::create_dir(dir.path().join(name)).unwrap();
         let program = release.program("quorate-backup");
-        description[name] = record_store(
-            release,
-            &Store {
-                program,
-                dir: dir.path(),
-                name,
-            },
-        );
+        description[name] = record_store(release, &Store { program, dir: dir.path(), name });
     }
     release.record(FIXTURE, dir.path(), &description);
 }
@@ -161,31 +117,20 @@ fn record_store(release: Release, store: &Store) -> Value {
     let mut cluster = Cluster::prepare(&Spec::of(Kind::Quorate, 1)).unwrap();
     cluster.members[0].launcher = release.launcher();
     cluster.start_all();
-    let (etcdctl, endpoints) = (
-        cluster.etcdctl(),
-        format!("--endpoints={}", cluster.members[0].client_url),
-    );
-    let mut archiver = store
-        .command("archive")
-        .args([&endpoints, "--interval-ms=100"])
-        .spawn()
-        .unwrap();
+    let (etcdctl, endpoints) =
+        (cluster.etcdctl(), format!("--endpoints={}", cluster.members[0].client_url));
+    let mut archiver =
+        store.command("archive").args([&endpoints, "--interval-ms=100"]).spawn().unwrap();
     let until_archived = |revision: i64| {
         eventually("the archive", Duration::from_secs(60), || {
             let head = fs::read(store.dir.join(store.name).join("d/revisions/head.json"));
             let head: Value = serde_json::from_slice(&head.unwrap_or_default()).unwrap_or_default();
-            if head["revision"] == revision {
-                Ok(head)
-            } else {
-                Err(head.to_string())
-            }
+            if head["revision"] == revision { Ok(head) } else { Err(head.to_string()) }
         })
     };
     let save = |name: &str| -> Value {
-        serde_json::from_str(&run(store
-            .command("save")
-            .args([&endpoints, "--name", name])))
-        .unwrap()
+        serde_json::from_str(&run(store.command("save").args([&endpoints, "--name", name])))
+            .unwrap()
     };
     until_archived(1);
     until_archived(write_history(&etcdctl, "a"));
@@ -200,18 +145,12 @@ fn record_store(release: Release, store: &Store) -> Value {
     let point = |snapshot: &Value, target: Option<String>, revision: i64| {
         let flag =
             |name: &str, field: &str| format!("--{name}={}", snapshot[field].as_str().unwrap());
-        let flags = [flag("snapshot", "key"), flag("sha256", "sha256")]
-            .into_iter()
-            .chain(target);
+        let flags = [flag("snapshot", "key"), flag("sha256", "sha256")].into_iter().chain(target);
         json!({"flags": flags.collect::<Value>(), "keys": keys(&etcdctl, revision)})
     };
     json!([
         point(&first, None, first["revision"].as_i64().unwrap()),
-        point(
-            &first,
-            Some(format!("--revision={}", middle - 4)),
-            middle - 4
-        ),
+        point(&first, Some(format!("--revision={}", middle - 4)), middle - 4),
         point(&first, Some(format!("--time={time}")), middle),
         point(&second, Some("--latest".to_owned()), 0),
     ])

@@ -61,9 +61,7 @@ fn member(number: usize, size: usize, dir: &Path) -> Member {
     let (name, peer) = (format!("m{number}"), peer_url(number));
     let client = format!("http://127.0.0.1:{}", ports::free());
     let mut member = Member::new(Kind::Quorate, &name, client.clone(), peer.clone(), dir);
-    let initial: Vec<String> = (0..size)
-        .map(|one| format!("m{one}={}", peer_url(one)))
-        .collect();
+    let initial: Vec<String> = (0..size).map(|one| format!("m{one}={}", peer_url(one))).collect();
     member.flags = vec![
         format!("--name={name}"),
         format!("--data-dir={}", member.data_dir.display()),
@@ -72,10 +70,7 @@ fn member(number: usize, size: usize, dir: &Path) -> Member {
         format!("--listen-peer-urls={peer}"),
         format!("--initial-advertise-peer-urls={peer}"),
         format!("--initial-cluster={}", initial.join(",")),
-        format!(
-            "--initial-cluster-state={}",
-            if number < 2 { "new" } else { "existing" }
-        ),
+        format!("--initial-cluster-state={}", if number < 2 { "new" } else { "existing" }),
         "--snapshot-count=25".to_owned(),
         "--snapshot-catchup-entries=5".to_owned(),
     ];
@@ -96,11 +91,8 @@ fn content(etcdctl: &Etcdctl, release: Release, compacted: i64) -> Value {
     let members = list["members"].as_array().unwrap().iter();
     let members =
         members.map(|one| json!([one["ID"], one["name"], one["peerURLs"], one["isLearner"]]));
-    let mut leases: Vec<String> = etcdctl
-        .ok(&["lease", "list"])
-        .lines()
-        .map(str::to_owned)
-        .collect();
+    let mut leases: Vec<String> =
+        etcdctl.ok(&["lease", "list"]).lines().map(str::to_owned).collect();
     leases.sort();
     let hash = &etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
     let users = (release != Release::FIRST).then(|| {
@@ -137,11 +129,7 @@ fn record(release: Release) {
         eventually(&words.join(" "), TIMEOUT, || {
             let output = first.run(words);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            if output.status.success() {
-                Ok(text)
-            } else {
-                Err(format!("{output:?}"))
-            }
+            if output.status.success() { Ok(text) } else { Err(format!("{output:?}")) }
         })
     };
     let add = |number: usize| {

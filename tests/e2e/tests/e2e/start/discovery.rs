@@ -52,9 +52,7 @@ impl Service {
 /// Removes the flags that name the members.
 fn forget_members(cluster: &mut Cluster) {
     for member in &mut cluster.members {
-        member
-            .flags
-            .retain(|flag| !flag.starts_with("--initial-cluster"));
+        member.flags.retain(|flag| !flag.starts_with("--initial-cluster"));
     }
 }
 
@@ -71,9 +69,7 @@ fn check_cluster(cluster: &Cluster) {
     for (index, member) in cluster.members.iter().enumerate() {
         member.etcdctl().ok(&["put", &format!("k{index}"), "v"]);
     }
-    let keys = cluster
-        .etcdctl()
-        .ok(&["get", "k", "--prefix", "--keys-only"]);
+    let keys = cluster.etcdctl().ok(&["get", "k", "--prefix", "--keys-only"]);
     assert_eq!(keys.split_whitespace().count(), cluster.members.len());
 }
 
@@ -86,10 +82,7 @@ fn members_find_each_other_through_the_discovery_service() {
         let Some(mut service) = Service::start(service) else {
             return report_skipped_test("discovery", MISSING);
         };
-        let spec = Spec {
-            kinds: members.to_vec(),
-            flags: Vec::new(),
-        };
+        let spec = Spec { kinds: members.to_vec(), flags: Vec::new() };
         let Some(mut cluster) = Cluster::prepare(&spec) else {
             return report_skipped_test("discovery", MISSING);
         };
@@ -237,13 +230,8 @@ fn members_find_each_other_through_srv_records() {
     let mut zone = Zone::default();
     for member in &cluster.members {
         let host = format!("{}.cluster.test", member.name);
-        zone = zone
-            .srv(
-                "_etcd-server._tcp.cluster.test",
-                &host,
-                port(&member.peer_url),
-            )
-            .host(&host);
+        zone =
+            zone.srv("_etcd-server._tcp.cluster.test", &host, port(&member.peer_url)).host(&host);
     }
     zone.truncates = true;
     let Some(launcher) = zone.serve(cluster.dir()) else {
@@ -289,22 +277,14 @@ fn registrations(outputs: &mut Outputs, dir: &Path) {
     let lease = service.etcdctl.json(&["lease", "grant", "600"]);
     let lease = format!("{:x}", lease["ID"].as_u64().expect("the ID of a lease"));
     let key = "/_etcd/registry/expired/_config/size";
-    service
-        .etcdctl
-        .ok(&["put", key, "1", &format!("--lease={lease}")]);
+    service.etcdctl.ok(&["put", key, "1", &format!("--lease={lease}")]);
     service.etcdctl.ok(&["lease", "revoke", &lease]);
     outputs.insert("an unknown or expired token", attempt("expired").run());
 
     service.put("deleted", "members/1", "b=http://127.0.0.1:1");
-    outputs.insert(
-        "the size of the cluster is missing",
-        attempt("deleted").run(),
-    );
+    outputs.insert("the size of the cluster is missing", attempt("deleted").run());
     size("bad", "three");
-    outputs.insert(
-        "the size of the cluster is not a number",
-        attempt("bad").run(),
-    );
+    outputs.insert("the size of the cluster is not a number", attempt("bad").run());
     size("full", "1");
     service.put("full", "members/1", "b=http://127.0.0.1:1");
     outputs.insert("the cluster is full", attempt("full").run());
@@ -315,10 +295,8 @@ fn registrations(outputs: &mut Outputs, dir: &Path) {
     size("url", "2");
     service.put("url", "members/1", &format!("b={}", url.peer));
     outputs.insert("two members register one URL in different lists", url.run());
-    outputs.insert(
-        "a discovery service, and the state is `existing`",
-        attempt("t").existing().run(),
-    );
+    outputs
+        .insert("a discovery service, and the state is `existing`", attempt("t").existing().run());
 
     // Another member registers with the same URL while this one waits.
     size("replaced", "2");
@@ -328,11 +306,7 @@ fn registrations(outputs: &mut Outputs, dir: &Path) {
         let key = eventually("a registration", Duration::from_secs(20), || {
             let list = ["get", "--prefix", "--keys-only", prefix];
             let key = service.etcdctl.ok(&list).trim().to_owned();
-            if key.is_empty() {
-                Err("none".to_owned())
-            } else {
-                Ok(key)
-            }
+            if key.is_empty() { Err("none".to_owned()) } else { Ok(key) }
         });
         service.etcdctl.ok(&["put", &key, "b=http://127.0.0.1:1"]);
         waiting.join().expect("the attempt ends")
@@ -370,11 +344,7 @@ fn unreachable(outputs: &mut Outputs) {
 fn wait_for_log(member: &Member, text: &str) -> Vec<String> {
     eventually(text, Duration::from_secs(20), || {
         let log = member.log_text();
-        if log.contains(text) {
-            Ok(lines(&log))
-        } else {
-            Err(log)
-        }
+        if log.contains(text) { Ok(lines(&log)) } else { Err(log) }
     })
 }
 
@@ -398,11 +368,7 @@ fn login(outputs: &mut Outputs, dir: &Path) {
     let login = ["--discovery-user=root", "--discovery-password=secret"];
     member.flags.extend(login.map(str::to_owned));
     member.start();
-    assert!(
-        !member.log_text().contains("secret"),
-        "{}",
-        member.log_text()
-    );
+    assert!(!member.log_text().contains("secret"), "{}", member.log_text());
 }
 
 /// SRV records with which a member cannot start.

@@ -43,10 +43,7 @@ impl Zone {
     /// Adds a name of the address 127.0.0.1.
     pub(crate) fn pointer(mut self, host: &str) -> Zone {
         let name = "1.0.0.127.in-addr.arpa".to_owned();
-        self.records
-            .entry((name, PTR))
-            .or_default()
-            .push(encode(host));
+        self.records.entry((name, PTR)).or_default().push(encode(host));
         self
     }
 
@@ -106,10 +103,7 @@ impl Zone {
         let kind = u16::from_be_bytes([query[at + 1], query[at + 2]]);
         let name = labels.join(".");
         let exists = self.records.keys().any(|(known, _)| *known == name);
-        let records = self
-            .records
-            .get(&(name, kind))
-            .map_or(&[][..], Vec::as_slice);
+        let records = self.records.get(&(name, kind)).map_or(&[][..], Vec::as_slice);
         let truncates = truncates && kind == SRV;
         let records = if truncates { &[][..] } else { records };
 

@@ -45,11 +45,7 @@ fn respond(stream: TcpStream, responses: &[(&str, String)]) -> std::io::Result<(
     }
     let found = responses.iter().find(|(path, _)| first.contains(path));
     let body = found.map_or("", |(_, body)| body);
-    let status = if found.is_some() {
-        "200 OK"
-    } else {
-        "404 Not Found"
-    };
+    let status = if found.is_some() { "200 OK" } else { "404 Not Found" };
     let mut stream = reader.into_inner();
     write!(
         stream,

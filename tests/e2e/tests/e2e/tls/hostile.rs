@@ -146,11 +146,7 @@ fn ten_thousand_half_handshakes_on_each_port_disturb_nobody() {
             }
         });
         assert!(files <= OPEN_FILES_MAX, "{files} files are open");
-        floods.map(|flood| {
-            flood
-                .join()
-                .expect("every connection is accepted and closed")
-        })
+        floods.map(|flood| flood.join().expect("every connection is accepted and closed"))
     });
     assert_eq!(pki.etcdctl(follower).ok(&["get", "k"]), "k\nv\n");
     for connections in &held {
@@ -177,10 +173,7 @@ fn ten_thousand_half_handshakes_on_each_port_disturb_nobody() {
         });
         let all = aborted.iter().sum::<usize>();
         assert_eq!(all, HALF_HANDSHAKES, "{port}: {aborted:?}");
-        assert!(
-            aborted.iter().all(|count| *count > 0),
-            "{port}: {aborted:?}"
-        );
+        assert!(aborted.iter().all(|count| *count > 0), "{port}: {aborted:?}");
     }
 }
 
@@ -211,21 +204,9 @@ fn each_port_answers_a_client_with_the_wrong_protocol() {
     let (plain, tls) = (&plain.members[0], &tls.members[0]);
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n";
     for (url, bytes, reason) in [
-        (
-            &plain.client_url,
-            HALF_HELLO,
-            "an HTTPS request to an HTTP server",
-        ),
-        (
-            &plain.peer_url,
-            HALF_HELLO,
-            "an HTTPS request to an HTTP server",
-        ),
-        (
-            &tls.client_url,
-            request,
-            "an HTTP request to an HTTPS server",
-        ),
+        (&plain.client_url, HALF_HELLO, "an HTTPS request to an HTTP server"),
+        (&plain.peer_url, HALF_HELLO, "an HTTPS request to an HTTP server"),
+        (&tls.client_url, request, "an HTTP request to an HTTPS server"),
         (&tls.peer_url, request, "an HTTP request to an HTTPS server"),
     ] {
         let answer = answer(url, bytes);
@@ -250,12 +231,7 @@ fn outlive(kind: Kind) {
     let pki = Pki::new();
     let issue = |valid_for| {
         for file in ["member", "client"] {
-            pki.ca.issue(&Request {
-                file,
-                common_name: file,
-                valid_for,
-                ..Request::default()
-            });
+            pki.ca.issue(&Request { file, common_name: file, valid_for, ..Request::default() });
         }
     };
     let Some(mut cluster) = Cluster::prepare(&Spec::of(kind, 2)) else {
@@ -294,17 +270,13 @@ fn outlive(kind: Kind) {
         }
     });
     let etcdctl = pki.etcdctl(member);
-    eventually(
-        "the end of the certificates",
-        Duration::from_secs(20),
-        || {
-            let output = etcdctl.run(&["--command-timeout=1s", "get", "k"]);
-            match output.status.success() {
-                true => Err("a new connection is accepted".to_owned()),
-                false => Ok(()),
-            }
-        },
-    );
+    eventually("the end of the certificates", Duration::from_secs(20), || {
+        let output = etcdctl.run(&["--command-timeout=1s", "get", "k"]);
+        match output.status.success() {
+            true => Err("a new connection is accepted".to_owned()),
+            false => Ok(()),
+        }
+    });
     // Both members are needed for a write.
     let writer = Etcdctl::new(std::slice::from_ref(&plain)).expect("it was found before");
     writer.ok(&["put", "k", "v"]);

@@ -11,10 +11,7 @@ use super::{MISSING, Pki, put};
 /// Sends one HTTP request with a client certificate, and returns the beginning of the response.
 fn send(pki: &Pki, files: &Files, address: &str, request: &[u8]) -> String {
     let settings = tls::Settings {
-        certificate: Some(tls::KeyPairFiles {
-            cert: files.cert.clone(),
-            key: files.key.clone(),
-        }),
+        certificate: Some(tls::KeyPairFiles { cert: files.cert.clone(), key: files.key.clone() }),
         trusted_ca_file: Some(pki.ca.cert.clone()),
         ..tls::Settings::default()
     };
@@ -35,19 +32,13 @@ fn send(pki: &Pki, files: &Files, address: &str, request: &[u8]) -> String {
 
 #[test]
 fn the_certificate_of_one_member_does_not_allow_the_id_of_another() {
-    let spec = Spec {
-        kinds: vec![Kind::Quorate, Kind::Quorate, Kind::Etcd],
-        flags: Vec::new(),
-    };
+    let spec = Spec { kinds: vec![Kind::Quorate, Kind::Quorate, Kind::Etcd], flags: Vec::new() };
     let Some(mut cluster) = Cluster::prepare(&spec) else {
         return report_skipped_test("tls_senders", MISSING);
     };
     let pki = Pki::new();
     let (mut certificates, mut addresses) = (Vec::new(), Vec::new());
-    for (index, host) in ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
-        .into_iter()
-        .enumerate()
-    {
+    for (index, host) in ["127.0.0.11", "127.0.0.12", "127.0.0.13"].into_iter().enumerate() {
         let old = cluster.members[index].peer_url.clone();
         let address = old.replace("http://127.0.0.1", host);
         for flag in cluster.members.iter_mut().flat_map(|one| &mut one.flags) {
@@ -89,10 +80,7 @@ fn the_certificate_of_one_member_does_not_allow_the_id_of_another() {
         send(&pki, &certificates[1], &addresses[0], &bytes)
     };
     let message = |kind: MessageType, from: u64| {
-        let snapshot = Snapshot {
-            metadata: Some(Default::default()),
-            ..Snapshot::default()
-        };
+        let snapshot = Snapshot { metadata: Some(Default::default()), ..Snapshot::default() };
         let message = Message {
             msg_type: kind.into(),
             from,

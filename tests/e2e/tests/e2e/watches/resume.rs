@@ -29,18 +29,11 @@ fn transaction(number: u64) -> pb::TxnRequest {
             ..Default::default()
         }));
     } else {
-        requests.push(Request::RequestPut(pb::PutRequest {
-            key: "kd".into(),
-            ..Default::default()
-        }));
+        requests
+            .push(Request::RequestPut(pb::PutRequest { key: "kd".into(), ..Default::default() }));
     }
-    let operation = |request| pb::RequestOp {
-        request: Some(request),
-    };
-    pb::TxnRequest {
-        success: requests.into_iter().map(operation).collect(),
-        ..Default::default()
-    }
+    let operation = |request| pb::RequestOp { request: Some(request) };
+    pb::TxnRequest { success: requests.into_iter().map(operation).collect(), ..Default::default() }
 }
 
 /// Runs these transactions concurrently, and returns their events as their responses imply them.
@@ -118,11 +111,7 @@ fn a_client_that_resumes_after_the_header_sees_every_event_once() {
             start_revision: 2,
             ..Default::default()
         };
-        let with_priors = pb::WatchCreateRequest {
-            prev_kv: true,
-            fragment: true,
-            ..all.clone()
-        };
+        let with_priors = pb::WatchCreateRequest { prev_kv: true, fragment: true, ..all.clone() };
         let no_deletions = pb::WatchCreateRequest {
             filters: vec![pb::watch_create_request::FilterType::Nodelete.into()],
             ..all.clone()
@@ -160,11 +149,8 @@ fn a_progress_request_is_answered_after_the_catch_up() {
             };
             kv.put(put).await.expect("the put succeeds");
         }
-        let create = pb::WatchCreateRequest {
-            key: "k".into(),
-            start_revision: 1,
-            ..Default::default()
-        };
+        let create =
+            pb::WatchCreateRequest { key: "k".into(), start_revision: 1, ..Default::default() };
         let mut watch = Watch::create(&endpoint, create).await;
         let request_union = Some(RequestUnion::ProgressRequest(Default::default()));
         let sent = watch.requests.send(pb::WatchRequest { request_union });
@@ -189,20 +175,15 @@ fn a_stalled_observer_gets_each_value_with_its_own_revision() {
     let endpoint = cluster.members[0].endpoint();
     runtime().block_on(async {
         let mut election = ElectionClient::new(channel(&endpoint));
-        let campaign = CampaignRequest {
-            name: "e".into(),
-            ..Default::default()
-        };
+        let campaign = CampaignRequest { name: "e".into(), ..Default::default() };
         let won = election.campaign(campaign).await.expect("it is elected");
         let leader = won.into_inner().leader;
         let mut observer = ElectionClient::new(channel(&endpoint));
         let observed = observer.observe(LeaderRequest { name: "e".into() }).await;
         let mut observed = observed.expect("the stream opens").into_inner();
         for _ in 0..60 {
-            let proclaim = ProclaimRequest {
-                leader: leader.clone(),
-                value: vec![7; 200_000].into(),
-            };
+            let proclaim =
+                ProclaimRequest { leader: leader.clone(), value: vec![7; 200_000].into() };
             election.proclaim(proclaim).await.expect("it leads");
         }
         for revision in 2..=62 {

@@ -30,10 +30,7 @@ fn measure(name: &str, megabytes: f64, command: &mut Command) -> u64 {
         if let Some(status) = process.0.try_wait().expect("the process exists") {
             assert!(status.success(), "{command:?}");
             let speed = megabytes / start.elapsed().as_secs_f64();
-            eprintln!(
-                "{name}: {speed:.0} MB/s, {cpu:.1} s of CPU, {} MiB",
-                peak >> 10
-            );
+            eprintln!("{name}: {speed:.0} MB/s, {cpu:.1} s of CPU, {} MiB", peak >> 10);
             return peak;
         }
         std::thread::sleep(SAMPLE_INTERVAL);
@@ -60,12 +57,7 @@ fn with_puts<T>(name: &str, tool: &Tool, work: impl FnOnce() -> T) -> T {
     let mut latencies = writer.join().expect("the writes succeed");
     latencies.sort();
     let at = |percent: usize| latencies[latencies.len() * percent / 100];
-    eprintln!(
-        "{} puts {name}: p50 {:.1?}, p99 {:.1?}",
-        latencies.len(),
-        at(50),
-        at(99)
-    );
+    eprintln!("{} puts {name}: p50 {:.1?}, p99 {:.1?}", latencies.len(), at(50), at(99));
     result
 }
 
@@ -81,21 +73,13 @@ fn a_large_database_is_saved_and_restored_in_little_memory() {
     let status = tool.cluster.etcdctl().json(&["endpoint", "status"]);
     let size = status[0]["Status"]["dbSize"].as_f64().unwrap() / 1e6;
     eprintln!("database: {size:.0} MB");
-    with_puts("alone", &tool, || {
-        std::thread::sleep(SAMPLE_INTERVAL * samples)
-    });
+    with_puts("alone", &tool, || std::thread::sleep(SAMPLE_INTERVAL * samples));
 
     let dir = tempfile::tempdir().unwrap();
     let etcd = |name: &str, verb: &str| {
         let mut command = Command::new(program(name));
-        command
-            .current_dir(&dir)
-            .env("ETCDCTL_ENDPOINTS", tool.cluster.members[0].endpoint());
-        measure(
-            &format!("{name} snapshot {verb}"),
-            size,
-            command.args(["snapshot", verb, "db"]),
-        );
+        command.current_dir(&dir).env("ETCDCTL_ENDPOINTS", tool.cluster.members[0].endpoint());
+        measure(&format!("{name} snapshot {verb}"), size, command.args(["snapshot", verb, "db"]));
     };
     with_puts("during etcdctl", &tool, || etcd("etcdctl", "save"));
     etcd("etcdutl", "restore");
@@ -114,11 +98,7 @@ fn a_large_database_is_saved_and_restored_in_little_memory() {
     eprintln!("longest lag of the archive: {lag} ms");
     assert!(lag <= 10_000);
     let saving = with_puts("during the backup", &tool, || {
-        measure(
-            "quorate-backup save",
-            size,
-            tool.command("save").arg("--name=one"),
-        )
+        measure("quorate-backup save", size, tool.command("save").arg("--name=one"))
     });
     tool.until_archived();
     let manifest = tool.save("one").unwrap();

@@ -50,10 +50,7 @@ impl Tool {
         let source = workspace().join("tests/kubetest/testdata").join(fixture);
         replace(&self.s3.file("d"), &source);
         let mut files = self.s3.files("snapshots/");
-        files.retain(|file| {
-            file.extension()
-                .is_some_and(|extension| extension == "json")
-        });
+        files.retain(|file| file.extension().is_some_and(|extension| extension == "json"));
         files.iter().map(|file| read(file)).collect()
     }
 }
@@ -62,9 +59,7 @@ fn replace(directory: &Path, by: &Path) {
     if directory.exists() {
         fs::remove_dir_all(directory).expect("the test directory is writable");
     }
-    run(Command::new("cp")
-        .args(["-R", "--sparse=always"])
-        .args([by, directory]));
+    run(Command::new("cp").args(["-R", "--sparse=always"]).args([by, directory]));
 }
 
 fn read(file: &Path) -> Value {
@@ -160,19 +155,13 @@ fn a_restore_does_not_mix_histories_in_one_directory() {
     tool.cluster.etcdctl().ok(&["compact", "3"]);
     let _archiver = tool.archiver();
     tool.until_archived();
-    tool.assert_rejected(
-        &manifest,
-        &["--latest"],
-        "revision 3 of the archive does not continue",
-    );
+    tool.assert_rejected(&manifest, &["--latest"], "revision 3 of the archive does not continue");
     assert_eq!(tool.restored_revision(&manifest, "--revision=2"), Ok(2));
 }
 
 #[test]
 fn after_random_rollbacks_a_restore_gives_only_states_that_existed() {
-    let seeds = std::env::var("QUORATE_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok());
+    let seeds = std::env::var("QUORATE_SEEDS").ok().and_then(|text| text.parse().ok());
     for seed in (Rng::seed()..).take(seeds.unwrap_or(if whole() { 10 } else { 1 })) {
         let Some(mut tool) = Tool::start("after_random_rollbacks", Kind::Quorate) else {
             return;
@@ -192,12 +181,7 @@ fn after_random_rollbacks_a_restore_gives_only_states_that_existed() {
                 0 => tool.copy_volume(),
                 1 | 2 => snapshots.push(tool.save(&step.to_string()).unwrap()),
                 3 => archiver = archiver.is_none().then(|| tool.archiver()),
-                4 => {
-                    _ = tool
-                        .cluster
-                        .etcdctl()
-                        .ok(&["compact", &revision.to_string()])
-                }
+                4 => _ = tool.cluster.etcdctl().ok(&["compact", &revision.to_string()]),
                 _ => archiver.iter().for_each(|_| _ = tool.until_archived()),
             }
         }
@@ -211,9 +195,7 @@ fn after_random_rollbacks_a_restore_gives_only_states_that_existed() {
         assert_eq!(keys_of(&tool, &last, "--latest"), tool.keys());
         for manifest in &snapshots {
             let later = manifest["revision"].as_u64().unwrap() + 1 + rng.below(4);
-            let flag = rng
-                .pick(&["--latest".to_owned(), format!("--revision={later}")])
-                .clone();
+            let flag = rng.pick(&["--latest".to_owned(), format!("--revision={later}")]).clone();
             let (mut member, mut restore) = tool.prepare(manifest);
             if outcome(restore.arg(&flag)).is_ok() {
                 member.start();
@@ -238,20 +220,12 @@ fn two_histories_of_format_1_are_not_mixed() {
     assert_eq!(restored.all().count(), 4);
     let lease = restored.all().next().unwrap().lease;
     assert_eq!(restored.granted_ttl(lease), 900);
-    tool.assert_rejected(
-        new,
-        &["--revision=6"],
-        "revision 5 of the archive does not continue",
-    );
+    tool.assert_rejected(new, &["--revision=6"], "revision 5 of the archive does not continue");
     // Without the revisions that the snapshot has too, only a version shows it.
     for file in &tool.s3.files("revisions/0")[..4] {
         fs::remove_file(file).unwrap();
     }
-    tool.assert_rejected(
-        new,
-        &["--revision=8"],
-        "revision 7 of the archive does not continue",
-    );
+    tool.assert_rejected(new, &["--revision=8"], "revision 7 of the archive does not continue");
 }
 
 #[test]
@@ -306,14 +280,9 @@ fn a_lease_keeps_its_ttl_if_an_event_is_archived_after_its_end() {
     let Some(tool) = Tool::start("a_lease_keeps_its_ttl", Kind::Quorate) else {
         return;
     };
-    let revoke = |id: i64| {
-        tool.cluster
-            .etcdctl()
-            .ok(&["lease", "revoke", &format!("{id:x}")])
-    };
+    let revoke = |id: i64| tool.cluster.etcdctl().ok(&["lease", "revoke", &format!("{id:x}")]);
     let write = |round: &str, ids: std::ops::Range<i64>| {
-        tool.data
-            .write(ids.map(|id| put(&format!("{round}{id}"), "", id)))
+        tool.data.write(ids.map(|id| put(&format!("{round}{id}"), "", id)))
     };
     let archiver = tool.archiver();
     tool.until_archived();
@@ -361,11 +330,7 @@ fn a_late_head_does_not_move_the_end_of_the_archive_back() {
 
     // The segments alone suffice for the next archiver.
     fs::remove_file(
-        tool.s3
-            .files("revisions/head.")
-            .into_iter()
-            .find(|copy| *copy != file)
-            .unwrap(),
+        tool.s3.files("revisions/head.").into_iter().find(|copy| *copy != file).unwrap(),
     )
     .unwrap();
     tool.cluster.etcdctl().ok(&["compact", "3"]);
@@ -392,19 +357,14 @@ fn an_encrypted_archive_cannot_be_shortened_unnoticed() {
     let head_file = tool.s3.file("d/revisions/head.json");
     let manifest_file = tool.s3.files("snapshots/").pop().unwrap();
     let earlier = json!({"time": "2020-01-01T00:00:00Z"});
-    for (file, original, change) in [
-        (&head_file, head, shortened),
-        (&manifest_file, read(&manifest_file), earlier),
-    ] {
+    for (file, original, change) in
+        [(&head_file, head, shortened), (&manifest_file, read(&manifest_file), earlier)]
+    {
         for removed in ["", "mac", "keyID"] {
             let mut changed = crate::crds::with(original.clone(), &change);
             changed.as_object_mut().unwrap().remove(removed);
             fs::write(file, changed.to_string()).unwrap();
-            tool.assert_rejected(
-                &manifest,
-                &["--latest"],
-                "changed without the encryption key",
-            );
+            tool.assert_rejected(&manifest, &["--latest"], "changed without the encryption key");
         }
         fs::write(file, original.to_string()).unwrap();
     }
@@ -427,23 +387,11 @@ fn a_point_outside_the_archive_is_explained_with_the_range() {
     tool.until_archived();
     drop(archiver);
     for (flag, cause) in [
-        (
-            "--time=2000-01-01T00:00:00Z".to_owned(),
-            "before the first backup",
-        ),
+        ("--time=2000-01-01T00:00:00Z".to_owned(), "before the first backup"),
         ("--revision=1".to_owned(), "before the first backup"),
-        (
-            format!("--time={between}"),
-            "before this snapshot; use an older backup",
-        ),
-        (
-            "--revision=2".to_owned(),
-            "before this snapshot; use an older backup",
-        ),
-        (
-            format!("--time={}", Timestamp::now()),
-            "error: the archive ends at 2",
-        ),
+        (format!("--time={between}"), "before this snapshot; use an older backup"),
+        ("--revision=2".to_owned(), "before this snapshot; use an older backup"),
+        (format!("--time={}", Timestamp::now()), "error: the archive ends at 2"),
         ("--time=2100-01-01T00:00:00Z".to_owned(), "is in the future"),
         ("--revision=5".to_owned(), "the archive ends at revision 4"),
     ] {
@@ -451,10 +399,7 @@ fn a_point_outside_the_archive_is_explained_with_the_range() {
         assert_contains(&error, cause);
         assert_contains(
             &error,
-            &format!(
-                "the revisions 3 to 4, from {} until 2",
-                text(&second["time"])
-            ),
+            &format!("the revisions 3 to 4, from {} until 2", text(&second["time"])),
         );
     }
 }
@@ -464,15 +409,12 @@ fn the_archiver_reads_large_values_after_small_ones_from_a_member_with_little_me
     let Some(mut tool) = Tool::start("large_values_after_small_ones", Kind::Quorate) else {
         return;
     };
-    tool.data
-        .write((0..120).map(|number| put(&format!("a{number}"), "", 0)));
+    tool.data.write((0..120).map(|number| put(&format!("a{number}"), "", 0)));
     for number in 0..12 {
         tool.data.put(&format!("b{number}"), &"x".repeat(1 << 20));
     }
     // A response may have an eighth of it.
-    tool.cluster.members[0]
-        .env
-        .push(("GOMEMLIMIT".to_owned(), "64MiB".into()));
+    tool.cluster.members[0].env.push(("GOMEMLIMIT".to_owned(), "64MiB".into()));
     tool.with_volume(|_| {});
     let _archiver = tool.archiver();
     assert_eq!(tool.until_archived()["revision"], 14);

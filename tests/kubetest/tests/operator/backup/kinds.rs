@@ -39,22 +39,12 @@ impl Scene {
         let (world, s3) = (world(word)?, S3::start(word, scheme)?);
         let cluster = Cluster::planned(world, word);
         let restricted = "pod-security.kubernetes.io/enforce=restricted";
-        cluster.kubectl(&[
-            "label",
-            "--overwrite",
-            "namespace",
-            &cluster.ns.name,
-            restricted,
-        ]);
+        cluster.kubectl(&["label", "--overwrite", "namespace", &cluster.ns.name, restricted]);
         let [id, key] = CREDENTIALS.map(|(name, value)| format!("--from-literal={name}={value}"));
         let authority = format!("--from-file=ca.crt={}", s3.authority.cert());
         cluster.kubectl(&["create", "secret", "generic", "s3", &id, &key, &authority]);
         let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-        Some(Self {
-            operator,
-            cluster,
-            s3,
-        })
+        Some(Self { operator, cluster, s3 })
     }
 
     /// Starts the cluster `q` with one member.
@@ -69,10 +59,7 @@ impl Scene {
         until_contains("True", || {
             condition(&json!({"status": self.status(CLUSTER, name)}), "Ready").to_owned()
         });
-        Data::of(&format!(
-            "{}:2379",
-            self.cluster.address(&format!("{name}-0"))
-        ))
+        Data::of(&format!("{}:2379", self.cluster.address(&format!("{name}-0"))))
     }
 
     fn try_apply(&self, kind: &str, name: &str, change: &Value) -> Result<String, String> {
@@ -91,18 +78,12 @@ impl Scene {
 
     #[track_caller]
     fn apply(&self, kind: &str, name: &str, change: Value) {
-        self.try_apply(kind, name, &change)
-            .expect("the object is valid");
+        self.try_apply(kind, name, &change).expect("the object is valid");
     }
 
     fn status(&self, kind: &str, name: &str) -> Value {
-        let mut all = self
-            .cluster
-            .list(&format!("{}s", kind.to_lowercase()))
-            .into_iter();
-        all.find(|one| one["metadata"]["name"] == name)
-            .unwrap_or_default()["status"]
-            .clone()
+        let mut all = self.cluster.list(&format!("{}s", kind.to_lowercase())).into_iter();
+        all.find(|one| one["metadata"]["name"] == name).unwrap_or_default()["status"].clone()
     }
 
     /// Waits until the status, as JSON, contains a text.
@@ -111,11 +92,7 @@ impl Scene {
     }
 
     fn until_gone(&self, kind: &str, name: &str) {
-        until_contains("false", || {
-            names(&self.cluster.list(kind))
-                .iter()
-                .any(|one| one == name)
-        });
+        until_contains("false", || names(&self.cluster.list(kind)).iter().any(|one| one == name));
     }
 
     fn until_warning(&self, kind: &str, reason: &str) {
@@ -158,9 +135,7 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
     let etcdctl = |scene: &Scene, member: &str| {
         let secret = manifests::operator_secret_name(&scene.cluster.name);
         let dir = scene.s3.dir().join(&secret);
-        let secret = scene
-            .cluster
-            .kubectl(&["get", "secret", &secret, "--output=json"]);
+        let secret = scene.cluster.kubectl(&["get", "secret", &secret, "--output=json"]);
         crate::fake_kubelet::write_secret(&dir, &serde_json::from_str(&secret).unwrap());
         let file = |name: &str| dir.join(name).display().to_string();
         let etcdctl =
@@ -183,25 +158,13 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
     old.ok(&["put", "a", "saved"]);
     old.ok(&["user", "add", "alice:password"]);
 
-    scene.apply(
-        BACKUP,
-        "one",
-        json!({"store": {"s3": {"caSecretName": "s3"}}}),
-    );
+    scene.apply(BACKUP, "one", json!({"store": {"s3": {"caSecretName": "s3"}}}));
     let status = scene.until(BACKUP, "one", "BackupCompleted");
     let snapshot = &status["snapshot"];
-    assert_eq!(
-        snapshot["uri"],
-        format!("s3://{BUCKET}/{}", text(&snapshot["key"]))
-    );
+    assert_eq!(snapshot["uri"], format!("s3://{BUCKET}/{}", text(&snapshot["key"])));
     assert_eq!(
         snapshot["sizeBytes"],
-        scene
-            .s3
-            .file(text(&snapshot["key"]))
-            .metadata()
-            .unwrap()
-            .len()
+        scene.s3.file(text(&snapshot["key"])).metadata().unwrap().len()
     );
     assert_eq!(status["source"]["clusterID"], old_id);
     assert_eq!(snapshot["verification"], "HashKV");
@@ -212,10 +175,7 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
     assert_eq!(refused["clusterID"], Value::Null);
 
     scene.cluster.name = "new".to_owned();
-    assert_ne!(
-        scene.cluster.until_ready(3, 3 * STEP)["status"]["clusterID"],
-        old_id
-    );
+    assert_ne!(scene.cluster.until_ready(3, 3 * STEP)["status"]["clusterID"], old_id);
     let new = etcdctl(&scene, "new-2");
     assert_contains(&new.ok(&["get", "a"]), "saved");
     let users = new.ok(&["user", "list"]);
@@ -224,9 +184,7 @@ fn a_cluster_with_tls_and_auth_is_restored_with_three_members() {
     let reported = &scene.status(CLUSTER, "new")["auth"]["restoredUsers"];
     assert_eq!(*reported, json!(["alice"]));
     scene.until_warning(CLUSTER, "UsersRestored");
-    let first = scene
-        .cluster
-        .kubectl(&["get", "pod", "new-0", "--output=json"]);
+    let first = scene.cluster.kubectl(&["get", "pod", "new-0", "--output=json"]);
     assert!(!first.contains("AWS_"), "{first}");
     scene.cluster.patch(&restore_from(Value::Null));
     scene.operator.assert_permissions_suffice();
@@ -238,50 +196,28 @@ fn a_slow_backup_survives_the_loss_of_its_pod_and_of_its_cluster() {
         return;
     };
     scene.apply(BACKUP, "early", json!({"timeout": "1s"}));
-    scene.until(
-        BACKUP,
-        "early",
-        "timeout of 1s: there is no QuorateCluster q",
-    );
+    scene.until(BACKUP, "early", "timeout of 1s: there is no QuorateCluster q");
     scene.until_warning(BACKUP, "BackupFailed");
     scene.start().fill(3);
     scene.s3.inject(Fault::Stall);
     scene.apply(BACKUP, "slow", json!({"deletionPolicy": "Delete"}));
-    scene.apply(
-        BACKUP,
-        "stuck",
-        json!({"store": {"encryptionSecretName": "absent"}}),
-    );
+    scene.apply(BACKUP, "stuck", json!({"store": {"encryptionSecretName": "absent"}}));
     scene.until(BACKUP, "slow", "uploading the snapshot: 100%");
     scene.until(BACKUP, "stuck", "absent");
     scene.cluster.kubectl(&["delete", "pod", "slow-save"]);
-    let log = || {
-        scene
-            .cluster
-            .world()
-            .kubelet
-            .log(&scene.cluster.ns.name, "slow-save")
-    };
+    let log = || scene.cluster.world().kubelet.log(&scene.cluster.ns.name, "slow-save");
     until_contains("2", || log().matches("uploading").count());
     // The status of the Pod may lag behind its log, and only a running Pod outlives its cluster.
     let running = "--for=jsonpath={.status.phase}=Running";
-    scene
-        .cluster
-        .kubectl(&["wait", running, "--timeout=60s", "pod/slow-save"]);
+    scene.cluster.kubectl(&["wait", running, "--timeout=60s", "pod/slow-save"]);
 
     scene.cluster.kubectl(&["delete", "qc", "q"]);
-    scene.until(
-        BACKUP,
-        "stuck",
-        "was deleted or recovered during the backup",
-    );
+    scene.until(BACKUP, "stuck", "was deleted or recovered during the backup");
     scene.s3.inject(Fault::None);
     let snapshot = &scene.until(BACKUP, "slow", "BackupCompleted")["snapshot"];
 
     scene.s3.inject(Fault::Skew);
-    scene
-        .cluster
-        .kubectl(&["delete", "qb", "slow", "--wait=false"]);
+    scene.cluster.kubectl(&["delete", "qb", "slow", "--wait=false"]);
     scene.until_warning(BACKUP, "DeletionFailed");
     // The upload of the first Pod may have arrived too, but it has no manifest.
     assert_eq!(scene.s3.files(".json").len(), 1);
@@ -307,15 +243,8 @@ fn a_slow_restore_shows_its_progress_and_delays_the_deletion_of_its_snapshot() {
     let by_key = json!({"store": store, "key": snapshot["key"], "sha256": snapshot["sha256"]});
     scene.apply(CLUSTER, "new", restore_from(by_key));
     scene.until(CLUSTER, "new", "new-0");
-    scene
-        .cluster
-        .kubectl(&["delete", "qb", "one", "--wait=false"]);
-    assert_contains(
-        &scene
-            .until(CLUSTER, "new", "restoring the backup: ")
-            .to_string(),
-        "%",
-    );
+    scene.cluster.kubectl(&["delete", "qb", "one", "--wait=false"]);
+    assert_contains(&scene.until(CLUSTER, "new", "restoring the backup: ").to_string(), "%");
     assert_eq!(scene.s3.files("snapshots").len(), 2);
     scene.apply(CLUSTER, "named", restore_from(json!({"backupName": "one"})));
     until_contains("named-0", || json!(names(&scene.cluster.list("pods"))));
@@ -326,9 +255,7 @@ fn a_slow_restore_shows_its_progress_and_delays_the_deletion_of_its_snapshot() {
         let restored = scene.restored(name);
         assert!(restored.all().eq(data.all()));
     }
-    until_contains(r#""reason":"Restored""#, || {
-        json!(scene.cluster.list("events"))
-    });
+    until_contains(r#""reason":"Restored""#, || json!(scene.cluster.list("events")));
 }
 
 #[test]
@@ -341,24 +268,12 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
     let data = scene.start();
     scene.until(SCHEDULE, "s", "create the bucket");
     scene.until_warning(SCHEDULE, "BackupFailed");
-    assert_contains(
-        &scene.operator.metrics(),
-        r#"schedule="s",reason="BackupFailed"} 1"#,
-    );
+    assert_contains(&scene.operator.metrics(), r#"schedule="s",reason="BackupFailed"} 1"#);
 
     let archive = json!({"enabled": true, "intervalSeconds": 1});
-    scene.apply(
-        SCHEDULE,
-        "s",
-        json!({"archive": archive, "retention": {"count": 1}}),
-    );
+    scene.apply(SCHEDULE, "s", json!({"archive": archive, "retention": {"count": 1}}));
     let first = scene.until(SCHEDULE, "s", "BackupCompleted")["lastSuccessfulBackup"].clone();
-    assert!(
-        !scene
-            .operator
-            .metrics()
-            .contains("backup_schedule_failing{")
-    );
+    assert!(!scene.operator.metrics().contains("backup_schedule_failing{"));
     assert_contains(&scene.operator.metrics(), "backup_archive_lag_seconds{");
     if world_with_prometheus("the dashboard's panels for backups").is_some() {
         let prometheus = Prometheus::start(&scene.cluster, &scene.operator);
@@ -369,32 +284,17 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
     scene.until(SCHEDULE, "s", "synchronize the clocks");
     scene.until_warning(SCHEDULE, "ArchiveBehind");
     data.put("a", "1");
-    scene
-        .cluster
-        .etcdctl()
-        .ok(&["compact", &data.put("a", "2").to_string()]);
+    scene.cluster.etcdctl().ok(&["compact", &data.put("a", "2").to_string()]);
     scene.s3.inject(Fault::None);
     scene.until_warning(SCHEDULE, "ArchiveGap");
     let status = scene.until(SCHEDULE, "s", "verified revision 3");
-    assert_eq!(
-        status["archive"]["lastGap"],
-        json!({"firstRevision": 2, "lastRevision": 3})
-    );
+    assert_eq!(status["archive"]["lastGap"], json!({"firstRevision": 2, "lastRevision": 3}));
     scene.until_gone("quoratebackups", text(&first));
-    assert_eq!(
-        scene.s3.files("snapshots").len(),
-        2,
-        "{}",
-        kubelet.log(namespace, "s-archive")
-    );
+    assert_eq!(scene.s3.files("snapshots").len(), 2, "{}", kubelet.log(namespace, "s-archive"));
 
     // A new archiver checks the store at once, for backups that are some seconds old.
     let mut last = text(&status["lastSuccessfulBackup"]).to_owned();
-    for lost in if whole() {
-        &[".db.gz", ".json", ""][..]
-    } else {
-        &[".db.gz"]
-    } {
+    for lost in if whole() { &[".db.gz", ".json", ""][..] } else { &[".db.gz"] } {
         let old = json!([{"op": "replace", "path": "/status/conditions/0/lastTransitionTime",
             "value": "2020-01-01T00:00:00Z"}]);
         let patch = format!("--patch={old}");
@@ -422,9 +322,7 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
     scene.apply(SCHEDULE, "s", json!({"archive": archive, "suspend": true}));
     scene.until_gone("pods", "s-archive");
     scene.cluster.kubectl(&["delete", "qbs", "s"]);
-    until_contains("false", || {
-        scene.operator.metrics().contains("schedule=\"s\"")
-    });
+    until_contains("false", || scene.operator.metrics().contains("schedule=\"s\""));
     scene.operator.assert_permissions_suffice();
 
     // The deletion of the namespace neither hangs nor deletes a snapshot.
@@ -435,12 +333,8 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
         "--type=merge",
         r#"--patch={"spec":{"deletionPolicy":"Delete"}}"#,
     ]);
-    until_contains("quorate.dev/backup", || {
-        json!(scene.cluster.list("quoratebackups"))
-    });
-    scene
-        .cluster
-        .kubectl(&["delete", "namespace", namespace, "--wait=false"]);
+    until_contains("quorate.dev/backup", || json!(scene.cluster.list("quoratebackups")));
+    scene.cluster.kubectl(&["delete", "namespace", namespace, "--wait=false"]);
     scene.until_gone("quoratebackups", &last);
     assert_eq!(scene.s3.files("snapshots").len(), 2);
 }
@@ -455,10 +349,8 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
     data.put("a", "1");
     scene.operator.kill();
     let world = scene.cluster.world();
-    let options = |changes| Options {
-        cut: Some(Cut::After(changes)),
-        ..Options::of(&scene.cluster.ns.name)
-    };
+    let options =
+        |changes| Options { cut: Some(Cut::After(changes)), ..Options::of(&scene.cluster.ns.name) };
     let crash_until = |is_done: &dyn Fn() -> bool| {
         let mut operator = Operator::start(world, &options(1));
         eventually("the end of the crashes", 3 * STEP, || {
@@ -488,9 +380,7 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
         );
         crash_until(&|| {
             let backups = scene.cluster.list("quoratebackups");
-            let new = backups
-                .iter()
-                .filter(|one| one["spec"]["store"]["prefix"] == prefix);
+            let new = backups.iter().filter(|one| one["spec"]["store"]["prefix"] == prefix);
             assert!(new.count() <= 1, "{backups:?}");
             matches!(&backups[..], [one] if text(&one["status"]["snapshot"]["key"]).starts_with(prefix))
                 && names(&scene.cluster.list("pods")) == ["q-0", "s-archive"]
@@ -503,16 +393,9 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
         let backup = names(&scene.cluster.list("quoratebackups")).remove(0);
         let revision = data.put("b", "2");
         crash_until(&|| scene.status(SCHEDULE, "s")["archive"]["revision"] == revision);
-        scene.apply(
-            CLUSTER,
-            "new",
-            restore_from(json!({"backupName": backup, "latest": true})),
-        );
+        scene.apply(CLUSTER, "new", restore_from(json!({"backupName": backup, "latest": true})));
         crash_until(&|| scene.status(CLUSTER, "new")["clusterID"].is_string());
-        assert_eq!(
-            scene.status(CLUSTER, "new")["restored"]["revision"],
-            revision
-        );
+        assert_eq!(scene.status(CLUSTER, "new")["restored"]["revision"], revision);
         let restored = Data::of(&format!("{}:2379", scene.cluster.address("new-0")));
         assert!(restored.all().eq(data.all()));
     }
@@ -525,24 +408,17 @@ fn a_schedule_does_not_overlap_itself() {
     };
     scene.start().fill(3);
     scene.s3.inject(Fault::Stall);
-    scene.apply(
-        SCHEDULE,
-        "s",
-        json!({"schedule": if whole() { "* * * * *" } else { RARELY }}),
-    );
+    scene.apply(SCHEDULE, "s", json!({"schedule": if whole() { "* * * * *" } else { RARELY }}));
     scene.until(SCHEDULE, "s", "uploading");
     let count = || scene.cluster.list("quoratebackups").len();
     // The long form waits for the clock.
     if !whole() {
         let long_ago = "quorate.dev/scheduled-at=2020-01-01T00:00:00Z";
-        scene
-            .cluster
-            .kubectl(&["annotate", "--overwrite", "qb", "--all", long_ago]);
+        scene.cluster.kubectl(&["annotate", "--overwrite", "qb", "--all", long_ago]);
     }
     until_contains("true", || {
-        let next: Timestamp = text(&scene.status(SCHEDULE, "s")["nextScheduleTime"])
-            .parse()
-            .unwrap();
+        let next: Timestamp =
+            text(&scene.status(SCHEDULE, "s")["nextScheduleTime"]).parse().unwrap();
         Timestamp::now().duration_since(next).as_secs() > 2
     });
     assert_eq!(count(), 1);
@@ -562,45 +438,17 @@ fn invalid_backups_and_schedules_are_rejected() {
     scene.apply(BACKUP, "a", json!({}));
     let long = "a".repeat(129);
     for (kind, name, change, expected) in [
-        (
-            BACKUP,
-            "a",
-            json!({"clusterName": "other"}),
-            "cannot be changed",
-        ),
-        (
-            BACKUP,
-            "a",
-            json!({"store": {"prefix": "other"}}),
-            "cannot be changed",
-        ),
+        (BACKUP, "a", json!({"clusterName": "other"}), "cannot be changed"),
+        (BACKUP, "a", json!({"store": {"prefix": "other"}}), "cannot be changed"),
         (BACKUP, "b", json!({"store": {"s3": null}}), "set either"),
-        (
-            BACKUP,
-            "b",
-            json!({"store": {"prefix": "a/../b"}}),
-            "store.prefix",
-        ),
+        (BACKUP, "b", json!({"store": {"prefix": "a/../b"}}), "store.prefix"),
         (BACKUP, &long, json!({}), "at most 128"),
         (SCHEDULE, &long[..64], json!({}), "at most 63"),
-        (
-            SCHEDULE,
-            "b",
-            json!({"store": {"volume": {"claimName": "c"}}}),
-            "set either",
-        ),
+        (SCHEDULE, "b", json!({"store": {"volume": {"claimName": "c"}}}), "set either"),
         (SCHEDULE, "b", json!({"schedule": "daily"}), "spec.schedule"),
-        (
-            SCHEDULE,
-            "b",
-            json!({"retention": {"count": 0}}),
-            "retention.count",
-        ),
+        (SCHEDULE, "b", json!({"retention": {"count": 0}}), "retention.count"),
     ] {
-        assert_contains(
-            &scene.try_apply(kind, name, &change).expect_err(expected),
-            expected,
-        );
+        assert_contains(&scene.try_apply(kind, name, &change).expect_err(expected), expected);
     }
     scene.apply(SCHEDULE, "s", json!({"timeZone": "Mars/Olympus"}));
     scene.until_warning(SCHEDULE, "InvalidSchedule");

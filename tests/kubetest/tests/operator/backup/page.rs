@@ -35,39 +35,21 @@ fn the_commands_of_the_page_work() {
     page.replace(ENDPOINT, &s3.url);
     let manifest = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "QuorateCluster",
         "metadata": {"name": "orders"}, "spec": spec(1)});
-    page.shell(&format!(
-        "echo '{manifest}' > orders.yaml; kubectl apply -f orders.yaml"
-    ));
-    page.shell(
-        &CREDENTIALS
-            .map(|(name, value)| format!("{name}={value}"))
-            .join("\n"),
-    );
+    page.shell(&format!("echo '{manifest}' > orders.yaml; kubectl apply -f orders.yaml"));
+    page.shell(&CREDENTIALS.map(|(name, value)| format!("{name}={value}")).join("\n"));
     cluster.until_ready(1, STEP);
     let endpoint = |member: &str| format!("{}:2379", cluster.address(member));
     let keys =
         |member: &str| -> Vec<_> { Data::of(&endpoint(member)).all().map(|kv| kv.key).collect() };
-    page.shell(&format!(
-        "ETCDCTL_ENDPOINTS={}; etcdctl put first 1",
-        endpoint("orders-0")
-    ));
+    page.shell(&format!("ETCDCTL_ENDPOINTS={}; etcdctl put first 1", endpoint("orders-0")));
 
     assert_contains(&run(&mut page, "Schedule backups"), "BackupCompleted");
-    assert_contains(
-        &run(&mut page, "Back up now"),
-        "schedule nightly: BackupCompleted",
-    );
+    assert_contains(&run(&mut page, "Back up now"), "schedule nightly: BackupCompleted");
     assert_contains(&run(&mut page, "Back up to a volume"), "pvc://backups/");
     page.shell("etcdctl put second 2");
-    assert_contains(
-        &run(&mut page, "Restore a backup"),
-        "restored revision 2, the state at 2",
-    );
+    assert_contains(&run(&mut page, "Restore a backup"), "restored revision 2, the state at 2");
     assert_eq!(keys("copy-0"), ["first"]);
-    assert_contains(
-        &run(&mut page, "Restore a point in time"),
-        "restored revision 4, ",
-    );
+    assert_contains(&run(&mut page, "Restore a point in time"), "restored revision 4, ");
     assert_eq!(keys("earlier-0"), ["/stock/apples", "first", "second"]);
     run(&mut page, "Restore without a QuorateBackup");
     page.shell(&format!("cp etcd.db '{}'", s3.file("etcd.db").display()));
@@ -85,16 +67,9 @@ fn the_commands_of_the_page_work() {
     assert_contains(&run(&mut page, "When something fails"), "create the bucket");
 
     let guide = std::fs::read_to_string(workspace().join("docs/kubernetes.md")).unwrap();
-    let mut blocks = guide
-        .split("```")
-        .filter_map(|block| block.strip_prefix("yaml\n"));
-    let schedule = blocks
-        .find(|block| block.contains("QuorateBackupSchedule"))
-        .unwrap();
-    page.shell(&format!(
-        "kubectl apply -f - <<YAML\n{}YAML",
-        schedule.replace(ENDPOINT, &s3.url)
-    ));
+    let mut blocks = guide.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
+    let schedule = blocks.find(|block| block.contains("QuorateBackupSchedule")).unwrap();
+    page.shell(&format!("kubectl apply -f - <<YAML\n{}YAML", schedule.replace(ENDPOINT, &s3.url)));
     page.shell("kubectl wait --for=condition=Ready --timeout=2m qbs/orders qbs/nightly");
     page.finish();
     operator.assert_permissions_suffice();

@@ -41,9 +41,7 @@ impl Tool {
     pub(super) fn head(&self) -> Option<(Value, Timestamp)> {
         let later = (1..).map(|number| self.s3.file(&format!("d/history-{number}")));
         let last = later.take_while(|directory| directory.exists()).last();
-        let file = last
-            .unwrap_or(self.s3.file("d"))
-            .join("revisions/head.json");
+        let file = last.unwrap_or(self.s3.file("d")).join("revisions/head.json");
         let head: Value = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
         let time = text(&head["time"]).parse().ok()?;
         Some((head, time))
@@ -52,11 +50,8 @@ impl Tool {
     /// Waits until the present can be restored, and returns the head.
     pub(super) fn until_archived(&self) -> Value {
         let now = Timestamp::now();
-        let is_current = || {
-            self.head()
-                .filter(|(_, time)| *time > now)
-                .ok_or_else(|| self.archiver_log())
-        };
+        let is_current =
+            || self.head().filter(|(_, time)| *time > now).ok_or_else(|| self.archiver_log());
         eventually("the archive", STEP, is_current).0
     }
 }
@@ -107,10 +102,8 @@ fn random_points_in_time_equal_the_history() {
                 revision..=revision,
             ));
             // At this time the archiver has received the revisions of its head, and none of the next write.
-            archived = tool
-                .head()
-                .and_then(|(head, _)| head["revision"].as_i64())
-                .unwrap_or(archived);
+            archived =
+                tool.head().and_then(|(head, _)| head["revision"].as_i64()).unwrap_or(archived);
             busy_times.push((
                 snapshots.len(),
                 format!("--time={}", Timestamp::now()),
@@ -142,48 +135,27 @@ fn random_points_in_time_equal_the_history() {
             archived
         };
         let idle = record();
-        idle_times.push((
-            snapshots.len(),
-            format!("--time={}", Timestamp::now()),
-            idle..=idle,
-        ));
+        idle_times.push((snapshots.len(), format!("--time={}", Timestamp::now()), idle..=idle));
         if round % 2 == 0 {
             tool.cluster.etcdctl().ok(&["compact", &idle.to_string()]);
-            tool.cluster
-                .etcdctl()
-                .ok(&["lease", "revoke", &format!("{lease:x}")]);
+            tool.cluster.etcdctl().ok(&["lease", "revoke", &format!("{lease:x}")]);
         }
         record();
     }
     assert_eq!(tool.until_archived()["lastGap"], Value::Null);
     drop(archiver);
     for number in 0..if whole() { 50 } else { 8 } {
-        let points = [
-            &idle_times,
-            &busy_times,
-            &revisions,
-            &busy_times,
-            &revisions,
-        ][number % 5];
+        let points = [&idle_times, &busy_times, &revisions, &busy_times, &revisions][number % 5];
         let (earlier, flag, possible) = rng.pick(points);
         let (mut member, mut restore) = tool.prepare(rng.pick(&snapshots[..*earlier]));
         let result: Value = serde_json::from_str(&outcome(restore.arg(flag)).unwrap()).unwrap();
         let revision = result["revision"].as_i64().unwrap();
-        assert!(
-            possible.contains(&revision),
-            "{flag}: {revision}, expected {possible:?}"
-        );
+        assert!(possible.contains(&revision), "{flag}: {revision}, expected {possible:?}");
         member.start();
         let found: Vec<KeyValue> = Data::of(&member.endpoint()).all().collect();
         assert_eq!(found, history[&revision], "{flag}");
-        if let Some(kv) = found
-            .iter()
-            .max_by_key(|kv| kv.lease)
-            .filter(|kv| kv.lease != 0)
-        {
-            let lease = member
-                .etcdctl()
-                .ok(&["lease", "timetolive", &format!("{:x}", kv.lease)]);
+        if let Some(kv) = found.iter().max_by_key(|kv| kv.lease).filter(|kv| kv.lease != 0) {
+            let lease = member.etcdctl().ok(&["lease", "timetolive", &format!("{:x}", kv.lease)]);
             assert_contains(&lease, "TTL(900s)");
         }
     }
@@ -212,16 +184,8 @@ fn a_gap_in_the_archive_is_never_skipped() {
     }
     drop(archiver);
     tool.assert_rejected(&first, &["--revision=5"], "ends at revision 4");
-    tool.assert_rejected(
-        &first,
-        &["--time=2100-01-01T00:00:00Z"],
-        "the archive ends at",
-    );
-    tool.assert_rejected(
-        &first,
-        &["--time=2000-01-01T00:00:00Z"],
-        "use an older backup",
-    );
+    tool.assert_rejected(&first, &["--time=2100-01-01T00:00:00Z"], "the archive ends at");
+    tool.assert_rejected(&first, &["--time=2000-01-01T00:00:00Z"], "use an older backup");
     let segments = tool.s3.files("revisions/0");
     assert_eq!(segments.len(), 3);
     for (revision, file) in (2..).zip(&segments) {
@@ -241,10 +205,7 @@ fn a_gap_in_the_archive_is_never_skipped() {
         fs::write(file, bytes).unwrap();
     }
 
-    let (mut head, file) = (
-        tool.head().unwrap().0,
-        tool.s3.file("d/revisions/head.json"),
-    );
+    let (mut head, file) = (tool.head().unwrap().0, tool.s3.file("d/revisions/head.json"));
     head["time"] = json!("2020-01-01T00:00:00Z");
     for copy in tool.s3.files("revisions/head.") {
         fs::remove_file(copy).unwrap();
@@ -253,14 +214,9 @@ fn a_gap_in_the_archive_is_never_skipped() {
     tool.assert_rejected(&first, &["--latest"], "before the snapshot was taken");
 
     // A compaction at the next revision loses nothing; one at a later revision does.
-    for (writes, gap) in [
-        (1, Value::Null),
-        (2, json!({"firstRevision": 6, "lastRevision": 7})),
-    ] {
+    for (writes, gap) in [(1, Value::Null), (2, json!({"firstRevision": 6, "lastRevision": 7}))] {
         let revision = (0..writes).map(|_| tool.data.put("a", "2")).max().unwrap();
-        tool.cluster
-            .etcdctl()
-            .ok(&["compact", &revision.to_string()]);
+        tool.cluster.etcdctl().ok(&["compact", &revision.to_string()]);
         let _archiver = tool.archiver();
         assert_eq!(tool.until_archived()["lastGap"], gap);
     }
@@ -268,11 +224,7 @@ fn a_gap_in_the_archive_is_never_skipped() {
     let second = tool.save("second").unwrap();
     tool.data.put("b", "3");
     tool.until_archived();
-    tool.assert_rejected(
-        &first,
-        &["--latest"],
-        "6 to 7 are missing; restore revision 5",
-    );
+    tool.assert_rejected(&first, &["--latest"], "6 to 7 are missing; restore revision 5");
     tool.assert_rejected(&second, &["--revision=5"], "use an older backup");
     tool.restore(&first, &["--revision=5"]);
     tool.assert_same_data(&tool.restore(&second, &["--latest"]));
@@ -290,17 +242,11 @@ fn a_gap_in_the_archive_is_never_skipped() {
     drop(archiver);
     fs::remove_file(tool.s3.files("revisions/0").pop().unwrap()).unwrap();
     fs::write(&tool.s3.files("d/snapshots/first.")[1], "{").unwrap();
-    assert_contains(
-        &outcome(tool.command("delete").arg("--name=other")).unwrap(),
-        " 0 objects",
-    );
+    assert_contains(&outcome(tool.command("delete").arg("--name=other")).unwrap(), " 0 objects");
     let _archiver = tool.archiver();
     tool.until_logged("the store has lost the revisions 8 to 8");
     let head = tool.until_archived();
-    assert_eq!(
-        head["lastGap"],
-        json!({"firstRevision": 8, "lastRevision": 8})
-    );
+    assert_eq!(head["lastGap"], json!({"firstRevision": 8, "lastRevision": 8}));
     assert_eq!(head["startRevision"], 8);
 }
 
@@ -321,10 +267,7 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
     let head = tool.head().unwrap().0;
     let result = outcome(tool.prepare(&manifest).1.arg("--latest")).unwrap();
     let result: Value = serde_json::from_str(&result).unwrap();
-    assert_eq!(
-        (&result["revision"], &result["time"]),
-        (&json!(2), &head["time"])
-    );
+    assert_eq!((&result["revision"], &result["time"]), (&json!(2), &head["time"]));
     let file = tool.s3.file("d/revisions/head.json");
     fs::remove_file(&file).unwrap();
     for flag in ["--latest", "--time=2100-01-01T00:00:00Z"] {
@@ -346,10 +289,7 @@ fn a_lost_head_is_replaced_and_other_secrets_are_noticed() {
     assert_contains(&rotated.unwrap_err(), "check AWS_SECRET_ACCESS_KEY");
     tool.encrypt_with('b');
     assert_contains(&tool.save("two").unwrap_err(), "another encryption key");
-    assert_contains(
-        &outcome(&mut tool.command("archive")).unwrap_err(),
-        "another encryption key",
-    );
+    assert_contains(&outcome(&mut tool.command("archive")).unwrap_err(), "another encryption key");
 }
 
 #[test]
@@ -386,8 +326,7 @@ fn each_of_many_leases_is_restored_with_its_ttl() {
     let ids: Vec<i64> = (1000..1300).collect();
     ids.iter().for_each(|id| tool.data.grant(*id, *id));
     for ids in ids.chunks(100) {
-        tool.data
-            .write(ids.iter().map(|id| put(&id.to_string(), "", *id)));
+        tool.data.write(ids.iter().map(|id| put(&id.to_string(), "", *id)));
     }
     tool.until_archived();
     let member = tool.restore(&manifest, &["--latest"]);

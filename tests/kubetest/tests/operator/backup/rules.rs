@@ -64,11 +64,7 @@ impl Front {
             uploads: HashMap::new(),
         }));
         runtime.spawn(serve(listener, server, Arc::clone(&bucket)));
-        Self {
-            address,
-            bucket,
-            runtime: Some(runtime),
-        }
+        Self { address, bucket, runtime: Some(runtime) }
     }
 
     pub(super) fn imitate(&self, provider: Provider) {
@@ -97,17 +93,11 @@ impl Bucket {
         let (path, method) = (request.uri.path(), &request.method);
         let query = request.uri.query().unwrap_or_default();
         let parameter = |name: &str| {
-            let mut pairs = query
-                .split('&')
-                .map(|one| one.split_once('=').unwrap_or((one, "")));
+            let mut pairs = query.split('&').map(|one| one.split_once('=').unwrap_or((one, "")));
             pairs.find(|pair| pair.0 == name).map(|pair| pair.1)
         };
-        let has_header = |start: &str| {
-            request
-                .headers
-                .keys()
-                .any(|name| name.as_str().starts_with(start))
-        };
+        let has_header =
+            |start: &str| request.headers.keys().any(|name| name.as_str().starts_with(start));
         let key = path.strip_prefix(&format!("/{BUCKET}/")).unwrap_or(path);
         let has_checksum = has_header("x-amz-checksum-");
         let is_checked = has_checksum || has_header("content-md5");
@@ -116,24 +106,15 @@ impl Bucket {
         let in_upload = parameter("uploadId").is_some();
         let writes = is_put && !in_upload || method == Method::POST && in_upload;
         let is_recent = |times: &Vec<Instant>| {
-            times
-                .last()
-                .is_some_and(|time| time.elapsed() < Duration::from_secs(1))
+            times.last().is_some_and(|time| time.elapsed() < Duration::from_secs(1))
         };
         let is_google = self.provider == Provider::Google;
         let is_locked = self.provider == Provider::AmazonWithObjectLock;
         let rules: [(bool, Refusal); 11] = [
-            (
-                key.len() > 1024,
-                (400, "KeyTooLongError", "Your key is too long"),
-            ),
+            (key.len() > 1024, (400, "KeyTooLongError", "Your key is too long")),
             (
                 is_put && !has_header("content-length"),
-                (
-                    411,
-                    "MissingContentLength",
-                    "You must provide the Content-Length HTTP header",
-                ),
+                (411, "MissingContentLength", "You must provide the Content-Length HTTP header"),
             ),
             (
                 part.is_some_and(|number| !(1..=10_000).contains(&number)),
@@ -157,32 +138,17 @@ impl Bucket {
             ),
             (
                 is_google && is_bulk,
-                (
-                    400,
-                    "NotImplemented",
-                    "POST ?delete is not implemented for objects",
-                ),
+                (400, "NotImplemented", "POST ?delete is not implemented for objects"),
             ),
             (
                 is_bulk && !is_checked,
-                (
-                    400,
-                    "InvalidRequest",
-                    "Missing required header for this request: Content-MD5",
-                ),
+                (400, "InvalidRequest", "Missing required header for this request: Content-MD5"),
             ),
             (
                 is_bulk && String::from_utf8_lossy(body).matches("<Key>").count() > 1000,
-                (
-                    400,
-                    "MalformedXML",
-                    "The XML did not validate against our published schema",
-                ),
+                (400, "MalformedXML", "The XML did not validate against our published schema"),
             ),
-            (
-                is_google && has_checksum,
-                (400, "InvalidArgument", "Invalid argument"),
-            ),
+            (is_google && has_checksum, (400, "InvalidArgument", "Invalid argument")),
             (
                 is_google && writes && self.writes.get(path).is_some_and(is_recent),
                 (429, "SlowDown", "Please reduce your request rate"),
@@ -222,11 +188,8 @@ async fn serve(
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
     loop {
-        let (stream, server, bucket) = (
-            listener.accept().await?.0,
-            server.clone(),
-            Arc::clone(&bucket),
-        );
+        let (stream, server, bucket) =
+            (listener.accept().await?.0, server.clone(), Arc::clone(&bucket));
         stream.set_nodelay(true)?;
         let service =
             service_fn(move |request| forward(request, server.clone(), Arc::clone(&bucket)));
@@ -250,9 +213,7 @@ async fn forward(
         Ok(version) => version,
         Err((status, code, message)) => {
             let text = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
-            return Ok(Response::builder()
-                .status(status)
-                .body(Either::Right(text.into()))?);
+            return Ok(Response::builder().status(status).body(Either::Right(text.into()))?);
         }
     };
     let stream = TcpStream::connect(server).await?;
@@ -260,13 +221,9 @@ async fn forward(
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
-    let mut response = sender
-        .send_request(Request::from_parts(head, Full::new(body)))
-        .await?;
+    let mut response = sender.send_request(Request::from_parts(head, Full::new(body))).await?;
     if let Some(version) = version {
-        response
-            .headers_mut()
-            .insert("x-amz-version-id", version.into());
+        response.headers_mut().insert("x-amz-version-id", version.into());
     }
     Ok(response.map(Either::Left))
 }

@@ -24,10 +24,8 @@ use crate::cluster::STEP;
 pub(super) const BUCKET: &str = "backups";
 /// Requests to hosts in this domain have the bucket in the host name.
 pub(super) const DOMAIN: &str = "s3.invalid";
-pub(super) const CREDENTIALS: [(&str, &str); 2] = [
-    ("AWS_ACCESS_KEY_ID", "quorate"),
-    ("AWS_SECRET_ACCESS_KEY", "secret-of-the-test"),
-];
+pub(super) const CREDENTIALS: [(&str, &str); 2] =
+    [("AWS_ACCESS_KEY_ID", "quorate"), ("AWS_SECRET_ACCESS_KEY", "secret-of-the-test")];
 
 /// The position in a connection at which faults of large objects happen.
 const MIDDLE: usize = 1 << 20;
@@ -86,11 +84,7 @@ impl S3 {
             command.args(["--cert", files.cert(), "--key", files.key()]);
         }
         // Not every file system has extended attributes.
-        let server = Process::start(
-            command
-                .args(["posix", "--sidecar"])
-                .args([metadata, objects]),
-        );
+        let server = Process::start(command.args(["posix", "--sidecar"]).args([metadata, objects]));
         eventually("the S3 server", STEP, || {
             TcpStream::connect(&address).map_err(|error| error.to_string())
         });
@@ -127,13 +121,9 @@ impl S3 {
     /// The files whose keys contain a text, sorted.
     pub(super) fn files(&self, part: &str) -> Vec<PathBuf> {
         let root = self.file("");
-        let entries = walkdir::WalkDir::new(&root)
-            .sort_by_file_name()
-            .into_iter()
-            .flatten();
-        let files = entries
-            .filter(|entry| entry.file_type().is_file())
-            .map(|entry| entry.into_path());
+        let entries = walkdir::WalkDir::new(&root).sort_by_file_name().into_iter().flatten();
+        let files =
+            entries.filter(|entry| entry.file_type().is_file()).map(|entry| entry.into_path());
         files
             .filter(|file| file.to_string_lossy()[root.as_os_str().len()..].contains(part))
             .collect()
@@ -228,11 +218,7 @@ fn forward(
             (Fault::Full, true) if bytes.starts_with(b"PUT ") => break,
             _ => {}
         }
-        let stall = if is_request {
-            Fault::Stall
-        } else {
-            Fault::StallDownloads
-        };
+        let stall = if is_request { Fault::Stall } else { Fault::StallDownloads };
         if is_middle && *fault() == stall {
             faults.stalled_connections.fetch_add(1, Ordering::Relaxed);
             while *fault() == stall {

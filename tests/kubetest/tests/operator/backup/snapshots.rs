@@ -42,27 +42,18 @@ fn a_restore_keeps_keys_leases_and_users_and_repeats_no_revision() {
     };
     let (old, lease) = (tool.cluster.etcdctl(), tool.lease("900"));
     tool.data.put("a", "1");
-    let revision = tool
-        .data
-        .write([put("a", "2", 0), put("leased", "3", lease)]);
+    let revision = tool.data.write([put("a", "2", 0), put("leased", "3", lease)]);
     old.ok(&["compact", "--physical", &revision.to_string()]);
     let manifest = tool.save("one").unwrap();
     assert_eq!(manifest["revision"], revision);
-    assert_eq!(
-        tool.save("one").unwrap(),
-        manifest,
-        "a second run reports the first snapshot"
-    );
+    assert_eq!(tool.save("one").unwrap(), manifest, "a second run reports the first snapshot");
 
     let (mut first, mut restore) = tool.prepare(&manifest);
     outcome(&mut restore).unwrap();
     first.start();
     tool.assert_same_data(&first);
     let new = first.etcdctl();
-    assert_ne!(
-        header(&first)["cluster_id"],
-        header(&tool.cluster.members[0])["cluster_id"]
-    );
+    assert_ne!(header(&first)["cluster_id"], header(&tool.cluster.members[0])["cluster_id"]);
     let lost = tool.data.put("after", "the backup");
     let watch = new.run(&["watch", "a", &format!("--rev={lost}")]);
     assert_contains(&String::from_utf8_lossy(&watch.stderr), "compacted");
@@ -88,12 +79,7 @@ fn a_restore_keeps_keys_leases_and_users_and_repeats_no_revision() {
     tool.assert_rejected(&with_auth, &["--reject-auth"], "auth is enabled");
     let third = tool.restore(&with_auth, &["--root-user=admin"]);
     assert!(!third.etcdctl().run(&["get", "a"]).status.success());
-    assert_contains(
-        &third
-            .etcdctl()
-            .ok(&["--user=root:password", "user", "get", "admin"]),
-        "root",
-    );
+    assert_contains(&third.etcdctl().ok(&["--user=root:password", "user", "get", "admin"]), "root");
 }
 
 #[test]
@@ -149,9 +135,7 @@ fn damaged_foreign_and_lost_snapshots_are_rejected() {
     let plain = eventually("a storage version", STEP, || {
         let status = tool.cluster.etcdctl().json(&["endpoint", "status"]);
         let has_version = status[0]["Status"]["storageVersion"] == "3.7.0";
-        has_version
-            .then(|| snapshot_of_etcdctl(&tool))
-            .ok_or(status.to_string())
+        has_version.then(|| snapshot_of_etcdctl(&tool)).ok_or(status.to_string())
     });
     let database = &plain[..plain.len() - 32];
     let replaced = |bytes: &[u8], from: &str, to: &str| {
@@ -166,20 +150,11 @@ fn damaged_foreign_and_lost_snapshots_are_rejected() {
         (packed[..packed.len() - 4].to_vec(), "cannot unpack"),
         (database.to_vec(), "truncated or not a snapshot"),
         (Vec::new(), "truncated or not a snapshot"),
-        (
-            replaced(&plain, "a value", "b"),
-            "does not match the checksum",
-        ),
+        (replaced(&plain, "a value", "b"), "does not match the checksum"),
         (sealed(&[7; 16384]), "not a valid database"),
         (sealed(&database[..8192]), "not a valid database"),
-        (
-            sealed(&replaced(database, "3.7.0", "3.9.0")),
-            "storage version 3.9.0",
-        ),
-        (
-            sealed(&replaced(database, "3.7.0", "3.4.0")),
-            "storage version 3.4.0",
-        ),
+        (sealed(&replaced(database, "3.7.0", "3.9.0")), "storage version 3.9.0"),
+        (sealed(&replaced(database, "3.7.0", "3.4.0")), "storage version 3.4.0"),
     ] {
         tool.assert_rejected(&stored(&tool, &bytes), &[], expected);
     }
@@ -207,10 +182,7 @@ fn faults_of_the_store_are_survived_or_explained() {
     // Two parts.
     tool.data.fill(18);
     for (fault, expected) in [
-        (
-            Fault::CutUploads(u32::MAX),
-            "cannot write d/snapshots/one.ATTEMPT.db.gz",
-        ),
+        (Fault::CutUploads(u32::MAX), "cannot write d/snapshots/one.ATTEMPT.db.gz"),
         (Fault::Full, "free space"),
         (Fault::Skew, "synchronize the clocks"),
         (Fault::Flip, "the verification failed"),
@@ -258,10 +230,7 @@ fn a_late_upload_does_not_replace_the_snapshot_of_the_next_attempt() {
     tool.data.fill(3);
     tool.s3.inject(Fault::Stall);
     let mut late = Process::start(
-        tool.command("save")
-            .arg("--name=one")
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped()),
+        tool.command("save").arg("--name=one").stdout(Stdio::null()).stderr(Stdio::piped()),
     );
     let mut log = BufReader::new(late.0.stderr.take().unwrap()).lines();
     assert!(log.any(|line| line.unwrap().contains("uploading")));
@@ -320,13 +289,8 @@ fn a_workload_identity_replaces_the_credentials() {
     let token = tool.s3.dir().join("token");
     fs::write(&token, "token-of-the-pod").unwrap();
     let mut save = tool.command("save");
-    save.env_clear()
-        .env("AWS_CONTAINER_CREDENTIALS_FULL_URI", url);
-    outcome(
-        save.env("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token)
-            .arg("--name=one"),
-    )
-    .unwrap();
+    save.env_clear().env("AWS_CONTAINER_CREDENTIALS_FULL_URI", url);
+    outcome(save.env("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token).arg("--name=one")).unwrap();
     assert_contains(&agent.join().unwrap(), "token-of-the-pod");
 }
 
@@ -341,10 +305,7 @@ fn a_web_identity_with_the_documented_permissions_replaces_the_credentials() {
         return;
     };
     let page = fs::read_to_string(workspace().join("docs/backup.md")).unwrap();
-    let row = page
-        .lines()
-        .find(|line| line.starts_with("| permissions"))
-        .unwrap();
+    let row = page.lines().find(|line| line.starts_with("| permissions")).unwrap();
     let files = tool.s3.authority.issue(&Request::default());
     let mut moto = Process::start(
         Command::new(python)
@@ -364,15 +325,9 @@ fn a_web_identity_with_the_documented_permissions_replaces_the_credentials() {
     let token = tool.s3.dir().join("token");
     fs::write(&token, "token-of-the-pod").unwrap();
     let run_as_role = |command: &mut Command| {
-        command
-            .env_clear()
-            .env("AWS_WEB_IDENTITY_TOKEN_FILE", &token);
-        outcome(
-            command
-                .env("AWS_ROLE_ARN", role)
-                .env("AWS_ENDPOINT_URL_STS", &tool.s3.url),
-        )
-        .unwrap()
+        command.env_clear().env("AWS_WEB_IDENTITY_TOKEN_FILE", &token);
+        outcome(command.env("AWS_ROLE_ARN", role).env("AWS_ENDPOINT_URL_STS", &tool.s3.url))
+            .unwrap()
     };
     let manifest = run_as_role(tool.command("save").arg("--name=one"));
     let (mut member, mut restore) = tool.prepare(&serde_json::from_str(&manifest).unwrap());
@@ -390,11 +345,7 @@ fn the_bucket_may_be_in_the_host_name() {
     };
     tool.s3.url = format!("http://{DOMAIN}");
     let mut save = tool.command("save");
-    outcome(
-        save.env("HTTP_PROXY", &tool.s3.direct_url)
-            .arg("--name=one"),
-    )
-    .unwrap();
+    outcome(save.env("HTTP_PROXY", &tool.s3.direct_url).arg("--name=one")).unwrap();
     assert_eq!(tool.s3.files("d/snapshots").len(), 2);
 }
 
@@ -404,10 +355,7 @@ fn an_api_server_notices_that_its_store_was_restored() {
     let Some(mut tool) = Tool::start(TEST, Kind::Quorate) else {
         return;
     };
-    if testkit::tool("kube-apiserver")
-        .and(testkit::tool("kubeload"))
-        .is_none()
-    {
+    if testkit::tool("kube-apiserver").and(testkit::tool("kubeload")).is_none() {
         return report_skipped_test(TEST, "kube-apiserver is missing; run `make tools`");
     }
     let url = tool.cluster.members[0].client_url.clone();
@@ -417,13 +365,9 @@ fn an_api_server_notices_that_its_store_was_restored() {
     );
     // Served from the watch cache.
     let cached = ["get", "--raw", "/api/v1/namespaces?resourceVersion=0"];
-    control
-        .kubectl(&["create", "namespace", "before-backup"])
-        .unwrap();
+    control.kubectl(&["create", "namespace", "before-backup"]).unwrap();
     let manifest = tool.save("one").unwrap();
-    control
-        .kubectl(&["create", "namespace", "after-backup"])
-        .unwrap();
+    control.kubectl(&["create", "namespace", "after-backup"]).unwrap();
     let until_cached = |is_there: bool| {
         eventually("the watch cache", STEP, || {
             let list = control.kubectl(&cached)?;
@@ -443,9 +387,7 @@ fn an_api_server_notices_that_its_store_was_restored() {
     member.client_url = url;
     member.start();
     until_cached(false);
-    control
-        .kubectl(&["create", "namespace", "after-backup"])
-        .unwrap();
+    control.kubectl(&["create", "namespace", "after-backup"]).unwrap();
     until_cached(true);
     control.assert_running();
 }

@@ -20,9 +20,7 @@ impl Tool {
     fn command_at(&self, name: &str, endpoints: &str) -> Command {
         let usual = self.command(name);
         let mut command = Command::new(usual.get_program());
-        let variables = usual
-            .get_envs()
-            .filter_map(|(name, value)| Some((name, value?)));
+        let variables = usual.get_envs().filter_map(|(name, value)| Some((name, value?)));
         command.env_clear().envs(variables);
         command.args(usual.get_args().take_while(|word| *word != "--endpoints"));
         command.arg(format!("--endpoints={endpoints}"));
@@ -101,10 +99,7 @@ fn a_download_is_resumed_and_an_upload_outlives_a_failed_one() {
     let manifest = tool.save("one").unwrap();
     tool.assert_same_data(&tool.restore(&manifest, &[]));
     let left = tool.s3.inject(Fault::BreakDownloads);
-    assert!(
-        matches!(left, Fault::CutDownloads(left) if left < u32::MAX - 6),
-        "{left:?}"
-    );
+    assert!(matches!(left, Fault::CutDownloads(left) if left < u32::MAX - 6), "{left:?}");
 
     let error = tool.save("two").unwrap_err();
     assert_contains(&error, "stays in the store, but could not be verified");
@@ -155,18 +150,10 @@ fn a_member_that_does_not_answer_is_left_for_the_next() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let stalling = Proxy::start(member.clone());
     stalling.inject(Fault::StallDownloads);
-    let endpoints = format!(
-        "{},{},{member}",
-        silent.local_addr().unwrap(),
-        stalling.address
-    );
+    let endpoints = format!("{},{},{member}", silent.local_addr().unwrap(), stalling.address);
     let mut archive = tool.command_at("archive", &endpoints);
     let _archiver = Process::start(archive.arg("--interval-ms=100").stderr(Stdio::null()));
-    let saved = tool
-        .command_at("save", &endpoints)
-        .arg("--name=one")
-        .output()
-        .unwrap();
+    let saved = tool.command_at("save", &endpoints).arg("--name=one").output().unwrap();
     let log = String::from_utf8_lossy(&saved.stderr);
     assert!(saved.status.success(), "{log}");
     assert_contains(&log, "does not answer");
@@ -187,11 +174,7 @@ fn only_the_user_and_the_group_can_read_a_volume() {
     drop(archiver);
     for entry in walkdir::WalkDir::new(tool.s3.file("d")) {
         let entry = entry.unwrap();
-        let expected = if entry.file_type().is_dir() {
-            0o750
-        } else {
-            0o640
-        };
+        let expected = if entry.file_type().is_dir() { 0o750 } else { 0o640 };
         let mode = entry.metadata().unwrap().permissions().mode() & 0o777;
         assert_eq!(mode, expected, "{entry:?}");
     }
@@ -211,19 +194,10 @@ fn a_wrong_setting_of_the_store_is_named() {
     let (url, secret) = (tool.s3.url.clone(), secret.display());
     let endpoint = |url: &str| format!("--s3-endpoint={url}");
     for (flag, expected) in [
-        (
-            endpoint(&url.replace("http:", "https:")),
-            "store.s3.endpoint with http://",
-        ),
-        (
-            endpoint(&secure.url.replace("https:", "http:")),
-            "store.s3.endpoint with https://",
-        ),
+        (endpoint(&url.replace("http:", "https:")), "store.s3.endpoint with http://"),
+        (endpoint(&secure.url.replace("https:", "http:")), "store.s3.endpoint with https://"),
         (endpoint(&secure.url), "store.s3.caSecretName"),
-        (
-            endpoint(&format!("{url}/{BUCKET}")),
-            "store.s3.endpoint contains the bucket",
-        ),
+        (endpoint(&format!("{url}/{BUCKET}")), "store.s3.endpoint contains the bucket"),
         (
             format!("--encryption-key-file={secret}/key"),
             r#"store.encryptionSecretName needs an entry named "key", found ["backup.key"]"#,
@@ -232,18 +206,12 @@ fn a_wrong_setting_of_the_store_is_named() {
             format!("--s3-ca-file={secret}/ca.crt"),
             r#"store.s3.caSecretName needs an entry named "ca.crt""#,
         ),
-        (
-            format!("--s3-ca-file={secret}/backup.key"),
-            "has no certificate",
-        ),
+        (format!("--s3-ca-file={secret}/backup.key"), "has no certificate"),
     ] {
         tool.flags = vec![flag, "--s3-retries=0".to_owned()];
         assert_contains(&tool.save("two").unwrap_err(), expected);
         tool.assert_rejected(&manifest, &[], expected);
         tool.assert_rejected(&manifest, &["--latest"], expected);
-        assert_contains(
-            &outcome(&mut tool.command("archive")).unwrap_err(),
-            expected,
-        );
+        assert_contains(&outcome(&mut tool.command("archive")).unwrap_err(), expected);
     }
 }

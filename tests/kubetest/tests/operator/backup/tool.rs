@@ -15,11 +15,7 @@ pub(super) struct Process(pub Child);
 
 impl Process {
     pub(super) fn start(command: &mut Command) -> Self {
-        Self(
-            kill_with_thread(command)
-                .spawn()
-                .expect("the program can be started"),
-        )
+        Self(kill_with_thread(command).spawn().expect("the program can be started"))
     }
 }
 
@@ -78,17 +74,8 @@ impl Tool {
     /// The directory in the store is `d`.
     pub(super) fn command(&self, name: &str) -> Command {
         let mut command = Command::new(testkit::quorate().with_file_name("quorate-backup"));
-        command
-            .env_clear()
-            .envs(CREDENTIALS)
-            .env("TMPDIR", self.s3.dir());
-        command.args([
-            name,
-            "--store",
-            &format!("s3://{BUCKET}"),
-            "--s3-endpoint",
-            &self.s3.url,
-        ]);
+        command.env_clear().envs(CREDENTIALS).env("TMPDIR", self.s3.dir());
+        command.args([name, "--store", &format!("s3://{BUCKET}"), "--s3-endpoint", &self.s3.url]);
         command
             .args((!self.s3.url.ends_with(DOMAIN)).then_some("--s3-path-style"))
             .arg("--s3-retries=2")
@@ -112,13 +99,8 @@ impl Tool {
     pub(super) fn prepare(&self, manifest: &Value) -> (Member, Command) {
         let name = format!("restored-{}", self.members.replace(self.members.get() + 1));
         let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", ports::free()));
-        let mut member = Member::new(
-            Kind::Quorate,
-            &name,
-            client.clone(),
-            peer.clone(),
-            self.cluster.dir(),
-        );
+        let mut member =
+            Member::new(Kind::Quorate, &name, client.clone(), peer.clone(), self.cluster.dir());
         member.flags = vec![
             format!("--name={name}"),
             format!("--data-dir={}", member.data_dir.display()),
@@ -127,12 +109,7 @@ impl Tool {
         ];
         let mut command = self.command("restore");
         command.args(&member.flags);
-        command.args([
-            "--snapshot",
-            text(&manifest["key"]),
-            "--sha256",
-            text(&manifest["sha256"]),
-        ]);
+        command.args(["--snapshot", text(&manifest["key"]), "--sha256", text(&manifest["sha256"])]);
         member.flags.extend([
             format!("--initial-cluster={name}={peer}"),
             format!("--listen-peer-urls={peer}"),
@@ -161,10 +138,7 @@ impl Tool {
 
     #[track_caller]
     pub(super) fn assert_same_data(&self, member: &Member) {
-        assert!(
-            Data::of(&member.endpoint()).all().eq(self.data.all()),
-            "the keys differ"
-        );
+        assert!(Data::of(&member.endpoint()).all().eq(self.data.all()), "the keys differ");
     }
 
     /// Grants a lease, and returns its ID.

@@ -11,13 +11,7 @@ use crate::world::World;
 /// A value in the format of `--set`, other values that it requires, the kind and a JSON pointer of
 /// the affected field, and the expected values of this field in all rendered objects that have it.
 /// `[]` means that no object has it.
-type Switch = (
-    &'static str,
-    &'static [&'static str],
-    &'static str,
-    &'static str,
-    &'static str,
-);
+type Switch = (&'static str, &'static [&'static str], &'static str, &'static str, &'static str);
 
 const CONTAINER: &str = "/spec/template/spec/containers/0";
 const POD: &str = "/spec/template/spec";
@@ -28,20 +22,8 @@ const SHOWN: &[&str] = &["dashboard.enabled=true"];
 /// The values of the operator's chart. `CONTAINER` and `POD` in a JSON pointer stand for these
 /// paths in the Deployment.
 const OPERATOR: &[Switch] = &[
-    (
-        "nameOverride=ops",
-        &[],
-        "Deployment",
-        "/metadata/name",
-        r#"["q-ops"]"#,
-    ),
-    (
-        "fullnameOverride=all",
-        &[],
-        "Deployment",
-        "/metadata/name",
-        r#"["all"]"#,
-    ),
+    ("nameOverride=ops", &[], "Deployment", "/metadata/name", r#"["q-ops"]"#),
+    ("fullnameOverride=all", &[], "Deployment", "/metadata/name", r#"["all"]"#),
     (
         "image.repository=r.example/op",
         &["image.tag=v1"],
@@ -56,13 +38,7 @@ const OPERATOR: &[Switch] = &[
         "CONTAINER/image",
         r#"["op:1.2.3"]"#,
     ),
-    (
-        "image.pullPolicy=Always",
-        &[],
-        "Deployment",
-        "CONTAINER/imagePullPolicy",
-        r#"["Always"]"#,
-    ),
+    ("image.pullPolicy=Always", &[], "Deployment", "CONTAINER/imagePullPolicy", r#"["Always"]"#),
     (
         "image.pullSecrets={a,b}",
         &[],
@@ -84,34 +60,10 @@ const OPERATOR: &[Switch] = &[
         "CONTAINER/args/0",
         r#"["--image-repository=r.example/q"]"#,
     ),
-    (
-        "watchNamespace=shop",
-        &[],
-        "Deployment",
-        "CONTAINER/args/0",
-        r#"["--namespace=shop"]"#,
-    ),
-    (
-        "watchNamespace=shop",
-        &["rbac.clusterReads=false"],
-        "ClusterRole",
-        "/metadata/name",
-        "[]",
-    ),
-    (
-        "watchNamespaces={a,b}",
-        &[],
-        "Role",
-        "/metadata/namespace",
-        r#"["a","a","b","b"]"#,
-    ),
-    (
-        "watchNamespace=a\\,b",
-        &[],
-        "Deployment",
-        "CONTAINER/args/0",
-        r#"["--namespace=a,b"]"#,
-    ),
+    ("watchNamespace=shop", &[], "Deployment", "CONTAINER/args/0", r#"["--namespace=shop"]"#),
+    ("watchNamespace=shop", &["rbac.clusterReads=false"], "ClusterRole", "/metadata/name", "[]"),
+    ("watchNamespaces={a,b}", &[], "Role", "/metadata/namespace", r#"["a","a","b","b"]"#),
+    ("watchNamespace=a\\,b", &[], "Deployment", "CONTAINER/args/0", r#"["--namespace=a,b"]"#),
     (
         "watchNamespaces={a,b}",
         MONITORED,
@@ -148,13 +100,7 @@ const OPERATOR: &[Switch] = &[
         r#"[[{"name":"a"},{"name":"b"}]]"#,
     ),
     ("replicas=2", &[], "Deployment", "/spec/replicas", "[2]"),
-    (
-        "log.format=text",
-        &[],
-        "Deployment",
-        "CONTAINER/args/5",
-        r#"["--log-format=text"]"#,
-    ),
+    ("log.format=text", &[], "Deployment", "CONTAINER/args/5", r#"["--log-format=text"]"#),
     (
         "log.level=debug",
         &[],
@@ -176,28 +122,10 @@ const OPERATOR: &[Switch] = &[
         "CONTAINER/args/6",
         r#"["--concurrency=2"]"#,
     ),
-    (
-        "crds.install=false",
-        &[],
-        "CustomResourceDefinition",
-        "/metadata/name",
-        "[]",
-    ),
+    ("crds.install=false", &[], "CustomResourceDefinition", "/metadata/name", "[]"),
     ("rbac.create=false", &[], "Role", "/metadata/name", "[]"),
-    (
-        "rbac.create=false",
-        &[],
-        "ClusterRole",
-        "/metadata/name",
-        "[]",
-    ),
-    (
-        "rbac.clusterReads=false",
-        &["watchNamespace=shop"],
-        "ClusterRole",
-        "/metadata/name",
-        "[]",
-    ),
+    ("rbac.create=false", &[], "ClusterRole", "/metadata/name", "[]"),
+    ("rbac.clusterReads=false", &["watchNamespace=shop"], "ClusterRole", "/metadata/name", "[]"),
     (
         "rbac.clusterReads=false",
         &["watchNamespace=shop"],
@@ -205,34 +133,10 @@ const OPERATOR: &[Switch] = &[
         "/metadata/name",
         "[]",
     ),
-    (
-        "serviceAccount.create=false",
-        &[],
-        "ServiceAccount",
-        "/metadata/name",
-        "[]",
-    ),
-    (
-        "serviceAccount.create=false",
-        &[],
-        "Deployment",
-        "POD/serviceAccountName",
-        r#"["default"]"#,
-    ),
-    (
-        "serviceAccount.name=other",
-        &[],
-        "ServiceAccount",
-        "/metadata/name",
-        r#"["other"]"#,
-    ),
-    (
-        "serviceAccount.name=other",
-        &[],
-        "Deployment",
-        "POD/serviceAccountName",
-        r#"["other"]"#,
-    ),
+    ("serviceAccount.create=false", &[], "ServiceAccount", "/metadata/name", "[]"),
+    ("serviceAccount.create=false", &[], "Deployment", "POD/serviceAccountName", r#"["default"]"#),
+    ("serviceAccount.name=other", &[], "ServiceAccount", "/metadata/name", r#"["other"]"#),
+    ("serviceAccount.name=other", &[], "Deployment", "POD/serviceAccountName", r#"["other"]"#),
     (
         "serviceAccount.name=other",
         &["watchNamespace=shop", "rbac.clusterReads=false"],
@@ -268,13 +172,7 @@ const OPERATOR: &[Switch] = &[
         "CONTAINER/resources/limits/memory",
         r#"["1Gi"]"#,
     ),
-    (
-        "podLabels.team=a",
-        &[],
-        "Deployment",
-        "/spec/template/metadata/labels/team",
-        r#"["a"]"#,
-    ),
+    ("podLabels.team=a", &[], "Deployment", "/spec/template/metadata/labels/team", r#"["a"]"#),
     (
         "podAnnotations.note=a",
         &[],
@@ -282,13 +180,7 @@ const OPERATOR: &[Switch] = &[
         "/spec/template/metadata/annotations/note",
         r#"["a"]"#,
     ),
-    (
-        "nodeSelector.disk=fast",
-        &[],
-        "Deployment",
-        "POD/nodeSelector",
-        r#"[{"disk":"fast"}]"#,
-    ),
+    ("nodeSelector.disk=fast", &[], "Deployment", "POD/nodeSelector", r#"[{"disk":"fast"}]"#),
     (
         "tolerations[0].operator=Exists",
         &[],
@@ -303,20 +195,8 @@ const OPERATOR: &[Switch] = &[
         "POD/affinity",
         r#"[{"podAntiAffinity":{"any":"a"}}]"#,
     ),
-    (
-        "priorityClassName=high",
-        &[],
-        "Deployment",
-        "POD/priorityClassName",
-        r#"["high"]"#,
-    ),
-    (
-        "networkPolicy.enabled=false",
-        &[],
-        "NetworkPolicy",
-        "/metadata/name",
-        "[]",
-    ),
+    ("priorityClassName=high", &[], "Deployment", "POD/priorityClassName", r#"["high"]"#),
+    ("networkPolicy.enabled=false", &[], "NetworkPolicy", "/metadata/name", "[]"),
     (
         "imagePolicy.allowedRepositories={a}",
         &[],
@@ -324,13 +204,7 @@ const OPERATOR: &[Switch] = &[
         "/spec/variables/0/name",
         r#"["allowed"]"#,
     ),
-    (
-        "deletionPolicy.enabled=false",
-        &[],
-        "ValidatingAdmissionPolicy",
-        "/metadata/name",
-        "[]",
-    ),
+    ("deletionPolicy.enabled=false", &[], "ValidatingAdmissionPolicy", "/metadata/name", "[]"),
     (
         "deletionPolicy.enabled=false",
         &[],
@@ -352,27 +226,9 @@ const OPERATOR: &[Switch] = &[
         "/spec/policyName",
         r#"["default-all-deletion"]"#,
     ),
-    (
-        "metrics.service.enabled=false",
-        &[],
-        "Service",
-        "/metadata/name",
-        "[]",
-    ),
-    (
-        "metrics.service.enabled=false",
-        &[],
-        "Pod",
-        "/metadata/name",
-        "[]",
-    ),
-    (
-        "metrics.service.port=9090",
-        &[],
-        "Service",
-        "/spec/ports/0/port",
-        "[9090]",
-    ),
+    ("metrics.service.enabled=false", &[], "Service", "/metadata/name", "[]"),
+    ("metrics.service.enabled=false", &[], "Pod", "/metadata/name", "[]"),
+    ("metrics.service.port=9090", &[], "Service", "/spec/ports/0/port", "[9090]"),
     (
         "metrics.service.port=9090",
         &[],
@@ -457,59 +313,17 @@ const OPERATOR: &[Switch] = &[
         "/metadata/labels/grafana_dashboard",
         r#"["yes"]"#,
     ),
-    (
-        "dashboard.labels.folder=a",
-        SHOWN,
-        "ConfigMap",
-        "/metadata/labels/folder",
-        r#"["a"]"#,
-    ),
+    ("dashboard.labels.folder=a", SHOWN, "ConfigMap", "/metadata/labels/folder", r#"["a"]"#),
 ];
 
 /// The values of the cluster's chart.
 const CLUSTER: &[Switch] = &[
-    (
-        "service.type=NodePort",
-        &[],
-        "QuorateCluster",
-        "/spec/service/type",
-        r#"["NodePort"]"#,
-    ),
-    (
-        "peerService.labels.a=b",
-        &[],
-        "QuorateCluster",
-        "/spec/peerService/labels/a",
-        r#"["b"]"#,
-    ),
-    (
-        "storage.size=8589934592",
-        &[],
-        "QuorateCluster",
-        "/spec/storage/size",
-        "[8589934592]",
-    ),
-    (
-        "name=orders",
-        &[],
-        "QuorateCluster",
-        "/metadata/name",
-        r#"["orders"]"#,
-    ),
-    (
-        "labels.team=a",
-        &[],
-        "QuorateCluster",
-        "/metadata/labels/team",
-        r#"["a"]"#,
-    ),
-    (
-        "annotations.note=a",
-        &[],
-        "QuorateCluster",
-        "/metadata/annotations/note",
-        r#"["a"]"#,
-    ),
+    ("service.type=NodePort", &[], "QuorateCluster", "/spec/service/type", r#"["NodePort"]"#),
+    ("peerService.labels.a=b", &[], "QuorateCluster", "/spec/peerService/labels/a", r#"["b"]"#),
+    ("storage.size=8589934592", &[], "QuorateCluster", "/spec/storage/size", "[8589934592]"),
+    ("name=orders", &[], "QuorateCluster", "/metadata/name", r#"["orders"]"#),
+    ("labels.team=a", &[], "QuorateCluster", "/metadata/labels/team", r#"["a"]"#),
+    ("annotations.note=a", &[], "QuorateCluster", "/metadata/annotations/note", r#"["a"]"#),
     (
         "global.imageRegistry=r.example",
         &[],
@@ -539,41 +353,11 @@ const CLUSTER: &[Switch] = &[
         r#"[[{"name":"a"},{"name":"b"}]]"#,
     ),
     ("replicas=5", &[], "QuorateCluster", "/spec/replicas", "[5]"),
-    (
-        "version=0.2.0",
-        &[],
-        "QuorateCluster",
-        "/spec/version",
-        r#"["0.2.0"]"#,
-    ),
-    (
-        "storage.size=9Gi",
-        &[],
-        "QuorateCluster",
-        "/spec/storage/size",
-        r#"["9Gi"]"#,
-    ),
-    (
-        "storage.retention=Delete",
-        &[],
-        "QuorateCluster",
-        "/spec/storage/retention",
-        r#"["Delete"]"#,
-    ),
-    (
-        "storage.className=fast",
-        &[],
-        "QuorateCluster",
-        "/spec/storage/className",
-        r#"["fast"]"#,
-    ),
-    (
-        "deletionProtection=true",
-        &[],
-        "QuorateCluster",
-        "/spec/deletionProtection",
-        "[true]",
-    ),
+    ("version=0.2.0", &[], "QuorateCluster", "/spec/version", r#"["0.2.0"]"#),
+    ("storage.size=9Gi", &[], "QuorateCluster", "/spec/storage/size", r#"["9Gi"]"#),
+    ("storage.retention=Delete", &[], "QuorateCluster", "/spec/storage/retention", r#"["Delete"]"#),
+    ("storage.className=fast", &[], "QuorateCluster", "/spec/storage/className", r#"["fast"]"#),
+    ("deletionProtection=true", &[], "QuorateCluster", "/spec/deletionProtection", "[true]"),
     (
         "networkPolicy.enabled=false",
         &[],
@@ -581,27 +365,9 @@ const CLUSTER: &[Switch] = &[
         "/spec/networkPolicy/enabled",
         "[false]",
     ),
-    (
-        "tls.enabled=true",
-        &[],
-        "QuorateCluster",
-        "/spec/tls/enabled",
-        "[true]",
-    ),
-    (
-        "auth.enabled=true",
-        &["tls.enabled=true"],
-        "QuorateCluster",
-        "/spec/auth/enabled",
-        "[true]",
-    ),
-    (
-        "paused=true",
-        &[],
-        "QuorateCluster",
-        "/spec/paused",
-        "[true]",
-    ),
+    ("tls.enabled=true", &[], "QuorateCluster", "/spec/tls/enabled", "[true]"),
+    ("auth.enabled=true", &["tls.enabled=true"], "QuorateCluster", "/spec/auth/enabled", "[true]"),
+    ("paused=true", &[], "QuorateCluster", "/spec/paused", "[true]"),
     (
         "migration.from.endpoints={http://etcd:2379}",
         &[],
@@ -609,13 +375,7 @@ const CLUSTER: &[Switch] = &[
         "/spec/migration/from/endpoints/0",
         r#"["http://etcd:2379"]"#,
     ),
-    (
-        "bootstrap.adopt=true",
-        &[],
-        "QuorateCluster",
-        "/spec/bootstrap/adopt",
-        "[true]",
-    ),
+    ("bootstrap.adopt=true", &[], "QuorateCluster", "/spec/bootstrap/adopt", "[true]"),
     (
         "image.repository=r.example/q",
         &[],
@@ -630,13 +390,7 @@ const CLUSTER: &[Switch] = &[
         "/spec/membership/allowEvenReplicas",
         "[true]",
     ),
-    (
-        "options.snapshotCount=5000",
-        &[],
-        "QuorateCluster",
-        "/spec/options/snapshotCount",
-        "[5000]",
-    ),
+    ("options.snapshotCount=5000", &[], "QuorateCluster", "/spec/options/snapshotCount", "[5000]"),
     (
         "podDisruptionBudget.enabled=false",
         &[],
@@ -670,11 +424,7 @@ fn documents(text: &str) -> Documents {
 /// Renders a chart with these values.
 pub(crate) fn rendered(world: &World, name: &str, values: &[&str]) -> Documents {
     let path = chart(name);
-    let mut words = vec![
-        "template",
-        "q",
-        path.to_str().expect("the path is valid UTF-8"),
-    ];
+    let mut words = vec!["template", "q", path.to_str().expect("the path is valid UTF-8")];
     let set: Vec<String> = values.iter().map(|one| format!("--set={one}")).collect();
     words.extend(set.iter().map(String::as_str));
     documents(&ok(world, &words))
@@ -684,10 +434,7 @@ pub(crate) fn rendered(world: &World, name: &str, values: &[&str]) -> Documents 
 fn at(documents: &Documents, kind: &str, pointer: &str) -> Value {
     let pointer = pointer.replace("CONTAINER", CONTAINER).replace("POD", POD);
     let objects = documents.iter().filter(|one| one["kind"] == kind);
-    objects
-        .filter_map(|one| one.pointer(&pointer))
-        .cloned()
-        .collect()
+    objects.filter_map(|one| one.pointer(&pointer)).cloned().collect()
 }
 
 /// Collects the paths of all values in a file, including empty maps and lists.
@@ -717,20 +464,11 @@ fn assert_every_value_has_a_switch(name: &str, switches: &[Switch]) {
     let mut required = BTreeSet::new();
     paths(&values, "", &mut required);
     // Add those that only the schema has.
-    let properties = schema["properties"]
-        .as_object()
-        .expect("the schema has properties");
-    required.extend(
-        properties
-            .keys()
-            .filter(|key| values[*key].is_null())
-            .cloned(),
-    );
+    let properties = schema["properties"].as_object().expect("the schema has properties");
+    required.extend(properties.keys().filter(|key| values[*key].is_null()).cloned());
     required.remove(HELM_VALUE);
-    let set: Vec<&str> = switches
-        .iter()
-        .filter_map(|(set, ..)| set.split_once('=').map(|(path, _)| path))
-        .collect();
+    let set: Vec<&str> =
+        switches.iter().filter_map(|(set, ..)| set.split_once('=').map(|(path, _)| path)).collect();
     let missing: Vec<&String> = required
         .iter()
         .filter(|path| {
@@ -759,18 +497,12 @@ fn every_chart_value_changes_the_rendered_objects() {
             if name == "quorate-operator" && *kind != "CustomResourceDefinition" {
                 others.insert(0, "crds.install=false");
             }
-            let without = before
-                .entry(others.clone())
-                .or_insert_with(|| rendered(world, name, &others));
+            let without =
+                before.entry(others.clone()).or_insert_with(|| rendered(world, name, &others));
             let unset_value = at(without, kind, pointer);
-            assert_ne!(
-                unset_value, expected,
-                "{name}: without {set}, {kind}{pointer}"
-            );
+            assert_ne!(unset_value, expected, "{name}: without {set}, {kind}{pointer}");
             let all = [&[*set][..], &others].concat();
-            let with = after
-                .entry(all.clone())
-                .or_insert_with(|| rendered(world, name, &all));
+            let with = after.entry(all.clone()).or_insert_with(|| rendered(world, name, &all));
             let set_value = at(with, kind, pointer);
             assert_eq!(set_value, expected, "{name}: with {set}, {kind}{pointer}");
         }
@@ -786,14 +518,7 @@ fn the_dashboard_is_valid() {
     let texts = at(&documents, "ConfigMap", "/data/quorate.json");
     let text = texts[0].as_str().expect("one ConfigMap with one dashboard");
     let dashboard: Value = serde_json::from_str(text).expect("the dashboard is JSON");
-    let panels = dashboard["panels"]
-        .as_array()
-        .expect("the dashboard has panels");
-    assert!(
-        panels
-            .iter()
-            .any(|panel| panel["targets"][0]["expr"] != json!(null)),
-        "{dashboard}"
-    );
+    let panels = dashboard["panels"].as_array().expect("the dashboard has panels");
+    assert!(panels.iter().any(|panel| panel["targets"][0]["expr"] != json!(null)), "{dashboard}");
     assert!(dashboard["title"].is_string() && dashboard["uid"].is_string());
 }

@@ -15,11 +15,7 @@ fn rule(text: &'static str, path: &str, accepted: Value, rejected: Value) -> Cre
         let names = path.rsplit_terminator('.').chain(["spec"]);
         vec![names.fold(value, |inner, name| json!({name: inner}))]
     };
-    CreationRule {
-        text,
-        accepted: change(accepted),
-        rejected: change(rejected),
-    }
+    CreationRule { text, accepted: change(accepted), rejected: change(rejected) }
 }
 
 pub(super) fn creation_rules() -> Vec<CreationRule> {
@@ -132,12 +128,7 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
         "storage.labels",
         "storage.annotations",
     ] {
-        rules.push(rule(
-            path,
-            path,
-            json!({"a": "b"}),
-            json!({"quorate.dev/cluster": "b"}),
-        ));
+        rules.push(rule(path, path, json!({"a": "b"}), json!({"quorate.dev/cluster": "b"})));
     }
     let digest = format!("sha256:{}", "a".repeat(64));
     for (text, accepted, rejected) in [
@@ -145,57 +136,17 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
         ("image.repository must be", json!("a.b/c"), json!("a.b/c@d")),
         ("image.tag must be", json!("a"), json!(":a")),
         ("image.digest must be", json!(digest), json!("abc")),
-        (
-            "storage.size must be a number",
-            json!("1.5Gi"),
-            json!("10GB"),
-        ),
-        (
-            "options.quotaBackendBytes must be a number",
-            json!("0.5G"),
-            json!("500mb"),
-        ),
-        (
-            "options.maxRequestBytes must be a number",
-            json!(1 << 20),
-            json!("1 Mi"),
-        ),
-        (
-            "options.heartbeatInterval must be whole",
-            json!("50ms"),
-            json!("50"),
-        ),
-        (
-            "options.electionTimeout must be whole",
-            json!("1s500ms"),
-            json!("1.5s"),
-        ),
-        (
-            "options.watchProgressNotifyInterval must be",
-            json!("5s"),
-            json!("5"),
-        ),
-        (
-            "options.advertisedClientAddresses must be",
-            json!(["a:1"]),
-            json!(["a"]),
-        ),
-        (
-            "membership.operationTimeout must be",
-            json!("1d"),
-            json!("1 h"),
-        ),
-        (
-            "membership.replaceFailedAfter must be",
-            json!("0s"),
-            json!("never"),
-        ),
+        ("storage.size must be a number", json!("1.5Gi"), json!("10GB")),
+        ("options.quotaBackendBytes must be a number", json!("0.5G"), json!("500mb")),
+        ("options.maxRequestBytes must be a number", json!(1 << 20), json!("1 Mi")),
+        ("options.heartbeatInterval must be whole", json!("50ms"), json!("50")),
+        ("options.electionTimeout must be whole", json!("1s500ms"), json!("1.5s")),
+        ("options.watchProgressNotifyInterval must be", json!("5s"), json!("5")),
+        ("options.advertisedClientAddresses must be", json!(["a:1"]), json!(["a"])),
+        ("membership.operationTimeout must be", json!("1d"), json!("1 h")),
+        ("membership.replaceFailedAfter must be", json!("0s"), json!("never")),
         ("membership.domain must be", json!("a.b"), json!("a.b.")),
-        (
-            "service.ipFamilies must be",
-            json!(["IPv6"]),
-            json!(["ipv6"]),
-        ),
+        ("service.ipFamilies must be", json!(["IPv6"]), json!(["ipv6"])),
     ] {
         let (path, _) = text.split_once(' ').expect("a sentence");
         rules.push(rule(text, path, accepted, rejected));
@@ -205,14 +156,10 @@ pub(super) fn creation_rules() -> Vec<CreationRule> {
 
 /// Every supported flag of `quorate --help`, as `--NAME=DEFAULT`.
 fn flags_of_the_program() -> Vec<String> {
-    let output = Command::new(testkit::quorate())
-        .arg("--help")
-        .output()
-        .expect("the program starts");
+    let output =
+        Command::new(testkit::quorate()).arg("--help").output().expect("the program starts");
     let help = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    let supported = help
-        .lines()
-        .take_while(|line| !line.starts_with("Flags of etcd"));
+    let supported = help.lines().take_while(|line| !line.starts_with("Flags of etcd"));
     supported
         .filter_map(|line| line.strip_prefix("  --"))
         .map(|line| line.split_once(' ').unwrap_or((line, "")))

@@ -23,10 +23,7 @@ fn the_commands_of_the_networking_page_work() {
     page.install_operator_chart(n);
     cluster.until_ready(1, STEP);
     let endpoints = page.run("Ports");
-    assert!(
-        endpoints.contains(&format!("orders.{n}.svc:2379")),
-        "{endpoints}"
-    );
+    assert!(endpoints.contains(&format!("orders.{n}.svc:2379")), "{endpoints}");
 
     cluster.patch(&json!({"networkPolicy": {"clients": [{"ipBlock": {"cidr": "10.0.0.0/99"}}]}}));
     let object = cluster.until_waiting("Refused", STEP);
@@ -49,10 +46,7 @@ fn the_commands_of_the_networking_page_work() {
     page.run("Members and operator in the mesh");
     let labels = "--output=jsonpath={.spec.template.metadata.labels}";
     let labels = cluster.kubectl(&["get", "deployment/quorate-operator", labels]);
-    assert!(
-        labels.contains(r#""sidecar.istio.io/inject":"true""#),
-        "{labels}"
-    );
+    assert!(labels.contains(r#""sidecar.istio.io/inject":"true""#), "{labels}");
     page.finish();
 }
 
@@ -66,18 +60,12 @@ fn the_commands_of_the_sizing_page_work() {
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let mut page = Page::open(world, &cluster.ns.name, "sizing.md");
     if !whole() {
-        page.replace(
-            "replicas: 3",
-            "replicas: 1\n  membership: {minHealthySeconds: 0}",
-        );
+        page.replace("replicas: 3", "replicas: 1\n  membership: {minHealthySeconds: 0}");
     }
     page.run("Example");
     page.replace("//orders:", &format!("//{}:", cluster.address("orders-0")));
     page.run("Measure");
-    assert_eq!(
-        cluster.etcdctl().json(&["get", "a"])["header"]["revision"],
-        1001
-    );
+    assert_eq!(cluster.etcdctl().json(&["get", "a"])["header"]["revision"], 1001);
     let table = page.run("Measure");
     assert!(table.contains("4.3 GB"), "{table}");
     page.finish();

@@ -69,13 +69,8 @@ const CRONS: &[&str] = &[
     "59-0 99999999999999999999 * * *",
     "@monthly",
 ];
-const VERSIONS: &[&str] = &[
-    "0.1.0",
-    "0.0.0",
-    "999999.999999.999999",
-    "4294967295.4294967295.0",
-    "",
-];
+const VERSIONS: &[&str] =
+    &["0.1.0", "0.0.0", "999999.999999.999999", "4294967295.4294967295.0", ""];
 const WORDS: &[&str] = &[
     "",
     "a",
@@ -92,21 +87,9 @@ const WORDS: &[&str] = &[
     "Stalled",
     "True",
 ];
-const NUMBERS: &[i64] = &[
-    0,
-    1,
-    -1,
-    i32::MAX as i64,
-    i32::MIN as i64,
-    1 << 32,
-    i64::MAX,
-    i64::MIN,
-];
-const ANNOTATIONS: &[&str] = &[
-    crd::RECOVER_FROM_ANNOTATION,
-    "quorate.dev/scheduled-at",
-    "quorate.dev/schedule-generation",
-];
+const NUMBERS: &[i64] = &[0, 1, -1, i32::MAX as i64, i32::MIN as i64, 1 << 32, i64::MAX, i64::MIN];
+const ANNOTATIONS: &[&str] =
+    &[crd::RECOVER_FROM_ANNOTATION, "quorate.dev/scheduled-at", "quorate.dev/schedule-generation"];
 
 /// A value for a field. An object gets its required fields and one or two others.
 fn value(rng: &mut Rng, schema: &Value, name: &str) -> Value {
@@ -120,13 +103,10 @@ fn value(rng: &mut Rng, schema: &Value, name: &str) -> Value {
             let limit =
                 |name: &str, without| schema[name].as_f64().map_or(without, |limit| limit as i64);
             json!(
-                *rng.pick(NUMBERS)
-                    .clamp(&limit("minimum", i64::MIN), &limit("maximum", i64::MAX))
+                *rng.pick(NUMBERS).clamp(&limit("minimum", i64::MIN), &limit("maximum", i64::MAX))
             )
         }
-        Some("array") => (0..rng.below(3))
-            .map(|_| value(rng, &schema["items"], name))
-            .collect(),
+        Some("array") => (0..rng.below(3)).map(|_| value(rng, &schema["items"], name)).collect(),
         Some("object") if schema["properties"].is_object() => {
             let required = schema["required"].as_array().into_iter().flatten();
             let mut object = with(change(rng, schema), &change(rng, schema));
@@ -155,9 +135,7 @@ fn value(rng: &mut Rng, schema: &Value, name: &str) -> Value {
 
 /// A change of one field of an object.
 fn change(rng: &mut Rng, schema: &Value) -> Value {
-    let fields = schema["properties"]
-        .as_object()
-        .expect("the schema of an object");
+    let fields = schema["properties"].as_object().expect("the schema of an object");
     let (name, field) = *rng.pick(&fields.iter().collect::<Vec<_>>());
     json!({name: value(rng, field, name)})
 }
@@ -176,21 +154,12 @@ fn base(rng: &mut Rng, kind: &str, number: usize) -> (String, Value) {
             json!({}),
             json!({"tls": {"enabled": rng.one_in(2), "duration": rng.pick(&DURATIONS[2..6])}}),
         ),
-        MEMBER => (
-            json!({"finalizers": [crd::MEMBER_FINALIZER]}),
-            json!({"clusterName": other}),
-        ),
+        MEMBER => (json!({"finalizers": [crd::MEMBER_FINALIZER]}), json!({"clusterName": other})),
         BACKUP => (json!({"labels": {crd::SCHEDULE_LABEL: other}}), json!({})),
-        _ => (
-            json!({}),
-            json!({"schedule": rng.pick(CRONS), "timeZone": rng.pick(ZONES)}),
-        ),
+        _ => (json!({}), json!({"schedule": rng.pick(CRONS), "timeZone": rng.pick(ZONES)})),
     };
     let name = match kind {
-        MEMBER => format!(
-            "{other}-{}",
-            rng.pick(&[number as u64, u64::MAX - number as u64])
-        ),
+        MEMBER => format!("{other}-{}", rng.pick(&[number as u64, u64::MAX - number as u64])),
         _ => format!("o{number}"),
     };
     let mut base = json!({"metadata": metadata, "spec": spec});
@@ -216,11 +185,7 @@ fn create(tenants: &Tenants, rng: &mut Rng, numbers: std::ops::Range<usize>) -> 
             });
             let Some(name) = name else { continue };
             accepted += 1;
-            let parts: &[&str] = if rng.one_in(3) {
-                &["spec"]
-            } else {
-                &["spec", "status"]
-            };
+            let parts: &[&str] = if rng.one_in(3) { &["spec"] } else { &["spec", "status"] };
             for _ in 0..TRIES {
                 let part = *rng.pick(parts);
                 let change = change(rng, &schema[part]);
@@ -251,11 +216,7 @@ fn run(world: &'static World, seed: u64) {
             "k1",
             json!({"metadata": {"labels": {crd::SCHEDULE_LABEL: "k1"}, "annotations": {ANNOTATIONS[1]: TIMES[2]}}}),
         ),
-        (
-            CLUSTER,
-            "k2",
-            json!({"spec": {"tls": {"enabled": true, "duration": "2000000h"}}}),
-        ),
+        (CLUSTER, "k2", json!({"spec": {"tls": {"enabled": true, "duration": "2000000h"}}})),
     ];
     for (kind, name, change) in known {
         let _ = tenants.create(kind, name, &change);
@@ -263,10 +224,7 @@ fn run(world: &'static World, seed: u64) {
     let mut accepted = create(&tenants, &mut rng, 0..OBJECTS / 2);
     let mut operator = tenants.operator();
     accepted += create(&tenants, &mut rng, OBJECTS / 2..OBJECTS);
-    assert!(
-        accepted >= 3 * OBJECTS,
-        "only {accepted} objects were accepted"
-    );
+    assert!(accepted >= 3 * OBJECTS, "only {accepted} objects were accepted");
     for kind in [CLUSTER, SCHEDULE] {
         tenants.until_none("a status", kind, |object| {
             object["status"]["observedGeneration"] != object["metadata"]["generation"]
@@ -296,9 +254,7 @@ fn run(world: &'static World, seed: u64) {
     assert_eq!(operator.exited(), None);
     let log = operator.log();
     let faults = ["panicked", "without end", "did not end"];
-    let faults = log
-        .lines()
-        .filter(|line| faults.iter().any(|fault| line.contains(fault)));
+    let faults = log.lines().filter(|line| faults.iter().any(|fault| line.contains(fault)));
     assert_eq!(faults.take(10).collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -308,9 +264,7 @@ fn generated_objects_cause_no_panic_and_no_hang_and_can_be_deleted() {
     else {
         return;
     };
-    let seeds = std::env::var("QUORATE_SEEDS")
-        .ok()
-        .and_then(|text| text.parse().ok());
+    let seeds = std::env::var("QUORATE_SEEDS").ok().and_then(|text| text.parse().ok());
     for more in 0..seeds.unwrap_or(if whole() { 20 } else { 1 }) {
         run(world, Rng::seed() + more);
     }

@@ -56,19 +56,13 @@ fn a_full_database_is_compacted_and_accepts_writes_again() {
     let cluster = Cluster::with_member_proxy(world, "full", &wanted);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(3, STEP * 2);
-    let calls = world
-        .kubelet
-        .member_proxy(&cluster.ns.name)
-        .expect("the cluster has a member proxy");
+    let calls =
+        world.kubelet.member_proxy(&cluster.ns.name).expect("the cluster has a member proxy");
     let before = calls.seen().len();
     let endpoint = cluster.endpoints()[0].clone();
-    let error = (0..32)
-        .find_map(|_| put(&cluster, &endpoint).err())
-        .expect("32 MiB do not fit into 16");
-    assert!(
-        error.message().contains("database space exceeded"),
-        "{error}"
-    );
+    let error =
+        (0..32).find_map(|_| put(&cluster, &endpoint).err()).expect("32 MiB do not fit into 16");
+    assert!(error.message().contains("database space exceeded"), "{error}");
     // The database is full of old revisions: the operator compacts and defragments, and then
     // disarms the alarm.
     let calls_done = testkit::eventually("the disarmed alarm", STEP, || {
@@ -82,17 +76,11 @@ fn a_full_database_is_compacted_and_accepts_writes_again() {
             }
         }
     });
-    let leader = cluster.status()["leader"]
-        .as_str()
-        .expect("the cluster has a leader")
-        .to_owned();
+    let leader = cluster.status()["leader"].as_str().expect("the cluster has a leader").to_owned();
     let calls_by_name: Vec<&str> = calls_done.iter().map(|call| call.name.as_str()).collect();
     let first = calls_by_name.iter().position(|name| *name == "Defragment");
     let compacted = calls_by_name.iter().position(|name| *name == "Compact");
-    assert!(
-        compacted.is_some() && compacted < first,
-        "{calls_by_name:?}"
-    );
+    assert!(compacted.is_some() && compacted < first, "{calls_by_name:?}");
     let mut defragmented: Vec<&str> = calls_done
         .iter()
         .filter(|call| call.name == "Defragment")
@@ -105,23 +93,14 @@ fn a_full_database_is_compacted_and_accepts_writes_again() {
     );
     defragmented.sort_unstable();
     defragmented.dedup();
-    assert_eq!(
-        defragmented.len(),
-        3,
-        "every member must be defragmented: {calls_done:#?}"
-    );
+    assert_eq!(defragmented.len(), 3, "every member must be defragmented: {calls_done:#?}");
     let object = cluster.until_ready(3, STEP);
     assert_ne!(condition(&object, "AlarmRaised"), "True");
     assert_eq!(alarms(&cluster), "");
-    for status in cluster
-        .etcdctl()
-        .json(&["endpoint", "status"])
-        .as_array()
-        .expect("the value is a list")
+    for status in
+        cluster.etcdctl().json(&["endpoint", "status"]).as_array().expect("the value is a list")
     {
-        let bytes = status["Status"]["dbSize"]
-            .as_u64()
-            .expect("the status has a size");
+        let bytes = status["Status"]["dbSize"].as_u64().expect("the status has a size");
         assert!(bytes < 8 * MIB as u64, "{status}");
     }
     for _ in 0..4 {
@@ -134,11 +113,7 @@ fn a_full_database_is_compacted_and_accepts_writes_again() {
 fn find(dir: &Path, name: &str) -> Option<PathBuf> {
     fs::read_dir(dir).ok()?.flatten().find_map(|entry| {
         let path = entry.path();
-        if path.is_dir() {
-            find(&path, name)
-        } else {
-            (entry.file_name() == name).then_some(path)
-        }
+        if path.is_dir() { find(&path, name) } else { (entry.file_name() == name).then_some(path) }
     })
 }
 
@@ -164,10 +139,7 @@ fn stop(cluster: &Cluster, member: &str) {
 fn offsets(database: &Path, value: &str) -> Vec<u64> {
     let bytes = fs::read(database).expect("the file is accessible");
     let windows = bytes.windows(value.len()).enumerate();
-    windows
-        .filter(|(_, window)| *window == value.as_bytes())
-        .map(|(at, _)| at as u64)
-        .collect()
+    windows.filter(|(_, window)| *window == value.as_bytes()).map(|(at, _)| at as u64).collect()
 }
 
 /// Writes a value, and waits until its commit is on the member's disk, which the next commit shows.
@@ -177,9 +149,7 @@ fn put_and_commit(cluster: &Cluster, member: &str, value: &str) {
         cluster.etcdctl().ok(&["put", key, value]);
         testkit::eventually("a commit", STEP, || {
             let found = offsets(&database, value);
-            (!found.is_empty())
-                .then_some(())
-                .ok_or_else(|| "not there yet".to_owned())
+            (!found.is_empty()).then_some(()).ok_or_else(|| "not there yet".to_owned())
         });
     }
 }
@@ -191,8 +161,7 @@ fn alter(cluster: &Cluster, member: &str, value: &str) {
     let file = file.expect("the file is accessible");
     let wrong = "?".repeat(value.len());
     for offset in offsets(&database, value) {
-        file.write_all_at(wrong.as_bytes(), offset)
-            .expect("the file is accessible");
+        file.write_all_at(wrong.as_bytes(), offset).expect("the file is accessible");
     }
 }
 
@@ -328,10 +297,7 @@ fn members_with_damaged_data_are_replaced() {
     cluster.assert_only_objects_of(3);
     assert_eq!(alarms(&cluster), "");
     let etcdctl = cluster.etcdctl();
-    assert_eq!(
-        etcdctl.ok(&["get", "kept", "--print-value-only"]).trim(),
-        "yes"
-    );
+    assert_eq!(etcdctl.ok(&["get", "kept", "--print-value-only"]).trim(), "yes");
     etcdctl.ok(&["put", "kept", "still"]);
     super::assert_same_data(&cluster);
     operator.assert_permissions_suffice();

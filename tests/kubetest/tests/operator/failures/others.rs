@@ -28,11 +28,7 @@ fn foreign_objects(namespace: &str) -> Vec<Value> {
 /// `kind/name` for kubectl.
 fn path(object: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_lowercase();
-    format!(
-        "{}/{}",
-        text(&object["kind"]),
-        text(&object["metadata"]["name"])
-    )
+    format!("{}/{}", text(&object["kind"]), text(&object["metadata"]["name"]))
 }
 
 #[test]
@@ -49,11 +45,9 @@ fn foreign_objects_are_reported_and_not_changed() {
     let current = |path: &str| -> Value {
         let text = cluster.kubectl(&["get", path, "--output=json"]);
         let object: Value = serde_json::from_str(&text).expect("the text is valid JSON");
-        json!([
-            object["spec"],
-            object["metadata"]["labels"],
-            object["metadata"]["ownerReferences"],
-        ])
+        json!(
+            [object["spec"], object["metadata"]["labels"], object["metadata"]["ownerReferences"],]
+        )
     };
     let paths: Vec<String> = foreign.iter().map(path).collect();
     let before: Vec<Value> = paths.iter().map(|path| current(path)).collect();
@@ -66,15 +60,11 @@ fn foreign_objects_are_reported_and_not_changed() {
             let message = object["status"]["blocked"]["message"].to_string();
             let message = message.to_lowercase();
             remaining.iter().copied().find(|path| {
-                message.contains(&format!(
-                    "there is a {} that is not",
-                    path.replace('/', " ")
-                ))
+                message.contains(&format!("there is a {} that is not", path.replace('/', " ")))
             })
         };
-        let object = cluster.until("a report about a foreign object", STEP, |object| {
-            named_by(object).is_some()
-        });
+        let object = cluster
+            .until("a report about a foreign object", STEP, |object| named_by(object).is_some());
         let named = named_by(&object).expect("the status names an object");
         if named == "service/q" {
             let states =
@@ -86,13 +76,7 @@ fn foreign_objects_are_reported_and_not_changed() {
                 assert_eq!(current(path), *before, "{path}");
             }
         }
-        cluster.kubectl(&[
-            "delete",
-            named,
-            "--grace-period=0",
-            "--force",
-            "--wait=false",
-        ]);
+        cluster.kubectl(&["delete", named, "--grace-period=0", "--force", "--wait=false"]);
         remaining.remove(named);
         // From now on the Pod is the operator's. The foreign one never ran.
         if named == "pod/q-0" {
@@ -114,28 +98,17 @@ fn a_service_that_cannot_be_created_is_reported_and_members_continue() {
     quota(0);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let exceeded = |object: &Value| {
-        object["status"]["blocked"]["message"]
-            .to_string()
-            .contains("exceeded quota")
+        object["status"]["blocked"]["message"].to_string().contains("exceeded quota")
     };
     cluster.until("the report of the exceeded quota", STEP, exceeded);
-    assert_eq!(
-        cluster.list("pods").len(),
-        0,
-        "a Pod was created without its Service"
-    );
+    assert_eq!(cluster.list("pods").len(), 0, "a Pod was created without its Service");
     quota(2);
     cluster.until_ready(1, STEP * 2);
     // A removed label is restored, and the Service is still the cluster's.
     let label = "quorate.dev/cluster";
     cluster.kubectl(&["label", "service", "q", &format!("{label}-")]);
     eventually("the restored label", STEP, || {
-        let words = [
-            "get",
-            "service",
-            "q",
-            "--output=jsonpath={.metadata.labels}",
-        ];
+        let words = ["get", "service", "q", "--output=jsonpath={.metadata.labels}"];
         let labels = cluster.kubectl(&words);
         labels.contains(label).then_some(()).ok_or(labels)
     });
@@ -145,10 +118,8 @@ fn a_service_that_cannot_be_created_is_reported_and_members_continue() {
     cluster.until("the report of the exceeded quota", STEP, exceeded);
     cluster.etcdctl().ok(&["put", "a", "1"]);
     quota(2);
-    eventually("the end of the rejections", STEP, || {
-        match &cluster.status()["blocked"] {
-            Value::Null => Ok(()),
-            blocked => Err(blocked.to_string()),
-        }
+    eventually("the end of the rejections", STEP, || match &cluster.status()["blocked"] {
+        Value::Null => Ok(()),
+        blocked => Err(blocked.to_string()),
     });
 }

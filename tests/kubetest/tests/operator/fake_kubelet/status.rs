@@ -117,19 +117,11 @@ pub(super) fn in_state(container: &Container, state: Value) -> Value {
 /// The status of the first container of a Pod whose image does not exist.
 pub(super) fn without_image(pod: &Pod) -> Value {
     let spec = pod.spec.as_ref().expect("a Pod has a spec");
-    let mut all = spec
-        .init_containers
-        .iter()
-        .flatten()
-        .chain(&spec.containers);
+    let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
     let first = all.next().expect("a Pod has a container");
     let image = first.image.as_deref().unwrap_or_default();
     let error = format!("failed to pull and unpack image {image:?}: not found");
-    let created = pod
-        .metadata
-        .creation_timestamp
-        .as_ref()
-        .expect("the Pod is stored");
+    let created = pod.metadata.creation_timestamp.as_ref().expect("the Pod is stored");
     let state = match Timestamp::now().duration_since(created.0).as_secs() % PULL_EVERY_S {
         0 => waiting("ErrImagePull", &error),
         _ => waiting(
@@ -160,11 +152,7 @@ impl Report {
         let spec = pod.spec.as_ref().expect("a Pod has a spec");
         let init = spec.init_containers.as_deref().unwrap_or_default();
         let known = |container: &Container| self.containers.get(&container.name).cloned();
-        let not_yet = if init.is_empty() {
-            "ContainerCreating"
-        } else {
-            "PodInitializing"
-        };
+        let not_yet = if init.is_empty() { "ContainerCreating" } else { "PodInitializing" };
         let not_yet = |container| in_state(container, waiting(not_yet, ""));
         let main = known(&spec.containers[0]);
         let is_initialized = main.is_some() || init.is_empty();

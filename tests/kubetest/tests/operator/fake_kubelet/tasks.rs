@@ -47,10 +47,7 @@ impl Kubelet {
         report: &mut Report,
     ) -> Result<bool, kube::Error> {
         let spec = pod.spec.as_ref().expect("a Pod has a spec");
-        let mut containers = spec
-            .containers
-            .iter()
-            .chain(spec.init_containers.iter().flatten());
+        let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
         let is_task = |one: &&Container| {
             one.command == Some(vec![PROGRAM.to_owned()]) || one.name == CHECK_CONTAINER
         };
@@ -61,9 +58,7 @@ impl Kubelet {
         let restarts = spec.restart_policy.as_deref() != Some("Never");
         let uid = pod.uid().unwrap_or_default();
         let dir = self.with(|state| state.dir.join("tasks").join(&uid));
-        let mut task = self
-            .with(|state| state.tasks.remove(&uid))
-            .unwrap_or_default();
+        let mut task = self.with(|state| state.tasks.remove(&uid)).unwrap_or_default();
         if let Some(Ok(Some(exit))) = task.child.as_mut().map(Child::try_wait) {
             let message = fs::read_to_string(dir.join("termination-log")).unwrap_or_default();
             task.child = None;
@@ -107,26 +102,14 @@ impl Kubelet {
         let mut paths: Vec<(&str, PathBuf)> =
             vec![("/dev/termination-log", dir.join("termination-log"))];
         for mount in container.volume_mounts.iter().flatten() {
-            let mut volumes = pod
-                .spec
-                .iter()
-                .flat_map(|spec| spec.volumes.iter().flatten());
-            let volume = volumes
-                .find(|volume| volume.name == mount.name)
-                .expect("the Pod is valid");
+            let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+            let volume =
+                volumes.find(|volume| volume.name == mount.name).expect("the Pod is valid");
             let mut path = dir.join(&volume.name);
             if let Some(claim) = &volume.persistent_volume_claim {
-                path = self.volume(
-                    &claims
-                        .get(&claim.claim_name)
-                        .await?
-                        .uid()
-                        .unwrap_or_default(),
-                );
-            } else if let Some(name) = volume
-                .secret
-                .as_ref()
-                .and_then(|one| one.secret_name.as_ref())
+                path = self.volume(&claims.get(&claim.claim_name).await?.uid().unwrap_or_default());
+            } else if let Some(name) =
+                volume.secret.as_ref().and_then(|one| one.secret_name.as_ref())
             {
                 write_secret(&path, &secrets.get(name).await?);
             }
@@ -145,15 +128,12 @@ impl Kubelet {
         }
         for variable in container.env.iter().flatten() {
             let mut value = variable.value.clone();
-            if let Some(from) = variable
-                .value_from
-                .as_ref()
-                .and_then(|from| from.secret_key_ref.as_ref())
+            if let Some(from) =
+                variable.value_from.as_ref().and_then(|from| from.secret_key_ref.as_ref())
             {
                 let data = secrets.get(&from.name).await?.data.unwrap_or_default();
-                value = data
-                    .get(&from.key)
-                    .map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
+                value =
+                    data.get(&from.key).map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
             }
             command.envs(value.map(|value| (&variable.name, value)));
         }

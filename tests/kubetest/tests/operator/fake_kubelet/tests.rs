@@ -51,12 +51,8 @@ fn a_pods_status_follows_its_process() {
     let namespace = Ns::new(world, "kubelet");
     let n = namespace.name.as_str();
     let address = "127.201.7.9";
-    world
-        .apply(&claim(n, "data-alone"))
-        .expect("the claim is accepted");
-    world
-        .apply(&pod(n, address, "nowhere.invalid/nothing:1"))
-        .expect("the Pod is valid");
+    world.apply(&claim(n, "data-alone")).expect("the claim is accepted");
+    world.apply(&pod(n, address, "nowhere.invalid/nothing:1")).expect("the Pod is valid");
     let get = |path: &str| {
         world.control.kubectl(&[
             "-n",
@@ -74,29 +70,13 @@ fn a_pods_status_follows_its_process() {
             other => Err(format!("{other:?}")),
         });
     };
-    until(
-        ".status.containerStatuses[0].state.waiting.reason",
-        "ImagePullBackOff",
-    );
-    world.kubectl(&[
-        "-n",
-        n,
-        "delete",
-        "pod",
-        "alone",
-        "--wait=true",
-        "--timeout=30s",
-    ]);
+    until(".status.containerStatuses[0].state.waiting.reason", "ImagePullBackOff");
+    world.kubectl(&["-n", n, "delete", "pod", "alone", "--wait=true", "--timeout=30s"]);
     let image = format!("any/quorate:{}", env!("CARGO_PKG_VERSION"));
-    world
-        .apply(&pod(n, address, &image))
-        .expect("the Pod is valid");
+    world.apply(&pod(n, address, &image)).expect("the Pod is valid");
     let ready = ".status.conditions[?(@.type==\"Ready\")].status";
     until(ready, "True");
-    assert_eq!(
-        get(".status.podIP").expect("the Pod has an address"),
-        address
-    );
+    assert_eq!(get(".status.podIP").expect("the Pod has an address"), address);
 
     // A killed process is started again with its data.
     let etcdctl =
@@ -104,42 +84,27 @@ fn a_pods_status_follows_its_process() {
     etcdctl.ok(&["put", "a", "1"]);
     world.kubelet.kill(n, "alone");
     until(".status.containerStatuses[0].restartCount", "1");
-    until(
-        ".status.containerStatuses[0].lastState.terminated.exitCode",
-        "137",
-    );
+    until(".status.containerStatuses[0].lastState.terminated.exitCode", "137");
     until(ready, "True");
     assert_eq!(etcdctl.ok(&["get", "a", "--print-value-only"]).trim(), "1");
 
     // On a node that does not report, the Pod stays Terminating until the node reports again.
     let node = world.kubelet.node_of(n, "alone").expect("the process runs");
     world.kubelet.fail_node(n, &node);
-    world.kubectl(&[
-        "-n",
-        n,
-        "delete",
-        "pod",
-        "alone",
-        "--wait=false",
-        "--grace-period=1",
-    ]);
+    world.kubectl(&["-n", n, "delete", "pod", "alone", "--wait=false", "--grace-period=1"]);
     // A deletion's timestamp is the end of the grace period.
     eventually("the end of the grace period", TIMEOUT, || {
         let timestamp = get(".metadata.deletionTimestamp")?;
-        let at: Timestamp = timestamp
-            .parse()
-            .map_err(|error| format!("{timestamp:?}: {error}"))?;
+        let at: Timestamp = timestamp.parse().map_err(|error| format!("{timestamp:?}: {error}"))?;
         let is_over = Timestamp::now().as_second() > at.as_second() + 1;
         is_over.then_some(()).ok_or(timestamp)
     });
     let pod = get(".metadata.name").expect("the Pod still exists");
     assert_eq!(pod, "alone");
     world.kubelet.restore_node(n, &node);
-    eventually("the deletion of the Pod", TIMEOUT, || {
-        match get(".metadata.uid") {
-            Err(error) if error.contains("NotFound") => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    eventually("the deletion of the Pod", TIMEOUT, || match get(".metadata.uid") {
+        Err(error) if error.contains("NotFound") => Ok(()),
+        other => Err(format!("{other:?}")),
     });
     assert_eq!(world.kubelet.processes(n), []);
 }

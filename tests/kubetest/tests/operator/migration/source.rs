@@ -99,15 +99,9 @@ impl Source {
                 .unwrap_or_else(|| panic!("{program} is missing; run `make tools`")),
             dir,
             host,
-            scheme: if access == Access::Tls {
-                "https"
-            } else {
-                "http"
-            },
+            scheme: if access == Access::Tls { "https" } else { "http" },
             // Each member that joins needs a snapshot.
-            flags: ["--bcrypt-cost=4", "--snapshot-count=500"]
-                .map(str::to_owned)
-                .into(),
+            flags: ["--bcrypt-cost=4", "--snapshot-count=500"].map(str::to_owned).into(),
             etcdctl_flags: vec![
                 ("--dial-timeout", "20s".into()),
                 ("--command-timeout", "20s".into()),
@@ -137,26 +131,15 @@ impl Source {
                     common_name: "root",
                     ..Request::default()
                 });
-                let files = [
-                    ("--cacert", ca),
-                    ("--cert", root.cert()),
-                    ("--key", root.key()),
-                ];
-                pods.etcdctl_flags
-                    .extend(files.map(|(flag, file)| (flag, file.to_owned())));
+                let files = [("--cacert", ca), ("--cert", root.cert()), ("--key", root.key())];
+                pods.etcdctl_flags.extend(files.map(|(flag, file)| (flag, file.to_owned())));
                 let [ca, cert, key] = files.map(|(_, file)| Some(PathBuf::from(file)));
                 dialer.security = client::Security::new(ca, cert, key, false).unwrap();
             }
         }
         (0..replicas).for_each(|_| pods.add_machine());
-        let initial = pods
-            .members
-            .iter()
-            .map(|it| format!("{}={}", it.name, it.peer_url));
-        let initial = format!(
-            "--initial-cluster={}",
-            initial.collect::<Vec<_>>().join(",")
-        );
+        let initial = pods.members.iter().map(|it| format!("{}={}", it.name, it.peer_url));
+        let initial = format!("--initial-cluster={}", initial.collect::<Vec<_>>().join(","));
         (0..replicas).for_each(|index| pods.spawn(index, std::slice::from_ref(&initial)));
         pods.members.iter_mut().for_each(Member::wait_ready);
         if access != Access::Open {
@@ -166,8 +149,7 @@ impl Source {
             etcdctl.ok(&["auth", "enable"]);
         }
         if access == Access::Bitnami {
-            pods.etcdctl_flags
-                .push(("--user", format!("root:{PASSWORD}")));
+            pods.etcdctl_flags.push(("--user", format!("root:{PASSWORD}")));
             let (name, password) = ("root".into(), PASSWORD.into());
             let request = pb::AuthenticateRequest { name, password };
             let login: pb::AuthenticateResponse = eventually("a login", PATIENCE, || {
@@ -190,20 +172,11 @@ impl Source {
                 std::thread::sleep(Duration::from_millis(300));
             }
         });
-        Source {
-            access,
-            dialer,
-            authority,
-            pods,
-            is_dropped,
-            controller: Some(controller),
-        }
+        Source { access, dialer, authority, pods, is_dropped, controller: Some(controller) }
     }
 
     pub(crate) fn pods(&self) -> MutexGuard<'_, Pods> {
-        self.pods
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.pods.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     pub(crate) fn endpoint(&self) -> String {
@@ -244,9 +217,8 @@ impl Source {
         let etcdctl = self.pods().etcdctl();
         let list = etcdctl.json(&["member", "list"]);
         let names = list["members"].as_array().unwrap().iter();
-        let mut names: Vec<String> = names
-            .map(|it| it["name"].as_str().unwrap_or("").to_owned())
-            .collect();
+        let mut names: Vec<String> =
+            names.map(|it| it["name"].as_str().unwrap_or("").to_owned()).collect();
         names.sort();
         names
     }
@@ -298,9 +270,7 @@ impl Pods {
 
     pub(crate) fn etcdctl_for(&self, urls: &[String]) -> Etcdctl {
         let flags = self.etcdctl_flags.iter();
-        flags.fold(Etcdctl::new(urls).unwrap(), |etcdctl, (flag, value)| {
-            etcdctl.flag(flag, value)
-        })
+        flags.fold(Etcdctl::new(urls).unwrap(), |etcdctl, (flag, value)| etcdctl.flag(flag, value))
     }
 
     /// The start of a container: a member that was removed deletes its data and adds itself as a voter.
@@ -312,27 +282,16 @@ impl Pods {
         {
             return self.members[index].spawn();
         }
-        let added = etcdctl.run(&[
-            "member",
-            "add",
-            &member.name,
-            "--peer-urls",
-            &member.peer_url,
-        ]);
+        let added = etcdctl.run(&["member", "add", &member.name, "--peer-urls", &member.peer_url]);
         let output = String::from_utf8_lossy(&added.stdout);
-        let Some(initial) = output
-            .lines()
-            .find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER="))
+        let Some(initial) = output.lines().find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER="))
         else {
             return;
         };
         std::fs::remove_dir_all(&member.data_dir).unwrap();
         self.returns += 1;
         let initial = format!("--initial-cluster={}", initial.trim_matches('"'));
-        self.spawn(
-            index,
-            &[initial, "--initial-cluster-state=existing".to_owned()],
-        );
+        self.spawn(index, &[initial, "--initial-cluster-state=existing".to_owned()]);
     }
 }
 
@@ -340,38 +299,25 @@ impl Pods {
 fn control(world: &World, namespace: &str, pods: &Mutex<Pods>) {
     let sets = Api::<StatefulSet>::namespaced(world.client.clone(), namespace);
     let services = Api::<Service>::namespaced(world.client.clone(), namespace);
-    let (Ok(set), Ok(service)) = (
-        world.wait(sets.get("etcd")),
-        world.wait(services.get("etcd")),
-    ) else {
+    let (Ok(set), Ok(service)) = (world.wait(sets.get("etcd")), world.wait(services.get("etcd")))
+    else {
         return;
     };
-    let mut pods = pods
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut pods = pods.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     for member in &mut pods.members {
         if member.is_running() && member.exited().is_some() {
             member.kill();
         }
     }
     let addresses = world.kubelet.ready_addresses(namespace).into_iter();
-    let own: Vec<String> = addresses
-        .map(|host| format!("{}://{host}:2379", pods.scheme))
-        .collect();
-    let urls = if is_taken(&json!(service)) {
-        own
-    } else {
-        pods.urls()
-    };
+    let own: Vec<String> = addresses.map(|host| format!("{}://{host}:2379", pods.scheme)).collect();
+    let urls = if is_taken(&json!(service)) { own } else { pods.urls() };
     if let Some(clients) = pods.clients.as_ref().filter(|_| !urls.is_empty()) {
         clients.set_urls(urls.clone());
     }
     pods.selected.lock().unwrap().clone_from(&urls);
     let replicas = set.spec.replicas.unwrap_or(0) as usize;
-    for index in (0..pods.members.len())
-        .filter(|_| !pods.is_manual)
-        .collect::<Vec<_>>()
-    {
+    for index in (0..pods.members.len()).filter(|_| !pods.is_manual).collect::<Vec<_>>() {
         match (index < replicas, pods.members[index].is_running()) {
             (false, true) => drop(pods.members[index].terminate()),
             (true, false) => pods.restart(index, &urls),

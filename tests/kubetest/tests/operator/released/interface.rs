@@ -39,11 +39,7 @@ fn the_public_interface_only_grows() {
         return;
     };
     let path = workspace().join("tests/released/interface.txt");
-    let listed: Names = fs::read_to_string(&path)
-        .unwrap()
-        .lines()
-        .map(str::to_owned)
-        .collect();
+    let listed: Names = fs::read_to_string(&path).unwrap().lines().map(str::to_owned).collect();
     let cluster = Cluster::create(world, "interface", &spec(1));
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(1, STEP);
@@ -68,38 +64,22 @@ fn the_public_interface_only_grows() {
                 "operator" => operator.metrics_address(),
                 port => format!("{host}:{port}"),
             };
-            get(&address, path)
-                .split(' ')
-                .nth(1)
-                .is_some_and(|code| code != "404")
+            get(&address, path).split(' ').nth(1).is_some_and(|code| code != "404")
         }
         ["flag", ref command @ .., flag] => accepts(&command.join(" "), flag),
         _ => false,
     };
     assert!(!works("route 2379 /unknown") && !works("route 2380 /unknown"));
-    assert!(
-        COMMANDS
-            .iter()
-            .all(|command| !accepts(command, "--unknown"))
-    );
-    let gone: Vec<_> = listed
-        .difference(&found)
-        .filter(|name| !works(name))
-        .collect();
+    assert!(COMMANDS.iter().all(|command| !accepts(command, "--unknown")));
+    let gone: Vec<_> = listed.difference(&found).filter(|name| !works(name)).collect();
     assert!(gone.is_empty(), "keep these names working: {gone:#?}");
 
     if std::env::var("QUORATE_BLESS").is_ok_and(|value| value == "1") {
-        let lines: String = listed
-            .union(&found)
-            .map(|name| format!("{name}\n"))
-            .collect();
+        let lines: String = listed.union(&found).map(|name| format!("{name}\n")).collect();
         return fs::write(path, lines).unwrap();
     }
     let new: Vec<_> = found.difference(&listed).collect();
-    assert!(
-        new.is_empty(),
-        "run this test with QUORATE_BLESS=1 to list: {new:#?}"
-    );
+    assert!(new.is_empty(), "run this test with QUORATE_BLESS=1 to list: {new:#?}");
 }
 
 /// CRD fields, chart values and images.
@@ -110,18 +90,10 @@ fn add_files(found: &mut Names, tree: &Path) {
         let definition: Value = serde_yaml::from_str(&text).unwrap();
         let names = &definition["spec"]["names"];
         for version in items(&definition["spec"]["versions"]) {
-            let kind = format!(
-                "crd {}/{}",
-                text_of(&names["kind"]),
-                text_of(&version["name"])
-            );
+            let kind = format!("crd {}/{}", text_of(&names["kind"]), text_of(&version["name"]));
             let aliases = items(&names["shortNames"]).chain([&names["plural"]]);
             found.extend(aliases.map(|name| format!("{kind} name {}", text_of(name))));
-            add_schema(
-                found,
-                &format!("{kind} "),
-                &version["schema"]["openAPIV3Schema"],
-            );
+            add_schema(found, &format!("{kind} "), &version["schema"]["openAPIV3Schema"]);
         }
     }
     for name in ["quorate", "quorate-operator"] {
@@ -134,10 +106,7 @@ fn add_files(found: &mut Names, tree: &Path) {
             if let Some((word @ ("ENTRYPOINT" | "EXPOSE" | "USER" | "WORKDIR"), rest)) =
                 line.split_once(' ')
             {
-                found.extend(
-                    rest.split(' ')
-                        .map(|one| format!("image {name} {word} {one}")),
-                );
+                found.extend(rest.split(' ').map(|one| format!("image {name} {word} {one}")));
             }
         }
         for program in recipe.split("/out/bin/").skip(1).map(first_name) {
@@ -173,16 +142,8 @@ fn add_keys(found: &mut Names, path: &str, value: &Value) {
 /// Conditions and their reasons, the metrics of the operator, most of which it serves only in
 /// certain states, and environment variables that are not flags.
 fn add_source(found: &mut Names) {
-    found.extend(
-        crd::ConditionType::ALL
-            .iter()
-            .map(|one| format!("condition {}", one.as_str())),
-    );
-    found.extend(
-        crd::Reason::ALL
-            .iter()
-            .map(|one| format!("reason {}", one.as_str())),
-    );
+    found.extend(crd::ConditionType::ALL.iter().map(|one| format!("condition {}", one.as_str())));
+    found.extend(crd::Reason::ALL.iter().map(|one| format!("reason {}", one.as_str())));
     for folder in ["node/src", "operator/src"] {
         for file in walkdir::WalkDir::new(workspace().join(folder)) {
             let source = fs::read_to_string(file.unwrap().path()).unwrap_or_default();
@@ -191,9 +152,8 @@ fn add_source(found: &mut Names) {
             found.extend(
                 after("\"quorate_operator_").map(|name| format!("metric quorate_operator_{name}")),
             );
-            let variables = after("env::var(\"")
-                .chain(after("env::var_os(\""))
-                .chain(after(" variable(\""));
+            let variables =
+                after("env::var(\"").chain(after("env::var_os(\"")).chain(after(" variable(\""));
             found.extend(variables.map(|name| format!("variable {name}")));
         }
     }
@@ -216,9 +176,7 @@ fn add_command(found: &mut Names, command: &str) {
             }
         } else if !line.starts_with("       ") && !section.contains("rejected") {
             let flags = line.split([' ', ',']).filter(|word| !word.is_empty());
-            let flags = flags
-                .take_while(|word| word.starts_with('-'))
-                .map(first_name);
+            let flags = flags.take_while(|word| word.starts_with('-')).map(first_name);
             found.extend(flags.map(|flag| format!("flag {command} {flag}")));
         }
     }
@@ -226,28 +184,17 @@ fn add_command(found: &mut Names, command: &str) {
 
 /// Whether the parser of a command knows a flag. The command does not run.
 fn accepts(command: &str, flag: &str) -> bool {
-    let words = if command == "quorate" {
-        ["--version", flag]
-    } else {
-        [flag, "--help"]
-    };
+    let words = if command == "quorate" { ["--version", flag] } else { [flag, "--help"] };
     let errors = String::from_utf8_lossy(&run(command, &words).stderr).into_owned();
-    ![
-        "unexpected argument",
-        "not defined",
-        "unrecognized subcommand",
-    ]
-    .iter()
-    .any(|text| errors.contains(text))
+    !["unexpected argument", "not defined", "unrecognized subcommand"]
+        .iter()
+        .any(|text| errors.contains(text))
 }
 
 /// Metrics and gRPC methods.
 fn add_metrics(found: &mut Names, text: &str) {
     for line in text.lines() {
-        found.extend(
-            line.strip_prefix("# TYPE ")
-                .map(|rest| format!("metric {rest}")),
-        );
+        found.extend(line.strip_prefix("# TYPE ").map(|rest| format!("metric {rest}")));
         let label = |name: &str| line.split(&format!("{name}=\"")).nth(1)?.split('"').next();
         if let (Some(service), Some(method)) = (label("grpc_service"), label("grpc_method")) {
             found.insert(format!("call /{service}/{method}"));
@@ -258,10 +205,8 @@ fn add_metrics(found: &mut Names, text: &str) {
 /// The keys in the JSON that commands print.
 fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
     let store = tempfile::tempdir().unwrap();
-    let (endpoints, store) = (
-        format!("--endpoints=http://{host}:2379"),
-        store.path().to_str().unwrap(),
-    );
+    let (endpoints, store) =
+        (format!("--endpoints=http://{host}:2379"), store.path().to_str().unwrap());
     let mut add = |command: &str, output: Output| {
         let value = serde_json::from_slice(&output.stdout);
         let value = value.unwrap_or_else(|error| panic!("{command}: {error}: {output:?}"));
@@ -271,10 +216,7 @@ fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
         ("quorate explain", &["--json"][..]),
         ("quorate migrate check", &["--json"]),
         ("quorate bench put", &["--json", "--total=1", "--clients=1"]),
-        (
-            "quorate-backup save",
-            &["--store", store, "--directory=d", "--name=n"],
-        ),
+        ("quorate-backup save", &["--store", store, "--directory=d", "--name=n"]),
     ] {
         add(command, run(command, &[words, &[&endpoints]].concat()));
     }
@@ -282,11 +224,7 @@ fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
     let mut status = user.run_with_input(&["quorate", "status", "q", "-o", "json"], "");
     // The other values have the fields of the CRDs, of which some are only present for a while.
     let mut value: Value = serde_json::from_slice(&status.stdout).unwrap();
-    for (_, other) in value
-        .as_object_mut()
-        .unwrap()
-        .iter_mut()
-        .filter(|(key, _)| *key != "members")
+    for (_, other) in value.as_object_mut().unwrap().iter_mut().filter(|(key, _)| *key != "members")
     {
         *other = Value::Null;
     }
@@ -297,12 +235,7 @@ fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
 fn run(command: &str, arguments: &[&str]) -> Output {
     let mut words = command.split(' ');
     let mut command = Command::new(testkit::quorate().with_file_name(words.next().unwrap()));
-    command
-        .env_clear()
-        .args(words)
-        .args(arguments)
-        .output()
-        .unwrap()
+    command.env_clear().args(words).args(arguments).output().unwrap()
 }
 
 fn first_name(text: &str) -> &str {

@@ -31,10 +31,7 @@ fn a_migration_that_a_release_has_begun_is_completed() {
     store_objects(world, &cluster, dir.path());
     let source = start_source(&cluster);
     assert_eq!(content(&source), RELEASE.description(FIXTURE));
-    source
-        .pods()
-        .etcdctl()
-        .ok(&["put", "during", "the upgrade"]);
+    source.pods().etcdctl().ok(&["put", "during", "the upgrade"]);
 
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.patch(&json!({"migration": {"until": "Replaced"}}));
@@ -52,10 +49,7 @@ fn a_migration_that_a_release_has_begun_is_completed() {
 fn record(cluster: &Cluster) {
     let operator = start_released_operator(cluster, RELEASE);
     let source = start_source(cluster);
-    source
-        .pods()
-        .etcdctl()
-        .ok(&["put", "before", "the migration"]);
+    source.pods().etcdctl().ok(&["put", "before", "the migration"]);
     let mut wanted = spec(1);
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
     wanted["migration"] = json!({
@@ -89,7 +83,5 @@ fn content(source: &Source) -> Value {
 }
 
 fn until_phase(cluster: &Cluster, phase: &str) {
-    cluster.until(phase, PATIENCE, |object| {
-        object["status"]["migration"]["phase"] == phase
-    });
+    cluster.until(phase, PATIENCE, |object| object["status"]["migration"]["phase"] == phase);
 }

@@ -51,13 +51,7 @@ fn use_backups(cluster: &Cluster) {
     let etcdctl = testkit::Etcdctl::new(&[format!("{}:2379", cluster.address("restored-0"))]);
     assert_eq!(etcdctl.unwrap().ok(&["get", "key"]), "key\nvalue\n");
     let patch = r#"{"spec": {"retention": {"count": 5}}}"#;
-    cluster.kubectl(&[
-        "patch",
-        "quoratebackupschedule/rare",
-        "--type=merge",
-        "-p",
-        patch,
-    ]);
+    cluster.kubectl(&["patch", "quoratebackupschedule/rare", "--type=merge", "-p", patch]);
     let kinds = "quoratebackupschedules,quoratebackups";
     cluster.kubectl(&["delete", kinds, "--all", "--timeout=120s"]);
 }
@@ -85,10 +79,7 @@ fn take_over(release: Release, more: impl FnOnce(&Cluster)) {
     assert_eq!(identity(&cluster), before);
     assert_eq!(cluster.etcdctl().ok(&["get", "key"]), "key\nvalue\n");
     let restarted = operator.created_pods();
-    assert!(
-        !restarted.iter().any(|pod| cluster.members().contains(pod)),
-        "{restarted:?}"
-    );
+    assert!(!restarted.iter().any(|pod| cluster.members().contains(pod)), "{restarted:?}");
     more(&cluster);
     operator.assert_permissions_suffice();
     cluster.kubectl(&["delete", "quoratecluster/q", "--timeout=120s"]);
@@ -116,11 +107,7 @@ pub(super) fn store_objects(world: &World, cluster: &Cluster, dir: &Path) {
         serde_json::from_slice(&fs::read(dir.join("objects.json")).unwrap()).unwrap();
     for (plural, _) in KINDS {
         for object in objects[plural].as_array().into_iter().flatten() {
-            let group = if plural.starts_with("quorate") {
-                "quorate.dev/"
-            } else {
-                ""
-            };
+            let group = if plural.starts_with("quorate") { "quorate.dev/" } else { "" };
             let name = object["metadata"]["name"].as_str().unwrap();
             let key = format!("/registry/{group}{plural}/{}/{name}", cluster.ns.name);
             world.store.ok(&["put", &key, &object.to_string()]);
@@ -140,19 +127,12 @@ pub(super) fn store_objects(world: &World, cluster: &Cluster, dir: &Path) {
 }
 
 pub(super) fn copy(from: &Path, to: &Path) {
-    let status = Command::new("cp")
-        .args(["-R", "--sparse=always"])
-        .args([from, to])
-        .status();
+    let status = Command::new("cp").args(["-R", "--sparse=always"]).args([from, to]).status();
     assert!(status.unwrap().success());
 }
 
 fn apply(cluster: &Cluster, kind: &str, name: &str, spec: &Value) {
-    let version = if kind.starts_with("Quorate") {
-        "quorate.dev/v1alpha1"
-    } else {
-        "v1"
-    };
+    let version = if kind.starts_with("Quorate") { "quorate.dev/v1alpha1" } else { "v1" };
     let metadata = json!({"name": name, "namespace": cluster.ns.name});
     let object = json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec});
     cluster.world().apply(&object).unwrap();
@@ -167,11 +147,7 @@ pub(super) fn start_released_operator(cluster: &Cluster, release: Release) -> Op
     let world = cluster.world();
     let crds = release.tree().join("crds");
     world.kubectl(&["apply", "--server-side", "-f", crds.to_str().unwrap()]);
-    assert_eq!(
-        testkit::quorate(),
-        release.program("quorate"),
-        "set QUORATE_BIN"
-    );
+    assert_eq!(testkit::quorate(), release.program("quorate"), "set QUORATE_BIN");
     let options = Options {
         program: Some(release.program("quorate-operator")),
         ..Options::of(&cluster.ns.name)
@@ -211,11 +187,7 @@ fn record(world: &'static World, release: Release) {
 /// Stops the members, and writes the objects and the volumes into a directory.
 pub(super) fn save_objects(cluster: &Cluster, dir: &Path) {
     let world = cluster.world();
-    fs::write(
-        dir.join("objects.json"),
-        stored_objects(cluster).to_string(),
-    )
-    .unwrap();
+    fs::write(dir.join("objects.json"), stored_objects(cluster).to_string()).unwrap();
     for pod in names(&cluster.list("pods")) {
         world.kubelet.stop(&cluster.ns.name, &pod);
     }

@@ -44,11 +44,7 @@ fn certificates_and_users_work_throughout_an_upgrade() {
         return;
     };
     let cluster = Cluster::planned(world, "upgrade-tls");
-    let mut wanted = spec(if old_program("quorate").is_some() {
-        3
-    } else {
-        1
-    });
+    let mut wanted = spec(if old_program("quorate").is_some() { 3 } else { 1 });
     wanted["membership"]["acceptOutage"] = json!(wanted["replicas"] == 1);
     wanted["tls"] = tls_of(&cluster, &json!({}));
     wanted["auth"] = json!({"enabled": true, "users": [{"name": "shop", "roles": ["shop"]}],
@@ -92,20 +88,12 @@ impl Drop for SetOnDrop<'_> {
 fn start(world: &World, cluster: &Cluster, mut wanted: Value) -> Operator {
     let member = old_program("quorate").unwrap_or_else(testkit::quorate);
     world.kubelet.add_image(&format!("{IMAGE}:0.1.0"), member);
-    world
-        .kubelet
-        .add_image(&format!("{IMAGE}:0.2.0"), testkit::quorate());
+    world.kubelet.add_image(&format!("{IMAGE}:0.2.0"), testkit::quorate());
     (wanted["version"], wanted["image"]) = (json!("0.1.0"), json!({"repository": IMAGE}));
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
     cluster.apply(&wanted);
     let program = old_program("quorate-operator");
-    let operator = Operator::start(
-        world,
-        &Options {
-            program,
-            ..Options::of(&cluster.ns.name)
-        },
-    );
+    let operator = Operator::start(world, &Options { program, ..Options::of(&cluster.ns.name) });
     cluster.until_ready(wanted["replicas"].as_u64().unwrap() as u32, STEP * 3);
     operator
 }
@@ -123,10 +111,7 @@ fn upgrade(world: &World, cluster: &Cluster, old: Operator) {
     assert_eq!(after["status"]["clusterID"], before["clusterID"]);
     assert_eq!(cluster.members(), members);
     for pod in cluster.list("pods") {
-        assert_eq!(
-            pod["spec"]["containers"][0]["image"],
-            format!("{IMAGE}:0.2.0")
-        );
+        assert_eq!(pod["spec"]["containers"][0]["image"], format!("{IMAGE}:0.2.0"));
     }
     operator.assert_permissions_suffice();
 }

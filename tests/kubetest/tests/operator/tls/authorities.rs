@@ -28,9 +28,7 @@ fn start(cluster: &Cluster, mut tls: Value) -> (Operator, Application) {
 
 /// Waits until the operator has added an authority, and then replaced the certificate in a Secret.
 fn until_changed(cluster: &Cluster, name: &str) {
-    until_secret(cluster, name, "ca.crt", |all| {
-        all.matches("BEGIN").count() == 2
-    });
+    until_secret(cluster, name, "ca.crt", |all| all.matches("BEGIN").count() == 2);
     let old = secret(cluster, name, "tls.crt");
     until_secret(cluster, name, "tls.crt", |new| new != old);
 }
@@ -39,9 +37,7 @@ fn until_changed(cluster: &Cluster, name: &str) {
 fn restart_member(cluster: &Cluster, application: &Application) -> Timestamp {
     let pods = pod_uids(cluster);
     cluster.kubectl(&["delete", "pod", "q-0", "--wait=false"]);
-    cluster.until("another Pod", STEP, |_| {
-        pod_uids(cluster).iter().any(|uid| !pods.contains(uid))
-    });
+    cluster.until("another Pod", STEP, |_| pod_uids(cluster).iter().any(|uid| !pods.contains(uid)));
     cluster.until_endpoints();
     application.until_go_client_receives("after the restart");
     cluster.until_event("AuthorityChanged");

@@ -21,14 +21,8 @@ fn a_cluster_that_never_got_its_certificates_can_be_deleted() {
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.kubectl(&["create", "secret", "generic", "taken-operator"]);
     for (name, tls) in [
-        (
-            "typo",
-            json!({"serverSecretName": "a", "clientSecretName": "b"}),
-        ),
-        (
-            "path",
-            json!({"serverSecretName": "a/b c", "clientSecretName": ".."}),
-        ),
+        ("typo", json!({"serverSecretName": "a", "clientSecretName": "b"})),
+        ("path", json!({"serverSecretName": "a/b c", "clientSecretName": ".."})),
         ("issuer", json!({"issuerRef": {"name": "missing"}})),
         ("taken", json!({})),
     ] {
@@ -36,9 +30,7 @@ fn a_cluster_that_never_got_its_certificates_can_be_deleted() {
         let mut spec = spec(1);
         spec["tls"] = tls_of(&cluster, &tls);
         cluster.apply(&spec);
-        cluster.until("a status", STEP, |object| {
-            object["status"]["observedGeneration"] == 1
-        });
+        cluster.until("a status", STEP, |object| object["status"]["observedGeneration"] == 1);
         delete(&cluster);
     }
 }
@@ -56,9 +48,7 @@ fn a_cluster_that_has_lost_its_secrets_can_be_deleted() {
     let options = Options::of(&cluster.ns.name);
     let mut operator = Operator::start(world, &options);
     cluster.until("the missing password", STEP * 2, |object| {
-        object["status"]
-            .to_string()
-            .contains("needs a Secret missing")
+        object["status"].to_string().contains("needs a Secret missing")
     });
     operator.kill();
     cluster.kubectl(&["delete", "secrets", "--all"]);

@@ -19,12 +19,7 @@ impl CertManager {
     pub(crate) fn start(world: &World, namespace: &str) -> Self {
         let module = run(Command::new("go")
             .current_dir(workspace().join("tests/tools/cert-manager"))
-            .args([
-                "mod",
-                "download",
-                "-json",
-                "github.com/cert-manager/cert-manager",
-            ]));
+            .args(["mod", "download", "-json", "github.com/cert-manager/cert-manager"]));
         let module: Value = serde_json::from_str(&module).expect("go prints JSON");
         let crds = format!("{}/deploy/crds", module["Dir"].as_str().expect("a path"));
         world.kubectl(&["apply", "--server-side", "-f", &crds]);
@@ -78,16 +73,9 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
     let stolen = etcdctl(&cluster, "orders-client");
     let authority = secret(&cluster, "orders-client", "ca.crt");
     page.run("After a theft");
-    until_secret(&cluster, "orders-client", "ca.crt", |new| {
-        !new.contains(&authority)
-    });
+    until_secret(&cluster, "orders-client", "ca.crt", |new| !new.contains(&authority));
     eventually("the end of the old authority", STEP, || {
-        let words = [
-            "--insecure-skip-tls-verify",
-            "--command-timeout=1s",
-            "get",
-            "a",
-        ];
+        let words = ["--insecure-skip-tls-verify", "--command-timeout=1s", "get", "a"];
         let is_rejected = !stolen.run(&words).status.success();
         is_rejected.then_some(()).ok_or("it is accepted".to_owned())
     });
@@ -119,11 +107,7 @@ fn the_commands_of_the_tls_page_work_with_cert_manager() {
 
     // A deleted Certificate is requested again, and here also issued again.
     let old = secret(&cluster, "orders-client", "tls.crt");
-    cluster.kubectl(&[
-        "delete",
-        "certificate/orders-client",
-        "secret/orders-client-issued",
-    ]);
+    cluster.kubectl(&["delete", "certificate/orders-client", "secret/orders-client-issued"]);
     cluster.kubectl(&["annotate", "--overwrite", "qc/orders", "reload=now"]);
     until_secret(&cluster, "orders-client", "tls.crt", |new| new != old);
     application.check_certificates(&cluster, "renewal by cert-manager");

@@ -47,10 +47,7 @@ pub(super) async fn change(endpoint: &str, change: Change) -> Outcome<Vec<pb::Me
     let mut client = ClusterClient::new(channel(endpoint, LONG_TIMEOUT));
     let response = match change {
         Change::Add { url, learner } => {
-            let add = pb::MemberAddRequest {
-                peer_urls: vec![url],
-                is_learner: learner,
-            };
+            let add = pb::MemberAddRequest { peer_urls: vec![url], is_learner: learner };
             let response = client.member_add(within(CHANGE_TIMEOUT, add)).await;
             response.map(|response| response.into_inner().members)
         }
@@ -65,10 +62,7 @@ pub(super) async fn change(endpoint: &str, change: Change) -> Outcome<Vec<pb::Me
             response.map(|response| response.into_inner().members)
         }
         Change::Update { id, url } => {
-            let update = pb::MemberUpdateRequest {
-                id,
-                peer_urls: vec![url],
-            };
+            let update = pb::MemberUpdateRequest { id, peer_urls: vec![url] };
             let response = client.member_update(within(CHANGE_TIMEOUT, update)).await;
             response.map(|response| response.into_inner().members)
         }
@@ -116,9 +110,7 @@ pub(super) async fn put_over(channel: &Channel, key: String, value: String) -> R
         value: value.into_bytes().into(),
         ..Default::default()
     };
-    let response = KvClient::new(channel.clone())
-        .put(within(READ_TIMEOUT, put))
-        .await?;
+    let response = KvClient::new(channel.clone()).put(within(READ_TIMEOUT, put)).await?;
     Ok(revision(response.into_inner().header.as_ref()))
 }
 
@@ -138,14 +130,9 @@ pub(super) fn pairs(
     };
     let mut client = KvClient::new(channel(endpoint, LONG_TIMEOUT));
     client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
-    let response = runtime()
-        .block_on(client.range(within(LONG_TIMEOUT, range)))?
-        .into_inner();
+    let response = runtime().block_on(client.range(within(LONG_TIMEOUT, range)))?.into_inner();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let pairs = response
-        .kvs
-        .iter()
-        .map(|kv| (text(&kv.key), text(&kv.value)));
+    let pairs = response.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value)));
     Ok((revision(response.header.as_ref()), pairs.collect()))
 }
 

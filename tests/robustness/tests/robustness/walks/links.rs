@@ -49,10 +49,7 @@ impl Drop for Proxy {
 
 impl Links {
     pub(super) fn new() -> Arc<Links> {
-        Arc::new(Links {
-            cuts: watch::Sender::new(Cuts::new()),
-            processes: Mutex::default(),
-        })
+        Arc::new(Links { cuts: watch::Sender::new(Cuts::new()), processes: Mutex::default() })
     }
 
     /// Registers the process that a node runs now.
@@ -81,15 +78,13 @@ impl Links {
     }
 
     pub(super) fn cut(&self, a: usize, b: usize, cut: Cut) {
-        self.cuts
-            .send_modify(|cuts| _ = cuts.insert(link(a, b), cut));
+        self.cuts.send_modify(|cuts| _ = cuts.insert(link(a, b), cut));
     }
 
     /// Heals all links, and returns those that were cut.
     pub(super) fn heal(&self) -> Vec<Link> {
         let mut healed = Vec::new();
-        self.cuts
-            .send_modify(|cuts| healed = std::mem::take(cuts).into_keys().collect());
+        self.cuts.send_modify(|cuts| healed = std::mem::take(cuts).into_keys().collect());
         healed
     }
 
@@ -109,13 +104,8 @@ impl Links {
         else {
             return;
         };
-        let connection = Arc::new(Connection {
-            links: self,
-            node,
-            client,
-            server,
-            source: OnceCell::new(),
-        });
+        let connection =
+            Arc::new(Connection { links: self, node, client, server, source: OnceCell::new() });
         let mut cuts = connection.links.cuts.subscribe();
         if !connection.is_open(&mut cuts).await {
             return;
@@ -123,10 +113,7 @@ impl Links {
         let Ok(member_stream) = TcpStream::connect(to).await else {
             return;
         };
-        let _ = (
-            client_stream.set_nodelay(true),
-            member_stream.set_nodelay(true),
-        );
+        let _ = (client_stream.set_nodelay(true), member_stream.set_nodelay(true));
         let (from_client, to_client) = client_stream.into_split();
         let (from_member, to_member) = member_stream.into_split();
         tokio::select! {
@@ -142,9 +129,7 @@ impl Links {
         let inode = table.lines().find_map(|line| {
             let mut words = line.split_whitespace().skip(1);
             let endpoints = (words.next()?, words.next()?);
-            (endpoints == (&client, &server))
-                .then(|| words.nth(6))
-                .flatten()
+            (endpoints == (&client, &server)).then(|| words.nth(6)).flatten()
         })?;
         let socket = format!("socket:[{inode}]");
         let processes = self.processes.lock().expect("not poisoned").clone();
@@ -154,9 +139,7 @@ impl Links {
                 std::fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str() == socket.as_str())
             })
         };
-        processes
-            .into_iter()
-            .find_map(|(process, node)| has_open(&process).then_some(node))
+        processes.into_iter().find_map(|(process, node)| has_open(&process).then_some(node))
     }
 }
 
@@ -193,10 +176,7 @@ impl Connection {
             let Some(source) = self.source().await else {
                 return false;
             };
-            let cut = cuts
-                .borrow_and_update()
-                .get(&link(source, self.node))
-                .copied();
+            let cut = cuts.borrow_and_update().get(&link(source, self.node)).copied();
             match cut {
                 None => return true,
                 Some(Cut::Reset) => return false,
@@ -252,10 +232,7 @@ mod tests {
     fn a_cut_link_carries_nothing_until_it_heals() {
         let host = ports::address();
         let echo = TcpListener::bind((host.as_str(), 0)).expect("a port is free");
-        let to = echo
-            .local_addr()
-            .expect("the listener is bound")
-            .to_string();
+        let to = echo.local_addr().expect("the listener is bound").to_string();
         std::thread::spawn(move || {
             for mut stream in echo.incoming().flatten() {
                 std::thread::spawn(move || {
@@ -291,26 +268,18 @@ mod tests {
         assert_eq!(silence.kind(), ErrorKind::WouldBlock);
         links.heal();
         let mut late = [0];
-        eventually(
-            "delivery of the bytes in flight",
-            Duration::from_secs(30),
-            || {
-                stream
-                    .read_exact(&mut late)
-                    .map_err(|error| error.to_string())
-            },
-        );
+        eventually("delivery of the bytes in flight", Duration::from_secs(30), || {
+            stream.read_exact(&mut late).map_err(|error| error.to_string())
+        });
         assert_eq!(late, *b"x");
 
         links.cut(0, 1, Cut::Reset);
-        eventually(
-            "close of the connection",
-            Duration::from_secs(30),
-            || match echo_byte(&mut stream).map_err(|error| error.kind()) {
+        eventually("close of the connection", Duration::from_secs(30), || {
+            match echo_byte(&mut stream).map_err(|error| error.kind()) {
                 Ok(_) | Err(ErrorKind::WouldBlock) => Err("it is still open".to_owned()),
                 Err(_) => Ok(()),
-            },
-        );
+            }
+        });
         let another = TcpStream::connect(&at);
         let mut another = another.expect("the proxy listens");
         wait_at_most(&another, Duration::from_secs(30));

@@ -25,10 +25,7 @@ mod links;
 mod load;
 mod nodes;
 #[path = "../../../../../node/crates/quorum/tests/model/properties.rs"]
-#[expect(
-    dead_code,
-    reason = "the model search uses all of it, the walks a part"
-)]
+#[expect(dead_code, reason = "the model search uses all of it, the walks a part")]
 mod properties;
 mod replay;
 mod timeline;
@@ -99,10 +96,7 @@ fn random_walks_lose_no_quorum_and_no_write() {
     assert!(all.allowed > 0, "no membership change was allowed");
     assert!(all.writes > 0, "no write was acknowledged: {all:?}");
     assert!(all.renewals > 0, "no lease was renewed: {all:?}");
-    assert!(
-        all.kills + all.cuts > 0,
-        "no member was killed and no link was cut: {all:?}"
-    );
+    assert!(all.kills + all.cuts > 0, "no member was killed and no link was cut: {all:?}");
     assert!(
         all.unchecked <= 1 + all.allowed / 10,
         "too many of the allowed steps could not be checked: {all:?}"
@@ -131,11 +125,7 @@ fn without_the_strict_reconfig_check_a_walk_takes_an_unsafe_step() {
         match walk(plan) {
             Ok(summary) => {
                 print_summary(seed, &summary, began);
-                if summary
-                    .violations
-                    .iter()
-                    .any(|error| error.starts_with('P'))
-                {
+                if summary.violations.iter().any(|error| error.starts_with('P')) {
                     return;
                 }
                 tried.push(format!("{summary:?}"));

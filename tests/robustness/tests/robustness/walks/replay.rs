@@ -120,21 +120,12 @@ fn violation_in(
 ) -> Option<&'static str> {
     let nodes = config.iter().map(|(&node, &role)| Node {
         role,
-        condition: if healthy(node) {
-            Condition::Healthy
-        } else {
-            Condition::Dead
-        },
+        condition: if healthy(node) { Condition::Healthy } else { Condition::Dead },
         leads: node == leader,
         changes: false,
         removes: false,
     });
-    let state = State {
-        nodes: nodes.collect(),
-        adds: None,
-        new_term: false,
-        faults: 0,
-    };
+    let state = State { nodes: nodes.collect(), adds: None, new_term: false, faults: 0 };
     let kind = match step {
         Step::AddVoter => Kind::AddVoter,
         Step::AddLearner => Kind::AddLearner,
@@ -161,16 +152,7 @@ mod tests {
 
     fn config(voters: usize, learners: usize) -> Config {
         (0..voters + learners)
-            .map(|node| {
-                (
-                    node,
-                    if node < voters {
-                        Role::Voter
-                    } else {
-                        Role::Learner
-                    },
-                )
-            })
+            .map(|node| (node, if node < voters { Role::Voter } else { Role::Learner }))
             .collect()
     }
 
@@ -188,10 +170,7 @@ mod tests {
         );
         let decision = Decision::read(&line).expect("the line is a decision");
         assert!(decision.allowed && decision.step == Step::AddVoter);
-        assert_eq!(
-            Decision::read(r#"{"msg":"membership of another kind"}"#),
-            None
-        );
+        assert_eq!(Decision::read(r#"{"msg":"membership of another kind"}"#), None);
     }
 
     /// The four ways in which etcd's rule violates P2, with one voter that is certainly dead.
@@ -204,9 +183,7 @@ mod tests {
         }
         let three = config(3, 1);
         for dead in [vec![2], vec![2, 3]] {
-            let found = violation(&three, 0, 2, Step::Promote(3), |node, _| {
-                dead.contains(&node)
-            });
+            let found = violation(&three, 0, 2, Step::Promote(3), |node, _| dead.contains(&node));
             assert!(found.is_some(), "{dead:?}");
         }
     }
@@ -215,31 +192,16 @@ mod tests {
     fn steps_that_the_rule_allows_are_safe() {
         let none_unhealthy = |_, _| false;
         let three = config(3, 1);
-        for step in [
-            Step::AddVoter,
-            Step::AddLearner,
-            Step::Promote(3),
-            Step::Remove(1),
-        ] {
-            assert_eq!(
-                violation(&three, 0, 3, step, none_unhealthy),
-                None,
-                "{step:?}"
-            );
+        for step in [Step::AddVoter, Step::AddLearner, Step::Promote(3), Step::Remove(1)] {
+            assert_eq!(violation(&three, 0, 3, step, none_unhealthy), None, "{step:?}");
         }
         let dead = |node, _| node == 2;
         assert_eq!(violation(&three, 0, 2, Step::Remove(2), dead), None);
-        assert_eq!(
-            violation(&config(1, 0), 0, 1, Step::AddVoter, none_unhealthy),
-            None
-        );
+        assert_eq!(violation(&config(1, 0), 0, 1, Step::AddVoter, none_unhealthy), None);
         let dead = |node, _| node == 4;
         assert_eq!(violation(&config(5, 1), 0, 4, Step::Promote(5), dead), None);
         // It is unknown which of the five voters was unhealthy. It may be the one that is removed.
         let five = config(5, 0);
-        assert_eq!(
-            violation(&five, 0, 4, Step::Remove(1), none_unhealthy),
-            None
-        );
+        assert_eq!(violation(&five, 0, 4, Step::Remove(1), none_unhealthy), None);
     }
 }

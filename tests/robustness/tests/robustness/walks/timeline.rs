@@ -69,9 +69,7 @@ impl Timeline {
         // restarted right after it ended, the leader may have missed the end.
         let connected_too_briefly = |node| {
             let mut past = runs(node).iter().rev().filter(|(when, _)| *when <= at);
-            let recent = past
-                .next()
-                .is_some_and(|(when, up)| *up && *when + interval(role) > at);
+            let recent = past.next().is_some_and(|(when, up)| *up && *when + interval(role) > at);
             let ended = past.next().map(|(when, _)| *when);
             recent && (node == leader || ended.is_none_or(|when| when + DETECTED_AFTER <= at))
         };

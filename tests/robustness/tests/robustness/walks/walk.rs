@@ -102,18 +102,13 @@ pub(super) fn walk(plan: Plan) -> Result<Summary> {
         let _ = std::fs::remove_dir_all(&walk.dir);
         return Ok(walk.summary);
     }
-    let message = result
-        .err()
-        .into_iter()
-        .chain(walk.summary.violations.clone());
+    let message = result.err().into_iter().chain(walk.summary.violations.clone());
     let message: Vec<String> = message.collect();
     let trace = walk.dir.join("walk.txt");
     let _ = std::fs::write(&trace, &walk.trace);
     let lines: Vec<&str> = walk.trace.lines().collect();
     let flags = walk.plan.flags.iter();
-    let flags: String = flags
-        .map(|flag| format!("QUORATE_WALK_FLAG={flag} "))
-        .collect();
+    let flags: String = flags.map(|flag| format!("QUORATE_WALK_FLAG={flag} ")).collect();
     Err(format!(
         "seed {}: {}\n{}\ntrace and logs of the members: {}\nto repeat it: {flags}make chaos-membership SEED={} WALKS=1 STEPS={} TIME_S={}",
         walk.plan.seed,
@@ -273,9 +268,7 @@ impl Walk {
 
     fn running(&self) -> Vec<usize> {
         let members = self.members().into_iter();
-        members
-            .filter(|&node| self.nodes[node].member.is_running())
-            .collect()
+        members.filter(|&node| self.nodes[node].member.is_running()).collect()
     }
 
     fn of_role(&self, role: Role) -> Vec<usize> {

@@ -61,8 +61,7 @@ impl Builder {
         leaf.keys.shrink();
         leaf.entries.shrink_to_fit();
         let (live, node) = (live(&leaf.entries), Node::Leaf(leaf));
-        self.leaves
-            .push((take(&mut self.separator), Child { live, node }));
+        self.leaves.push((take(&mut self.separator), Child { live, node }));
     }
 }
 
@@ -72,10 +71,7 @@ fn parent(built: impl Iterator<Item = Built>) -> Built {
     for key in &keys[1..] {
         separators.insert(separators.len(), key);
     }
-    let node = Node::Inner(Box::new(Inner {
-        separators,
-        children,
-    }));
+    let node = Node::Inner(Box::new(Inner { separators, children }));
     let live = node.live();
     (keys.swap_remove(0), Child { live, node })
 }

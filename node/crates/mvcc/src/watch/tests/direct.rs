@@ -53,10 +53,7 @@ struct Client {
 
 impl Client {
     fn new(store: &Fixture, refuse_every: usize, requests: &[pb::WatchCreateRequest]) -> Self {
-        let socket = Arc::new(Socket {
-            refuse_every,
-            ..Socket::default()
-        });
+        let socket = Arc::new(Socket { refuse_every, ..Socket::default() });
         let (wake, wakes) = mpsc::channel();
         let wake = Box::new(move || wake.send(()).unwrap());
         let sink = Box::new(socket.clone());
@@ -95,13 +92,8 @@ impl Client {
 
     /// The messages that the applier has sent, and its flushes.
     fn direct(&self) -> (usize, usize) {
-        let Socket {
-            direct, flushes, ..
-        } = &*self.socket;
-        (
-            direct.load(Ordering::Relaxed),
-            flushes.load(Ordering::Relaxed),
-        )
+        let Socket { direct, flushes, .. } = &*self.socket;
+        (direct.load(Ordering::Relaxed), flushes.load(Ordering::Relaxed))
     }
 
     fn received(&self) -> usize {
@@ -110,10 +102,7 @@ impl Client {
 }
 
 fn with_prior(key: &str, range_end: &str, start_revision: i64) -> pb::WatchCreateRequest {
-    pb::WatchCreateRequest {
-        prev_kv: true,
-        ..request(key, range_end, start_revision)
-    }
+    pb::WatchCreateRequest { prev_kv: true, ..request(key, range_end, start_revision) }
 }
 
 #[test]
@@ -202,10 +191,7 @@ fn the_parts_of_a_response_are_its_protobuf_encoding() {
     let (stream, _) = stream(&store);
     let create = |watch_id, start| {
         stream.create(&request("a", "z", start));
-        stream.create(&pb::WatchCreateRequest {
-            watch_id,
-            ..with_prior("a", "z", start)
-        });
+        stream.create(&pb::WatchCreateRequest { watch_id, ..with_prior("a", "z", start) });
     };
     create(i64::MIN, 0);
     for _ in 0..60 {

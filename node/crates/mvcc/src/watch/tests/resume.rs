@@ -56,11 +56,7 @@ impl Client {
             && let Some(response) = self.stream.next()
         {
             let message = response.into_message(&store.mvcc).unwrap();
-            let bytes_max = if self.create.fragment {
-                MESSAGE_BYTES_MAX
-            } else {
-                usize::MAX
-            };
+            let bytes_max = if self.create.fragment { MESSAGE_BYTES_MAX } else { usize::MAX };
             self.parts = fragments(message, bytes_max).into();
         }
         let Some(message) = self.parts.pop_front() else {
@@ -258,10 +254,7 @@ fn large_previous_pairs_split_a_batch() {
         store.delete(&format!("k{key}"), "");
     }
     let (stream, _) = stream(&store);
-    stream.create(&pb::WatchCreateRequest {
-        prev_kv: true,
-        ..request("k", "l", 14)
-    });
+    stream.create(&pb::WatchCreateRequest { prev_kv: true, ..request("k", "l", 14) });
     sync(&store);
     let parts: Vec<_> = messages(&stream)[1..]
         .iter()

@@ -39,9 +39,7 @@ pub(crate) async fn role_grant_permission(
         let _granting = granting;
         grant_until_alone(&context, &credentials, &role, &permission).await?;
         let header = context.header(context.member.state.get().mvcc.revision());
-        Ok(pb::AuthRoleGrantPermissionResponse {
-            header: Some(header),
-        })
+        Ok(pb::AuthRoleGrantPermissionResponse { header: Some(header) })
     });
     let stopped = |_| Err(api::Error::Stopped.into());
     granted.await.unwrap_or_else(stopped)
@@ -55,19 +53,14 @@ pub(crate) async fn user_grant_role(
 ) -> Result<pb::AuthUserGrantRoleResponse, Status> {
     let (member, raft_client) = (&context.member, &context.raft_client);
     let auth = member.state.get().auth.clone();
-    if auth
-        .check_room_for_role(&request.user, &request.role)
-        .is_err()
-    {
+    if auth.check_room_for_role(&request.user, &request.role).is_err() {
         // This member may be behind, and only an administrator gets the size of a user.
         raft_client.linearizable_read().await?;
         member.require_root(raft_client, &credentials).await?;
         auth.check_room_for_role(&request.user, &request.role)?;
     }
-    let raft = pb::InternalRaftRequest {
-        auth_user_grant_role: Some(request),
-        ..Default::default()
-    };
+    let raft =
+        pb::InternalRaftRequest { auth_user_grant_role: Some(request), ..Default::default() };
     let header = change(&context, &credentials, raft).await?;
     Ok(pb::AuthUserGrantRoleResponse { header })
 }

@@ -50,10 +50,7 @@ impl Ranged {
 
 /// The fields after the pairs.
 fn end(listing: &Listing) -> pb::RangeResponse {
-    pb::RangeResponse {
-        count: listing.count() as i64,
-        ..Default::default()
-    }
+    pb::RangeResponse { count: listing.count() as i64, ..Default::default() }
 }
 
 impl Message for Ranged {
@@ -66,10 +63,7 @@ impl Message for Ranged {
     }
 
     fn encoded_len(&self) -> usize {
-        let rest = self
-            .listing
-            .as_ref()
-            .map(|it| it.encoded_len() + end(it).encoded_len());
+        let rest = self.listing.as_ref().map(|it| it.encoded_len() + end(it).encoded_len());
         self.response.encoded_len() + rest.unwrap_or(0)
     }
 

@@ -22,12 +22,7 @@ pub(super) struct TimedRange<'a> {
 
 impl<'a> TimedRange<'a> {
     pub(super) fn new(member: &'a Member, request: &'a pb::RangeRequest, began: Instant) -> Self {
-        TimedRange {
-            member,
-            request,
-            began,
-            has_ended: false,
-        }
+        TimedRange { member, request, began, has_ended: false }
     }
 
     pub(super) fn end(mut self, took: Duration, result: &Result<Ranged, api::Error>) {
@@ -74,19 +69,12 @@ pub(super) fn note_txn(
 }
 
 fn of_txn_response(response: &pb::TxnResponse) -> String {
-    let counts = response
-        .responses
-        .iter()
-        .filter_map(|op| match &op.response {
-            Some(Response::ResponseRange(range)) => {
-                Some(format!("range_response_count:{}", range.kvs.len()))
-            }
-            _ => None,
-        });
+    let counts = response.responses.iter().filter_map(|op| match &op.response {
+        Some(Response::ResponseRange(range)) => {
+            Some(format!("range_response_count:{}", range.kvs.len()))
+        }
+        _ => None,
+    });
     let counts: Vec<String> = counts.collect();
-    format!(
-        "responses:<{}> size:{}",
-        counts.join(" "),
-        response.encoded_len()
-    )
+    format!("responses:<{}> size:{}", counts.join(" "), response.encoded_len())
 }

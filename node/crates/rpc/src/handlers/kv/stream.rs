@@ -56,9 +56,7 @@ pub(crate) async fn range_stream(
     }
     let permits = |check: &PermissionCheck<'_>| check.range(&request);
     let member = &context.member;
-    let identity = member
-        .permit_read(&context.raft_client, &credentials, permits)
-        .await?;
+    let identity = member.permit_read(&context.raft_client, &credentials, permits).await?;
     let mut chunks = Chunks::open(&context, request).await?;
     let (sender, responses) = Sender::new(CHUNKS_WAITING, encode);
     // The first chunk is read before the headers are sent, so that an invalid revision fails the
@@ -133,10 +131,7 @@ impl Chunks {
             Chunks::Sorted { pairs, end, .. } => {
                 let kvs = take_pairs(pairs, target_bytes);
                 let rest = end.take_if(|_| pairs.as_slice().is_empty());
-                Some(pb::RangeResponse {
-                    kvs,
-                    ..rest.unwrap_or_default()
-                })
+                Some(pb::RangeResponse { kvs, ..rest.unwrap_or_default() })
             }
         };
         if chunk.is_some() {

@@ -111,10 +111,7 @@ impl Share {
 
 impl Claims {
     const fn new() -> Self {
-        Self {
-            keys: BTreeMap::new(),
-            granted: VecDeque::new(),
-        }
+        Self { keys: BTreeMap::new(), granted: VecDeque::new() }
     }
 
     fn claim(&mut self, key: &Bytes) -> Option<&mut Claim> {
@@ -128,20 +125,11 @@ mod tests {
     use super::*;
 
     fn created(revision: i64) -> Claim {
-        Claim {
-            created: revision,
-            modified: revision,
-            is_removable: true,
-            user: String::new(),
-        }
+        Claim { created: revision, modified: revision, is_removable: true, user: String::new() }
     }
 
     fn kv(created: i64, modified: i64) -> KeyValue {
-        KeyValue {
-            create_revision: created,
-            mod_revision: modified,
-            ..KeyValue::default()
-        }
+        KeyValue { create_revision: created, mod_revision: modified, ..KeyValue::default() }
     }
 
     #[test]

@@ -49,10 +49,7 @@ pub(super) struct Queue<W> {
 impl Keys {
     /// `kvs` are all keys of the lock at `revision`.
     pub(super) fn new(revision: i64, kvs: &[KeyValue]) -> Self {
-        let mut keys = Self {
-            revision,
-            ..Self::default()
-        };
+        let mut keys = Self { revision, ..Self::default() };
         for kv in kvs {
             keys.insert(kv);
         }
@@ -98,10 +95,7 @@ impl Keys {
 
 impl<W> Default for Queue<W> {
     fn default() -> Self {
-        Self {
-            keys: Keys::default(),
-            waiters: BTreeMap::new(),
-        }
+        Self { keys: Keys::default(), waiters: BTreeMap::new() }
     }
 }
 
@@ -190,19 +184,11 @@ mod tests {
     }
 
     fn put(key: &'static str, created: i64, modified: i64) -> Change {
-        Change {
-            kv: kv(key, created, modified),
-            tombstone: false,
-            ..Change::default()
-        }
+        Change { kv: kv(key, created, modified), tombstone: false, ..Change::default() }
     }
 
     fn delete(key: &'static str, revision: i64) -> Change {
-        Change {
-            kv: kv(key, 0, revision),
-            tombstone: true,
-            ..Change::default()
-        }
+        Change { kv: kv(key, 0, revision), tombstone: true, ..Change::default() }
     }
 
     fn join(queue: &mut Queue<&'static str>, key: &'static str, created: i64) -> Option<Turn> {

@@ -36,10 +36,7 @@ pub(super) struct Enqueued<'a> {
 impl Prefix {
     /// The prefix of the lock or election with this name.
     pub(crate) fn of(name: &[u8]) -> Self {
-        Self {
-            key: [name, b"/"].concat().into(),
-            end: [name, &[b'/' + 1]].concat().into(),
-        }
+        Self { key: [name, b"/"].concat().into(), end: [name, &[b'/' + 1]].concat().into() }
     }
 
     /// Reads the key that holds the lock, with its value.
@@ -54,28 +51,17 @@ impl Prefix {
 
     /// Counts the keys, which the index does without visiting them.
     pub(super) fn count(&self) -> pb::RangeRequest {
-        pb::RangeRequest {
-            count_only: true,
-            ..self.range()
-        }
+        pb::RangeRequest { count_only: true, ..self.range() }
     }
 
     /// Reads all keys as this member has them, without values.
     pub(super) fn keys(&self) -> pb::RangeRequest {
-        pb::RangeRequest {
-            keys_only: true,
-            serializable: true,
-            ..self.range()
-        }
+        pb::RangeRequest { keys_only: true, serializable: true, ..self.range() }
     }
 
     /// Reads one of the [`keys`](Self::keys) that are older than a revision above 1.
     pub(super) fn created_before(&self, revision: i64) -> pb::RangeRequest {
-        pb::RangeRequest {
-            max_create_revision: revision - 1,
-            limit: 1,
-            ..self.keys()
-        }
+        pb::RangeRequest { max_create_revision: revision - 1, limit: 1, ..self.keys() }
     }
 
     fn range(&self) -> pb::RangeRequest {
@@ -105,10 +91,7 @@ impl Contender {
     /// needs the permission to read all of them.
     pub(super) fn enqueue(&self) -> pb::TxnRequest {
         let value = self.value.clone().unwrap_or_default();
-        let get = pb::RangeRequest {
-            key: self.key.clone(),
-            ..Default::default()
-        };
+        let get = pb::RangeRequest { key: self.key.clone(), ..Default::default() };
         let count = op(Request::RequestRange(self.prefix.count()));
         pb::TxnRequest {
             compare: vec![created_at(&self.key, 0)],
@@ -162,11 +145,7 @@ pub(crate) fn resign(leader: LeaderKey) -> pb::TxnRequest {
 }
 
 fn only_if(compare: pb::Compare, request: Request) -> pb::TxnRequest {
-    pb::TxnRequest {
-        compare: vec![compare],
-        success: vec![op(request)],
-        failure: Vec::new(),
-    }
+    pb::TxnRequest { compare: vec![compare], success: vec![op(request)], failure: Vec::new() }
 }
 
 fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
@@ -188,12 +167,7 @@ fn modified_at(key: &Bytes, revision: i64) -> pb::Compare {
 }
 
 fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
-    Request::RequestPut(pb::PutRequest {
-        key: key.clone(),
-        value,
-        lease,
-        ..Default::default()
-    })
+    Request::RequestPut(pb::PutRequest { key: key.clone(), value, lease, ..Default::default() })
 }
 
 fn touch(key: &Bytes) -> Request {
@@ -206,14 +180,9 @@ fn touch(key: &Bytes) -> Request {
 }
 
 fn delete(key: &Bytes) -> Request {
-    Request::RequestDeleteRange(pb::DeleteRangeRequest {
-        key: key.clone(),
-        ..Default::default()
-    })
+    Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() })
 }
 
 fn op(request: Request) -> pb::RequestOp {
-    pb::RequestOp {
-        request: Some(request),
-    }
+    pb::RequestOp { request: Some(request) }
 }

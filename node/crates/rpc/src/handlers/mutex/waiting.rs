@@ -50,20 +50,14 @@ pub(super) async fn wait(
 ) -> Result<Turn, Status> {
     let prefix = &contender.prefix;
     let id = NEXT_WAITER.fetch_add(1, Ordering::Relaxed);
-    let place = Place {
-        prefix: &prefix.key,
-        ticket: Ticket { created, id },
-    };
+    let place = Place { prefix: &prefix.key, ticket: Ticket { created, id } };
     let (waiter, turn) = oneshot::channel();
     {
         let mut queues = QUEUES.lock();
         let followed = queues.entry(prefix.key.clone()).or_insert_with(|| {
             let emptied = Arc::new(Notify::new());
             tokio::spawn(follow(context.clone(), prefix.clone(), emptied.clone()));
-            Followed {
-                queue: Queue::default(),
-                emptied,
-            }
+            Followed { queue: Queue::default(), emptied }
         });
         let key = contender.key.clone();
         if let Some(turn) = followed.queue.join(place.ticket, key, waiter) {

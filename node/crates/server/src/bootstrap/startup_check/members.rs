@@ -46,9 +46,7 @@ pub(super) fn check_name(
     members: &[MemberInfo],
 ) -> Result<(), Error> {
     let name = &config.name;
-    let Some(member) = members
-        .iter()
-        .find(|member| member.name == *name && member.id != own)
+    let Some(member) = members.iter().find(|member| member.name == *name && member.id != own)
     else {
         return Ok(());
     };
@@ -99,11 +97,7 @@ pub(super) fn endpoints(members: &[MemberInfo]) -> String {
         .iter()
         .filter_map(|member| member.client_urls.first().map(String::as_str))
         .collect();
-    if urls.is_empty() {
-        String::new()
-    } else {
-        format!(" --endpoints={}", urls.join(","))
-    }
+    if urls.is_empty() { String::new() } else { format!(" --endpoints={}", urls.join(",")) }
 }
 
 /// Whether two lists of URLs have the same addresses. Names are only resolved if the texts differ.
@@ -119,10 +113,8 @@ pub(super) fn same_urls(a: &[String], b: &[String]) -> Result<bool, Error> {
         return Ok(a == b);
     }
     let resolve_all = |urls: &[String]| {
-        let mut addresses = urls
-            .iter()
-            .map(|url| resolve(url))
-            .collect::<Result<Vec<_>, Error>>()?;
+        let mut addresses =
+            urls.iter().map(|url| resolve(url)).collect::<Result<Vec<_>, Error>>()?;
         addresses.sort();
         Ok::<_, Error>(addresses)
     };

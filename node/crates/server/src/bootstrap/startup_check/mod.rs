@@ -119,9 +119,8 @@ fn seed(
 /// Checks that no other process serves the peer URL of this member. The listeners of this process
 /// close every connection until the member serves.
 fn check_own_url(own: &[ClusterReport]) -> Result<(), Error> {
-    let responded = own
-        .iter()
-        .find_map(|report| Some((&report.url, report.result.as_ref().ok()?.0)));
+    let responded =
+        own.iter().find_map(|report| Some((&report.url, report.result.as_ref().ok()?.0)));
     match responded {
         Some((url, cluster)) => Err(Error::Other(format!(
             "{url} is this member's peer URL, but another process serves it, of cluster {cluster}: two members cannot have the same URL. Stop that process, or use another --initial-advertise-peer-urls"

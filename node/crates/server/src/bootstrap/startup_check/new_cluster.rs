@@ -79,10 +79,10 @@ mod tests {
         let mut running = Membership::seed(&by_name, token, 1).expect("two members");
         let cluster = ClusterId(running.cluster_id());
         running.set_ids(MemberId(1), cluster.0);
-        let members = running.members().cloned().map(|member| MemberInfo {
-            client_urls: vec!["http://c:2379".to_owned()],
-            ..member
-        });
+        let members = running
+            .members()
+            .cloned()
+            .map(|member| MemberInfo { client_urls: vec!["http://c:2379".to_owned()], ..member });
         ClusterReport {
             name: "b".to_owned(),
             url: "http://b:2380".to_owned(),
@@ -108,19 +108,13 @@ mod tests {
         };
         // Without an explicit token, this member may have lost its disk.
         let refused = decide(&config, running(&config, "old"));
-        assert!(
-            matches!(refused, Err(Error::Bootstrapped(_))),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(Error::Bootstrapped(_))), "{refused:?}");
 
         config.initial_cluster_token_given = true;
         let started = decide(&config, running(&config, "old"));
         assert!(matches!(started, Ok(Start::New(_))), "{started:?}");
         // A member with the computed ID has already run.
         let refused = decide(&config, running(&config, &config.initial_cluster_token));
-        assert!(
-            matches!(refused, Err(Error::Bootstrapped(_))),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(Error::Bootstrapped(_))), "{refused:?}");
     }
 }

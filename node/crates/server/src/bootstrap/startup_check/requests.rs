@@ -35,9 +35,7 @@ pub(super) fn urls_of(
     which: impl Fn(&str) -> bool,
 ) -> Vec<(String, String)> {
     let chosen = by_name.iter().filter(|(name, _)| which(name));
-    chosen
-        .flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.clone())))
-        .collect()
+    chosen.flat_map(|(name, urls)| urls.iter().map(|url| (name.clone(), url.clone()))).collect()
 }
 
 /// Requests `/members` from all URLs at the same time. Returns the reports in the order of the
@@ -77,13 +75,10 @@ pub(super) async fn request_members(
         results.insert(at, result);
     }
     let late = || Err("no response in time".to_owned());
-    let reports = urls
-        .iter()
-        .enumerate()
-        .map(|(at, (name, url))| ClusterReport {
-            name: name.clone(),
-            url: url.clone(),
-            result: results.remove(&at).unwrap_or_else(late),
-        });
+    let reports = urls.iter().enumerate().map(|(at, (name, url))| ClusterReport {
+        name: name.clone(),
+        url: url.clone(),
+        result: results.remove(&at).unwrap_or_else(late),
+    });
     reports.collect()
 }

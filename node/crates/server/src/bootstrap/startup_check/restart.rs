@@ -31,12 +31,9 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     let peer_client = peer_client(config).within(TIME_LIMIT);
     let listed = members.members().filter(|member| member.id != id);
     let listed = listed.flat_map(|member| &member.peer_urls);
-    let listed: Vec<(String, String)> = listed
-        .map(|url| ("in its data".to_owned(), url.clone()))
-        .collect();
-    let given = urls_of(&config.cluster.peer_urls_by_name(), |name| {
-        name != config.cluster.name
-    });
+    let listed: Vec<(String, String)> =
+        listed.map(|url| ("in its data".to_owned(), url.clone())).collect();
+    let given = urls_of(&config.cluster.peer_urls_by_name(), |name| name != config.cluster.name);
     let may_be_old = members.version() < Some(&PEER_VERSION_MIN);
     let maybe_old = listed.iter().filter(|_| may_be_old).map(|(_, url)| url);
     let (versions, other_process, listed, given) = tokio::join!(
@@ -135,9 +132,7 @@ fn is_own_data(
         let mut urls = member.peer_urls.iter();
         urls.any(|url| config.advertise_peer_urls.contains(url))
     };
-    let mut foreign = given
-        .iter()
-        .filter_map(|report| report.result.as_ref().ok());
+    let mut foreign = given.iter().filter_map(|report| report.result.as_ref().ok());
     let is_expected = foreign.any(|(_, members)| members.iter().any(has_own_url));
     let is_taken = |voter: &&MemberInfo| {
         let mut responded = listed.iter().filter(|report| report.result.is_ok());
@@ -183,19 +178,12 @@ mod tests {
     use super::*;
 
     fn member(id: u64, name: &str) -> MemberInfo {
-        MemberInfo {
-            id: MemberId(id),
-            name: name.to_owned(),
-            ..MemberInfo::default()
-        }
+        MemberInfo { id: MemberId(id), name: name.to_owned(), ..MemberInfo::default() }
     }
 
     #[test]
     fn a_member_cannot_change_its_name_to_that_of_another() {
-        let config = config::Cluster {
-            name: "a".to_owned(),
-            ..config::Cluster::default()
-        };
+        let config = config::Cluster { name: "a".to_owned(), ..config::Cluster::default() };
         let refused = |members: &[MemberInfo]| {
             let answer = check_changed_name(&config, MemberId(1), "http://b:2380", members);
             answer.map_err(|error| error.to_string()).err()
@@ -203,10 +191,7 @@ mod tests {
         assert_eq!(refused(&[member(1, "a"), member(2, "b")]), None);
         assert_eq!(refused(&[member(1, "c"), member(2, "b")]), None);
         let taken = refused(&[member(1, "c"), member(2, "a")]).expect("an error");
-        assert!(
-            taken.contains("the name a is already used by member 2"),
-            "{taken}"
-        );
+        assert!(taken.contains("the name a is already used by member 2"), "{taken}");
         assert_eq!(refused(&[member(1, "a"), member(2, "a")]), None);
     }
 }

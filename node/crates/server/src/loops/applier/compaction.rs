@@ -71,11 +71,7 @@ impl Compaction {
         match work.step {
             CompactStep::Idle | CompactStep::More => {}
             CompactStep::Hashing => self.hash(applier.mvcc()),
-            CompactStep::Finished {
-                hash,
-                removed,
-                stale,
-            } => {
+            CompactStep::Finished { hash, removed, stale } => {
                 if stale > 0 {
                     tracing::error!(
                         records = stale,
@@ -129,13 +125,9 @@ impl Compaction {
             "finished scheduled compaction"
         );
         let stats = &self.stats;
-        let unix = std::time::UNIX_EPOCH
-            .elapsed()
-            .map_or(0, |since| since.as_secs());
+        let unix = std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
         stats.compacted_at.store(unix, Ordering::Relaxed);
-        stats
-            .compacted_records
-            .fetch_add(removed as u64, Ordering::Relaxed);
+        stats.compacted_records.fetch_add(removed as u64, Ordering::Relaxed);
         stats.compactions.observe(took);
         self.state.compaction_finished(hash.revision);
     }
@@ -179,9 +171,7 @@ impl CompactionPace {
     }
 
     pub(super) fn pause_left(&self, now: Instant) -> Option<Duration> {
-        self.not_before?
-            .checked_duration_since(now)
-            .filter(|left| !left.is_zero())
+        self.not_before?.checked_duration_since(now).filter(|left| !left.is_zero())
     }
 
     /// Counts deleted records. A pause starts when the batch is full.
@@ -226,9 +216,6 @@ mod tests {
     #[test]
     fn zero_means_the_default_of_etcd() {
         let pace = CompactionPace::new(0, Duration::ZERO);
-        assert_eq!(
-            (pace.batch_limit, pace.pause),
-            (1000, Duration::from_millis(10))
-        );
+        assert_eq!((pace.batch_limit, pace.pause), (1000, Duration::from_millis(10)));
     }
 }

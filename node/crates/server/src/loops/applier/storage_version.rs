@@ -44,9 +44,7 @@ impl StorageVersion {
                 return Ok(());
             }
             Err(error) => {
-                return Err(format!(
-                    "migrating the database to version {version} failed: {error}"
-                ));
+                return Err(format!("migrating the database to version {version} failed: {error}"));
             }
         };
         writer.end_local();

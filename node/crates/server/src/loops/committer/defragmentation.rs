@@ -95,9 +95,7 @@ impl<'a> Defragmentation<'a> {
     }
 
     fn finish(&mut self, result: &Result<Defragmented, String>) {
-        self.control
-            .defragment_seconds
-            .observe(self.began.elapsed());
+        self.control.defragment_seconds.observe(self.began.elapsed());
         for request in self.replace(Vec::new()) {
             let _ = request.done.send(result.clone());
         }

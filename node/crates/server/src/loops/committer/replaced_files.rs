@@ -44,11 +44,7 @@ mod tests {
 
     #[test]
     fn a_pinned_snapshot_is_not_the_last_user_of_a_replaced_file() {
-        let opened = Backend::open(
-            Arc::new(MemDisk::new()),
-            Path::new("db"),
-            Options::default(),
-        );
+        let opened = Backend::open(Arc::new(MemDisk::new()), Path::new("db"), Options::default());
         let (backend, _writer, mut committer) = opened.expect("a database");
         let pinned = backend.snapshot();
         let replaced = loop {

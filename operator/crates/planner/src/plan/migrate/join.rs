@@ -65,11 +65,8 @@ impl<'a> Planner<'a> {
             return Ok(Some(Move::AddOwn));
         }
         let mut listed = migration.etcd.iter();
-        let next = listed.find(|etcd| {
-            joined
-                .iter()
-                .all(|it| !it.peer_urls.contains(&etcd.peer_url))
-        });
+        let next =
+            listed.find(|etcd| joined.iter().all(|it| !it.peer_urls.contains(&etcd.peer_url)));
         Ok(next.map(Move::AddEtcd))
     }
 

@@ -184,14 +184,10 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         let mut ids = candidates.iter().map(|other| other.id);
-        Err(
-            match ids.find(|id| self.facts.check_step(Step::MoveLeader(*id)).allowed()) {
-                Some(to) => Next::Act(Action::MoveLeader { from, to }),
-                None => self.wait(WaitingOn::LeaderMustMove {
-                    member: self.facts.member_name(member),
-                }),
-            },
-        )
+        Err(match ids.find(|id| self.facts.check_step(Step::MoveLeader(*id)).allowed()) {
+            Some(to) => Next::Act(Action::MoveLeader { from, to }),
+            None => self.wait(WaitingOn::LeaderMustMove { member: self.facts.member_name(member) }),
+        })
     }
 
     /// `gone`: the side that has no members any more.

@@ -48,10 +48,9 @@ impl Planner<'_> {
         let serves = voters.any(|voter| self.facts.is_healthy(voter));
         let mut services = migration.services.iter();
         match services.find(|service| service.side == Ok(to.other()) || service.is_torn) {
-            Some(service) if serves => self.attempt(Action::RouteService {
-                name: service.name.clone(),
-                to,
-            }),
+            Some(service) if serves => {
+                self.attempt(Action::RouteService { name: service.name.clone(), to })
+            }
             _ => Next::Idle,
         }
     }

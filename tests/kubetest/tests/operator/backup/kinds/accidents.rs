@@ -100,9 +100,7 @@ fn a_backup_that_returns_without_its_status_takes_over_its_snapshot() {
     let status = scene.until(BACKUP, "one", "BackupCompleted");
     assert_eq!(status["snapshot"], saved["snapshot"]);
     assert_eq!(status["source"], saved["source"]);
-    scene
-        .cluster
-        .kubectl(&["delete", "qb", "one", "--timeout=120s"]);
+    scene.cluster.kubectl(&["delete", "qb", "one", "--timeout=120s"]);
     assert!(scene.s3.files("snapshots").is_empty());
 
     scene.create(&copy);
@@ -124,26 +122,12 @@ fn a_point_that_cannot_be_restored_is_refused_with_the_range() {
     let range = format!("can be restored: from {} at 2", text(&backup));
     let user = User::of(scene.cluster.world(), &scene.cluster.ns.name);
     let cases = [
-        (
-            "early",
-            "time",
-            json!("2020-01-01T00:00:00Z"),
-            "is before the",
-        ),
-        (
-            "late",
-            "time",
-            json!("2999-01-01T00:00:00Z"),
-            "in the future",
-        ),
+        ("early", "time", json!("2020-01-01T00:00:00Z"), "is before the"),
+        ("late", "time", json!("2999-01-01T00:00:00Z"), "in the future"),
         ("high", "revision", json!(1000), "revision 1000"),
     ];
     for (name, field, value, _) in &cases {
-        scene.apply(
-            CLUSTER,
-            name,
-            restore_from(json!({"backupName": backup, *field: value})),
-        );
+        scene.apply(CLUSTER, name, restore_from(json!({"backupName": backup, *field: value})));
     }
     for (name, field, value, cause) in cases {
         let flag = format!("--{field}={}", value.to_string().trim_matches('"'));
@@ -193,10 +177,7 @@ fn a_value_is_accepted_or_rejected_with_an_example() {
     }
     for (change, example) in [
         (json!({"schedule": "0 0 3 * * *"}), "leave out seconds"),
-        (
-            json!({"schedule": "CRON_TZ=UTC 0 3 * * *"}),
-            "into timeZone",
-        ),
+        (json!({"schedule": "CRON_TZ=UTC 0 3 * * *"}), "into timeZone"),
         (json!({"schedule": "@every 6h"}), "such as \"0 3 * * *\""),
         (json!({"timeZone": "New York"}), "America/New_York"),
         (json!({"retention": {"maxAge": "1 month"}}), "such as 30d"),

@@ -68,11 +68,7 @@ impl Walk {
         }
         let endpoint = |node: usize| self.nodes[node].member.endpoint();
         let all: Vec<String> = members.iter().map(|&node| endpoint(node)).collect();
-        let voters: Vec<String> = self
-            .of_role(Role::Voter)
-            .into_iter()
-            .map(endpoint)
-            .collect();
+        let voters: Vec<String> = self.of_role(Role::Voter).into_iter().map(endpoint).collect();
 
         // All voters accept writes.
         for voter in &voters {

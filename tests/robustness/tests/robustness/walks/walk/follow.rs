@@ -17,10 +17,8 @@ impl Walk {
             self.settle()?;
         }
         let running = self.running();
-        let endpoints: Vec<String> = running
-            .iter()
-            .map(|&node| self.nodes[node].member.endpoint())
-            .collect();
+        let endpoints: Vec<String> =
+            running.iter().map(|&node| self.nodes[node].member.endpoint()).collect();
         if let Some(holders) = &self.holders {
             holders.endpoints(endpoints.clone());
         }
@@ -58,11 +56,7 @@ impl Walk {
         let mut all = Vec::new();
         for node in 0..self.nodes.len() {
             let lines = self.nodes[node].new_lines();
-            all.extend(
-                lines
-                    .iter()
-                    .filter_map(|line| Some((node, Decision::read(line)?))),
-            );
+            all.extend(lines.iter().filter_map(|line| Some((node, Decision::read(line)?))));
         }
         all.sort_by_key(|(_, decision)| decision.at);
         for (leader, decision) in all {
@@ -78,8 +72,7 @@ impl Walk {
             self.summary.refused += 1;
         }
         let unhealthy = |node: usize, role: Role| {
-            self.timeline
-                .certainly_unhealthy(leader, node, role, decision.at)
+            self.timeline.certainly_unhealthy(leader, node, role, decision.at)
         };
         // The configurations from which the leader can have started.
         let starts: Vec<(Config, Step<usize>)> = self
@@ -96,14 +89,9 @@ impl Walk {
         // healthy.
         let healthy_max = |config: &Config| {
             let voters = config.iter().filter(|(_, role)| **role == Role::Voter);
-            voters
-                .filter(|(node, _)| !unhealthy(**node, Role::Voter))
-                .count()
+            voters.filter(|(node, _)| !unhealthy(**node, Role::Voter)).count()
         };
-        if !starts.is_empty()
-            && starts
-                .iter()
-                .all(|(from, _)| decision.healthy > healthy_max(from))
+        if !starts.is_empty() && starts.iter().all(|(from, _)| decision.healthy > healthy_max(from))
         {
             found.push("the leader counted a voter as healthy that cannot have been".to_owned());
         }
@@ -167,9 +155,9 @@ impl Walk {
         match step {
             Step::AddVoter => Some(Step::AddVoter),
             Step::AddLearner => Some(Step::AddLearner),
-            Step::Promote(id) => Some(Step::Promote(
-                node(id).filter(|node| config[node] == Role::Learner)?,
-            )),
+            Step::Promote(id) => {
+                Some(Step::Promote(node(id).filter(|node| config[node] == Role::Learner)?))
+            }
             Step::Remove(id) => Some(Step::Remove(node(id)?)),
         }
     }
@@ -206,9 +194,7 @@ impl Walk {
             true => Role::Learner,
             false => Role::Voter,
         };
-        let nodes = members
-            .iter()
-            .map(|member| Some((self.node_of(member)?, role(member))));
+        let nodes = members.iter().map(|member| Some((self.node_of(member)?, role(member))));
         let config: Option<Config> = nodes.collect();
         if let Some(config) = config.filter(|config| config.values().any(|r| *r == Role::Voter)) {
             self.config = config;

@@ -58,9 +58,8 @@ impl Walk {
         // Sometimes two clients send a change at the same time.
         if self.below(8) == 0 {
             let other = self.request();
-            let both_add = [requests[0], other]
-                .iter()
-                .all(|request| matches!(request, Request::Add { .. }));
+            let both_add =
+                [requests[0], other].iter().all(|request| matches!(request, Request::Add { .. }));
             if other != requests[0] && !both_add {
                 requests.push(other);
             }
@@ -77,10 +76,7 @@ impl Walk {
         let mut add =
             |weight: usize, request| requests.extend(std::iter::repeat_n(request, weight));
         if has_room {
-            add(
-                if voters < 3 { 4 } else { 2 },
-                Request::Add { learner: false },
-            );
+            add(if voters < 3 { 4 } else { 2 }, Request::Add { learner: false });
             let more = learners.len() < LEARNERS_MAX;
             add(if more { 3 } else { 1 }, Request::Add { learner: true });
         }
@@ -163,10 +159,8 @@ impl Walk {
                 if matches!(request, Request::Add { .. }) {
                     // Most new members are started immediately.
                     if self.below(4) > 0 {
-                        let known: Vec<usize> = members
-                            .iter()
-                            .filter_map(|member| self.node_of(member))
-                            .collect();
+                        let known: Vec<usize> =
+                            members.iter().filter_map(|member| self.node_of(member)).collect();
                         let initial = self.initial(&known);
                         self.spawn(node, &initial, "existing");
                     }
@@ -198,9 +192,8 @@ impl Walk {
 
     pub(super) fn restart_random(&mut self) -> bool {
         let members = self.config.keys().copied();
-        let down: Vec<usize> = members
-            .filter(|&node| !self.nodes[node].member.is_running())
-            .collect();
+        let down: Vec<usize> =
+            members.filter(|&node| !self.nodes[node].member.is_running()).collect();
         if down.is_empty() {
             return false;
         }
@@ -253,16 +246,13 @@ impl Walk {
         let target = voters[self.below(voters.len())];
         let endpoint = |node: usize| self.nodes[node].member.endpoint();
         let is_leader = |node: &usize| calls::is_leader(&endpoint(*node));
-        let (Some(leader), Some(id)) = (
-            self.running().into_iter().find(is_leader),
-            self.nodes[target].id,
-        ) else {
+        let (Some(leader), Some(id)) =
+            (self.running().into_iter().find(is_leader), self.nodes[target].id)
+        else {
             return false;
         };
         let outcome = calls::move_leader(&endpoint(leader), id);
-        self.record(format!(
-            "move the leadership from m{leader} to m{target}: {outcome:?}"
-        ));
+        self.record(format!("move the leadership from m{leader} to m{target}: {outcome:?}"));
         true
     }
 }
