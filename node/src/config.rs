@@ -192,9 +192,10 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
             given.duration("grpc-keepalive-min-time"),
             Duration::from_secs(300),
         ),
-        keepalive_interval: match keepalive_interval.is_zero() || keepalive_timeout.is_zero() {
-            true => Duration::ZERO,
-            false => keepalive_interval.max(KEEPALIVE_INTERVAL_MIN),
+        keepalive_interval: if keepalive_interval.is_zero() || keepalive_timeout.is_zero() {
+            Duration::ZERO
+        } else {
+            keepalive_interval.max(KEEPALIVE_INTERVAL_MIN)
         },
         keepalive_timeout,
         warning_unary_request_duration: or_default(
@@ -203,10 +204,7 @@ fn rpc(given: &Given, requests: &Requests, extensive_metrics: bool) -> Result<rp
         ),
         cors: given.list("cors"),
         enable_gateway: given.bool("enable-grpc-gateway"),
-        gateway_origins: match given.is_set("cors") {
-            true => given.list("cors"),
-            false => Vec::new(),
-        },
+        gateway_origins: if given.is_set("cors") { given.list("cors") } else { Vec::new() },
         host_whitelist: given.list("host-whitelist"),
         watch_progress_notify_interval: requests.watch_progress_notify_interval,
         extensive_metrics,

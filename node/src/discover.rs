@@ -25,7 +25,8 @@ pub(crate) fn settings(given: &Given, warn: &mut Vec<String>) -> Result<Option<D
     const KEEPALIVE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 
     let endpoints = given.text("discovery-endpoints");
-    let (token, domain) = (given.text("discovery-token"), given.text("discovery-srv"));
+    let token = given.text("discovery-token");
+    let domain = given.text("discovery-srv");
     let initial_cluster = given.text("initial-cluster");
     let ways = [initial_cluster, domain, endpoints];
     ensure!(
@@ -112,10 +113,7 @@ fn address(endpoint: &str, given: &Given) -> Result<String> {
         matches!(port, Some(Ok(_))),
         "invalid value {endpoint:?} for flag --discovery-endpoints: expected host:port"
     );
-    Ok(match uses_tls {
-        true => format!("https://{address}"),
-        false => address.to_owned(),
-    })
+    Ok(if uses_tls { format!("https://{address}") } else { address.to_owned() })
 }
 
 /// The certificates of the connections to the service.
@@ -132,7 +130,8 @@ fn security(given: &Given) -> Result<service::Security> {
 
 /// `--discovery-user=user[:password]` and `--discovery-password`.
 fn login(given: &Given, warn: &mut Vec<String>) -> Option<service::Login> {
-    let (user, password) = (given.text("discovery-user"), given.text("discovery-password"));
+    let user = given.text("discovery-user");
+    let password = given.text("discovery-password");
     let (user, password) = match (user.split_once(':'), password) {
         (Some((user, password)), "") => (user, password),
         _ => (user, password),

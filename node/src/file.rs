@@ -97,7 +97,8 @@ fn parse(bytes: &[u8], warn: &mut Vec<String>) -> Result<Given> {
     entries.sort_by_key(|(key, _)| key.contains('.'));
     let mut given = Given::default();
     given.is_from_file = true;
-    let (mut outside, mut unknown) = (BTreeSet::new(), Vec::new());
+    let mut outside = BTreeSet::new();
+    let mut unknown = Vec::new();
     for (key, value) in entries {
         if value == Value::Null || WITHOUT_EFFECT.contains(&key.as_str()) {
             continue;

@@ -29,10 +29,7 @@ pub(crate) fn open(config: &Config) -> Result<Ports> {
     let dialling = config.member.transport.peer_tls.check();
     dialling.context("TLS for connections to peers")?;
     let peers = bind(&config.listeners.peer)?;
-    let client_serves = match config.listeners.http.is_empty() {
-        true => Serves::All,
-        false => Serves::Grpc,
-    };
+    let client_serves = if config.listeners.http.is_empty() { Serves::All } else { Serves::Grpc };
     let listeners = [
         (client_serves, &config.listeners.client),
         (Serves::Http, &config.listeners.http),
@@ -113,10 +110,7 @@ fn port(
     settings: &Settings,
     protocols: Protocols,
 ) -> Result<Port> {
-    let acceptor = match bound.is_tls {
-        true => Some(Acceptor::new(settings, protocols)?),
-        false => None,
-    };
+    let acceptor = if bound.is_tls { Some(Acceptor::new(settings, protocols)?) } else { None };
     Ok(Port::new(endpoint, bound.is_plain, acceptor))
 }
 

@@ -85,10 +85,8 @@ impl Rotation {
     /// The time as the names of backups have it.
     fn now(&self) -> DateTime {
         let now = Timestamp::now();
-        let seconds = match self.is_local_time {
-            true => platform::local_offset_seconds(now.as_second()),
-            false => 0,
-        };
+        let seconds =
+            if self.is_local_time { platform::local_offset_seconds(now.as_second()) } else { 0 };
         let offset = Offset::from_seconds(seconds).unwrap_or(Offset::UTC);
         offset.to_datetime(now)
     }

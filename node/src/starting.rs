@@ -53,12 +53,14 @@ async fn serve(listener: Listener) -> io::Result<()> {
     while progress().is_none() {
         tokio::time::sleep(POLL).await;
     }
-    let (listener, mut connections) = (std::sync::Arc::new(listener.serve()?), JoinSet::new());
+    let listener = std::sync::Arc::new(listener.serve()?);
+    let mut connections = JoinSet::new();
     loop {
         if connections.len() == CONNECTIONS_MAX {
             connections.join_next().await;
         }
-        let ((socket, remote), listener) = (listener.accept().await?, listener.clone());
+        let (socket, remote) = listener.accept().await?;
+        let listener = listener.clone();
         let response = async move { respond(&listener, socket, remote).await };
         connections.spawn(tokio::time::timeout(REQUEST_TIMEOUT, response));
     }

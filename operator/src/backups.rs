@@ -63,7 +63,8 @@ pub(crate) async fn run(context: Arc<Context>, namespace: Option<&str>) {
     let (by_cluster, backup_changes) = watch(&context, namespace, cluster_of);
     let (schedules, schedule_changes) =
         watch::<QuorateBackupSchedule>(&context, namespace, |_| None);
-    let (backups, schedules) = (by_cluster.store.clone(), schedules.store);
+    let backups = by_cluster.store.clone();
+    let schedules = schedules.store;
     // A change of a backup also concerns its schedule. The controller drains this channel into its
     // queue, which has one entry for each schedule.
     let (sender, concerned) = futures::channel::mpsc::unbounded();
@@ -141,9 +142,11 @@ async fn control<K: Kind>(
     forget: impl Fn(&str, &str),
     fail: impl Fn(&K, Reason) + Sync,
 ) {
-    let (limits, fail) = (&NamespaceLimits::new(CONCURRENCY), &fail);
+    let limits = &NamespaceLimits::new(CONCURRENCY);
+    let fail = &fail;
     let start = |object: Arc<K>| {
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
         let others = shared.context.own_operators.as_ref();
         let is_foreign = others.is_some_and(|others| others.manage(&namespace));
         if is_foreign {
@@ -156,7 +159,8 @@ async fn control<K: Kind>(
                 return Action::requeue(AT_REST);
             }
             let work = {
-                let (shared, object) = (Arc::clone(shared), Arc::clone(&object));
+                let shared = Arc::clone(shared);
+                let object = Arc::clone(&object);
                 async move {
                     let result = reconcile(&shared, &object).await;
                     let fault = result.as_ref().err().and_then(Fault::of_request);

@@ -130,7 +130,8 @@ async fn attempt(
         Err(error) => {
             context.http_state.metrics.failure();
             tracing::warn!(cluster = %scope.key, %error, "the action failed");
-            let (why, rejected) = (error.why(), error.rejects_pod());
+            let why = error.why();
+            let rejected = error.rejects_pod();
             scope.with_cache(|cache| {
                 // The action may have taken minutes.
                 cache.memory.failed(action, why, rejected, now_ms());

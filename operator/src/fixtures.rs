@@ -71,9 +71,11 @@ pub(crate) fn api_server(
     answer: impl Fn(&Request) -> Option<Value> + Send + Sync + 'static,
 ) -> (Client, Requests) {
     let requests = Requests::default();
-    let (received, answer) = (requests.clone(), Arc::new(answer));
+    let received = requests.clone();
+    let answer = Arc::new(answer);
     let service = tower::service_fn(move |request: http::Request<Body>| {
-        let (received, answer) = (received.clone(), Arc::clone(&answer));
+        let received = received.clone();
+        let answer = Arc::clone(&answer);
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
@@ -222,7 +224,9 @@ impl Fixture {
         cluster.metadata.resource_version = Some("1".to_owned());
         cluster.metadata.generation = Some(1);
         cluster.metadata.finalizers = Some(vec![CLUSTER_FINALIZER.to_owned()]);
-        let (mut members, mut pods, mut claims) = (Vec::new(), Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut pods = Vec::new();
+        let mut claims = Vec::new();
         for number in 0..replicas {
             let template = manifests::template(cluster, crd::Transport::Plain);
             let mut member =
@@ -297,7 +301,8 @@ impl Fixture {
 
     /// Plans with these responses.
     pub(crate) fn plan(&mut self, responses: MemberResponses, now_ms: u64) -> Reconciliation {
-        let (objects, template) = (self.objects.clone(), HostTemplate::default());
+        let objects = self.objects.clone();
+        let template = HostTemplate::default();
         let (observed, plan) =
             checked_plan(&objects, &responses, &mut self.memory, &template, now_ms)
                 .expect("its records are valid, and its plan is safe");

@@ -125,11 +125,9 @@ impl Flags {
                 _ => NAMESPACE_LEASE.to_owned(),
             };
         }
-        let (retry, renew, lease) = (
-            flags.leader_elect_retry_period,
-            flags.leader_elect_renew_deadline,
-            flags.leader_elect_lease_duration,
-        );
+        let retry = flags.leader_elect_retry_period;
+        let renew = flags.leader_elect_renew_deadline;
+        let lease = flags.leader_elect_lease_duration;
         if retry >= renew || renew + MARGIN > lease {
             let text = format!(
                 "--leader-elect-retry-period must be shorter than --leader-elect-renew-deadline, and that shorter than \

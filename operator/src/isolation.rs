@@ -118,7 +118,8 @@ impl Isolation {
         T: Send + 'static,
     {
         let namespace = object.namespace().unwrap_or_default();
-        let (key, input) = (key::<K>(&namespace, &object.name_any()), input(object));
+        let key = key::<K>(&namespace, &object.name_any());
+        let input = input(object);
         let known = self.faults.lock().get(&key).and_then(|known| {
             let is_held = known.input == input && known.is_held();
             is_held.then(|| known.failure())
@@ -188,7 +189,8 @@ fn key<K: Resource<DynamicType = ()>>(namespace: &str, name: &str) -> Key {
 
 /// A hash of what a user can change. The request to delete an object raises its generation.
 fn input(object: &impl Resource) -> u64 {
-    let (meta, mut hasher) = (object.meta(), DefaultHasher::new());
+    let meta = object.meta();
+    let mut hasher = DefaultHasher::new();
     (&meta.uid, meta.generation, &meta.labels, &meta.annotations).hash(&mut hasher);
     hasher.finish()
 }
@@ -225,7 +227,8 @@ mod tests {
 
     impl Endless {
         fn reconcile(&self) -> impl Future<Output = Result<(), Fault>> + use<> {
-            let (starts, ends) = (Arc::clone(&self.starts), Arc::clone(&self.ends));
+            let starts = Arc::clone(&self.starts);
+            let ends = Arc::clone(&self.ends);
             async move {
                 starts.fetch_add(1, Ordering::SeqCst);
                 while !ends.load(Ordering::SeqCst) {
@@ -248,7 +251,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_the_fault_of_its_object_and_is_not_repeated_at_once() {
-        let (isolation, object) = (Isolation::default(), cluster("n", 1));
+        let isolation = Isolation::default();
+        let object = cluster("n", 1);
         let panics = async {
             tokio::task::yield_now().await;
             panic!("year {} is out of range", 10_000)
@@ -268,8 +272,10 @@ mod tests {
 
     #[tokio::test]
     async fn other_objects_are_reconciled_during_a_loop() {
-        let (isolation, endless) = (Isolation::default(), Endless::default());
-        let (object, other) = (cluster("n", 1), cluster("other", 1));
+        let isolation = Isolation::default();
+        let endless = Endless::default();
+        let object = cluster("n", 1);
+        let other = cluster("other", 1);
         let waits = async {
             tokio::time::sleep(Duration::from_millis(1)).await;
             Ok(7)
@@ -283,7 +289,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_loop_is_started_again_only_by_a_change_and_a_namespace_has_a_limit() {
-        let (isolation, endless) = (impatient(), Endless::default());
+        let isolation = impatient();
+        let endless = Endless::default();
         let run = async |generation| {
             let object = cluster("n", generation);
             fault(isolation.run(&object, LIMIT, endless.reconcile()).await)
@@ -300,7 +307,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_wait_without_end_is_reported_when_it_repeats() {
-        let (isolation, object) = (Isolation::default(), cluster("n", 1));
+        let isolation = Isolation::default();
+        let object = cluster("n", 1);
         let limit = Duration::from_millis(10);
         let waits = isolation.run(&object, limit, std::future::pending());
         assert!(fault(waits.await).is_none());

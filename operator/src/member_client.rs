@@ -186,9 +186,10 @@ impl Members {
     fn credentials_for(&self, url: &str) -> Option<Credentials> {
         let credentials = self.credentials.clone();
         let credentials = credentials.filter(|_| url.starts_with("https:"));
-        match self.etcd_urls.iter().any(|etcd| etcd == url) {
-            true => credentials.map(Credentials::for_any_host),
-            false => credentials,
+        if self.etcd_urls.iter().any(|etcd| etcd == url) {
+            credentials.map(Credentials::for_any_host)
+        } else {
+            credentials
         }
     }
 
@@ -250,10 +251,7 @@ impl Members {
                 login.record(self.log_in(&urls, &passwords).await);
             }
         }
-        match login.token() == token {
-            true => Err(denied),
-            false => request().await,
-        }
+        if login.token() == token { Err(denied) } else { request().await }
     }
 
     /// Returns a token of root and its password, from the first member that decides.

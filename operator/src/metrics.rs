@@ -157,7 +157,8 @@ impl Metrics {
             "1 while a cluster needs a person, with the reason.",
             &|gauges| reason(gauges.stalled.as_deref()),
         );
-        let (mut since, mut until) = (Vec::new(), Vec::new());
+        let mut since = Vec::new();
+        let mut until = Vec::new();
         for ((namespace, name), gauges) in clusters.iter() {
             for one in &gauges.certificates {
                 let secret = escaped(&one.secret);

@@ -143,7 +143,8 @@ mod tests {
         let cluster = Arc::new(Mutex::new(json!(objects.cluster.as_ref())));
         let listed = Arc::new(AtomicBool::new(false));
         let (client, requests) = api_server({
-            let (cluster, listed) = (Arc::clone(&cluster), Arc::clone(&listed));
+            let cluster = Arc::clone(&cluster);
+            let listed = Arc::clone(&listed);
             let claim = json!(claims[0].as_ref());
             move |request| {
                 let list = |items: &[&Value]| json!({"metadata": {}, "items": items});

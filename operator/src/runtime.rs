@@ -61,8 +61,9 @@ pub async fn run(flags: Flags, ended: impl Future<Output = &'static str>) -> any
     http_state.ready.store(flags.leader_elect, Ordering::Release);
     let ended = ended.map(|signal| tracing::info!(signal, "ending")).shared();
     let manage = |namespace| {
-        let (client, settings, http_state) =
-            (client.clone(), settings.clone(), Arc::clone(&http_state));
+        let client = client.clone();
+        let settings = settings.clone();
+        let http_state = Arc::clone(&http_state);
         manage(namespace, &flags, client, settings, http_state, ended.clone())
     };
     if flags.namespaces.len() <= 1 {

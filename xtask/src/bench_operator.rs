@@ -256,7 +256,8 @@ fn outages(rows: &Value) -> Vec<String> {
 
 fn many(many: &Value) -> Vec<String> {
     let clusters = many["clusters"].as_f64().unwrap_or(1.0);
-    let (created, restart) = (&many["created"], &many["restart"]);
+    let created = &many["created"];
+    let restart = &many["restart"];
     let mut lines = vec![String::new(), format!("{clusters} clusters of one member")];
     let mut line = |name: &str, value: String| lines.push(format!("  {name:<46}{value:>16}"));
     let requests = |part: &Value| part["requests"]["others"].as_f64().unwrap_or_default();

@@ -340,7 +340,8 @@ fn build_in_another_clone(package: &str, name: &str, profile: &str) -> Result<Pa
         fs::remove_dir_all(&clone)
             .map_err(|error| format!("cannot remove {}: {error}", clone.display()))?;
     }
-    let (from, to) = (here.display().to_string(), clone.display().to_string());
+    let from = here.display().to_string();
+    let to = clone.display().to_string();
     git(&here, &["clone", "--quiet", "--shared", &from, &to])?;
     stripped(&build(package, name, profile, &clone, &clone.with_file_name("built"))?)
 }

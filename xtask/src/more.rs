@@ -556,10 +556,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
                 break 'rounds;
             }
             any = true;
-            let built = match suite.failpoints {
-                true => with_failpoints.as_ref(),
-                false => built.as_ref(),
-            };
+            let built = if suite.failpoints { with_failpoints.as_ref() } else { built.as_ref() };
             let built = built.expect("the programs of every suite that runs were built");
             ran.push(run_round(suite, round, seed, deadline, built)?);
         }
@@ -734,7 +731,8 @@ fn close(ran: &[Ran], took: Duration, all_or_fail: bool) -> Result<()> {
         }
         let seconds: f64 = rounds.iter().map(|round| round.took.as_secs_f64()).sum();
         let sum = |of: fn(&Ran) -> usize| rounds.iter().map(|round| of(round)).sum::<usize>();
-        let (passed, failed) = (sum(|round| round.passed), sum(|round| round.failed));
+        let passed = sum(|round| round.passed);
+        let failed = sum(|round| round.failed);
         let note = if rounds.iter().any(|round| round.interrupted) {
             ", the last one interrupted by the budget"
         } else {

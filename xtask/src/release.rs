@@ -38,7 +38,8 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     for architecture in &architectures {
         Toolchain::ensure(*architecture)?;
     }
-    let (version, etcd_version) = (version(), programs::etcd_version()?);
+    let version = version();
+    let etcd_version = programs::etcd_version()?;
     let time_s = commit_time_s()?;
     let output = programs::target().join("dist");
     packages::recreate(&output)?;

@@ -51,8 +51,9 @@ pub(crate) fn ensure(name: &str) -> Result<()> {
 
 fn build(commit: &str, tree: &Path) -> Result<()> {
     let failed = |error| format!("cannot write to {}: {error}", tree.display());
-    let (archive, target, bin) =
-        (tree.join("source.tar"), tree.join("target"), tree.join("bin.unfinished"));
+    let archive = tree.join("source.tar");
+    let target = tree.join("target");
+    let bin = tree.join("bin.unfinished");
     fs::create_dir_all(&bin).map_err(failed)?;
     let mut git = Command::new("git");
     git.current_dir(paths::workspace()).args(["archive", commit, "--output"]);

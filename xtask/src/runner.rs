@@ -80,7 +80,8 @@ pub(crate) fn run(
     let (ended, outcomes) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..settings.at_once.max(1) {
-            let (queue, ended) = (&queue, ended.clone());
+            let queue = &queue;
+            let ended = ended.clone();
             scope.spawn(move || {
                 loop {
                     let next = queue

@@ -578,7 +578,8 @@ mod tests {
 
     #[test]
     fn a_suite_over_its_budget_causes_a_warning_and_passes() {
-        let (budget, took) = (Duration::from_secs(60), Duration::from_millis(60_100));
+        let budget = Duration::from_secs(60);
+        let took = Duration::from_millis(60_100);
         assert_eq!(
             time_report("kube", took, budget),
             "== suite kube: 60.1 s of 60 s: warning: over budget; slowest tests:"

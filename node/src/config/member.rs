@@ -369,7 +369,8 @@ fn feature_gates(text: &str, warn: &mut Vec<String>) -> Result<Features> {
         let (name, value) = pair.split_once('=').ok_or_else(|| {
             anyhow!("invalid value {pair:?} for flag --feature-gates: missing bool value, expected Name=true")
         })?;
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let on = parse_bool(value).ok_or_else(|| {
             anyhow!(
                 "invalid value {pair:?} for flag --feature-gates: {value:?} is not true or false"

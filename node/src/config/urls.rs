@@ -62,9 +62,10 @@ pub(super) fn listeners(given: &Given) -> Result<Listeners> {
 /// `--initial-advertise-peer-urls` and `--advertise-client-urls`
 pub(super) fn advertised(given: &Given, listeners: &Listeners) -> Result<Advertised> {
     let peer = urls(given, "initial-advertise-peer-urls")?;
-    let peer = match is_listed(given, &peer) {
-        true => peer,
-        false => advertised_by(given, "initial-advertise-peer-urls", &listeners.peer)?,
+    let peer = if is_listed(given, &peer) {
+        peer
+    } else {
+        advertised_by(given, "initial-advertise-peer-urls", &listeners.peer)?
     };
     let client = advertised_by(given, "advertise-client-urls", &listeners.client)?;
     for url in &peer {

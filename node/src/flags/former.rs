@@ -125,7 +125,8 @@ mod tests {
 
     fn read(line: &str, variables: &[(&str, &str)]) -> Result<(Given, Vec<String>), Error> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let (mut given, mut warnings) = (Given::from_arguments(&words)?, Vec::new());
+        let mut given = Given::from_arguments(&words)?;
+        let mut warnings = Vec::new();
         let variables = variables.iter();
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         given.add_environment(variables, &mut warnings)?;
@@ -185,7 +186,8 @@ mod tests {
     fn only_a_former_name_on_the_command_line_makes_a_configuration_invalid() {
         let build = |line: &str, variable: Option<(String, String)>| {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let (mut given, mut warnings) = (Given::from_arguments(&words).unwrap(), Vec::new());
+            let mut given = Given::from_arguments(&words).unwrap();
+            let mut warnings = Vec::new();
             given.add_environment(variable.into_iter(), &mut warnings).unwrap();
             let config = given.build_with_former_names(&mut warnings, crate::config::build);
             config.map(|_| warnings.join("\n"))

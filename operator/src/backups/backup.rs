@@ -48,7 +48,8 @@ pub(super) async fn reconcile(
     backup: &QuorateBackup,
 ) -> kube::Result<Option<Duration>> {
     let has_finalizer = has_finalizer(backup);
-    let (context, namespace) = (&shared.context, backup.namespace().unwrap_or_default());
+    let context = &shared.context;
+    let namespace = backup.namespace().unwrap_or_default();
     // The deletion of a namespace must neither hang nor destroy the backups.
     let deletes_data = backup.spec.deletion_policy == DeletionPolicy::Delete
         && !context.caches.terminating.contains(&context.client, &namespace).await?;
@@ -93,11 +94,10 @@ pub(super) async fn reconcile(
     };
     let timeout = &backup.spec.timeout;
     let is_final = matches!(state.reason, Reason::BackupCompleted | Reason::BackupFailed);
-    let state = match !is_final && has_passed(timeout, created(backup), Timestamp::now()) {
-        true => {
-            failed(format!("not completed within the timeout of {}: {}", timeout.0, state.message))
-        }
-        false => state,
+    let state = if !is_final && has_passed(timeout, created(backup), Timestamp::now()) {
+        failed(format!("not completed within the timeout of {}: {}", timeout.0, state.message))
+    } else {
+        state
     };
     status.phase = match state.reason {
         Reason::BackupPending => BackupPhase::Pending,
@@ -450,7 +450,8 @@ async fn write(
     status.observed_generation = backup.metadata.generation;
     state.write(&mut status.conditions, backup.metadata.generation);
     let api = shared.api::<QuorateBackup>(backup);
-    let (mut new, old) = (backup.clone(), backup.annotations().get(record::ANNOTATION));
+    let mut new = backup.clone();
+    let old = backup.annotations().get(record::ANNOTATION);
     // Before the status, so that every copy of a completed backup has its snapshot in the record.
     if let Some(text) = record::annotation(backup, &status)
         && old != Some(&text)
@@ -529,7 +530,8 @@ mod tests {
         cluster.spec.bootstrap.restore_from =
             serde_json::from_value(json!({"backupName": "one"})).expect("a source");
         let (client, requests) = api_server(|_| None);
-        let (mut context, (clusters, mut writer)) = (context(client), reflector::store());
+        let mut context = context(client);
+        let (clusters, mut writer) = reflector::store();
         writer.apply_watcher_event(&watcher::Event::Apply(cluster));
         context.caches.clusters = clusters;
         let shared = Backups {

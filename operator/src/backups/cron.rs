@@ -50,7 +50,9 @@ impl Cron {
             .try_into()
             .map_err(|_| "correct spec.schedule: expected five fields, such as \"0 3 * * *\"")?;
         let [minutes, hours, _, months, _] = [0, 1, 2, 3, 4].map(|at| only(&fields, &[at]));
-        let (minutes, hours, months) = (minutes?, hours?, months?);
+        let minutes = minutes?;
+        let hours = hours?;
+        let months = months?;
         only(&fields, &[2])?;
         only(&fields, &[4])?;
         let at = |month, hour, minute| jiff::civil::datetime(2001, month, 1, hour, minute, 0, 0);
@@ -81,7 +83,8 @@ impl Cron {
             if offset.to_timestamp(shown).ok()? < jump {
                 break;
             }
-            let (from, to) = (offset.to_datetime(jump), transition.offset().to_datetime(jump));
+            let from = offset.to_datetime(jump);
+            let to = transition.offset().to_datetime(jump);
             if shown < to {
                 return Some(jump);
             }
@@ -123,7 +126,8 @@ fn only(fields: &[&str; 5], positions: &[usize]) -> Result<Crontab, String> {
     cronexpr::parse_crontab(&format!("{} UTC", kept.join(" "))).map_err(|error| {
         // The cause follows a drawing of its position.
         let error = error.to_string();
-        let (at, cause) = (positions[0], error.rsplit("^ ").next().unwrap_or_default());
+        let at = positions[0];
+        let cause = error.rsplit("^ ").next().unwrap_or_default();
         format!(
             "correct the {} {:?} in spec.schedule: {cause}; an example is \"30 */6 * * 1-5\"",
             FIELDS[at], fields[at]

@@ -84,7 +84,8 @@ pub(super) struct Plan<'a> {
 }
 
 pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
-    let (spec, now) = (&observed.schedule.spec, observed.now);
+    let spec = &observed.schedule.spec;
+    let now = observed.now;
     observed
         .backups
         .sort_by_cached_key(|backup| std::cmp::Reverse((taken(backup, now), backup.name_any())));
@@ -186,9 +187,10 @@ impl<'a> Observed<'a> {
     fn resumed(&self) -> Option<Timestamp> {
         let mut conditions = self.schedule.status.iter().flat_map(|one| &one.conditions);
         let idle = [Reason::Suspended, Reason::Hibernated].map(Reason::as_str);
-        match conditions.any(|one| idle.contains(&one.reason.as_str())) {
-            true => Some(self.now),
-            false => self.recorded_resume(),
+        if conditions.any(|one| idle.contains(&one.reason.as_str())) {
+            Some(self.now)
+        } else {
+            self.recorded_resume()
         }
     }
 
@@ -304,10 +306,7 @@ impl<'a> Observed<'a> {
         });
         // A running backup may hold the volume of the store, and is checked next anyway.
         let is_saving = self.in_phase(&[BackupPhase::Running]).next().is_some();
-        match is_due && !is_saving {
-            true => self.checkable().collect(),
-            false => Vec::new(),
-        }
+        if is_due && !is_saving { self.checkable().collect() } else { Vec::new() }
     }
 
     /// The backups to delete, oldest first, and whether others wait for a check.

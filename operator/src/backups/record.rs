@@ -54,16 +54,18 @@ pub(super) fn annotation(backup: &QuorateBackup, status: &QuorateBackupStatus) -
 }
 
 pub(super) fn origin(backup: &QuorateBackup) -> Origin {
-    let (name, store) = (backup.name_any(), &backup.spec.store);
+    let name = backup.name_any();
+    let store = &backup.spec.store;
     let unusable = |why: String| {
         Origin::Unusable(format!(
             "this is a copy of an earlier backup without its status, and saves no new snapshot under that name; {why}"
         ))
     };
     let Some(text) = backup.annotations().get(ANNOTATION) else {
-        return match backup.source().is_none() && backup.labels().contains_key(VELERO_LABEL) {
-            true => unusable(search_advice(backup)),
-            false => Origin::New,
+        return if backup.source().is_none() && backup.labels().contains_key(VELERO_LABEL) {
+            unusable(search_advice(backup))
+        } else {
+            Origin::New
         };
     };
     let record: Record = match serde_json::from_str(text) {
@@ -90,19 +92,22 @@ pub(super) fn origin(backup: &QuorateBackup) -> Origin {
     let is_same = backup.namespace().as_ref() == Some(&record.namespace)
         && backup.spec.cluster_name == record.cluster_name
         && store.uri(&snapshot.key) == snapshot.uri;
-    match is_same {
-        true => Origin::Returned(Box::new(record), Box::new(snapshot)),
-        false => unusable(format!(
+    if is_same {
+        Origin::Returned(Box::new(record), Box::new(snapshot))
+    } else {
+        unusable(format!(
             "that backup was of {}/{}, and its snapshot is {} with sha256 {}; {BY_KEY}",
             record.namespace, record.cluster_name, snapshot.uri, snapshot.sha256
-        )),
+        ))
     }
 }
 
 /// How to find the snapshot of a backup without a record.
 pub(super) fn search_advice(backup: &QuorateBackup) -> String {
-    let (spec, name) = (&backup.spec, backup.name_any());
-    let (namespace, cluster) = (backup.namespace().unwrap_or_default(), &spec.cluster_name);
+    let spec = &backup.spec;
+    let name = backup.name_any();
+    let namespace = backup.namespace().unwrap_or_default();
+    let cluster = &spec.cluster_name;
     let directory = spec.store.key(&format!("{namespace}/{cluster}/"));
     format!(
         "look for its manifest {name}-*.json below {}, and {BY_KEY}",

@@ -25,7 +25,8 @@ pub(crate) async fn find(
     cluster: &QuorateCluster,
     from: &RestoreFrom,
 ) -> Result<Restore, String> {
-    let (point, requested) = (point(from)?, super::state::created(cluster));
+    let point = point(from)?;
+    let requested = super::state::created(cluster);
     let Some(name) = &from.backup_name else {
         if let Some(point) = point.filter(|point| point.is_future(requested)) {
             return Err(format!("{point} {IN_FUTURE}; {AGAIN}"));
@@ -59,12 +60,14 @@ pub(crate) async fn find(
     let saved_by = backup.source().map_or("", |source| &source.version);
     check_fit(cluster, saved_by, snapshot.database_bytes)?;
     if let Some(point) = point {
-        let (namespace, all) = (cluster.namespace().unwrap_or_default(), ListParams::default());
+        let namespace = cluster.namespace().unwrap_or_default();
+        let all = ListParams::default();
         let schedules = Api::<QuorateBackupSchedule>::namespaced(client.clone(), &namespace);
         let (backups, schedules) =
             futures::try_join!(unreadable::list(backups, &all), unreadable::list(schedules, &all))
                 .map_err(|error| answer(&error))?;
-        let (of, now) = (&backup.spec.cluster_name, Timestamp::now());
+        let of = &backup.spec.cluster_name;
+        let now = Timestamp::now();
         let all = Restorable::all(of, &backups, &schedules, now);
         check_point(&all, name, point, requested)?;
     }

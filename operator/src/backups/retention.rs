@@ -21,8 +21,10 @@ pub(super) fn expired<'a>(
     has_archive: bool,
     now: Timestamp,
 ) -> Vec<&'a QuorateBackup> {
-    let (mut expired, mut next_good) = (Vec::new(), None::<&QuorateBackup>);
-    let (mut newer, mut successor) = (0, now);
+    let mut expired = Vec::new();
+    let mut next_good = None::<&QuorateBackup>;
+    let mut newer = 0;
+    let mut successor = now;
     for one in backups {
         // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
         // Neither must a recovered one: the writes that it has lost may be in the old archive.

@@ -41,7 +41,8 @@ pub(super) async fn reconcile(
         return Ok(None);
     }
     filled(&shared.backups.store).await;
-    let (spec, name) = (&schedule.spec, schedule.name_any());
+    let spec = &schedule.spec;
+    let name = schedule.name_any();
     let cluster = shared.cluster(schedule, &spec.cluster_name);
     let target = cluster.as_ref().and_then(|(cluster, tls)| {
         Some((cluster.as_ref(), source(cluster, &spec.store, Some(&name))?, *tls))
@@ -172,7 +173,8 @@ async fn expire(shared: &Backups, backup: &QuorateBackup) -> kube::Result<()> {
         "metadata": {"resourceVersion": backup.resource_version(), "finalizers": finalizers},
         "spec": {"deletionPolicy": DeletionPolicy::Delete},
     });
-    let (api, name) = (shared.api::<QuorateBackup>(backup), backup.name_any());
+    let api = shared.api::<QuorateBackup>(backup);
+    let name = backup.name_any();
     api.patch(&name, &merging(), &Patch::Merge(&patch)).await?;
     api.delete(&name, &only(backup)).await?;
     tracing::info!(
@@ -192,7 +194,8 @@ async fn report(
     source: Option<&BackupSource>,
     now: Timestamp,
 ) -> kube::Result<()> {
-    let (state, old) = (&planned.state, schedule.status.clone().unwrap_or_default());
+    let state = &planned.state;
+    let old = schedule.status.clone().unwrap_or_default();
     let success_time =
         planned.last_success.and_then(|backup| Some(backup.snapshot()?.time.clone()));
     let age_s =

@@ -24,11 +24,12 @@ impl Silences {
         let (first, last) = all.entry(pod.uid().unwrap_or_default()).or_insert((now, now));
         *last = now;
         let name = pod.name_any();
-        match now.duration_since(*first) < SILENCE_MAX {
-            true => format!("Pod {name} runs"),
-            false => format!(
+        if now.duration_since(*first) < SILENCE_MAX {
+            format!("Pod {name} runs")
+        } else {
+            format!(
                 "Pod {name} runs, but does not respond on port {PROGRESS_PORT}; check for a NetworkPolicy that blocks the operator"
-            ),
+            )
         }
     }
 
@@ -43,7 +44,9 @@ mod tests {
 
     #[test]
     fn only_a_long_silence_causes_the_hint_on_network_policies() {
-        let (silences, pod, start) = (Silences::default(), Pod::default(), Instant::now());
+        let silences = Silences::default();
+        let pod = Pod::default();
+        let start = Instant::now();
         let hints = |second| {
             let message = silences.extend(&pod, start + Duration::from_secs(second));
             message.contains("NetworkPolicy")

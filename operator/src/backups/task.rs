@@ -30,7 +30,8 @@ pub(super) async fn create_pod(
     owner: &impl Kind,
     build: impl FnOnce(&Settings) -> Pod,
 ) -> kube::Result<()> {
-    let (context, namespace) = (&shared.context, owner.namespace().unwrap_or_default());
+    let context = &shared.context;
+    let namespace = owner.namespace().unwrap_or_default();
     let mut pod = build(&settings_in(&context.client, &namespace, &context.settings).await?);
     crate::observe::default_image::record(&mut pod, &context.settings);
     shared.api::<Pod>(owner).create(&posting(), &pod).await.map(|_| ())

@@ -68,7 +68,8 @@ impl ClusterObjects {
     pub(crate) fn misses_pod_or_claim(&self) -> bool {
         let mut members = self.members.iter();
         members.any(|member| {
-            let (name, status) = (member.name_any(), member.status.as_ref());
+            let name = member.name_any();
+            let status = member.status.as_ref();
             let had_pod = status.is_some_and(|status| status.pod_uid.is_some());
             let had_claim = status.is_some_and(|status| status.volume_uid.is_some());
             had_pod && self.pods.is_some() && self.pod(&name).is_none()

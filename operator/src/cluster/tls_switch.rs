@@ -62,10 +62,13 @@ fn wanted(cluster: &crd::QuorateCluster) -> Transport {
     match (spec.tls.enabled, spec.tls.allow_plaintext) {
         (false, _) => Transport::Plain,
         // Between the members, the connections are those of the source.
-        (true, true) if joins => match cluster.etcd_peer_urls().into_iter().all(is_tls) {
-            true => Transport::PeerTls,
-            false => Transport::Mixed,
-        },
+        (true, true) if joins => {
+            if cluster.etcd_peer_urls().into_iter().all(is_tls) {
+                Transport::PeerTls
+            } else {
+                Transport::Mixed
+            }
+        }
         // A client that can connect to the peer port can write as any user.
         (true, true) if spec.auth.enabled => Transport::PeerTls,
         (true, true) => Transport::Mixed,
@@ -100,9 +103,10 @@ impl ClusterObjects {
             }
         });
         let members: Vec<_> = members.collect();
-        let wanted = match self.lacks_certificates && !self.needs_certificates() {
-            true => Transport::Plain,
-            false => wanted(&self.cluster),
+        let wanted = if self.lacks_certificates && !self.needs_certificates() {
+            Transport::Plain
+        } else {
+            wanted(&self.cluster)
         };
         // The operator needs its certificate until it has disabled authentication, or until the store
         // has the password with which it logs in.
@@ -135,9 +139,10 @@ impl ClusterObjects {
         let has_tls = |member: &QuorateMember| {
             self.transport_of(member).has_tls() || member.spec.template.transport.has_tls()
         };
-        match self.members.is_empty() {
-            true => self.cluster.spec.tls.enabled,
-            false => self.members.iter().any(|member| has_tls(member)),
+        if self.members.is_empty() {
+            self.cluster.spec.tls.enabled
+        } else {
+            self.members.iter().any(|member| has_tls(member))
         }
     }
 
@@ -178,12 +183,13 @@ mod tests {
 
     /// Whether every member can open a connection to every other one.
     fn all_connected(members: &[MemberTransport]) -> bool {
-        members.iter().all(|to| match to.has_tls_url {
-            true => {
+        members.iter().all(|to| {
+            if to.has_tls_url {
                 to.runs != Transport::Plain
                     && members.iter().all(|from| from.runs != Transport::Plain)
+            } else {
+                !to.runs.requires_peer_tls()
             }
-            false => !to.runs.requires_peer_tls(),
         })
     }
 

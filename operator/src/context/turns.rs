@@ -43,7 +43,8 @@ mod tests {
 
     /// The number of requests of each cluster, if all ask once a second.
     fn requests(clusters: usize, seconds: u64) -> Vec<u64> {
-        let (turns, start) = (Turns::default(), Instant::now());
+        let turns = Turns::default();
+        let start = Instant::now();
         let mut all: Vec<(Turn, u64)> = (0..clusters).map(|_| Default::default()).collect();
         for second in 0..seconds {
             for (turn, count) in &mut all {
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn unused_turns_are_not_saved_up() {
-        let (turns, start) = (Turns::default(), Instant::now());
+        let turns = Turns::default();
+        let start = Instant::now();
         assert!(turns.take(&mut Turn::default(), start));
         let later = start + Duration::from_secs(3600);
         assert!(turns.take(&mut Turn::default(), later));

@@ -120,7 +120,8 @@ fn auth_connection<'a>(
     scope: &Scope<'_>,
     current: &'a Reconciliation,
 ) -> Option<(&'a str, String)> {
-    let (objects, responses) = (&current.objects, &current.responses);
+    let objects = &current.objects;
+    let responses = &current.responses;
     let recorded_id = objects.cluster.status.as_ref()?.cluster_id.as_ref();
     let id = responses.member_list.as_ref()?.header.cluster_id;
     // The ID is recorded when a member serves the operator, which a restored one may not do yet.
@@ -290,7 +291,8 @@ async fn restore_own_user(client: &Client, root_password: Option<&String>) -> Re
              set spec.auth.enabled, and spec.auth.rootPasswordSecretName to a Secret with the current password"
         ))
     })?;
-    let (user, role) = (OPERATOR_USER.to_owned(), ROOT.to_owned());
+    let user = OPERATOR_USER.to_owned();
+    let role = ROOT.to_owned();
     let added = root.apply(Change::AddUser(user.clone()), &random_password()?).await;
     match added {
         Err(error) if !error.is(&api::Error::UserAlreadyExists) => Err(error.into()),
@@ -356,7 +358,8 @@ mod tests {
         responses.leader_url = Some(format!("http://{}", stopped.local_addr().expect("bound")));
         drop(stopped);
         let mut current = fixture.plan(responses, now_ms());
-        let (objects, tls) = (&mut current.objects, crd::Transport::Tls);
+        let objects = &mut current.objects;
+        let tls = crd::Transport::Tls;
         objects.pods = Some(Vec::new());
         Arc::make_mut(&mut objects.members[0]).spec.template.transport = tls;
         let status = Arc::make_mut(&mut objects.cluster).status.as_mut();

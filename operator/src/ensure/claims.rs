@@ -55,7 +55,8 @@ async fn update(client: &Client, objects: &ClusterObjects) -> Result<(), kube::E
 /// The merge patch for a claim; `None` if it is up to date.
 fn change(objects: &ClusterObjects, claim: &PersistentVolumeClaim) -> Option<Value> {
     let mut metadata = Map::new();
-    let (cluster, name) = (objects.cluster.name_any(), claim.name_any());
+    let cluster = objects.cluster.name_any();
+    let name = claim.name_any();
     let (mut labels, mut annotations) = changes_of_spec(objects, claim);
     // Another value was written by another client.
     if claim.labels().get(INSTANCE_LABEL) == Some(&cluster) {

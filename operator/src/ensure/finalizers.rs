@@ -49,7 +49,8 @@ async fn release_with_namespace(
     scope: &Scope<'_>,
     objects: &ClusterObjects,
 ) -> Result<bool, Error> {
-    let (client, terminating) = (&scope.context.client, &scope.context.caches.terminating);
+    let client = &scope.context.client;
+    let terminating = &scope.context.caches.terminating;
     let namespace = scope.namespace();
     let is_terminating = terminating.contains(client, namespace).await;
     if !is_terminating.map_err(api_error("read the namespace"))? {

@@ -28,7 +28,8 @@ const NODES_FOLLOW: Duration = Duration::from_secs(1);
 /// for as long as that usually takes. If the member is not removed after all, the planner restores
 /// the Pod's label.
 pub(crate) async fn leave_service(client: &Client, cluster: &str, pod: &Pod) {
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let namespace = pod.namespace().unwrap_or_default();
+    let name = pod.name_any();
     if pod.labels().get(VOTER_LABEL).is_none_or(|value| value != "false") {
         let pods: Api<Pod> = Api::namespaced(client.clone(), &namespace);
         let patch = json!({"metadata": {"uid": pod.uid(), "labels": {VOTER_LABEL: "false"}}});

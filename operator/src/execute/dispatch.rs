@@ -195,7 +195,8 @@ mod tests {
             let (client, requests) = api_server(move |_| refusal.clone());
             let mut fixture = Fixture::settled();
             let current = fixture.plan(fixture.responses(), 1000);
-            let (members, settings) = (Members::default(), settings());
+            let members = Members::default();
+            let settings = settings();
             let clients = Clients { client: &client, members: &members, settings: &settings };
             let done = dispatch(clients, &current, &delete).await;
             assert_eq!(done.expect("no error"), result);

@@ -178,7 +178,8 @@ mod tests {
         let (client, _) = api_server(move |request| {
             (request.method == http::Method::POST).then(|| status.clone())
         });
-        let (members, settings) = (Members::default(), settings());
+        let members = Members::default();
+        let settings = settings();
         let clients = Clients { client: &client, members: &members, settings: &settings };
         let mut fixture = Fixture::settled();
         let current = fixture.plan(fixture.responses(), 1000);

@@ -41,7 +41,8 @@ pub(super) async fn start_backup(act: &Act<'_>) -> Result<Done, Error> {
 /// Compares the voters at the lowest revision that they have reported.
 pub(super) async fn compare_members(act: &Act<'_>, digest: &str) -> Result<Done, Error> {
     let members = act.observed.membership.iter().flat_map(|it| &it.members);
-    let (mut voters, mut revision) = (Vec::new(), i64::MAX);
+    let mut voters = Vec::new();
+    let mut revision = i64::MAX;
     for member in members.filter(|member| member.role == Role::Voter) {
         let mut responses = act.responses.by_member.values();
         let response = responses.find(|response| member_id(response) == member.id.0);

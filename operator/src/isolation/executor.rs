@@ -136,7 +136,8 @@ impl Worker {
         loop {
             let (jobs, received) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
             let thread_id = Arc::new(AtomicU32::new(0));
-            let (runtime, own_id) = (Handle::current(), Arc::clone(&thread_id));
+            let runtime = Handle::current();
+            let own_id = Arc::clone(&thread_id);
             let thread =
                 std::thread::Builder::new().name("reconcile".to_owned()).stack_size(STACK_BYTES);
             let started = thread.spawn(move || {
@@ -192,7 +193,8 @@ mod tests {
             let (_, fields) = stat.rsplit_once(") ").expect("the name is in parentheses");
             fields.split(' ').nth(16).expect("field 19").to_owned()
         }
-        let (executor, before) = (Executor::default(), nice());
+        let executor = Executor::default();
+        let before = nice();
         let (sender, lowered) = oneshot::channel();
         let long = executor.call(|| {
             while nice() != "19" && !sender.is_closed() {

@@ -100,7 +100,8 @@ fn events(
     };
     let pauses = std::iter::once(Duration::ZERO).chain(std::iter::repeat(WATCH_AGAIN));
     let watches = stream::iter(pauses).then(move |pause| {
-        let (client, request) = (client.clone(), http::Request::get(&uri).body(Vec::new()));
+        let client = client.clone();
+        let request = http::Request::get(&uri).body(Vec::new());
         async move {
             tokio::time::sleep(pause).await;
             let events = client

@@ -86,7 +86,8 @@ pub(crate) async fn run<K, F>(
     K: Resource<DynamicType = ()> + Clone + 'static,
     F: Future<Output = Action>,
 {
-    let (reconcile, all_stuck) = (&reconcile, &Arc::new(()));
+    let reconcile = &reconcile;
+    let all_stuck = &Arc::new(());
     let follow = |key: ObjectRef<K>, triggered: Arc<Notify>| async move {
         let mut polls = Polls::default();
         loop {
@@ -105,7 +106,9 @@ pub(crate) async fn run<K, F>(
     };
     let mut followed = HashMap::<ObjectRef<K>, Arc<Notify>>::new();
     let mut loops = FuturesUnordered::new();
-    let (mut triggers, mut filling, mut is_filled) = (pin!(triggers), pin!(filled(store)), false);
+    let mut triggers = pin!(triggers);
+    let mut filling = pin!(filled(store));
+    let mut is_filled = false;
     loop {
         tokio::select! {
             () = &mut filling, if !is_filled => is_filled = true,
@@ -144,7 +147,8 @@ mod tests {
     async fn polls_during(script: impl AsyncFnOnce(&mut dyn FnMut(&str, bool), Calls)) -> usize {
         let (store, mut writer) = reflector::store();
         writer.apply_watcher_event(&Event::InitDone);
-        let ((trigger, triggers), (call, calls)) = (mpsc::unbounded(), mpsc::unbounded());
+        let (trigger, triggers) = mpsc::unbounded();
+        let (call, calls) = mpsc::unbounded();
         let mut change = |name: &str, exists: bool| {
             let mut pod = Pod::default();
             pod.metadata.name = Some(name.to_owned());
@@ -198,7 +202,8 @@ mod tests {
         let seconds = Duration::from_secs;
         let poll = Action::poll(seconds(1), seconds(15));
         for (count, expected_s) in [(1, 1), (20, 1), (100, 5), (1000, 15)] {
-            let (all_stuck, start) = (Arc::new(()), Instant::now());
+            let all_stuck = Arc::new(());
+            let start = Instant::now();
             let mut all: Vec<Polls> = (0..count).map(|_| Polls::default()).collect();
             let last_wait = |all: &mut [Polls], action, at_s| {
                 let wait = |one: &mut Polls| one.wait(action, &all_stuck, start + seconds(at_s));

@@ -74,7 +74,8 @@ where
 pub(crate) fn check<K: Resource<DynamicType = ()>>(object: &K) -> Result<(), Unreadable> {
     match object.annotations().get(ERROR_ANNOTATION) {
         Some(error) => {
-            let (kind, name) = (K::kind(&()), object.name_any());
+            let kind = K::kind(&());
+            let name = object.name_any();
             Err(Unreadable(format!("{kind} {name}: {error}")))
         }
         None => Ok(()),

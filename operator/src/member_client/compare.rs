@@ -59,7 +59,9 @@ impl Members {
 fn difference(reports: &[(&Voter, Reported)], revision: i64, digest: &str) -> Option<String> {
     let (first, expected) = reports.first()?;
     reports.iter().find_map(|(voter, report)| {
-        let (name, first, hash) = (&voter.name, &first.name, &report.hash);
+        let name = &voter.name;
+let first = &first.name;
+let hash = &report.hash;
         if report.id != voter.id {
             Some(format!(
                 "{} is not always {name}; add a URL of each member to spec.migration.from.endpoints",
@@ -102,7 +104,8 @@ mod tests {
             digest: digest.to_owned(),
             hash: pb::HashKvResponse { hash, compact_revision, ..pb::HashKvResponse::default() },
         };
-        let (a, b) = (voter(1), voter(2));
+        let a = voter(1);
+        let b = voter(2);
         let with = |second| difference(&[(&a, report(1, "d", 5, 7)), (&b, second)], 9, "d");
         assert_eq!(with(report(2, "d", 5, 7)), None);
         for (second, text) in [

@@ -28,7 +28,7 @@ impl Members {
             let ready = client.ready().await;
             ready.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
             let path = http::uri::PathAndQuery::from_static(usage::METHOD);
-            (client.unary(bounded(request, ASK), path, ProstCodec::default())).await
+            client.unary(bounded(request, ASK), path, ProstCodec::default()).await
         };
         answer("usage", ASK, call).await
     }

@@ -45,7 +45,8 @@ impl Schedules {
         let schedules = self.0.lock();
         let mut gauge = |name, help, value: fn(&Gauges) -> Option<(String, u64)>| {
             let values = schedules.iter().filter_map(|((namespace, name), gauges)| {
-                let ((more, value), cluster) = (value(gauges)?, &gauges.cluster);
+                let (more, value) = value(gauges)?;
+                let cluster = &gauges.cluster;
                 let labels = format!(
                     "namespace=\"{namespace}\",cluster=\"{cluster}\",schedule=\"{name}\"{more}"
                 );

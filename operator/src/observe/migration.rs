@@ -25,7 +25,7 @@ pub(super) fn migration(
     now_ms: u64,
 ) -> Result<Option<Migration>, records::Error> {
     let cluster = &objects.cluster;
-    let Some(spec) = (cluster.spec.migration.as_ref()).filter(|_| !objects.has_lost_migration())
+    let Some(spec) = cluster.spec.migration.as_ref().filter(|_| !objects.has_lost_migration())
     else {
         return Ok(None);
     };
@@ -191,9 +191,10 @@ fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
     }
     let was_checked = |id| report.member_ids.iter().any(|it| it.number() == Ok(id));
     let mut listed = responses.member_list.iter().flat_map(|list| &list.members);
-    match objects.awaits_source() && !listed.all(|member| was_checked(member.id)) {
-        true => Check::Outdated,
-        false => Check::Passed,
+    if objects.awaits_source() && !listed.all(|member| was_checked(member.id)) {
+        Check::Outdated
+    } else {
+        Check::Passed
     }
 }
 
@@ -205,7 +206,8 @@ fn backup(objects: &ClusterObjects) -> Backup {
         Some(Ok(Some(backup))) => backup,
         Some(Err(why)) => return Backup::Running(why.clone()),
     };
-    let (name, message) = (backup.name_any(), backup.message());
+    let name = backup.name_any();
+    let message = backup.message();
     match backup.status.as_ref().map(|status| status.phase) {
         Some(BackupPhase::Completed) => Backup::Done,
         Some(BackupPhase::Failed) => Backup::Failed(format!(

@@ -33,7 +33,8 @@ pub(crate) fn cached_objects(
     key: &ObjectRef<QuorateCluster>,
 ) -> Option<ClusterObjects> {
     let cluster = caches.clusters.get(key)?;
-    let (name, mut budgets) = (budget_name(&key.name), caches.budgets.of(key).into_iter());
+    let name = budget_name(&key.name);
+    let mut budgets = caches.budgets.of(key).into_iter();
     let budget = budgets.find(|budget| budget.name_any() == name && is_of(budget, &cluster));
     Some(ClusterObjects {
         cluster,

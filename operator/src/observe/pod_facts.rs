@@ -247,7 +247,8 @@ mod tests {
             json!({"terminated": {"exitCode": code, "startedAt": "1970-01-01T00:00:00Z",
                 "finishedAt": format!("1970-01-01T{finished}Z")}})
         };
-        let (short, long) = (exit(1, "00:00:01"), exit(137, "09:00:00"));
+        let short = exit(1, "00:00:01");
+        let long = exit(137, "09:00:00");
         for (list, state, last, crashes) in [
             ("initContainerStatuses", &short, &json!({}), true),
             ("initContainerStatuses", &exit(0, "00:00:01"), &short, false),

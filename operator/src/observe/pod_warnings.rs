@@ -264,8 +264,8 @@ mod tests {
             (&json!({"waiting": {"reason": "PodInitializing"}}), &failed),
             (&json!({"running": {}}), &failed),
         ] {
-            let (text, end) =
-                (message(state, last), "the key is missing; see `kubectl logs a-0 -c restore`");
+            let text = message(state, last);
+            let end = "the key is missing; see `kubectl logs a-0 -c restore`";
             assert!(text.ends_with(end), "{state}: {text}");
         }
         assert_eq!(message(&json!({"terminated": {"exitCode": 0}}), &failed), "the kubelet's");

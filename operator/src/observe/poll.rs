@@ -40,7 +40,8 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     };
     let of_etcd = etcd.urls.iter().map(|url| (url.clone(), url.clone()));
     let (own, of_etcd) = futures::join!(ask(urls.clone()), ask(of_etcd.collect()));
-    let (mut by_member, mut denied) = (BTreeMap::new(), Vec::new());
+    let mut by_member = BTreeMap::new();
+    let mut denied = Vec::new();
     for (name, response) in own {
         match response {
             Ok(response) => drop(by_member.insert(name, response)),
@@ -50,7 +51,8 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
     }
     for (url, response) in of_etcd {
         let Ok(response) = response else { continue };
-        let (id, key) = (member_id(&response), etcd_key(member_id(&response)));
+        let id = member_id(&response);
+        let key = etcd_key(member_id(&response));
         let is_listed = cluster_id(&response) == etcd.cluster_id && etcd.ids.contains(&id);
         if is_listed && !by_member.contains_key(&key) {
             urls.push((key.clone(), url));
@@ -90,7 +92,8 @@ pub(crate) async fn poll_members(scope: &Scope<'_>, objects: &ClusterObjects) ->
         let (name, _) = by_member.iter().find(|(_, response)| response.served)?;
         url_of(name)
     });
-    let (mut member_list, mut compacted) = (None, 0);
+    let mut member_list = None;
+    let mut compacted = 0;
     if let Some(url) = &reader_url {
         member_list = members.member_list(url).await;
         let revision = revision(&by_member);

@@ -48,7 +48,9 @@ fn forget(context: &Arc<Context>, namespace: &str, name: &str) {
     context.http_state.metrics.forget(namespace, name);
     context.remove_cache(&ObjectRef::new(name).within(namespace));
     context.isolation.forget::<QuorateCluster>(namespace, name);
-    let (context, namespace, name) = (Arc::clone(context), namespace.to_owned(), name.to_owned());
+    let context = Arc::clone(context);
+    let namespace = namespace.to_owned();
+    let name = name.to_owned();
     tokio::spawn(async move {
         context.caches.filled().await;
         let others = context.own_operators.as_ref();

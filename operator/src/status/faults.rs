@@ -130,7 +130,8 @@ async fn read(context: &Context, object: &impl Kind) -> kube::Result<Value> {
 }
 
 fn is_same(object: &impl Kind, current: &Value) -> bool {
-    let (meta, current) = (object.meta(), &current["metadata"]);
+    let meta = object.meta();
+    let current = &current["metadata"];
     current["uid"].as_str() == meta.uid.as_deref()
         && current["generation"].as_i64() == meta.generation
 }
@@ -143,7 +144,8 @@ async fn release<K: Kind>(
     current: &Value,
     why: &str,
 ) -> kube::Result<bool> {
-    let (namespace, spec) = (object.namespace().unwrap_or_default(), &current["spec"]);
+    let namespace = object.namespace().unwrap_or_default();
+    let spec = &current["spec"];
     let is_deleted = current["metadata"]["deletionTimestamp"].is_string()
         && spec["deletionProtection"] != true
         && spec["paused"] != true;
@@ -168,9 +170,10 @@ async fn release<K: Kind>(
         }
     }
     if remove_finalizers(context, object).await? && is_deleted {
-        let kept = match is_cluster {
-            true => "its volume claims are kept",
-            false => "its snapshot stays in the store",
+        let kept = if is_cluster {
+            "its volume claims are kept"
+        } else {
+            "its snapshot stays in the store"
         };
         let note = format!("deleted without the usual cleanup, so {kept}: {why}");
         publish(context, object, "CleanupSkipped", note).await;
@@ -230,7 +233,8 @@ async fn write_conditions(
         return Ok(());
     }
     let params = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
-    let (name, body) = (object.name_any(), current.to_string().into_bytes());
+    let name = object.name_any();
+    let body = current.to_string().into_bytes();
     let request = requests(object).replace_subresource("status", &name, &params, body);
     match send(context, request).await {
         // The Event is then the only report.
@@ -249,7 +253,8 @@ fn status_with(old: &Value, fault: &Fault, generation: Option<i64>) -> Value {
     let has_ended = old["phase"] == "Completed" || old["phase"] == "Failed";
     let ready = (!has_ended).then_some((ConditionType::Ready, ConditionStatus::Unknown));
     let stalled = (ConditionType::Stalled, ConditionStatus::True);
-    let (message, now) = (bounded(fault.to_string()), Time(Timestamp::now()));
+    let message = bounded(fault.to_string());
+    let now = Time(Timestamp::now());
     for (kind, holds) in ready.into_iter().chain([stalled]) {
         let mut new = crd::condition(kind, holds, fault.reason(), &message, generation, &now);
         match conditions.iter_mut().find(|one| one["type"] == new.type_) {

@@ -53,7 +53,8 @@ fn without_durations(message: &str) -> String {
 /// The number in a name such as `a-1` stays.
 pub(super) fn without_numbers(message: &str) -> String {
     // Durations have units: "850ms", "12s", "9m30s".
-    let (mut after_digit, mut in_name) = (false, false);
+    let mut after_digit = false;
+    let mut in_name = false;
     let mut words = message.to_owned();
     words.retain(|c| {
         let unit = after_digit && matches!(c, 'h' | 'm' | 's');

@@ -23,13 +23,14 @@ pub(super) fn migration_status(
     current: &Reconciliation,
     refused: Option<&Refused>,
 ) -> Option<MigrationStatus> {
-    let (objects, plan) = (&current.objects, &current.plan);
+    let objects = &current.objects;
+    let plan = &current.plan;
     objects.cluster.spec.migration.as_ref()?;
     let mut new = objects.cluster.migration_status().cloned().unwrap_or_default();
     // The members show the hold if the status was lost.
     let mut templates = objects.members.iter().map(|member| &member.spec.template);
     new.held_version =
-        (new.held_version).or_else(|| templates.find_map(|it| it.held_version.clone()));
+        new.held_version.or_else(|| templates.find_map(|it| it.held_version.clone()));
     let Some(progress) = &plan.summary.migration else {
         return Some(new);
     };
@@ -96,7 +97,8 @@ pub(crate) fn record(
     stage: Stage,
     current: &Reconciliation,
 ) -> bool {
-    let (cluster, list) = (&current.objects.cluster, current.responses.member_list.as_ref());
+    let cluster = &current.objects.cluster;
+    let list = current.responses.member_list.as_ref();
     let (Some(list), Some(migration)) = (list, &mut status.migration) else {
         return false;
     };

@@ -128,7 +128,8 @@ mod tests {
     /// The number of requests if the message in each status of 100 clusters changes to `new`.
     async fn writes(new: &str, must: bool) -> usize {
         let (client, requests) = api_server(|_| None);
-        let (context, objects) = (&context(client), Fixture::settled().objects);
+        let context = &context(client);
+        let objects = Fixture::settled().objects;
         let [old, new] =
             ["a-0 has not been healthy for 5s", new].map(|message| QuorateClusterStatus {
                 waiting: vec![Waiting { message: message.to_owned(), ..Waiting::default() }],

@@ -30,8 +30,10 @@ pub fn run(name: &'static str, inputs: u64, mut target: impl FnMut(&mut SeededRn
         let seconds = text.parse().expect("QUORATE_FUZZ_S is a number");
         Duration::from_secs(seconds)
     });
-    let (started, watchdog) = (Instant::now(), watchdog(name));
-    let (mut total, mut accepted) = (0, 0);
+    let started = Instant::now();
+    let watchdog = watchdog(name);
+    let mut total = 0;
+    let mut accepted = 0;
     for seed in platform::seeds(0..time.map_or(inputs, |_| u64::MAX)) {
         watchdog.send(seed).expect("the watchdog runs");
         accepted += u64::from(target(&mut SeededRng::new(seed)));
@@ -51,7 +53,8 @@ pub fn run(name: &'static str, inputs: u64, mut target: impl FnMut(&mut SeededRn
 fn watchdog(name: &'static str) -> mpsc::Sender<u64> {
     let (sender, seeds) = mpsc::channel();
     std::thread::spawn(move || {
-        let (mut seed, mut since) = (0, Instant::now());
+        let mut seed = 0;
+        let mut since = Instant::now();
         // Waking up for every seed would take more time than small inputs do.
         loop {
             std::thread::sleep(Duration::from_millis(200));
@@ -86,9 +89,10 @@ pub fn below(rng: &mut SeededRng, bound: usize) -> usize {
 
 /// Returns a small number, or one next to a power of two.
 pub fn number(rng: &mut SeededRng) -> u64 {
-    match rng.one_in(2) {
-        true => rng.below(80),
-        false => pick(rng, &BOUNDARIES).wrapping_add(rng.below(4)).wrapping_sub(2),
+    if rng.one_in(2) {
+        rng.below(80)
+    } else {
+        pick(rng, &BOUNDARIES).wrapping_add(rng.below(4)).wrapping_sub(2)
     }
 }
 
@@ -101,7 +105,8 @@ pub fn mutate(rng: &mut SeededRng, bytes: &mut Vec<u8>) {
             0 => bytes.truncate(at),
             1 => drop(bytes.drain(at..end)),
             2 => {
-                let (part, to) = (bytes[at..end].to_vec(), below(rng, bytes.len()));
+                let part = bytes[at..end].to_vec();
+                let to = below(rng, bytes.len());
                 bytes.splice(to..to, part);
             }
             3 => drop(bytes.splice(at..end.min(at + 1), varint(number(rng)))),
@@ -115,7 +120,8 @@ pub fn overwrite(rng: &mut SeededRng, bytes: &mut [u8]) {
     let Some(last) = bytes.len().checked_sub(1) else {
         return;
     };
-    let (mut at, width) = (below(rng, last + 1), *pick(rng, &[1, 2, 4, 8]));
+    let mut at = below(rng, last + 1);
+    let width = *pick(rng, &[1, 2, 4, 8]);
     if rng.one_in(2) {
         at -= at % width;
     }

@@ -30,7 +30,8 @@ pub(crate) fn command(words: &[&str]) -> Result<()> {
         .lines()
         .map_while(Result::ok)
         .any(|line| line.contains("Ctrl-C ends the cluster"));
-    let (dir, group) = (clusters().join(pid.to_string()), cgroups::name(pid));
+    let dir = clusters().join(pid.to_string());
+    let group = cgroups::name(pid);
     let running = resources(&dir, &group)?;
     if up {
         // The signal that a terminal sends on Ctrl-C.

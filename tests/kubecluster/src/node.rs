@@ -137,7 +137,8 @@ impl Node {
     /// kubelet once there is an API server.
     pub(crate) fn start(&mut self, config: &ClusterConfig, switch: &Switch) -> Result<()> {
         ensure!(!self.is_up(), "{} is already up", self.name);
-        let (disk, conf) = (self.disk(), self.folder.join("conf"));
+        let disk = self.disk();
+        let conf = self.folder.join("conf");
         fs::create_dir_all(&disk)?;
         fs::create_dir_all(&conf)?;
         cgroups::make(&config.group, &self.name)?;

@@ -68,13 +68,15 @@ fn forward(client: TcpStream, target: &str) -> Result<()> {
     let server = TcpStream::connect(target).context("cannot connect")?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+    let mut from = client.try_clone()?;
+    let mut to = server.try_clone()?;
     let up = std::thread::spawn(move || {
         // An error on either side is passed on as the end of the stream.
         let _ = copy(&mut from, &mut to);
         let _ = to.shutdown(Shutdown::Write);
     });
-    let (mut from, mut to) = (server, client);
+    let mut from = server;
+    let mut to = client;
     let _ = copy(&mut from, &mut to);
     let _ = to.shutdown(Shutdown::Write);
     let _ = up.join();

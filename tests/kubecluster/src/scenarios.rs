@@ -145,7 +145,8 @@ pub(crate) fn run(kube: Kube, secure: bool, chosen: &[String]) -> Result<()> {
     }
     let test = TestCluster { kube, secure };
     let start = Instant::now();
-    let (mut passed, mut skipped) = (0, Vec::<String>::new());
+    let mut passed = 0;
+    let mut skipped = Vec::<String>::new();
     for scenario in ALL {
         if !chosen.is_empty() && chosen.iter().all(|name| name != scenario.name) {
             continue;
@@ -605,7 +606,8 @@ fn upgrade_members(test: &TestCluster) -> Result<String> {
 /// here the leader, which has every acknowledged write.
 fn recover_a_lost_quorum(test: &TestCluster) -> Result<String> {
     test.check_cluster()?;
-    let (run, count) = (test.run_number()?, test.written()?.acknowledged);
+    let run = test.run_number()?;
+    let count = test.written()?.acknowledged;
     test.stop_writing()?;
     let survivor = test.leader()?;
     let id = test.kube.get(&["qc", "-n", NAMESPACE, CLUSTER])?["status"]["clusterID"].clone();
@@ -885,7 +887,9 @@ impl TestCluster {
 
     /// Checks the first `count` writes of a run.
     fn check_writes(&self, run: u32, count: u64) -> Result<()> {
-        let (url, run, count) = (self.url(), run.to_string(), count.to_string());
+        let url = self.url();
+        let run = run.to_string();
+        let count = count.to_string();
         self.client(&["check", &url, &run, &count])?;
         Ok(())
     }

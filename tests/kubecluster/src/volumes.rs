@@ -30,7 +30,8 @@ pub(crate) fn serve(kubeconfig: &Path, nodes: &Path) {
     for (kind, on_change) in
         [("persistentvolumeclaims", on_claim as OnChange), ("persistentvolumes", on_volume)]
     {
-        let (kubeconfig, nodes) = (kubeconfig.to_path_buf(), nodes.to_path_buf());
+        let kubeconfig = kubeconfig.to_path_buf();
+        let nodes = nodes.to_path_buf();
         std::thread::spawn(move || {
             loop {
                 if let Err(error) = watch(kind, &kubeconfig, &nodes, on_change) {

@@ -655,7 +655,10 @@ impl Running {
             self.schedule_turn(context);
         }
         if let Some(index) = compact_to {
-            while (self.wal.wal.purge(self.wal.max_wals))
+            while self
+                .wal
+                .wal
+                .purge(self.wal.max_wals)
                 .map_err(|error| self.violation(&error))?
                 .is_some()
             {}
@@ -895,7 +898,9 @@ impl Running {
     fn snapshot_written(&mut self, context: &mut Context<'_>) -> Checked {
         let writer = &self.snapshot_writer;
         if context.rng.one_in(4) {
-            (writer.snapshotter.purge(writer.max_snapshots))
+            writer
+                .snapshotter
+                .purge(writer.max_snapshots)
                 .map_err(|error| self.violation(&error))?;
         }
         if let Some(own) = self.snapshot_unwritten.take() {

@@ -392,7 +392,9 @@ impl World {
         let machine = self.machine(id);
         machine.boot += 1;
         machine.refused_by.clear();
-        let (boot, disk, origin) = (machine.boot, machine.disk.clone(), machine.origin);
+        let boot = machine.boot;
+        let disk = machine.disk.clone();
+        let origin = machine.origin;
         let bootstrapped = match recovery::start(&disk, id, &self.known, origin, false) {
             // The database contains the removal, but the others may still need the member's vote.
             Err(bootstrap::Error::Removed { .. }) if self.may_be_removed(id) => {
@@ -523,7 +525,8 @@ impl World {
     }
 
     fn send(&mut self, message: Message) -> Checked {
-        let (from, to) = (MemberId(message.from), MemberId(message.to));
+        let from = MemberId(message.from);
+        let to = MemberId(message.to);
         if !self.has_address_of(from, to) {
             self.counters.lost += 1;
             let boot = self.machine(from).boot;
@@ -555,7 +558,8 @@ impl World {
     }
 
     fn deliver(&mut self, message: Message) -> Checked {
-        let (from, to) = (MemberId(message.from), MemberId(message.to));
+        let from = MemberId(message.from);
+        let to = MemberId(message.to);
         if !self.network.passes(from, to) || !self.machines.contains_key(&to) {
             return Ok(());
         }
@@ -589,7 +593,8 @@ impl World {
     }
 
     fn deliver_snapshot(&mut self, message: Message, database: Bytes, boot: u64) -> Checked {
-        let (from, to) = (MemberId(message.from), MemberId(message.to));
+        let from = MemberId(message.from);
+        let to = MemberId(message.to);
         if let Some(paused_us) = self.paused_for(to) {
             self.after(paused_us, Event::DeliverSnapshot(message, database, boot));
             return Ok(());
@@ -837,10 +842,7 @@ impl World {
         let Some(leader) = self.leader() else {
             return;
         };
-        let database = match self.rng.one_in(2) {
-            true => Database::Full,
-            false => Database::Hangs,
-        };
+        let database = if self.rng.one_in(2) { Database::Full } else { Database::Hangs };
         self.line(format_args!("n{leader} leads, its database: {database:?}"));
         self.machine(leader).database = database;
         self.after(LEADER_FAILS_US, Event::DatabaseWorks(leader));

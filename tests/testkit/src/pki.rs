@@ -104,11 +104,7 @@ impl Authority {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let now = SystemTime::now();
         params.not_before = (now - 10 * DAY).into();
-        params.not_after = match request.expired {
-            true => now - DAY,
-            false => now + request.valid_for,
-        }
-        .into();
+        params.not_after = if request.expired { now - DAY } else { now + request.valid_for }.into();
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         let files = Files {

@@ -63,7 +63,9 @@ pub(super) fn page(interface: &Interface) -> Result<String> {
     definitions.sort_by_key(|definition| definition["spec"]["names"]["kind"] != CLUSTER);
 
     let mut page = Page::default();
-    let (mut overview, mut sections, mut kinds) = (Vec::new(), String::new(), BTreeSet::new());
+    let mut overview = Vec::new();
+    let mut sections = String::new();
+    let mut kinds = BTreeSet::new();
     for definition in &definitions {
         let spec = &definition["spec"];
         let kind = flow(&spec["names"]["kind"]);

@@ -156,7 +156,9 @@ fn member(source: &Source, interface: &Interface) -> Result<String> {
     let flags = member_flags(source)?;
     let names = flags.iter().map(|(flag, _)| flag);
     expect_flags(interface, "quorate", names)?;
-    let (mut rows, mut former, mut obsolete) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut former = Vec::new();
+    let mut obsolete = Vec::new();
     for (flag, kind) in &flags {
         let name = code(&format!("--{}", flag.name));
         if let Some(meaning) = former_meaning(&flag.name, kind) {
@@ -269,13 +271,15 @@ fn operator(source: &Source, interface: &Interface) -> Result<String> {
 /// Parses the fields of a struct that derives clap's `Parser`.
 fn operator_flags(fields: &str) -> Result<Vec<Flag>> {
     let mut flags = Vec::new();
-    let (mut help, mut attribute) = (String::new(), String::new());
+    let mut help = String::new();
+    let mut attribute = String::new();
     for line in fields.lines().take_while(|line| *line != "}").map(str::trim) {
         if let Some(comment) = line.strip_prefix("///") {
             help += comment;
         } else if line.starts_with("//") || line.is_empty() {
         } else if attribute.ends_with(']') {
-            let (help, attribute) = (std::mem::take(&mut help), std::mem::take(&mut attribute));
+            let help = std::mem::take(&mut help);
+            let attribute = std::mem::take(&mut attribute);
             let flag = operator_flag(line, &attribute, help);
             flags.push(flag.ok_or_else(|| format!("cannot parse the flag `{attribute} {line}`"))?);
         } else {

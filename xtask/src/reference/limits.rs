@@ -33,7 +33,8 @@ pub(super) fn page(source: &Source, interface: &Interface) -> Result<String> {
 }
 
 fn check_names(template: &str, interface: &Interface) -> Result<()> {
-    let (flags, metrics) = (interface.names("flag quorate "), interface.names("metric "));
+    let flags = interface.names("flag quorate ");
+    let metrics = interface.names("metric ");
     for span in template.split('`').skip(1).step_by(2) {
         let name = span.split(['{', '=']).next().unwrap_or_default();
         let is_metric = ["quorate_", "etcd_", "grpc_"].iter().any(|start| name.starts_with(start));

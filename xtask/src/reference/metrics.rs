@@ -113,7 +113,8 @@ mod tests {
 
     fn parse(text: &str) -> Result<[String; 4]> {
         let at = text.find("\"quorate_").unwrap();
-        let (path, text) = (String::new(), text.to_owned());
+        let path = String::new();
+        let text = text.to_owned();
         row(&File { path, text }, at).map(|(_, row)| row)
     }
 

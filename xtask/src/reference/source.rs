@@ -99,7 +99,8 @@ pub(super) fn literals(mut text: &str) -> Vec<String> {
 }
 
 fn constants<'a>(text: &'a str, name: &str) -> Vec<Constant<'a>> {
-    let (declaration, field) = (format!("const {name}: "), format!("{name}: "));
+    let declaration = format!("const {name}: ");
+    let field = format!("{name}: ");
     let mut found = Vec::new();
     let mut doc = String::new();
     for line in text.lines().map(str::trim) {

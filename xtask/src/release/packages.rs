@@ -78,7 +78,8 @@ impl Packer<'_> {
         }
         let control = self.filled_in("deb/control")?;
         tree.create("DEBIAN/control", |at| fs::write(at, control))?;
-        let (version, architecture) = (self.package_version(), self.architecture.name);
+        let version = self.package_version();
+        let architecture = self.architecture.name;
         let package = format!("quorate_{version}_{architecture}.deb");
         let mut dpkg = Command::new("dpkg-deb");
         dpkg.args(["--build", "--root-owner-group", "-Zgzip", "-z6"])
@@ -93,7 +94,8 @@ impl Packer<'_> {
         let top = Tree(tree.0.with_file_name("rpmbuild"));
         let spec = self.filled_in("rpm/quorate.spec")?;
         top.create("quorate.spec", |at| fs::write(at, spec))?;
-        let (version, machine) = (self.package_version(), self.architecture.machine);
+        let version = self.package_version();
+        let machine = self.architecture.machine;
         let package = format!("quorate-{version}-1.{machine}.rpm");
         let mut rpmbuild = Command::new("rpmbuild");
         rpmbuild

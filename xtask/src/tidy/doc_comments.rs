@@ -34,7 +34,9 @@ fn missing(text: &str) -> Vec<(usize, String)> {
         missing.push((1, "module".to_owned()));
     }
     let private_types = private_types(text);
-    let (mut in_attribute, mut is_test, mut is_documented) = (false, false, false);
+    let mut in_attribute = false;
+    let mut is_test = false;
+    let mut is_documented = false;
     // The beginning of the line that closes an ignored block.
     let mut ignore_until: Option<String> = None;
     for (index, line) in text.lines().enumerate() {

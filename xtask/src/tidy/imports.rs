@@ -45,7 +45,8 @@ pub(super) fn of_crate<'a>(texts: &'a Texts, folder: &str) -> Uses<'a> {
 
 /// The module whose file defines the item.
 fn definer<'a>(files: &BTreeMap<ItemPath<'a>, File<'a>>, path: &[&'a str]) -> ItemPath<'a> {
-    let (mut path, mut module) = (path.to_vec(), Vec::new());
+    let mut path = path.to_vec();
+    let mut module = Vec::new();
     for _ in 0..IMPORTS_FOLLOWED_MAX {
         let length = (1..=path.len()).rfind(|&length| files.contains_key(&path[..length]));
         let (start, rest) = path.split_at(length.unwrap_or(0));
@@ -169,7 +170,8 @@ fn without_tests<'a>(mut tokens: &[&'a str]) -> Vec<&'a str> {
 
 fn item_length(tokens: &[&str]) -> usize {
     // A comma ends a field, but not the generic parameters of an item.
-    let (mut depth, mut is_field) = (0, true);
+    let mut depth = 0;
+    let mut is_field = true;
     for (at, token) in tokens.iter().enumerate() {
         match (*token, depth) {
             ("(" | "[" | "{", _) => depth += 1,

@@ -44,7 +44,8 @@ pub(super) fn anchors(page: &str) -> BTreeSet<String> {
             && level.chars().all(|c| c == '#')
         {
             let first = anchor(title);
-            let (mut anchor, mut repeats) = (first.clone(), 0);
+            let mut anchor = first.clone();
+            let mut repeats = 0;
             while !found.insert(anchor) {
                 repeats += 1;
                 anchor = format!("{first}-{repeats}");
@@ -94,7 +95,8 @@ fn prose(page: &str) -> Vec<(usize, &str)> {
 /// A span ends at as many backticks as it starts with. Backticks without an end are text.
 fn without_code_spans(line: &str) -> String {
     let runs: Vec<&[u8]> = line.as_bytes().chunk_by(|a, b| (*a == b'`') == (*b == b'`')).collect();
-    let (mut text, mut rest) = (Vec::new(), runs.as_slice());
+    let mut text = Vec::new();
+    let mut rest = runs.as_slice();
     while let Some((run, after)) = rest.split_first() {
         rest = after;
         match after.iter().position(|end| run[0] == b'`' && end == run) {

@@ -135,7 +135,8 @@ fn check_txn(request: &TxnRequest) -> Result<(), String> {
 /// Like [`check_txn`], for a transaction that is nested deeper than any of a real client. Here the
 /// keys are not compared, which would need a stack.
 fn check_deep_txn(txns: &[TxnRequest]) -> Result<(), String> {
-    let (mut keeps_prior, mut deletes) = (false, false);
+    let mut keeps_prior = false;
+    let mut deletes = false;
     for txn in txns {
         check_ops(txn)?;
         let changes = changes(txn);
@@ -154,7 +155,8 @@ const KEEPS_DELETED: &str =
 /// Whether a level of a transaction has puts that keep the value or lease of their key, and whether
 /// it has deletes.
 fn changes(txn: &TxnRequest) -> (bool, bool) {
-    let (mut keeps_prior, mut deletes) = (false, false);
+    let mut keeps_prior = false;
+    let mut deletes = false;
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
             Some(Request::RequestPut(put)) => keeps_prior |= put.ignore_value || put.ignore_lease,
@@ -345,7 +347,8 @@ mod tests {
             assert_eq!(raw, within);
             raw
         };
-        let (old, new) = (Version::new(3, 5), Version::new(3, 6));
+        let old = Version::new(3, 5);
+        let new = Version::new(3, 6);
         assert_eq!(check(old.clone(), "/0/members/ID/attributes", "{}"), Ok(()));
         for (version, path, val) in [
             (&old, "/0/version", "3.5.0"),

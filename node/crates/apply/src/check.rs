@@ -147,7 +147,8 @@ fn check_total(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
         ranges += ranges_of(txn).count();
         waiting.extend(nested(txn).map(|txn| (txn, depth + 1)));
     }
-    let (ops, total_max) = (operations(request), operations_max(ops_max));
+    let ops = operations(request);
+    let total_max = operations_max(ops_max);
     if ops > total_max {
         return Err(Error::TooManyOps.with_reason(format!(
             "the transaction and those in it have {ops} comparisons and operations; at most {total_max} are accepted; split it, or raise --max-txn-ops"
@@ -187,7 +188,8 @@ pub fn has_ranges(request: &TxnRequest) -> bool {
 /// # Errors
 /// Too many keys, see [`TXN_VISITED_KEYS_MAX`].
 pub fn check_visited_keys(view: &dyn ReadView, request: &TxnRequest) -> Result<usize, Error> {
-    let (mut ranges, mut keys) = (0, 0);
+    let mut ranges = 0;
+    let mut keys = 0;
     let mut waiting = vec![request];
     while let Some(txn) = waiting.pop() {
         for (key, end, limit) in ranges_of(txn) {

@@ -59,10 +59,7 @@ impl Quota {
     #[must_use]
     pub fn file_bytes_max(&self) -> u64 {
         let quota = self.bytes.unwrap_or(u64::MAX);
-        match self.ignores_free_pages {
-            true => quota.saturating_add(quota / 4),
-            false => quota,
-        }
+        if self.ignores_free_pages { quota.saturating_add(quota / 4) } else { quota }
     }
 
     fn fits(&self, size: u64, in_use: u64, cost: u64) -> bool {

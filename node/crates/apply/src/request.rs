@@ -248,7 +248,7 @@ impl Applier {
 
     fn lease_revoke(&mut self, id: LeaseId) -> Result<Response, Failure> {
         let txn = self.mvcc.txn(&mut self.writer);
-        let mut revoked = (self.lessor.revoke(id)).map_err(|error| lease_error(&error))?;
+        let mut revoked = self.lessor.revoke(id).map_err(|error| lease_error(&error))?;
         txn.end_with_deletions(revoked.take_keys());
         revoked.finish(&mut self.writer);
         Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse { header: self.header() }))
@@ -363,7 +363,8 @@ impl Applier {
         client_urls: Vec<String>,
         outcome: &mut Outcome,
     ) -> Result<(), Fatal> {
-        let (index, writer) = (outcome.index, &mut self.writer);
+        let index = outcome.index;
+        let writer = &mut self.writer;
         self.cluster
             .update(|membership| membership.set_attributes(id, name, client_urls, writer))
             .map_err(|_| Fatal::UnknownMember { index, id })?;

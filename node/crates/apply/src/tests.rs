@@ -735,8 +735,8 @@ fn the_database_of_a_snapshot_replaces_the_old_one() {
 
     let mut receiver = node();
     receiver.put(put("old", "1"));
-    let (mvcc, lessor) =
-        (Arc::clone(receiver.applier.mvcc()), Arc::clone(receiver.applier.lessor()));
+    let mvcc = Arc::clone(receiver.applier.mvcc());
+    let lessor = Arc::clone(receiver.applier.lessor());
     receiver.install_copy_of(&sender);
     assert_eq!((receiver.value("old"), receiver.value("a").as_deref()), (None, Some("1")));
     assert_eq!(mvcc.revision(), sender.applier.mvcc().revision());

@@ -37,7 +37,8 @@ impl Applier {
         caller: &Identity,
     ) -> Result<(), Error> {
         self.auth.check(caller).root()?;
-        let (auth, writer) = (&self.auth, &mut self.writer);
+        let auth = &self.auth;
+        let writer = &mut self.writer;
         if request.auth_enable.is_some() {
             auth.enable(writer)
         } else if request.auth_disable.is_some() {

@@ -22,7 +22,8 @@ fn less(items: &[Permission], i: usize, j: usize) -> bool {
 }
 
 fn quicksort(items: &mut [Permission], mut a: usize, mut b: usize, mut limit: u32) {
-    let (mut was_balanced, mut was_partitioned) = (true, true);
+    let mut was_balanced = true;
+    let mut was_partitioned = true;
     loop {
         let length = b - a;
         if length <= INSERTION_MAX {
@@ -51,7 +52,8 @@ fn quicksort(items: &mut [Permission], mut a: usize, mut b: usize, mut limit: u3
         }
         let (middle, partitioned) = partition(items, a, b, pivot);
         was_partitioned = partitioned;
-        let (left, right) = (middle - a, b - middle);
+        let left = middle - a;
+        let right = b - middle;
         was_balanced = left.min(right) >= length / 8;
         if left < right {
             quicksort(items, a, middle, limit);
@@ -102,7 +104,9 @@ fn heap_sort(items: &mut [Permission]) {
 
 fn partition(items: &mut [Permission], a: usize, b: usize, pivot: usize) -> (usize, bool) {
     items.swap(a, pivot);
-    let (mut i, mut j, mut was_partitioned) = (a + 1, b - 1, true);
+    let mut i = a + 1;
+    let mut j = b - 1;
+    let mut was_partitioned = true;
     loop {
         while i <= j && less(items, i, a) {
             i += 1;
@@ -121,7 +125,8 @@ fn partition(items: &mut [Permission], a: usize, b: usize, pivot: usize) -> (usi
 
 fn partition_equal(items: &mut [Permission], a: usize, b: usize, pivot: usize) -> usize {
     items.swap(a, pivot);
-    let (mut i, mut j) = (a + 1, b - 1);
+    let mut i = a + 1;
+    let mut j = b - 1;
     loop {
         while i <= j && !less(items, a, i) {
             i += 1;
@@ -193,12 +198,13 @@ fn break_patterns(items: &mut [Permission], a: usize, b: usize) {
 fn choose_pivot(items: &[Permission], a: usize, b: usize) -> (usize, u32) {
     let mut swaps = 0;
     let mut median = |a: usize, b: usize, c: usize| {
-        let mut order = |x, y| match less(items, y, x) {
-            true => {
+        let mut order = |x, y| {
+            if less(items, y, x) {
                 swaps += 1;
                 (y, x)
+            } else {
+                (x, y)
             }
-            false => (x, y),
         };
         let (a, b) = order(a, b);
         let (b, _) = order(b, c);

@@ -237,7 +237,8 @@ impl Intervals {
             if order(&node.max, max).is_eq() {
                 return;
             }
-            let (max, parent) = (max.clone(), node.parent);
+            let max = max.clone();
+            let parent = node.parent;
             self.nodes[index].max = max;
             index = parent;
         }

@@ -35,7 +35,7 @@ impl Committer {
     /// Takes the result of [`Committer::page_check`]. After a defragmentation it is not needed.
     pub fn add_free(&mut self, free: FreePages) {
         let FreePages { tree, pages } = free;
-        if (self.store.unchecked.as_ref()).is_some_and(|own| Arc::ptr_eq(own, &tree)) {
+        if self.store.unchecked.as_ref().is_some_and(|own| Arc::ptr_eq(own, &tree)) {
             drop(tree);
             self.store.add_free(&pages);
             self.store.release();

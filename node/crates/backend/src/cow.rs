@@ -269,9 +269,10 @@ impl<'a, 'w> Rewrite<'a, 'w> {
         let mut shrunk = false;
         for index in 0..page.count() {
             let (key, id) = page.branch_element(index).map_err(explain)?;
-            let next = match index + 1 < page.count() {
-                true => Some(page.branch_element(index + 1).map_err(explain)?.0),
-                false => None,
+            let next = if index + 1 < page.count() {
+                Some(page.branch_element(index + 1).map_err(explain)?.0)
+            } else {
+                None
             };
             if next.is_some_and(|next| next <= key) {
                 return Err(explain(Damage::new(

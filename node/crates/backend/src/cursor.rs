@@ -160,7 +160,7 @@ impl<'a> Cursor<'a> {
                 }
                 if self.reads_values && page.len_bytes() >= LARGE_LEAF_BYTES {
                     let start = page.id() * self.pages.page_size as u64;
-                    (self.pages).read_bytes_ahead(start..start + page.len_bytes() as u64);
+                    self.pages.read_bytes_ahead(start..start + page.len_bytes() as u64);
                 }
                 self.stack.push((page, 0));
                 return Ok(());

@@ -145,7 +145,8 @@ impl Committer {
     fn swap(&mut self, mut copy: Copy, old: &Tree) -> Result<(), Error> {
         copy.finish(old)?;
         failpoint!("defragBeforeRename");
-        let (path, record) = (Arc::clone(&self.store.path), Arc::clone(&self.store.record));
+        let path = Arc::clone(&self.store.path);
+        let record = Arc::clone(&self.store.record);
         record.announce(old, &copy.tree, copy.store.free_count());
         copy.temporary.rename(&path)?;
         // From here on the copy is the database, even if the directory cannot be synced: the next
@@ -264,7 +265,8 @@ impl Copy {
             .reading_values();
         let mut copied: Vec<(Key, Bytes)> = Vec::new();
         let step_bytes = std::mem::replace(&mut self.step_bytes, STEP_BYTES);
-        let (mut bytes, bytes_max) = (0, step_bytes + std::mem::take(&mut self.added_bytes));
+        let mut bytes = 0;
+        let bytes_max = step_bytes + std::mem::take(&mut self.added_bytes);
         while bytes < bytes_max
             && let Some(element) = cursor.peek().map_err(explain)?
         {
@@ -369,7 +371,8 @@ impl Copy {
     }
 
     fn evict(&mut self) {
-        let (pages, end) = (&self.tree.pages, self.kept().start);
+        let pages = &self.tree.pages;
+        let end = self.kept().start;
         if let Some(evicted) = self.evicted_bytes.as_mut().filter(|it| **it < end) {
             pages.mapping.evict(*evicted..*evicted + EVICT_BYTES);
             *evicted += EVICT_BYTES;
@@ -380,7 +383,8 @@ impl Copy {
     /// nobody uses it yet. Otherwise requests would wait for it, behind the freeing of the old file.
     /// Returns false when there is no more.
     fn read_back(&mut self) -> Result<bool, Error> {
-        let (pages, kept) = (&self.tree.pages, self.kept());
+        let pages = &self.tree.pages;
+        let kept = self.kept();
         let left = self.unsearched.get_or_insert(kept);
         let searched = left.start..left.end.min(left.start + SEARCH_BYTES);
         left.start = searched.end;

@@ -114,6 +114,7 @@ fn read_words(file: &dyn DiskFile) -> Option<[u64; WORDS]> {
 }
 
 fn fingerprint(tree: &Tree) -> Fingerprint {
-    let (meta, applied) = (tree.meta, tree.applied);
+    let meta = tree.meta;
+    let applied = tree.applied;
     [meta.txid, meta.root, meta.high_water, applied.index, applied.term]
 }

@@ -167,7 +167,8 @@ impl Node<'_> {
         match self {
             Node::Leaf(entries) => {
                 for entry in &entries[range.clone()] {
-                    let (key, value) = (entry.key(old), entry.value(old));
+                    let key = entry.key(old);
+                    let value = entry.value(old);
                     word(page, at, entry.flags());
                     word(page, at + 4, (data - at) as u32);
                     word(page, at + 8, key.len() as u32);
@@ -215,10 +216,12 @@ fn split<T>(
     let threshold = page_size * fill_percent / 100;
     let large = LARGE_ENTRY_PAGES * page_size;
     let mut ranges = Vec::with_capacity(total / threshold + 1);
-    let (mut start, mut filled) = (0, PAGE_HEADER_BYTES);
+    let mut start = 0;
+    let mut filled = PAGE_HEADER_BYTES;
     for (index, entry) in entries.iter().enumerate() {
         let entry_bytes = bytes(entry);
-        let (here, left) = (index - start, entries.len() - index);
+        let here = index - start;
+        let left = entries.len() - index;
         // Like bbolt, at least two keys per leaf even if they need overflow pages: this wastes less
         // space.
         let full = here >= 2 && filled + entry_bytes > threshold || here >= ELEMENTS_MAX;

@@ -88,10 +88,10 @@ impl Store {
         let explain = |damage| pages.explain(damage);
         let freelist = freelist_run(&pages, &meta).map_err(explain)?;
         let is_deferred = needed >= defer_check_bytes;
-        let free = match is_deferred {
-            true => PageSet::default(),
-            false => free_pages(&pages, &meta, &Leaves::default(), &AtomicU64::new(0))
-                .map_err(explain)?,
+        let free = if is_deferred {
+            PageSet::default()
+        } else {
+            free_pages(&pages, &meta, &Leaves::default(), &AtomicU64::new(0)).map_err(explain)?
         };
         let tree = Arc::new(Tree::load(pages.clone(), meta)?);
         let mut store = Store::new(disk, &pages, options, free, freelist)?;

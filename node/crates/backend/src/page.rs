@@ -158,7 +158,8 @@ impl<'a> Page<'a> {
         let element = &self.bytes[at..at + ELEMENT_BYTES];
         let flags = u32_at(element, 0);
         let start = at + u32_at(element, 4) as usize;
-        let (key, value) = (u32_at(element, 8) as usize, u32_at(element, 12) as usize);
+        let key = u32_at(element, 8) as usize;
+        let value = u32_at(element, 12) as usize;
         self.check_range(index, start, key, value)?;
         Ok((flags, start, key, value))
     }
@@ -195,7 +196,8 @@ impl<'a> Page<'a> {
     /// Searches for the first element whose key is not below `key`: `Ok` if the key is equal,
     /// otherwise `Err`.
     pub(crate) fn search(&self, key: &[u8]) -> Result<Result<usize, usize>, Damage> {
-        let (mut low, mut high) = (0, self.count);
+        let mut low = 0;
+        let mut high = self.count;
         while low < high {
             let middle = low + (high - low) / 2;
             match self.key(middle)?.cmp(key) {

@@ -86,7 +86,8 @@ impl Pages {
         ids.sort_unstable();
         let size = self.page_size as u64;
         for run in ids.chunk_by(|id, next| (next - id) * size <= READ_AHEAD_GAP_BYTES) {
-            let (first, last) = (run[0], run[run.len() - 1]);
+            let first = run[0];
+            let last = run[run.len() - 1];
             self.read_bytes_ahead(first * size..(last + 1) * size);
         }
     }
@@ -97,7 +98,7 @@ impl Pages {
         if !self.fits_in_memory() {
             self.passing.read_ahead(&*self.mapping, bytes);
         } else if !bytes.is_empty() {
-            (self.mapping).read_ahead(bytes.start, (bytes.end - bytes.start) as usize);
+            self.mapping.read_ahead(bytes.start, (bytes.end - bytes.start) as usize);
         }
     }
 

@@ -274,7 +274,8 @@ impl Shared {
     /// `handover`.
     pub(crate) fn replace_tree(&self, _handover: &mut Handover, tree: Arc<Tree>) {
         let mut layers = self.layers.write();
-        let (pending, frozen) = (Arc::clone(&layers.pending), layers.frozen.clone());
+        let pending = Arc::clone(&layers.pending);
+        let frozen = layers.frozen.clone();
         self.track_previous(&layers.tree);
         *layers = Arc::new(Layers { pending, frozen, tree });
     }
@@ -397,7 +398,8 @@ mod tests {
             writer.end_entry(index, 1);
         };
         assert_eq!(backend.open_reads(), 0);
-        let (view, snapshot) = (backend.view(), backend.snapshot());
+        let view = backend.view();
+        let snapshot = backend.snapshot();
         assert_eq!(backend.open_reads(), 2);
         // Readers of previous trees count too.
         for index in 1..4 {

@@ -55,14 +55,16 @@ impl Snapshot {
     /// threads run in between.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, Error> {
         let pages = &self.tree.pages;
-        let wanted = (self.len().saturating_sub(offset)).min(buffer.len() as u64) as usize;
+        let wanted = self.len().saturating_sub(offset).min(buffer.len() as u64) as usize;
         let buffer = &mut buffer[..wanted];
         let metas_end = 2 * pages.page_size as u64;
         if offset >= metas_end {
             for (at, part) in (offset..).step_by(TURN_BYTES).zip(buffer.chunks_mut(TURN_BYTES)) {
                 platform::give_way();
                 self.read_ahead(at, at + part.len() as u64);
-                (pages.file.read_exact_at(part, at))
+                pages
+                    .file
+                    .read_exact_at(part, at)
                     .map_err(|source| Error::io(&pages.path, "copy a page of", source))?;
             }
             return Ok(wanted);

@@ -190,7 +190,8 @@ impl Store {
         // Verify the index and term by reading them back: they must equal the new values if the
         // batch contains them, and the previous ones otherwise. If a page was damaged while the
         // member was running, they could be wrong.
-        let (previous, found) = (base.applied, staged.tree.applied);
+        let previous = base.applied;
+        let found = staged.tree.applied;
         for (key, previous, found) in [
             (CONSISTENT_INDEX_KEY, previous.index, found.index),
             (TERM_KEY, previous.term, found.term),

@@ -136,7 +136,7 @@ impl View {
 
     fn cursor(&self, bucket: Bucket, from: &[u8]) -> Result<Cursor<'_>, Error> {
         let tree = &*self.layers.tree;
-        (tree.cursor(tree.root(bucket), from)).map_err(|damage| tree.pages.explain(damage))
+        tree.cursor(tree.root(bucket), from).map_err(|damage| tree.pages.explain(damage))
     }
 
     fn merge(
@@ -149,7 +149,7 @@ impl View {
     ) -> Result<(), Error> {
         let layers = &*self.layers;
         let mut pending = layers.pending.walk(bucket, from, to);
-        let mut frozen = (layers.frozen.as_ref()).map(|frozen| frozen.walk(bucket, from, to));
+        let mut frozen = layers.frozen.as_ref().map(|frozen| frozen.walk(bucket, from, to));
         let explain = |damage| layers.tree.pages.explain(damage);
         loop {
             let upper = pending.peek();
@@ -186,8 +186,9 @@ impl View {
                 (None, None) => in_lower.map(|element| element.value),
             };
             let flow = value.map_or(ControlFlow::Continue(()), |value| f(key, value));
-            let (upper, middle, lower) =
-                (in_upper.is_some(), in_middle.is_some(), in_lower.is_some());
+            let upper = in_upper.is_some();
+            let middle = in_middle.is_some();
+            let lower = in_lower.is_some();
             if flow.is_break() {
                 return Ok(());
             }

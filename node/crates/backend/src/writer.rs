@@ -106,7 +106,8 @@ impl Writer {
             handover.applied = applied;
         }
         let layers = self.shared.layers();
-        let (changes, bytes) = (layers.pending.changes(), layers.pending.bytes());
+        let changes = layers.pending.changes();
+        let bytes = layers.pending.bytes();
         let due =
             changes >= options.batch_changes || bytes >= options.batch_bytes || handover.requested;
         if changes > 0 && std::mem::take(&mut handover.is_idle) {

@@ -348,9 +348,10 @@ fn template(endpoint: &str) -> Result<Request<()>, Error> {
         HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
     Request::builder()
         .method(Method::POST)
-        .uri(match endpoint.contains("://") {
-            true => format!("{endpoint}/"),
-            false => format!("http://{endpoint}/"),
+        .uri(if endpoint.contains("://") {
+            format!("{endpoint}/")
+        } else {
+            format!("http://{endpoint}/")
         })
         .header(CONTENT_TYPE, GRPC)
         .header(TE, TRAILERS)

@@ -84,7 +84,8 @@ impl Registry {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         let mut registrations = Vec::new();
         for pair in stored {
-            let (key, value) = (text(&pair.key), text(&pair.value));
+            let key = text(&pair.key);
+            let value = text(&pair.value);
             if !key.starts_with(&keys.members()) {
                 continue;
             }

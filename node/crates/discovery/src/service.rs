@@ -184,9 +184,10 @@ impl Registrant<'_> {
                 );
                 last = Some(registry);
             }
-            response_timeout = match self.wait_for_change(&mut connection, revision + 1).await? {
-                true => self.config.request_timeout,
-                false => self.config.keepalive_timeout,
+            response_timeout = if self.wait_for_change(&mut connection, revision + 1).await? {
+                self.config.request_timeout
+            } else {
+                self.config.keepalive_timeout
             };
         }
     }

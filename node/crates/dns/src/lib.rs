@@ -240,10 +240,7 @@ fn check_code(response: &Response) -> Result<(), Unusable> {
 }
 
 fn at_least_one<T>(records: Vec<T>) -> Result<Vec<T>, Unusable> {
-    match records.is_empty() {
-        true => Err(Unusable::NoRecord),
-        false => Ok(records),
-    }
+    if records.is_empty() { Err(Unusable::NoRecord) } else { Ok(records) }
 }
 
 /// The SRV records of a response.

@@ -22,7 +22,9 @@ fn responses_and_actions_are_those_of_gofail() {
         let expected = lines.next().expect("each request has a response");
         let mut words = request.splitn(3, ' ');
         let mut word = || words.next().unwrap_or_default();
-        let (method, target, body) = (word(), word(), word());
+        let method = word();
+        let target = word();
+        let body = word();
         let got = match method {
             "HIT" => returned(target),
             _ => {

@@ -18,8 +18,10 @@ use model::{Application, Observer, Table};
 fn frames_get_an_output_that_follows_the_protocol() {
     ::fuzz::run("HTTP/2 frames", 1000, |rng| {
         let config = config(rng);
-        let (mut server, mut now) = (Connection::new(config, Duration::ZERO), Duration::ZERO);
-        let (mut application, mut observer) = (Application::default(), Observer::default());
+        let mut server = Connection::new(config, Duration::ZERO);
+        let mut now = Duration::ZERO;
+        let mut application = Application::default();
+        let mut observer = Observer::default();
         assert_eq!(server.receive(&mut &PREFACE[..], now), None);
         let bytes = frames(rng);
         let mut rest = &bytes[..];
@@ -61,7 +63,8 @@ fn frames_get_an_output_that_follows_the_protocol() {
 #[test]
 fn frames_have_the_same_result_in_any_pieces() {
     ::fuzz::run("HTTP/2 frames in pieces", 1000, |rng| {
-        let (config, bytes) = (config(rng), [PREFACE, &frames(rng)[..]].concat());
+        let config = config(rng);
+        let bytes = [PREFACE, &frames(rng)[..]].concat();
         let whole = result(config, std::iter::once(&bytes[..]));
         let mut rest = &bytes[..];
         let pieces = std::iter::from_fn(|| (!rest.is_empty()).then(|| piece(rng, &mut rest)));
@@ -73,13 +76,15 @@ fn frames_have_the_same_result_in_any_pieces() {
 #[test]
 fn hpack_is_decoded_as_by_a_naive_decoder() {
     ::fuzz::run("HPACK", 300, |rng| {
-        let (mut decoder, mut table) = (Decoder::new(), Table::default());
+        let mut decoder = Decoder::new();
+        let mut table = Table::default();
         for _ in 0..=rng.below(30) {
             let mut block = block(rng, table.len(), true);
             if rng.one_in(12) {
                 mutate(rng, &mut block);
             }
-            let (summary, expected) = (decoder.decode(&block, usize::MAX), table.decode(&block));
+            let summary = decoder.decode(&block, usize::MAX);
+            let expected = table.decode(&block);
             assert_eq!(summary.is_some(), expected.is_some(), "{block:x?}");
             let (Some(summary), Some(expected)) = (summary, expected) else {
                 return false;
@@ -91,9 +96,10 @@ fn hpack_is_decoded_as_by_a_naive_decoder() {
                 (summary.bytes, summary.is_malformed),
                 (model::bytes(&expected), model::is_malformed(&expected))
             );
-            match rng.one_in(20) {
-                true => decoder.shrink(),
-                false => decoder.trim(),
+            if rng.one_in(20) {
+                decoder.shrink()
+            } else {
+                decoder.trim()
             }
             assert!(decoder.memory_bytes() < 96 * 1024, "{} bytes", decoder.memory_bytes());
         }
@@ -106,7 +112,8 @@ fn result<'a>(
     config: Config,
     pieces: impl Iterator<Item = &'a [u8]>,
 ) -> (Vec<u8>, Vec<u8>, Option<Close>) {
-    let (mut server, mut log) = (Connection::new(config, Duration::ZERO), Vec::new());
+    let mut server = Connection::new(config, Duration::ZERO);
+    let mut log = Vec::new();
     let mut last = None;
     for mut input in pieces {
         while !input.is_empty() {
@@ -143,7 +150,8 @@ fn result<'a>(
 }
 
 fn config(rng: &mut SeededRng) -> Config {
-    let (interval, timeout) = (Duration::from_secs(5), Duration::from_secs(2));
+    let interval = Duration::from_secs(5);
+    let timeout = Duration::from_secs(2);
     Config {
         streams_max: *pick(rng, &[2, 100]),
         stream_window_bytes: *pick(rng, &[65_535, CONFIG.stream_window_bytes]),
@@ -162,11 +170,13 @@ fn piece<'a>(rng: &mut SeededRng, bytes: &mut &'a [u8]) -> &'a [u8] {
 
 /// What a client sends after the preface. Most frames are valid.
 fn frames(rng: &mut SeededRng) -> Vec<u8> {
-    let (mut bytes, mut next_id) = (settings(4, *pick(rng, &[0, 10, 65_535, 1 << 20])), 1_u32);
+    let mut bytes = settings(4, *pick(rng, &[0, 10, 65_535, 1 << 20]));
+    let mut next_id = 1_u32;
     let is_changed = rng.one_in(2);
     for _ in 0..rng.below(80) {
         let id = next_id.saturating_sub(2 + 2 * rng.below(3) as u32).max(1);
-        let (end, size) = (u8::from(rng.one_in(4)), *pick(rng, &[0, 1, 100, 16_000]));
+        let end = u8::from(rng.one_in(4));
+        let size = *pick(rng, &[0, 1, 100, 16_000]);
         let mut part = match if next_id == 1 { 0 } else { rng.below(20) } {
             0..4 => {
                 next_id += 2;
@@ -215,14 +225,15 @@ fn headers(rng: &mut SeededRng, id: u32, mut flags: u8, mut block: &[u8]) -> Vec
 
 fn padded(rng: &mut SeededRng, kind: u8, flags: u8, id: u32, payload: &[u8]) -> Vec<u8> {
     let padding = *pick(rng, &[0, 1, 255]);
-    match rng.one_in(4) {
-        true => frame(
+    if rng.one_in(4) {
+        frame(
             kind,
             flags | flag::PADDED,
             id,
             &[&[padding], payload, &vec![0; padding.into()]].concat(),
-        ),
-        false => frame(kind, flags, id, payload),
+        )
+    } else {
+        frame(kind, flags, id, payload)
     }
 }
 

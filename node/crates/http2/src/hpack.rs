@@ -184,9 +184,10 @@ impl Decoder {
         let length = integer(block, 7)?;
         let bytes = block.split_off(..length)?;
         let start = u32::try_from(self.text.len()).ok()?;
-        match is_huffman {
-            true => huffman::decode(bytes, &mut self.text)?,
-            false => self.text.extend_from_slice(bytes),
+        if is_huffman {
+            huffman::decode(bytes, &mut self.text)?
+        } else {
+            self.text.extend_from_slice(bytes)
         }
         let end = u32::try_from(self.text.len()).ok()?;
         Some(Text::Decoded { start, end })

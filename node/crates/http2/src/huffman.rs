@@ -37,7 +37,9 @@ struct Tables {
 
 static TABLES: Tables = {
     let mut tables = Tables { sorted: [(0, 0); 257], short: [(0, 0); 1 << SHORT_BITS] };
-    let (mut code, mut count, mut length) = (0_u32, 0, 1);
+    let mut code = 0_u32;
+    let mut count = 0;
+    let mut length = 1;
     while length <= 30 {
         let mut symbol = 0;
         while symbol < LENGTHS.len() {
@@ -65,7 +67,8 @@ pub(crate) fn decode(input: &[u8], output: &mut Vec<u8>) -> Option<()> {
     output.reserve(input.len() * 8 / 5);
     let mut input = input.iter();
     // The next `count` bits are the highest of `bits`.
-    let (mut bits, mut count) = (0_u64, 0);
+    let mut bits = 0_u64;
+    let mut count = 0;
     loop {
         if count < 32 {
             for byte in input.by_ref().take(4) {
@@ -95,7 +98,9 @@ pub(crate) fn decode(input: &[u8], output: &mut Vec<u8>) -> Option<()> {
 /// The inverse of [`decode`].
 #[cfg(test)]
 pub(crate) fn encode(text: &[u8]) -> Vec<u8> {
-    let (mut output, mut bits, mut count) = (Vec::new(), 0_u64, 0);
+    let mut output = Vec::new();
+    let mut bits = 0_u64;
+    let mut count = 0;
     for byte in text {
         let entry = TABLES.sorted.iter().find(|entry| entry.1 == u16::from(*byte));
         bits |= u64::from(entry.unwrap().0) << (32 - count);

@@ -60,7 +60,8 @@ impl Output {
         if std::mem::take(&mut self.owes_table_size) {
             return self.headers(id, &[&[0x20], block].concat(), end);
         }
-        let (mut kind, mut flags) = (kind::HEADERS, end_flag(end));
+        let mut kind = kind::HEADERS;
+        let mut flags = end_flag(end);
         while block.len() > PAYLOAD_BYTES_MAX {
             self.frame(kind, flags, id, &block[..PAYLOAD_BYTES_MAX]);
             (kind, flags, block) = (kind::CONTINUATION, 0, &block[PAYLOAD_BYTES_MAX..]);
@@ -70,7 +71,8 @@ impl Output {
 
     /// Moves the first `length` bytes of `data` into one DATA frame.
     pub(crate) fn data(&mut self, id: u32, data: &mut Bytes, length: usize, end: bool) {
-        let (kind, flags) = (kind::DATA, end_flag(end));
+        let kind = kind::DATA;
+        let flags = end_flag(end);
         if length <= COPY_BYTES_MAX {
             self.frame(kind, flags, id, &data[..length]);
             return data.advance(length);
@@ -119,7 +121,8 @@ impl Output {
 
     /// Fills `slices` from the start of the output, and returns how many it has filled.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let (mut from, mut count) = (self.start, 0);
+        let mut from = self.start;
+        let mut count = 0;
         let shared = self.shared.iter().map(|(at, data)| (*at, &data[..]));
         for (at, data) in shared.chain([(self.buffer.len(), &[][..])]) {
             for part in [&self.buffer[from..at], data] {

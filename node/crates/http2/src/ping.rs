@@ -26,10 +26,7 @@ impl Strikes {
     /// Counts a ping, and returns whether it is one too many.
     pub(crate) fn ping(&mut self, policy: PingPolicy, has_streams: bool, now: Duration) -> bool {
         let last = self.last_ping.replace(now);
-        let interval = match has_streams {
-            true => policy.interval_min,
-            false => INTERVAL_WITHOUT_STREAM,
-        };
+        let interval = if has_streams { policy.interval_min } else { INTERVAL_WITHOUT_STREAM };
         if self.has_sent {
             self.count = 0;
         } else if last.is_some_and(|last| now.saturating_sub(last) < interval) {
@@ -64,7 +61,7 @@ impl Answers {
         now: Duration,
         output: &mut Output,
     ) {
-        let is_frequent = (self.last).is_some_and(|last| now < last + PROBE_INTERVAL_MAX);
+        let is_frequent = self.last.is_some_and(|last| now < last + PROBE_INTERVAL_MAX);
         match payload.try_into() {
             Ok(payload) if follows_data && is_frequent && self.held.is_none() => {
                 self.held = Some((payload, now + PROBE_DELAY));

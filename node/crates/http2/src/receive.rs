@@ -108,9 +108,10 @@ impl Connection {
             let expected = &PREFACE[reader.preface_bytes..];
             let part = take(input, expected.len());
             reader.preface_bytes += part.len();
-            return match expected.starts_with(part) {
-                true => Ok(None),
-                false => violation("the connection does not start with the preface of HTTP/2"),
+            return if expected.starts_with(part) {
+                Ok(None)
+            } else {
+                violation("the connection does not start with the preface of HTTP/2")
             };
         }
         if reader.partial.is_empty()
@@ -135,7 +136,8 @@ impl Connection {
     fn on_frame(&mut self, header: Header, payload: &[u8], now: Duration) -> Outcome {
         self.reader.work += FRAME_WORK + header.length;
         self.reader.check(header)?;
-        let (id, strict) = (header.id, self.config.strict);
+        let id = header.id;
+        let strict = self.config.strict;
         match header.kind {
             kind::DATA => self.on_data(header, payload),
             kind::HEADERS => self.on_headers(header, payload),
@@ -160,9 +162,10 @@ impl Connection {
 
     /// grpc-go ignores a frame for a stream that has not been started.
     pub(crate) fn check_not_idle(&self, id: u32) -> Result<(), Close> {
-        match self.config.strict && (id > self.last_id || id.is_multiple_of(2)) {
-            true => violation("a frame for a stream that has not been started"),
-            false => Ok(()),
+        if self.config.strict && (id > self.last_id || id.is_multiple_of(2)) {
+            violation("a frame for a stream that has not been started")
+        } else {
+            Ok(())
         }
     }
 
@@ -206,19 +209,19 @@ impl Connection {
             return Ok(None);
         }
         let follows_data = self.strikes.has_sent;
-        (self.answers).ping(payload, follows_data, now, &mut self.output);
+        self.answers.ping(payload, follows_data, now, &mut self.output);
         let has_streams = self.streams() > 0;
-        let is_too_many = (self.config.ping_policy)
+        let is_too_many = self
+            .config
+            .ping_policy
             .is_some_and(|policy| self.strikes.ping(policy, has_streams, now));
         self.strikes.has_sent = false;
-        match is_too_many {
-            true => Err(Close::Limit(Limit::Pings)),
-            false => Ok(None),
-        }
+        if is_too_many { Err(Close::Limit(Limit::Pings)) } else { Ok(None) }
     }
 
     fn on_settings(&mut self, payload: &[u8]) -> Outcome {
-        let (before, strict) = (self.send_window_initial, self.config.strict);
+        let before = self.send_window_initial;
+        let strict = self.config.strict;
         for entry in payload.as_chunks::<6>().0 {
             let value = number(&entry[2..]);
             match u16::from_be_bytes([entry[0], entry[1]]) {

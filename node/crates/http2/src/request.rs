@@ -48,7 +48,8 @@ impl Connection {
         }
         let (mut method, mut scheme, mut path, mut authority): (&[u8], &[u8], &[u8], &[u8]) =
             Default::default();
-        let (mut length, mut is_valid) = (None, true);
+        let mut length = None;
+        let mut is_valid = true;
         for (name, value) in self.fields() {
             match name {
                 b":method" => method = value,
@@ -171,9 +172,10 @@ impl Connection {
             return match self.streams.find(id) {
                 Some(stream) => Ok(self.on_trailers(stream, summary, end)),
                 // Valid trailers may have crossed the reset.
-                None if self.resets.contains(&id) => Ok(match end && summary.pseudo == 0 {
-                    true => None,
-                    false => self.reset_id(id, Code::PROTOCOL_ERROR),
+                None if self.resets.contains(&id) => Ok(if end && summary.pseudo == 0 {
+                    None
+                } else {
+                    self.reset_id(id, Code::PROTOCOL_ERROR)
                 }),
                 None => {
                     violation("HEADERS for a stream that is closed, or whose identifier is even")

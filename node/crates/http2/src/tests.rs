@@ -69,7 +69,8 @@ pub(crate) fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<(Header, &'a [u8])>
 pub(crate) fn write(server: &mut Connection, bytes_max: usize) -> Vec<u8> {
     let mut written = Vec::new();
     while server.has_output() && written.len() < bytes_max {
-        let (mut slices, before) = ([IoSlice::new(&[]); 3], written.len());
+        let mut slices = [IoSlice::new(&[]); 3];
+        let before = written.len();
         let count = server.output(&mut slices);
         for slice in &slices[..count] {
             written.extend_from_slice(&slice[..slice.len().min(bytes_max - written.len())]);

@@ -227,9 +227,11 @@ fn the_renewal_of_an_expired_lease_waits_for_its_revoke() {
     assert_eq!(f.lessor.renew(LeaseId(1), millis(4999)), Ok(Renewal::Renewed(5)));
     assert_eq!(f.lessor.renew(LeaseId(1), millis(9998)), Ok(Renewal::Renewed(5)));
     assert_eq!(f.lessor.renew(LeaseId(1), millis(14_998)), Ok(Renewal::Expired));
-    let (revoked, demoted) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let revoked = Arc::new(AtomicUsize::new(0));
+    let demoted = Arc::new(AtomicUsize::new(0));
     for id in [1, 1, 2] {
-        let (revoked, demoted) = (Arc::clone(&revoked), Arc::clone(&demoted));
+        let revoked = Arc::clone(&revoked);
+        let demoted = Arc::clone(&demoted);
         let count = move |end| match end {
             WaitEnd::Revoked => revoked.fetch_add(1, Ordering::Relaxed),
             WaitEnd::Demoted => demoted.fetch_add(1, Ordering::Relaxed),
@@ -316,7 +318,8 @@ fn the_lessor_matches_a_naive_model() {
         let mut rng = SeededRng::new(seed);
         let mut f = fixture(CONFIG);
         let mut model: BTreeMap<i64, ModelLease> = BTreeMap::new();
-        let (mut now, mut primary) = (seconds(0), false);
+        let mut now = seconds(0);
+        let mut primary = false;
         for step in 0..600 {
             now += millis(rng.below(700));
             let id = rng.below(20) as i64 + 1;

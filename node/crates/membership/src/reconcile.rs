@@ -308,7 +308,8 @@ impl Replay<'_> {
 fn corrections(database: &Membership, correct: &Membership, snapshot: &ConfState) -> Vec<String> {
     let mut found = Vec::new();
     for member in correct.members() {
-        let (id, urls) = (member.id, member.peer_urls.join(","));
+        let id = member.id;
+        let urls = member.peer_urls.join(",");
         let Some(record) = database.member(id) else {
             found.push(format!("member {id} at {urls} was missing in the database"));
             continue;

@@ -45,7 +45,8 @@ impl Database {
 
     fn load(&mut self, like: &Membership) -> Membership {
         self.writer.end_local();
-        let (cluster, local) = (like.cluster_id(), like.local_id());
+        let cluster = like.cluster_id();
+        let local = like.local_id();
         Membership::load(&self.backend.view(), cluster, local, like.learners_max())
             .expect("valid buckets")
     }

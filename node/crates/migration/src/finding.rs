@@ -190,7 +190,8 @@ impl Findings {
         if matches!((self.wanted, code.method()), (Some(wanted), Some(only)) if wanted != only) {
             return;
         }
-        let (message, next_step) = (message.into(), next_step.into());
+        let message = message.into();
+        let next_step = next_step.into();
         let is_equal = |one: &&mut Finding| {
             one.code == code && one.message == message && one.next_step == next_step
         };

@@ -113,9 +113,10 @@ fn verdict(cluster: &Cluster, methods: &[(Method, bool)], findings: &[Finding]) 
         return Verdict::SnapshotOnly;
     }
     // An exchange needs no new machines, but it must not cost the quorum if a join is possible.
-    let preferred = match cluster.tolerates_a_restart() {
-        true => [Method::InPlace, Method::Join],
-        false => [Method::Join, Method::InPlace],
+    let preferred = if cluster.tolerates_a_restart() {
+        [Method::InPlace, Method::Join]
+    } else {
+        [Method::Join, Method::InPlace]
     };
     let mut preferred = preferred.into_iter();
     let possible = preferred.find(|method| methods.contains(&(*method, true)));

@@ -15,9 +15,10 @@ pub(crate) fn steps(method: Method, cluster: &Cluster) -> Vec<String> {
     let names: Vec<String> = old.iter().map(|it| cluster.name(it.listed.id)).collect();
     let names = names.join(", then ");
     let mut flags = cluster.old_statuses().filter_map(|it| it.flags.as_ref());
-    let settings = match flags.any(|flags| !flags.errors.is_empty()) {
-        true => "settings (without the rejected flags)",
-        false => "settings",
+    let settings = if flags.any(|flags| !flags.errors.is_empty()) {
+        "settings (without the rejected flags)"
+    } else {
+        "settings"
     };
 
     let mut steps = vec!["save a snapshot: `etcdctl snapshot save before.db`".to_owned()];

@@ -92,7 +92,8 @@ impl Observed {
     }
 
     fn alarm(&mut self, kind: &str) {
-        let (member, kind) = (MemberId(2), kind.to_owned());
+        let member = MemberId(2);
+        let kind = kind.to_owned();
         let alarm = Alarm { member, kind };
         self.all(|status| status.alarms.push(alarm.clone()));
     }

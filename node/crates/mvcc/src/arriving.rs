@@ -38,7 +38,7 @@ impl Arriving {
         self.arrival.push(bytes, &mut |leaf, key, value| {
             let has_room = self.runs.bytes() < MEMORY_BYTES + self.bytes / 8;
             let record = read_record(key, value).ok().filter(|_| has_room);
-            (record.map(|(at, head)| self.runs.push(at, &head, leaf))).is_some()
+            record.map(|(at, head)| self.runs.push(at, &head, leaf)).is_some()
         });
     }
 
@@ -51,7 +51,8 @@ impl Arrived {
     /// Completes the index of the opened file, and adds the size of the records that it has to read to
     /// `read_bytes`.
     pub fn index(self, backend: Backend, read_bytes: &AtomicU64) -> Result<Indexed, Error> {
-        let (Arrived { leaves, mut runs }, view) = (self, backend.view());
+        let Arrived { leaves, mut runs } = self;
+        let view = backend.view();
         let scan = |others: &mut Visit<'_>| leaves.scan(&view, Bucket::Key, others);
         let used = read_records(scan, read_bytes, |at, head| runs.push(at, head, FILE))?;
         drop(leaves);

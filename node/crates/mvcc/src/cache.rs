@@ -69,7 +69,8 @@ impl Mvcc {
         lineage: u64,
         file: &mut dyn Write,
     ) -> Result<CacheHeader, CacheError> {
-        let (revision, compacted) = (self.revision(), self.compact_revision());
+        let revision = self.revision();
+        let compacted = self.compact_revision();
         // The index is ahead of the records while a compaction deletes them.
         if compactions(&self.view())?.0 != compacted {
             return Err(CacheError::Changing);
@@ -221,13 +222,16 @@ fn replay(
     leases: Vec<(Bytes, i64)>,
     from: &[u8],
 ) -> Result<Indexed, Error> {
-    let (view, mut leases, mut last) = (backend.view(), BTreeMap::from_iter(leases), 0);
+    let view = backend.view();
+    let mut leases = BTreeMap::from_iter(leases);
+    let mut last = 0;
     let scan = |visit: &mut Visit<'_>| view.scan(Bucket::Key, from, None, visit);
     read_records(scan, &AtomicU64::new(0), |at, head| {
         if at.tombstone {
             index.restore_tombstone(head.key, at.revision);
         } else {
-            let (created, version) = (head.created, head.version);
+            let created = head.created;
+            let version = head.version;
             let origin = Origin { created, version };
             index.restore_put(head.key, at.revision, origin, head.lease != 0);
         }
@@ -244,7 +248,8 @@ fn replay(
 /// The index knows only whether a key has a lease.
 fn fill_in_leases(block: &mut Encoded, view: &View) -> Result<(), CacheError> {
     for (offset, revision) in &block.leases {
-        let (record_key, mut lease) = (revision.to_bytes(), None);
+        let record_key = revision.to_bytes();
+        let mut lease = None;
         let scanned = view.scan(Bucket::Key, &record_key, None, &mut |key, record| {
             lease = (key == &record_key[..])
                 .then(|| RecordHead::decode(*revision, record).map(|head| head.lease));
@@ -276,9 +281,10 @@ fn read_block(file: &mut dyn Read, sum: &mut u32, block: &mut Vec<u8>) -> Result
     block.clear();
     file.take(len.into()).read_to_end(block)?;
     *sum = crc32c::crc32c_append(*sum, block);
-    match *sum == expected && block.len() as u64 == u64::from(len) {
-        true => Ok(len > 0),
-        false => Err(CacheError::Damaged),
+    if *sum == expected && block.len() as u64 == u64::from(len) {
+        Ok(len > 0)
+    } else {
+        Err(CacheError::Damaged)
     }
 }
 

@@ -89,7 +89,8 @@ pub(crate) fn read_records<T>(
     read_bytes: &AtomicU64,
     mut take: impl FnMut(RecordKey, &RecordHead<'_>),
 ) -> Result<T, Error> {
-    let (mut result, mut unreported) = (Ok(()), 0);
+    let mut result = Ok(());
+    let mut unreported = 0;
     let scanned = scan(&mut |key, value| {
         unreported += (key.len() + value.len()) as u64;
         if unreported >= PROGRESS_BYTES {

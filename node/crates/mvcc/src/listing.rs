@@ -32,7 +32,8 @@ impl Listing {
 
     /// Adds a record and returns it, unless it is missing. `view` is the same in each call.
     pub(crate) fn add(&mut self, view: &View, at: Revision) -> Result<Option<Bytes>, Error> {
-        let (settled, key) = (self.settled.get_or_insert_with(|| view.settled()), at.to_bytes());
+        let settled = self.settled.get_or_insert_with(|| view.settled());
+        let key = at.to_bytes();
         let mut record = settled.get(Bucket::Key, &key)?;
         if record.is_none() {
             record = view.get(Bucket::Key, &key)?;
@@ -59,7 +60,8 @@ impl Listing {
         let Some(settled) = &self.settled else {
             return;
         };
-        let (mut left, mut pending) = (self.encoded_len, self.pending.iter().cloned());
+        let mut left = self.encoded_len;
+        let mut pending = self.pending.iter().cloned();
         for revision in &self.records {
             let record = settled.get(Bucket::Key, &revision.to_bytes()).ok();
             let record = record.and_then(|record| record.or_else(|| pending.next()));

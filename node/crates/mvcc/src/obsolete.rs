@@ -25,7 +25,8 @@ pub(crate) struct Obsolete {
 
 impl Obsolete {
     pub(crate) fn push(&mut self, record: RecordKey) {
-        let (main, sub) = (record.revision.main, u64::from(sub_of(record.revision)));
+        let main = record.revision.main;
+        let sub = u64::from(sub_of(record.revision));
         let rest = main as u64 % (1 << GROUP_BITS);
         let group = self.groups.entry(main >> GROUP_BITS).or_default();
         if group.len() == group.capacity() {
@@ -60,7 +61,8 @@ mod tests {
 
     #[test]
     fn records_leave_in_the_order_of_the_file() {
-        let (mut obsolete, mut expected) = (Obsolete::default(), Vec::new());
+        let mut obsolete = Obsolete::default();
+        let mut expected = Vec::new();
         for main in [i64::MAX, 1024, 1, 1 << 40, 1023, 1025] {
             for sub in [u32::MAX.into(), 0, 7] {
                 let record = RecordKey {
@@ -79,7 +81,9 @@ mod tests {
 
     #[test]
     fn heaps_that_fill_at_the_same_rate_grow_at_different_times() {
-        let (mut obsolete, groups, rounds) = (Obsolete::default(), 200, 5000);
+        let mut obsolete = Obsolete::default();
+        let groups = 200;
+        let rounds = 5000;
         let mut copied_max = 0;
         for sub in 0..rounds {
             let heaps = obsolete.groups.values();

@@ -298,9 +298,10 @@ impl Mvcc {
             let current = pinned.unwrap_or(state.current);
             let at = crate::store::check_revision(options.revision, current, state.compacted)?;
             let total = lookup.total(&state.index, at);
-            let chunk = match options.count_only {
-                true => Chunk::default(),
-                false => lookup.chunk(&state.index, at, None, lookup.limit, WALK_MAX),
+            let chunk = if options.count_only {
+                Chunk::default()
+            } else {
+                lookup.chunk(&state.index, at, None, lookup.limit, WALK_MAX)
             };
             (state.backend.view(), current, at, chunk, total)
         };
@@ -333,7 +334,8 @@ impl Mvcc {
 
     /// Counts keys by visiting them; `None` if a compaction passed the revision in the meantime.
     fn walk_count(&self, lookup: &Lookup<'_>, at: i64) -> Option<usize> {
-        let (mut count, mut next) = (0, None::<Box<[u8]>>);
+        let mut count = 0;
+        let mut next = None::<Box<[u8]>>;
         loop {
             let state = self.state.read();
             if at < state.compacted {
@@ -484,10 +486,12 @@ impl<'a> Lookup<'a> {
 
     /// The number of keys in the range, if it is wanted and cheap to compute.
     fn total(&self, index: &Index, at: i64) -> Option<usize> {
-        match self.single {
-            true => Some(usize::from(index.get(self.keys.from, at).is_some())),
-            false if self.wants_total => index.count(self.keys, at),
-            false => None,
+        if self.single {
+            Some(usize::from(index.get(self.keys.from, at).is_some()))
+        } else if self.wants_total {
+            index.count(self.keys, at)
+        } else {
+            None
         }
     }
 
@@ -531,7 +535,9 @@ impl<'a> Lookup<'a> {
         walk_max: usize,
     ) -> (usize, Option<Box<[u8]>>) {
         let keys = Keys { from: from.unwrap_or(self.keys.from), end: self.keys.end };
-        let (mut count, mut walked, mut next) = (0, 0, None);
+        let mut count = 0;
+        let mut walked = 0;
+        let mut next = None;
         index.visit(keys, at, &mut |key, located| {
             if walked == walk_max {
                 next = Some(key.into());

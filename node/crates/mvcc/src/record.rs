@@ -37,7 +37,8 @@ impl<'a> RecordHead<'a> {
 
     /// [`RecordHead::decode`], and the length of the value.
     pub(crate) fn decode_with_size(at: Revision, record: &'a [u8]) -> Result<(Self, usize), Error> {
-        let (head, mut rest) = (Self::decode(at, record)?, record);
+        let head = Self::decode(at, record)?;
+        let mut rest = record;
         while !rest.is_empty()
             && let Ok((field, wire_type)) = decode_key(&mut rest)
         {
@@ -163,8 +164,8 @@ mod tests {
     fn a_truncated_record_is_rejected() {
         let record = encode(&kv());
         for len in 1..record.len() {
-            let (head, whole) =
-                (RecordHead::try_decode(&record[..len]), KeyValue::decode(&record[..len]));
+            let head = RecordHead::try_decode(&record[..len]);
+            let whole = KeyValue::decode(&record[..len]);
             assert_eq!(head.is_ok(), whole.is_ok(), "{len} bytes");
         }
     }

@@ -32,9 +32,10 @@ impl Mvcc {
         let mut found = Vec::new();
         view.scan(Bucket::Key, &from, Some(&to), &mut |key, record| {
             found.push(size_of_record(key, record));
-            match found.len() < STEP_RECORDS {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
+            if found.len() < STEP_RECORDS {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
             }
         })?;
         let mut found = found.into_iter().collect::<Result<Vec<_>, _>>()?;

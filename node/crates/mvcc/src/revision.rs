@@ -67,7 +67,8 @@ impl RecordKey {
         let number = |at: usize| {
             bytes[at..at + 8].iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte)) as i64
         };
-        let (main, sub) = (number(0), number(9));
+        let main = number(0);
+        let sub = number(9);
         if bytes[8] != SEPARATOR || main < 0 || sub < 0 {
             return Err(malformed());
         }

@@ -500,7 +500,7 @@ fn a_compaction_is_under_way_also_during_its_steps() {
         seen.push(store.mvcc.is_compacting());
         true
     };
-    let work = (store.mvcc_writer).compact_step_while(&mut store.writer, 100, &mut look);
+    let work = store.mvcc_writer.compact_step_while(&mut store.writer, 100, &mut look);
     assert!(matches!(work.unwrap().step, CompactStep::Finished { .. }));
     assert!(!seen.is_empty() && !seen.contains(&false), "{seen:?}");
     assert!(!store.mvcc.is_compacting());
@@ -596,7 +596,8 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
     let mvcc = store.mvcc.clone();
     let stream = mvcc.watch_stream(Box::new(|| {}));
     let watch = |watch_id, start_revision| {
-        let (key, range_end) = ("k".into(), "l".into());
+        let key = "k".into();
+        let range_end = "l".into();
         stream.create(&pb::WatchCreateRequest {
             key,
             range_end,
@@ -643,7 +644,9 @@ fn concurrent_readers_never_see_part_of_a_transaction() {
         let watcher = scope.spawn(|| {
             let all =
                 pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-            let (mut units, mut revision, mut watch_id) = (BTreeMap::new(), 0, 1);
+            let mut units = BTreeMap::new();
+            let mut revision = 0;
+            let mut watch_id = 1;
             loop {
                 let over = is_done();
                 mvcc.sync_watchers(200).unwrap();

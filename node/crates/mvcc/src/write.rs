@@ -159,7 +159,7 @@ impl WriteTxn<'_> {
         for KeyValue { key, .. } in found {
             let prior = self.tombstone(&key);
             let prior = prior.expect("the range returned this key as live");
-            (self.changes).push(deletion(key.clone(), self.revision(), prior.modified));
+            self.changes.push(deletion(key.clone(), self.revision(), prior.modified));
             let lease = self.lease_of(prior)?;
             deleted.push(Deleted { key, lease });
         }
@@ -170,7 +170,8 @@ impl WriteTxn<'_> {
     pub fn end_with_deletions(mut self, keys: impl Iterator<Item = Box<[u8]>>) {
         let mut deleted = Deletions::default();
         deleted.priors.reserve_exact(keys.size_hint().0);
-        let (mut keys, mut next) = (keys.peekable(), Vec::new());
+        let mut keys = keys.peekable();
+        let mut next = Vec::new();
         while keys.peek().is_some() {
             next.extend(keys.by_ref().take(FETCHED_KEYS));
             let ends = next.iter().flat_map(|key| [key.first(), key.last()]);

@@ -149,7 +149,8 @@ fn records_are_deleted_in_the_order_of_the_file() {
         txn.put(key, "v".into(), 0).unwrap();
         txn.end().unwrap();
     }
-    let (writer, mvcc_writer) = (&mut store.writer, &mut store.mvcc_writer);
+    let writer = &mut store.writer;
+    let mvcc_writer = &mut store.mvcc_writer;
     mvcc_writer.compact(writer, 6001).unwrap();
     while store.mvcc.compaction_hash_step(10_000).unwrap() {}
     let mut deleted = 0;
@@ -189,7 +190,8 @@ fn deleting_and_counting_a_range_takes_linear_time() {
     };
     // The better of two runs, because other processes use the machine too.
     let best = |keys| (0..2).map(|_| took(keys)).min().unwrap();
-    let (few, many) = (best(10_000), best(80_000));
+    let few = best(10_000);
+    let many = best(80_000);
     // Eight times as many keys; quadratic time would be a factor of 64.
     assert!(many < few * 24, "{few:?} for 10000, {many:?} for 80000");
 }

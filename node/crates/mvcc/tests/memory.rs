@@ -76,10 +76,13 @@ fn a_key_takes_at_most_100_extra_bytes_and_an_older_revision_24() {
             let place = dir.path().join(format!("{scattered}{key_len}"));
             std::fs::create_dir(&place).unwrap();
             let mut store = open(&place);
-            let number = |at: usize| match scattered {
-                false => at,
-                // The factors have no common divisor, so every number comes exactly once.
-                true => at * 7919 % (BEFORE + KEYS),
+            let number = |at: usize| {
+                if scattered {
+                    // The factors have no common divisor, so every number comes exactly once.
+                    at * 7919 % (BEFORE + KEYS)
+                } else {
+                    at
+                }
             };
             let keys =
                 |of: std::ops::Range<usize>| of.map(move |at| format!("{:0key_len$}", number(at)));

@@ -85,7 +85,8 @@ impl MappedRegion {
 
     /// See [`crate::Mapping::missing`].
     pub(crate) fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {
-        let ((mut start, pages), size) = (self.pages(bytes), page_bytes());
+        let (mut start, pages) = self.pages(bytes);
+        let size = page_bytes();
         // After an error all pages count as present.
         let mut states = vec![1_u8; pages.len().div_ceil(size)];
         let address = pages.as_ptr().cast_mut().cast();
@@ -107,11 +108,13 @@ impl MappedRegion {
         if pages.is_empty() {
             return;
         }
-        let (address, len) = (pages.as_ptr().cast_mut().cast(), pages.len());
+        let address = pages.as_ptr().cast_mut().cast();
+        let len = pages.len();
         // SAFETY: the mapping is shared and read-only, so an access after this advice finds the same
         // bytes in the file. It comes first because fadvise keeps pages that are mapped.
         unsafe { libc::madvise(address, len, libc::MADV_DONTNEED) };
-        let (start, len) = (start as libc::off_t, len as libc::off_t);
+        let start = start as libc::off_t;
+        let len = len as libc::off_t;
         // SAFETY: the call takes only numbers, and the descriptor is open.
         unsafe { libc::posix_fadvise(file.as_raw_fd(), start, len, libc::POSIX_FADV_DONTNEED) };
     }

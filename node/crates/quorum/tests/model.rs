@@ -550,7 +550,8 @@ fn the_rule_is_as_strict_as_etcds_and_keeps_p2_in_all_small_states() {
                         let policy = Policy { rule, ..Policy::default() };
                         check_step(&view, step, policy).allowed()
                     };
-                    let (etcd, strict) = (allows(Rule::Etcd), allows(Rule::Strict));
+                    let etcd = allows(Rule::Etcd);
+                    let strict = allows(Rule::Strict);
                     assert!(
                         etcd || !strict,
                         "{state}: the strict rule allows {kind}, etcd's does not"

@@ -179,7 +179,9 @@ impl Random {
 /// The appends of a leader: most continue the previous one, some go back, have a new term, or
 /// follow a heartbeat.
 fn random_appends(random: &mut Random) -> Vec<Message> {
-    let (mut term, mut last, mut last_term) = (1 + random.below(3), random.below(20), 0);
+    let mut term = 1 + random.below(3);
+    let mut last = random.below(20);
+    let mut last_term = 0;
     let mut messages = Vec::new();
     for _ in 0..random.below(30) {
         match random.below(10) {

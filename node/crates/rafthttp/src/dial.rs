@@ -38,7 +38,8 @@ fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     };
     let (preferred, other): (Vec<SocketAddr>, Vec<SocketAddr>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == first);
-    let (mut preferred, mut other) = (preferred.into_iter(), other.into_iter());
+    let mut preferred = preferred.into_iter();
+    let mut other = other.into_iter();
     let mut ordered = Vec::new();
     loop {
         let before = ordered.len();

@@ -163,7 +163,8 @@ pub(crate) async fn check(shared: Arc<Shared>, member: MemberId, both: Both) {
 }
 
 async fn is_running(shared: &Shared, member: MemberId, process: &Process) -> bool {
-    let (config, number) = (&shared.config, process.number);
+    let config = &shared.config;
+    let number = process.number;
     let client =
         PeerClient::new(&config.timeouts, &config.limits, &config.tls).within(CHECK_TIMEOUT);
     for url in process.urls.split(',').take(URLS_MAX) {
@@ -186,13 +187,15 @@ mod tests {
     }
 
     fn suspicious(older: u64, newer: u64) -> Found {
-        let (older, newer) = (process(older), process(newer));
+        let older = process(older);
+        let newer = process(newer);
         Found::Suspicious(Both { older, newer })
     }
 
     /// Each dial is a process and its time in milliseconds.
     fn found(dials: &[(u64, u64)]) -> Vec<Found> {
-        let (members, start) = (DuplicateMembers::default(), Instant::now());
+        let members = DuplicateMembers::default();
+        let start = Instant::now();
         let dial = |&(number, at)| {
             members.on_dial(MEMBER, process(number), start + Duration::from_millis(at))
         };
@@ -221,7 +224,8 @@ mod tests {
     #[test]
     fn a_rejected_process_stays_rejected_and_the_other_one_can_restart() {
         for (stops, runs) in [(2, 1), (1, 2)] {
-            let (members, start) = (DuplicateMembers::default(), Instant::now());
+            let members = DuplicateMembers::default();
+            let start = Instant::now();
             let dial = |number, ms| {
                 members.on_dial(MEMBER, process(number), start + Duration::from_millis(ms))
             };

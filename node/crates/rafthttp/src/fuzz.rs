@@ -24,7 +24,8 @@ fn a_changed_stream_gives_the_same_messages_in_pieces_of_any_size() {
         let (messages, is_valid) = decode(kind, &bytes, usize::MAX);
         let (in_pieces, _) = decode(kind, &bytes, 1 + below(rng, 200));
         assert_eq!(in_pieces, messages);
-        let (mut encoder, mut encoded) = (Encoder::new(StreamKind::Message), BytesMut::new());
+        let mut encoder = Encoder::new(StreamKind::Message);
+        let mut encoded = BytesMut::new();
         for message in &messages {
             encoder.encode(message, &mut encoded);
         }

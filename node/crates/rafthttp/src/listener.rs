@@ -46,9 +46,10 @@ impl Handle {
         loop {
             let accepted = async {
                 let permits = self.shared.connection_permits.clone();
-                let permit = match listener.port.is_plain() {
-                    true => permits.acquire_owned().await.ok(),
-                    false => None,
+                let permit = if listener.port.is_plain() {
+                    permits.acquire_owned().await.ok()
+                } else {
+                    None
                 };
                 (listener.accept().await, permit)
             };
@@ -87,10 +88,7 @@ async fn connection(
     // Closes the connection to a peer that acknowledges nothing.
     set_options(&socket, Some(timeouts.write));
     let deadline = |socket| DeadlineStream::new(socket, timeouts.write);
-    let time_limit = match port.is_plain() {
-        true => timeouts.read,
-        false => TLS_OPEN_TIME_MAX,
-    };
+    let time_limit = if port.is_plain() { timeouts.read } else { TLS_OPEN_TIME_MAX };
     let opened = tokio::time::timeout(time_limit, port.open(socket, from, deadline)).await;
     let Ok(Some(opened)) = opened else {
         return;
@@ -112,9 +110,11 @@ async fn connection(
         .keep_alive(true);
     let is_stream = Arc::new(Notify::new());
     let service = service_fn({
-        let (shared, is_stream) = (shared.clone(), is_stream.clone());
+        let shared = shared.clone();
+        let is_stream = is_stream.clone();
         move |request| {
-            let (shared, is_stream) = (shared.clone(), is_stream.clone());
+            let shared = shared.clone();
+            let is_stream = is_stream.clone();
             let sender = Sender::of(&shared, certificate.as_ref());
             async move {
                 let answer = server::answer(shared, sender, request).await;

@@ -29,7 +29,8 @@ const METADATA: u32 = 2;
 /// Returns the memory that the decoded message needs, including the encoded bytes, which it refers
 /// to.
 pub(crate) fn decoded_bytes(message: &[u8]) -> Result<usize, Error> {
-    let (mut entries, mut metadata) = (0_u64, 0);
+    let mut entries = 0_u64;
+    let mut metadata = 0;
     fields(message, |field, value| {
         match field {
             ENTRIES => entries += 1,

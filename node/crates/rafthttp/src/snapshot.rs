@@ -191,7 +191,8 @@ struct Progress {
 
 /// Returns when there was no progress for too long.
 async fn stalled(progress: &Mutex<Progress>, shared: &Shared) -> Duration {
-    let (timeouts, began) = (&shared.config.timeouts, Instant::now());
+    let timeouts = &shared.config.timeouts;
+    let began = Instant::now();
     loop {
         let (deadline, limit) = {
             let progress = progress.lock();

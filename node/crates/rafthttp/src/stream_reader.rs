@@ -138,7 +138,9 @@ async fn read_on_workers(
     body: StreamBody,
 ) -> (Result<(), Error>, std::time::Instant) {
     let reading = {
-        let (shared, peer, url) = (shared.clone(), peer.clone(), url.clone());
+        let shared = shared.clone();
+        let peer = peer.clone();
+        let url = url.clone();
         async move {
             let mut last_message = std::time::Instant::now();
             let ended = read(&shared, &peer, &url, kind, body, &mut last_message).await;
@@ -232,10 +234,7 @@ async fn read(
 
 /// An entry stays in the log for a while, and would keep the whole buffer that it was read into.
 fn own_if_small(data: Bytes) -> Bytes {
-    match data.len() <= COPIED_BYTES_MAX {
-        true => Bytes::copy_from_slice(&data),
-        false => data,
-    }
+    if data.len() <= COPIED_BYTES_MAX { Bytes::copy_from_slice(&data) } else { data }
 }
 
 fn drain(

@@ -260,7 +260,8 @@ impl StreamWriterBody {
         if !self.buffer.try_reclaim(BUFFER_BYTES) && self.buffer.capacity() < BUFFER_BYTES / 16 {
             self.buffer.reserve(BUFFER_BYTES);
         }
-        let (mut messages, mut bytes) = (0, 0);
+        let mut messages = 0;
+        let mut bytes = 0;
         while let Some(queued) = self.batch.pop_front() {
             self.encoder.encode(&queued.message, &mut self.buffer);
             messages += 1;

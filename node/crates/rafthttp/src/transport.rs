@@ -84,7 +84,8 @@ impl Transport {
         workers: Workers,
     ) -> Result<Handle, Error> {
         let identity = identity(&config)?;
-        let (timeouts, tls) = (&config.timeouts, &config.tls);
+        let timeouts = &config.timeouts;
+        let tls = &config.tls;
         let shared = Arc::new(Shared {
             stream_client: Client::for_streams(timeouts, tls, &workers),
             pipeline_client: Client::for_pipeline(timeouts, tls),

@@ -249,9 +249,10 @@ impl RaftNode {
     /// leader does not know yet what its predecessor has committed.
     pub fn acknowledged_max(&self) -> u64 {
         let raft = &self.raw.raft;
-        match raft.state == StateRole::Leader && !raft.commit_to_current_term() {
-            true => raft.raft_log.last_index(),
-            false => raft.raft_log.committed,
+        if raft.state == StateRole::Leader && !raft.commit_to_current_term() {
+            raft.raft_log.last_index()
+        } else {
+            raft.raft_log.committed
         }
     }
 
@@ -442,7 +443,8 @@ impl RaftNode {
     /// `is_proof`: the message came from the process at the URL of its sender, and can therefore
     /// prove a loss of entries, see [`Stop::LostEntries`].
     fn on_message(&mut self, message: Message, is_proof: bool, effects: &mut Effects) {
-        let (from, msg_type) = (message.from, message.msg_type);
+        let from = message.from;
+        let msg_type = message.msg_type;
         if let Err(reason) = self.step(message, effects) {
             if let Refusal::LostEntries { commit, last_index } = reason
                 && is_proof
@@ -531,7 +533,8 @@ impl RaftNode {
     /// Processes the forwarded proposals that wait for a leader, if there is one.
     fn release_forwarded(&mut self, effects: &mut Effects) {
         for message in self.forwarded.release(&self.raw.raft) {
-            let (from, msg_type) = (MemberId(message.from), message.msg_type);
+            let from = MemberId(message.from);
+            let msg_type = message.msg_type;
             if let Err(reason) = self.on_forwarded(message, effects) {
                 effects.refused.push(Refused { from, msg_type, reason });
             }
@@ -651,7 +654,8 @@ impl RaftNode {
             return;
         }
         let raft = &self.raw.raft;
-        let (id, leader) = (raft.id, raft.leader_id);
+        let id = raft.id;
+        let leader = raft.leader_id;
         match raft.state {
             StateRole::Leader => {
                 if let Some(target) = raft.lead_transferee {
@@ -717,7 +721,9 @@ impl RaftNode {
         if raft.state != StateRole::Leader || raft.lead_transferee.is_some() {
             return;
         }
-        let (id, term, committed) = (raft.id, raft.term, raft.raft_log.committed);
+        let id = raft.id;
+        let term = raft.term;
+        let committed = raft.raft_log.committed;
         let voters = raft.prs().conf().voters();
         let others: Vec<Voter> = raft
             .prs()

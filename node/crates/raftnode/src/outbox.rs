@@ -24,7 +24,8 @@ pub(crate) fn coalesce(messages: &mut Vec<Message>, first: usize, max_bytes: u64
             continue;
         };
         let (head, tail) = messages.split_at_mut(at);
-        let (before, now) = (&mut head[seen.1], &mut tail[0]);
+        let before = &mut head[seen.1];
+        let now = &mut tail[0];
         if seen.2 + bytes <= max_bytes && follows(before, now) {
             before.entries.append(&mut now.entries);
             before.commit = before.commit.max(now.commit);

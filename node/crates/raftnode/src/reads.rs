@@ -122,7 +122,7 @@ impl Reads {
         let entry = message.entries.pop().expect("checked by `admit`");
         let is_confirmed = entry.term == raft.term
             && raft.commit_to_current_term()
-            && (raft.prs()).has_quorum(&[raft.id, message.from].into_iter().collect());
+            && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect());
         let reader = Reader::Peer(MemberId(message.from), entry);
         if is_confirmed {
             respond(raft, vec![reader], raft.raft_log.committed, effects);
@@ -165,7 +165,8 @@ impl Reads {
                 return;
             }
             let raft = &raw.raft;
-            let (id, leader) = (raft.id, raft.leader_id);
+            let id = raft.id;
+            let leader = raft.leader_id;
             let target = (raft.term, MemberId(leader));
             match raft.state {
                 // A new leader does not know the commit index before it has committed an entry of

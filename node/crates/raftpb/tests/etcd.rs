@@ -513,7 +513,8 @@ fn propose(node: &mut RawNode<MemStorage>, entry: Entry) -> raft::Result<()> {
 
 fn voters_and_learners(node: &RawNode<MemStorage>) -> (Vec<u64>, Vec<u64>) {
     let state = node.raft.prs().conf().to_conf_state();
-    let (mut voters, mut learners) = (state.voters, state.learners);
+    let mut voters = state.voters;
+    let mut learners = state.learners;
     voters.sort_unstable();
     learners.sort_unstable();
     (voters, learners)

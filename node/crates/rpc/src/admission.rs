@@ -105,9 +105,10 @@ pub(crate) async fn leader_lost(context: &Context) -> Status {
 /// leases, so a member that leaves the cluster sends them to another one instead.
 pub(crate) fn no_leader(context: &Context) -> api::Error {
     let member = &context.member;
-    match member.lifecycle.is_leaving() || member.state.get().cluster.get().is_removed(member.id) {
-        true => api::Error::Stopped,
-        false => api::Error::NoLeader,
+    if member.lifecycle.is_leaving() || member.state.get().cluster.get().is_removed(member.id) {
+        api::Error::Stopped
+    } else {
+        api::Error::NoLeader
     }
 }
 
@@ -124,7 +125,8 @@ pub(crate) async fn permit_user_or_root(
     let (Needs::User(basis) | Needs::Root(basis)) = needs else {
         return Ok(());
     };
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     let check = || async {
         match needs {
             Needs::Root(_) => member.require_root(raft_client, credentials).await,

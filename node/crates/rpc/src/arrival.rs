@@ -41,7 +41,8 @@ async fn with_timer<T>(
     mut reading: Pin<&mut impl Future<Output = Result<T, Status>>>,
     arrival_max: Duration,
 ) -> Result<T, Status> {
-    let (began, interval) = (Instant::now(), arrival_max.min(ARRIVAL_MIN));
+    let began = Instant::now();
+    let interval = arrival_max.min(ARRIVAL_MIN);
     loop {
         if let Ok(result) = tokio::time::timeout(interval, reading.as_mut()).await {
             return result;

@@ -149,7 +149,7 @@ impl<'a, K: Copy, T> Calls<'a, K, T> {
         while self.deadline().is_some_and(|deadline| deadline <= now)
             && let Some((_, index)) = self.deadlines.pop_first()
         {
-            if (self.slots[index].as_ref()).is_some_and(|slot| slot.signal.queue()) {
+            if self.slots[index].as_ref().is_some_and(|slot| slot.signal.queue()) {
                 self.runnable.push_back(index);
             }
         }

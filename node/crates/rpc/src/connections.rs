@@ -160,7 +160,8 @@ fn calls(activity: &Arc<Activity>) -> usize {
 pub(crate) fn check_headers<'a>(
     fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
 ) -> Result<usize, Status> {
-    let (mut bytes, mut pseudo) = (0, 0);
+    let mut bytes = 0;
+    let mut pseudo = 0;
     for (name, value) in fields {
         match name {
             [b':', ..] => pseudo += value.len(),
@@ -386,8 +387,9 @@ mod tests {
 
     #[test]
     fn the_oldest_idle_connection_is_closed_when_there_is_no_room() {
-        let (busy, idle, newer) =
-            (OpenConnection::open(), OpenConnection::open(), OpenConnection::open());
+        let busy = OpenConnection::open();
+        let idle = OpenConnection::open();
+        let newer = OpenConnection::open();
         let stream = busy.activity().stream();
         let is_closed = |connection: &OpenConnection| {
             let mut closed = std::pin::pin!(connection.must_close());

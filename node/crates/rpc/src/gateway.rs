@@ -46,7 +46,7 @@ pub(crate) fn refusal(
     connection: &Connection,
     headers: &HeaderMap,
 ) -> Option<Response<Bytes>> {
-    let has_name = (connection.common_name.as_ref()).is_some_and(|name| !name.is_empty());
+    let has_name = connection.common_name.as_ref().is_some_and(|name| !name.is_empty());
     if has_name && context.member.state.get().auth.is_enabled() {
         return Some(error(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED));
     }
@@ -74,9 +74,10 @@ pub(crate) async fn answer(
         return websocket::accept(context, connection, route, &mut head).map(ReplyBody::from);
     }
     let checked = route.ok_or_else(routes::not_found).and_then(|route| {
-        match head.method == Method::POST && !headers::overrides_method(&head.headers) {
-            true => Ok((route, headers::timeout(&head.headers)?)),
-            false => Err(Status::new(Code::Unimplemented, "Method Not Allowed")),
+        if head.method == Method::POST && !headers::overrides_method(&head.headers) {
+            Ok((route, headers::timeout(&head.headers)?))
+        } else {
+            Err(Status::new(Code::Unimplemented, "Method Not Allowed"))
         }
     });
     let (route, timeout) = match checked {
@@ -112,9 +113,10 @@ fn respond(reply: Reply, client: &Client, lasting: Option<Arc<()>>) -> Response<
         }
         Reply::Message(mut json, digest) => {
             let first = json.next_piece(&client.activity);
-            match json.is_complete() {
-                true => (ReplyBody::from(first), digest),
-                false => (in_pieces(first, json, client, mark()), digest),
+            if json.is_complete() {
+                (ReplyBody::from(first), digest)
+            } else {
+                (in_pieces(first, json, client, mark()), digest)
             }
         }
 
@@ -154,7 +156,7 @@ fn failure(status: &Status) -> Response<Bytes> {
     if status.code == Code::Unauthenticated
         && let Ok(message) = HeaderValue::from_str(&status.message)
     {
-        (response.headers_mut()).insert(header::WWW_AUTHENTICATE, message);
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, message);
     }
     response
 }

@@ -53,11 +53,13 @@ pub(crate) async fn answer(
     head: Head,
     to: Outbound,
 ) {
-    let (metadata, config) = (&head.metadata, &context.config);
+    let metadata = &head.metadata;
+    let config = &context.config;
     let counters = head.path.counters();
     let mut counted = counters
         .map(|method| Counted::start(method, metadata, connection.remote, config, head.began));
-    let span = (counted.as_mut())
+    let span = counted
+        .as_mut()
         .map_or_else(Span::default, |counted| counted.trace(metadata, connection.local));
     let result = {
         // Pinned, since every move copies some kilobytes.
@@ -199,7 +201,9 @@ impl Front for Grpc<'_> {
     ) -> Result<Q, Status> {
         let payload = self.messages.only().await?;
         (rules.check_encoded)(&payload, config)?;
-        let request = (self.messages.decode(payload.clone()))
+        let request = self
+            .messages
+            .decode(payload.clone())
             .map_err(|status| (rules.explain_undecodable)(&payload).unwrap_or(status))?;
         if let Some(logged) = self.logged {
             let _ = logged.set(payload);

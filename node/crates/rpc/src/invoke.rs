@@ -166,7 +166,9 @@ where
     H: Future<Output = Result<Responses, Status>>,
 {
     admission::wait_for_election(&context, &call).await;
-    let (require_leader, remote, span) = (call.require_leader, call.remote, call.span.clone());
+    let require_leader = call.require_leader;
+    let remote = call.remote;
+    let span = call.span.clone();
     let handler = |context, credentials, request, encode| {
         let call = Call { require_leader, credentials, span, remote };
         handler(context, call, request, encode)

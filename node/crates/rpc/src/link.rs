@@ -202,9 +202,10 @@ impl State {
     /// Writes the output until the socket is full. Returns `Ready(Ok(false))` if it has stopped
     /// because it has written `bytes_max`.
     pub(crate) fn write(&mut self, task: &Waker, bytes_max: usize) -> Poll<io::Result<bool>> {
-        let result = match self.protocol.has_output() || self.is_unflushed {
-            true => without_budget(task, |cx| self.poll_write(cx, bytes_max)),
-            false => Poll::Ready(Ok(true)),
+        let result = if self.protocol.has_output() || self.is_unflushed {
+            without_budget(task, |cx| self.poll_write(cx, bytes_max))
+        } else {
+            Poll::Ready(Ok(true))
         };
         while let Some(stream) = self.protocol.next_drained() {
             if let Some(writer) = self.get(stream).and_then(|open| open.writer.take()) {

@@ -73,7 +73,7 @@ impl Metadata {
 
     /// The version of the client's API, for the metrics.
     pub(crate) fn client_version(&self) -> ClientVersion {
-        (self.version).map_or_else(|| ClientVersion::of(None), |(version, _)| version)
+        self.version.map_or_else(|| ClientVersion::of(None), |(version, _)| version)
     }
 
     /// The fields of tracing, of membership changes and of `Status`.

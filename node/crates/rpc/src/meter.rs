@@ -79,7 +79,8 @@ impl Listed {
     pub(crate) fn of(context: &Context, call: &Call, stream: &Arc<WatchStream>) -> Option<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         context.config.has_usage.then(|| {
-            let (id, caller) = (NEXT.fetch_add(1, Ordering::Relaxed), Caller::of(context, call));
+            let id = NEXT.fetch_add(1, Ordering::Relaxed);
+            let caller = Caller::of(context, call);
             STREAMS.lock().insert(id, (caller, Arc::downgrade(stream)));
             Self(id)
         })
@@ -108,7 +109,8 @@ impl Drop for Listed {
 
 /// The calls of all threads.
 pub(crate) fn load(window_seconds: u32) -> Load {
-    let (threads, now) = (THREADS.lock().clone(), START.elapsed());
+    let threads = THREADS.lock().clone();
+    let now = START.elapsed();
     let mut load = Load::default();
     for traffic in threads {
         let of_thread = traffic.lock().load(now, window_seconds);

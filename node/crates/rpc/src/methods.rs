@@ -333,7 +333,8 @@ pub(crate) fn all_counters() -> Vec<&'static Counters> {
 /// Each path of the JSON gateway, with the service and the name of its method.
 pub(crate) fn gateway_paths() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     METHODS.iter().flat_map(|method| {
-        let (service, name) = (method.counters.service, method.counters.name);
+        let service = method.counters.service;
+        let name = method.counters.name;
         method.gateway_paths.iter().map(move |path| (*path, service, name))
     })
 }
@@ -353,9 +354,10 @@ fn find(service: &str, name: &str) -> Option<&'static Method> {
 }
 
 fn unknown(service: &str, name: &str) -> Status {
-    match is_service(service) {
-        true => Status::unknown_method(service, name),
-        false => Status::unknown_service(service),
+    if is_service(service) {
+        Status::unknown_method(service, name)
+    } else {
+        Status::unknown_service(service)
     }
 }
 

@@ -86,9 +86,12 @@ impl Ended<'_> {
                 figures.content = of_txn(&request);
                 let response: Option<TxnFigures> = self.response.and_then(decode);
                 // Only the executed branch is counted.
-                let done = response.map(|response| match response.succeeded {
-                    true => request.success.as_slice(),
-                    false => request.failure.as_slice(),
+                let done = response.map(|response| {
+                    if response.succeeded {
+                        request.success.as_slice()
+                    } else {
+                        request.failure.as_slice()
+                    }
                 });
                 let done = done.unwrap_or_default();
                 figures.request_count = done.len() as i64;

@@ -95,7 +95,7 @@ fn http_head<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<B
             [b':', ..] => {}
             _ => {
                 let name = HeaderName::from_bytes(name).ok()?;
-                (head.headers).append(name, HeaderValue::from_bytes(value).ok()?);
+                head.headers.append(name, HeaderValue::from_bytes(value).ok()?);
             }
         }
     }
@@ -104,7 +104,7 @@ fn http_head<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Option<B
     }
     // The Host check would take a name that is not text for a missing one.
     let host = head.headers.get(header::HOST);
-    (host.is_none_or(|host| host.to_str().is_ok())).then(|| Box::new(head))
+    host.is_none_or(|host| host.to_str().is_ok()).then(|| Box::new(head))
 }
 
 /// Answers a request of HTTP/2 that is not gRPC. `activity` marks the connection as used.
@@ -128,7 +128,9 @@ pub(crate) async fn answer_http2(
     };
     drop(activity);
     let (head, body) = response.into_parts();
-    let block = (head.headers.iter())
+    let block = head
+        .headers
+        .iter()
         .fold(over_http2::begin_response(head.status), |block, field| block.with(field.0, field.1));
     match body {
         ReplyBody::Full(data) => {
@@ -182,9 +184,9 @@ async fn answer(
     }
     let config = &context.config;
     let target =
-        (config.enable_gateway.then_some(request.uri().path())).and_then(gateway::Target::of);
+        config.enable_gateway.then_some(request.uri().path()).and_then(gateway::Target::of);
     let refusal = plain_http::refusal(config, connection, &request).or_else(|| {
-        (target.as_ref()).and_then(|_| gateway::refusal(context, connection, request.headers()))
+        target.as_ref().and_then(|_| gateway::refusal(context, connection, request.headers()))
     });
     if let Some(refusal) = refusal {
         request.into_body().discard();

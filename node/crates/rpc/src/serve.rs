@@ -82,7 +82,8 @@ pub async fn serve(
                 continue;
             }
         };
-        let (context, mut stop) = (context.clone(), stop.clone());
+        let context = context.clone();
+        let mut stop = stop.clone();
         let port = listener.port.clone();
         // Counted before the next connection is accepted.
         let open = OpenConnection::open();
@@ -150,7 +151,8 @@ async fn detect(socket: &mut Socket, serves: Serves) -> std::io::Result<(bool, V
     if serves != Serves::All || has_chosen_http2 {
         return Ok((has_chosen_http2 || serves == Serves::Grpc, Vec::new()));
     }
-    let (mut first, mut length) = ([0; FIRST_READ_BYTES], 0);
+    let mut first = [0; FIRST_READ_BYTES];
+    let mut length = 0;
     while length < http2::PREFACE.len() && http2::PREFACE.starts_with(&first[..length]) {
         match socket.read(&mut first[length..]).await? {
             0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
@@ -171,7 +173,7 @@ fn may_be_http1(first: &[u8]) -> bool {
     let end = first.iter().position(|byte| *byte == b'\n');
     end.is_none_or(|end| {
         let line = first[..end].trim_ascii_end();
-        (line.split_last()).is_some_and(|(_minor, rest)| rest.ends_with(b" HTTP/1."))
+        line.split_last().is_some_and(|(_minor, rest)| rest.ends_with(b" HTTP/1."))
     })
 }
 

@@ -221,12 +221,16 @@ impl<'a> Session<'a> {
 
     /// Returns false if calls are left for another turn.
     fn run_calls(&mut self, now: Instant) -> bool {
-        let (context, serves, client) = (self.context, self.serves, self.client);
-        let (link, open) = (&self.link, self.open);
+        let context = self.context;
+        let serves = self.serves;
+        let client = self.client;
+        let link = &self.link;
+        let open = self.open;
         let has_run_all = self.calls.run(
             now + TURN_TIME_MAX,
             |stream, call| {
-                let (to, activity) = (Outbound::new(link.clone(), stream), open.activity());
+                let to = Outbound::new(link.clone(), stream);
+                let activity = open.activity();
                 match call {
                     Accepted::Grpc(head) => {
                         Box::pin(grpc::answer(context, client, activity, head, to))
@@ -307,10 +311,9 @@ impl<'a> Session<'a> {
         if state.has_grown && self.shrink_at.is_none() {
             self.shrink_at = Some(now + SHRINK_DELAY);
         }
-        let protocol =
-            (state.protocol.deadline()).and_then(|time| self.link.began.checked_add(time));
+        let protocol = state.protocol.deadline().and_then(|time| self.link.began.checked_add(time));
         let times = [protocol, self.calls.deadline(), self.shrink_at];
-        let next = (self.close_at).or_else(|| times.into_iter().flatten().min());
+        let next = self.close_at.or_else(|| times.into_iter().flatten().min());
         let Some(next) = next.filter(|next| self.timer_at.is_none_or(|at| *next < at)) else {
             return false;
         };

@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn only_connections_with_old_unread_responses_are_closed() {
         let _alone = crate::memory::TEST_LOCK.blocking_lock();
-        let (reads, waits) = (Arc::default(), Arc::<Activity>::default());
+        let reads = Arc::default();
+        let waits = Arc::<Activity>::default();
         let received = until_received(Bytes::from_static(b"1"), Recipient::of(&reads));
         let unread = until_received(Bytes::from_static(b"2"), Recipient::of(&waits));
         assert_eq!(&unread[..], b"2");

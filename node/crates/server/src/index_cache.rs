@@ -49,7 +49,7 @@ struct Position {
 
 /// Whether a database is large enough for a cache.
 pub(crate) fn is_wanted(config: &Storage, backend: &Backend) -> bool {
-    (config.index_cache_bytes_min).is_some_and(|min| backend.size_bytes() >= min)
+    config.index_cache_bytes_min.is_some_and(|min| backend.size_bytes() >= min)
 }
 
 impl IndexCache {

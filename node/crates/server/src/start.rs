@@ -81,10 +81,7 @@ const TRANSFER_ON_STOP: Duration = Duration::from_secs(1);
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The raft loop waits for nothing, so any thread may run it, unless a failpoint can make it sleep.
-const RAFT_KIND: Kind = match failpoint::ARE_BUILT_IN {
-    true => Kind::Blocking,
-    false => Kind::Quick,
-};
+const RAFT_KIND: Kind = if failpoint::ARE_BUILT_IN { Kind::Blocking } else { Kind::Quick };
 
 /// The WAL writer, the snapshot writer, the applier, and see [`RAFT_KIND`].
 const BLOCKING_LOOPS: usize = 3 + failpoint::ARE_BUILT_IN as usize;
@@ -246,7 +243,8 @@ impl Shared {
         surroundings: &Surroundings,
     ) -> io::Result<Shared> {
         let raft = &config.raft;
-        let (raft_inbox, member) = (Arc::default(), Arc::default());
+        let raft_inbox = Arc::default();
+        let member = Arc::default();
         let serving = surroundings.serving_runtimes;
         let raft_clients = Arc::new(raft_clients(raft, id, serving, &raft_inbox, &member));
         let term = recovered.hard_state.term;
@@ -298,7 +296,8 @@ fn raft_clients(
                 .and_then(Weak::upgrade)
                 .map_or(api::Error::Stopped, |member: Arc<Member>| member.timeout_reason(began))
         });
-        let (random, timeout) = (rng.next_u64(), raft.request_timeout());
+        let random = rng.next_u64();
+        let timeout = raft.request_timeout();
         Arc::new(RaftClient::new(index, id, random, timeout, inbox.clone(), timeout_reason))
     });
     RaftClients::new(id, raft_clients.collect())
@@ -349,7 +348,8 @@ fn start_wal_writer(
         max_wals: storage.max_wals,
         metrics: shared.wal_metrics.clone(),
     };
-    let (wal, raft) = (shared.wal_inbox.clone(), shared.raft_inbox.clone());
+    let wal = shared.wal_inbox.clone();
+    let raft = shared.raft_inbox.clone();
     let lifecycle = shared.lifecycle.clone();
     Loop::spawn("the WAL writer", Kind::Blocking, shared, |timer| {
         writer.run(wal, raft, lifecycle, timer)
@@ -366,7 +366,8 @@ fn start_snapshot_writer(
         max_snapshots: storage.max_snapshots,
         metrics: shared.wal_metrics.clone(),
     };
-    let (inbox, wal) = (shared.snapshot_inbox.clone(), shared.wal_inbox.clone());
+    let inbox = shared.snapshot_inbox.clone();
+    let wal = shared.wal_inbox.clone();
     let lifecycle = shared.lifecycle.clone();
     Loop::spawn("the snapshot writer", Kind::Blocking, shared, |timer| {
         writer.run(inbox, wal, lifecycle, timer)
@@ -466,11 +467,13 @@ fn start_transport(
         stats: shared.stats.clone(),
     };
     let members = shared.state.get().cluster.get();
-    let (id, cluster_id) = (members.local_id(), ClusterId(members.cluster_id()));
+    let id = members.local_id();
+    let cluster_id = ClusterId(members.cluster_id());
     let mut config = rafthttp::Config::new(id, cluster_id, cluster.advertise_peer_urls.clone());
     config.timeouts = transport.timeouts(raft);
     config.tls = transport.peer_tls.clone();
-    let (state, api) = (shared.state.clone(), shared.peer_api.clone());
+    let state = shared.state.clone();
+    let api = shared.peer_api.clone();
     Peers::start(config, state, inbound, snapshots, api, &shared.runtime, &shared.workers)
 }
 
@@ -575,10 +578,7 @@ fn log_cluster(cluster: &Membership, source: Source, commit_index: u64) {
                 "" => "(not started)",
                 name => name,
             };
-            let role = match member.is_learner {
-                true => "learner",
-                false => "voter",
-            };
+            let role = if member.is_learner { "learner" } else { "voter" };
             format!("{} {name} {role} {}", member.id, member.peer_urls.join(","))
         })
         .collect();

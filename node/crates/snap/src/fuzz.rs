@@ -23,7 +23,8 @@ fn a_changed_snapshot_is_set_aside_or_can_be_saved_again() {
         } else {
             let mut data = SnapFile::decode(VALID).unwrap().data.unwrap().to_vec();
             mutate(rng, &mut data);
-            let (crc, data) = (Some(crc32c::crc32c(&data)), Some(data.into()));
+            let crc = Some(crc32c::crc32c(&data));
+            let data = Some(data.into());
             bytes = SnapFile { crc, data }.encode_to_vec();
         }
         let disk = MemDisk::new();

@@ -291,7 +291,8 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Snapshot, Error> {
     };
     let file =
         SnapFile::decode(content).map_err(|error| corrupt("a snapshot file", error.to_string()))?;
-    let (crc, data) = (file.crc.unwrap_or_default(), file.data.unwrap_or_default());
+    let crc = file.crc.unwrap_or_default();
+    let data = file.data.unwrap_or_default();
     // As in etcd: a checksum of zero means that the content was never written.
     if crc == 0 || data.is_empty() {
         return Err(corrupt("a checksum and data", format!("{crc:08x} and {} bytes", data.len())));

@@ -247,7 +247,8 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
             });
         }
         for _step in 0..rng.below(6) {
-            let (index, bytes) = (next, content(next));
+            let index = next;
+            let bytes = content(next);
             next += 1;
             let result = if index.is_multiple_of(2) {
                 snapshotter.save_database(index, &mut &bytes[..]).map(|_| ())

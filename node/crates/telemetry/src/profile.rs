@@ -173,10 +173,7 @@ struct Running;
 impl Running {
     fn begin() -> Option<Self> {
         // Not `then_some`, which would drop a value and so clear the flag.
-        match IS_RUNNING.swap(true, Ordering::Acquire) {
-            true => None,
-            false => Some(Self),
-        }
+        if IS_RUNNING.swap(true, Ordering::Acquire) { None } else { Some(Self) }
     }
 }
 

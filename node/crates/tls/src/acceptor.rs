@@ -236,7 +236,8 @@ fn server_config(settings: &Settings, protocols: Protocols) -> Result<Arc<Server
 /// address (etcd `checkCertSAN`).
 async fn check_address(certificate: &Certificate, remote: IpAddr) -> Result<(), Error> {
     let remote = remote.to_canonical();
-    let (addresses, names) = (certificate.addresses(), certificate.dns_names());
+    let addresses = certificate.addresses();
+    let names = certificate.dns_names();
     if addresses.is_empty() && names.is_empty() || certificate.is_valid_for(&remote.to_string()) {
         return Ok(());
     }
@@ -247,10 +248,9 @@ async fn check_address(certificate: &Certificate, remote: IpAddr) -> Result<(), 
             addresses.join(", ")
         )));
     }
-    match is_named(remote, names).await {
-        true => Ok(()),
-        false => {
-            Err(Error::new(format!("tls: \"{remote}\" does not match any of DNSNames {names:?}")))
-        }
+    if is_named(remote, names).await {
+        Ok(())
+    } else {
+        Err(Error::new(format!("tls: \"{remote}\" does not match any of DNSNames {names:?}")))
     }
 }

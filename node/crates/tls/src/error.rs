@@ -74,14 +74,12 @@ fn certificate(error: &CertificateError) -> String {
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let expected = expected.to_str();
-            match presented.is_empty() {
-                true => format!(
+            if presented.is_empty() {
+                format!(
                     "x509: certificate is not valid for any names, but wanted to match {expected}"
-                ),
-                false => format!(
-                    "x509: certificate is valid for {}, not {expected}",
-                    presented.join(", ")
-                ),
+                )
+            } else {
+                format!("x509: certificate is valid for {}, not {expected}", presented.join(", "))
             }
         }
         // Only from `AllowedNames`.

@@ -28,7 +28,8 @@ pub(crate) fn certified_key(files: &KeyPairFiles) -> Result<Arc<SingleCertAndKey
 impl Identity {
     /// The error names the files, and what is wrong.
     pub(crate) fn read(files: &KeyPairFiles) -> Result<Identity, Error> {
-        let (cert, key) = (files::read(&files.cert)?, files::read(&files.key)?);
+        let cert = files::read(&files.cert)?;
+        let key = files::read(&files.key)?;
         let identity = Identity::parse(&cert, &key).map_err(|reason| {
             Error::new(format!(
                 "tls: {reason} (certificate {}, key {})",
@@ -84,9 +85,10 @@ fn private_key(file: &[u8]) -> Result<PrivateKey, Error> {
 }
 
 fn not_found(input: &str, pem: &Pem, is_swapped: bool) -> Error {
-    let advice = match is_swapped && pem.problem.is_none() {
-        true => "; the certificate and the key may have been switched",
-        false => "",
+    let advice = if is_swapped && pem.problem.is_none() {
+        "; the certificate and the key may have been switched"
+    } else {
+        ""
     };
     Error::new(format!(
         "failed to find any PEM data in {input} input: {}{advice}",

@@ -32,10 +32,7 @@ impl AllowedNames {
                 names.iter().any(|name| certificate.is_valid_for(name))
             }
         };
-        match allowed {
-            true => Ok(()),
-            false => Err(CertificateError::NotValidForName.into()),
-        }
+        if allowed { Ok(()) } else { Err(CertificateError::NotValidForName.into()) }
     }
 }
 
@@ -256,8 +253,9 @@ fn verify_signature(
     let (_, algorithm) = schemes
         .find(|(scheme, algorithm)| *scheme == signed.scheme && is_allowed(algorithm))
         .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-    match key.verify(algorithm, message, signed.signature()) {
-        true => Ok(HandshakeSignatureValid::assertion()),
-        false => Err(CertificateError::BadSignature.into()),
+    if key.verify(algorithm, message, signed.signature()) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
     }
 }

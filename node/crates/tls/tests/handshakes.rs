@@ -45,7 +45,8 @@ fn serve(port: Port) -> Server {
             let listener = tls::Listener::from_std(std).expect("a listener");
             let listener = listener.with_port(port).serve().expect("a listener");
             while let Ok((socket, remote)) = listener.accept().await {
-                let (port, report) = (listener.port.clone(), report.clone());
+                let port = listener.port.clone();
+                let report = report.clone();
                 tokio::spawn(async move {
                     let opened = port.open(socket, remote, |socket: Socket| socket).await;
                     let Some(mut opened) = opened else {
@@ -198,7 +199,8 @@ fn a_server_is_verified_with_the_words_of_go() {
 #[test]
 fn names_and_the_revocation_list_restrict_clients() {
     let all = fixture();
-    let (alice, bob) = (all.issue("alice", 2), all.issue("bob", 0xfe_dcba));
+    let alice = all.issue("alice", 2);
+    let bob = all.issue("bob", 0xfe_dcba);
     let crl = all.dir.path().join("crl");
     all.ca.revoke(&crl, &[]);
     let revoking = serve(tls_port(&Settings { crl_file: Some(crl.clone()), ..all.server() }));
@@ -386,7 +388,8 @@ fn a_certificate_may_be_signed_with_any_curve_and_hash() {
 
 #[test]
 fn certificates_of_version_1_and_of_authorities_can_be_used() {
-    let (old, authority) = ("version-1.pem", "ca-true.pem");
+    let old = "version-1.pem";
+    let authority = "ca-true.pem";
     let server = serve(tls_port(&accepted_by_etcd(authority)));
     for version in [Version::Tls12, Version::Tls13] {
         for client in [old, authority] {
@@ -559,10 +562,8 @@ fn the_error_for_a_pem_file_names_the_cause() {
     let encrypted = |label: &str, headers: &str| {
         format!("-----BEGIN {label}-----\n{headers}AAAA\n-----END {label}-----\n")
     };
-    let (pkcs8, traditional) = (
-        encrypted("ENCRYPTED PRIVATE KEY", ""),
-        encrypted("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\n"),
-    );
+    let pkcs8 = encrypted("ENCRYPTED PRIVATE KEY", "");
+    let traditional = encrypted("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\n");
     for (original, content, cause) in [
         (&all.server.cert, key.clone(), "may have been switched"),
         (&all.server.key, cert.clone(), "may have been switched"),

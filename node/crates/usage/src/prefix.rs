@@ -10,7 +10,8 @@ pub(crate) const KUBERNETES: &str = "/registry/";
 pub(crate) fn of(key: &[u8]) -> &[u8] {
     let two = folders(key, 2);
     // Custom resources are below their API group, and two types share `services`.
-    let is_deeper = (two.strip_prefix(KUBERNETES.as_bytes()))
+    let is_deeper = two
+        .strip_prefix(KUBERNETES.as_bytes())
         .is_some_and(|name| name.contains(&b'.') || name == b"services/");
     if is_deeper { folders(key, 3) } else { two }
 }

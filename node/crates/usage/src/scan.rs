@@ -76,7 +76,8 @@ impl Scan {
         let mut revised: Vec<_> = self.revisions.rows().collect();
         revised.sort_unstable_by_key(|(key, sum)| (Reverse(sum.count), *key));
         let key = |key: &[u8], amount| Key { key: text::escape(key), amount };
-        let (largest, revised) = (self.largest.iter(), revised.iter().take(KEYS_LISTED));
+        let largest = self.largest.iter();
+        let revised = revised.iter().take(KEYS_LISTED);
         Space {
             revision,
             prefixes,
@@ -90,10 +91,7 @@ impl Scan {
     fn row(&mut self, key: &[u8]) -> &mut Prefix {
         loop {
             let first = prefix::folders(key, 1);
-            let name = match self.folded.contains(first) {
-                true => first,
-                false => prefix::of(key),
-            };
+            let name = if self.folded.contains(first) { first } else { prefix::of(key) };
             if self.prefixes.contains_key(name) {
                 return self.prefixes.get_mut(name).unwrap_or(&mut self.other);
             }
@@ -114,7 +112,8 @@ impl Scan {
         let Some((first, FOLDED_PREFIXES_MIN..)) = most else {
             return self.drop_smaller_half();
         };
-        let (first, mut sum) = (first.to_vec(), Prefix::default());
+        let first = first.to_vec();
+        let mut sum = Prefix::default();
         let is_below = |name: &Vec<u8>, _: &mut Prefix| name.starts_with(&first);
         for (_, row) in self.prefixes.extract_if(.., is_below) {
             add_row(&mut sum, &row);

@@ -17,9 +17,10 @@ pub fn escape_except(bytes: &[u8], kept: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
-            match (char == '\\' || is_invisible(char)) && !kept.contains(&char) {
-                true => hex(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes()),
-                false => text.push(char),
+            if (char == '\\' || is_invisible(char)) && !kept.contains(&char) {
+                hex(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes())
+            } else {
+                text.push(char)
             }
         }
         hex(&mut text, chunk.invalid());
@@ -34,7 +35,8 @@ pub fn printable(text: &str) -> String {
 
 /// The inverse of [`escape`].
 pub fn unescape(text: &str) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     while let Some(&first) = rest.first() {
         let digits = rest.strip_prefix(b"\\x").and_then(|rest| rest.get(..2));
         let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());

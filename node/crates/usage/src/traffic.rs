@@ -81,7 +81,7 @@ impl Sampler {
         }
         self.calls += 1;
         // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.
-        self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let one_in = |sample: u64| (self.random >> 33).is_multiple_of(sample).then_some(sample);
         // A call whose key counts is among those whose flow counts.
         const { assert!(KEYS_EXACT <= FLOWS_EXACT && KEY_SAMPLE.is_multiple_of(FLOW_SAMPLE)) };
@@ -130,7 +130,8 @@ impl Traffic {
         let window = u64::from(window_seconds.min(WINDOW_SECONDS_MAX));
         let first = now.as_secs().saturating_sub(window) / SLOT_SECONDS;
         let seconds = (now.as_secs_f64() - (first * SLOT_SECONDS) as f64).max(0.001);
-        let (mut flows, mut keys) = (BTreeMap::<_, Sum>::new(), BTreeMap::<_, Sum>::new());
+        let mut flows = BTreeMap::<_, Sum>::new();
+        let mut keys = BTreeMap::<_, Sum>::new();
         let mut dropped = Sum::default();
         for slot in self.slots.iter().filter(|slot| slot.number >= first) {
             for (all, tally) in [(&mut flows, &slot.flows), (&mut keys, &slot.keys)] {
@@ -148,7 +149,7 @@ impl Traffic {
         };
         let mut rows = Load {
             seconds,
-            keys: (keys.into_iter()).map(|(key, sum)| rate(text::escape(key), sum)).collect(),
+            keys: keys.into_iter().map(|(key, sum)| rate(text::escape(key), sum)).collect(),
             ..Load::default()
         };
         let flows = flows.into_iter();
@@ -215,7 +216,9 @@ fn encode_flow(call: &Call<'_>, name: &mut Vec<u8>) {
 
 fn decode_flow(name: &[u8]) -> Option<[String; 3]> {
     let mut parts = name.splitn(3, |byte| *byte == SEPARATOR);
-    let (method, user, rest) = (parts.next()?, parts.next()?, parts.next()?);
+    let method = parts.next()?;
+    let user = parts.next()?;
+    let rest = parts.next()?;
     let (client, rest) = match user {
         [] => {
             let (address, rest) = rest.split_first_chunk::<16>()?;
@@ -243,7 +246,8 @@ mod tests {
 
     #[test]
     fn sampled_calls_have_the_rates_of_all() {
-        let (mut traffic, mut sampler) = (Traffic::default(), Sampler::default());
+        let mut traffic = Traffic::default();
+        let mut sampler = Sampler::default();
         for number in 0..1_000_000_u64 {
             let client = Client::Name(if number % 8 == 0 { "rare" } else { "busy" });
             let now = Duration::from_micros(10 * number);
@@ -260,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_noisy_client_is_first_among_very_many_and_leaves_with_the_window() {
-        let (mut traffic, mut sampler) = (Traffic::default(), Sampler::default());
+        let mut traffic = Traffic::default();
+        let mut sampler = Sampler::default();
         let noisy = Client::Address([10, 0, 255, 7].into());
         for number in 0..400_000_u64 {
             let now = Duration::from_millis(number);

@@ -25,9 +25,10 @@ fn a_changed_log_is_rejected_or_can_be_continued() {
     ::fuzz::run("WAL", 500, |rng| {
         let mut segments = valid[..1 + below(rng, valid.len())].to_vec();
         let changed = below(rng, segments.len());
-        match rng.one_in(3) {
-            true => mutate(rng, &mut segments[changed]),
-            false => change_records(rng, &mut segments, changed),
+        if rng.one_in(3) {
+            mutate(rng, &mut segments[changed])
+        } else {
+            change_records(rng, &mut segments, changed)
         }
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(DIR)).unwrap();
@@ -69,7 +70,8 @@ fn change_records(rng: &mut SeededRng, segments: &mut [Vec<u8>], changed: usize)
     for (number, segment) in segments.iter_mut().enumerate() {
         let mut records = records_of(segment);
         if number == changed {
-            let (one, other) = (below(rng, records.len()), below(rng, records.len()));
+            let one = below(rng, records.len());
+            let other = below(rng, records.len());
             match rng.below(8) {
                 0 => drop(records.remove(one)),
                 1 => records.swap(one, other),

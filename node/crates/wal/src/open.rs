@@ -203,7 +203,8 @@ pub(crate) fn replay(
         expected: "a metadata record at the start of a segment".into(),
         found: "none".into(),
     })?;
-    let (offset, crc) = (decoder.offset(), decoder.crc());
+    let offset = decoder.offset();
+    let crc = decoder.crc();
     let tail = Tail {
         segments: decoder.into_segments(),
         offset,

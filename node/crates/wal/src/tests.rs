@@ -82,7 +82,8 @@ fn a_late_preallocation_serves_the_next_cut_and_leaves_a_closed_log_alone() {
     let disk = MemDisk::new();
     let mut wal = create(&disk);
     wal.set_segment_bytes(1000);
-    let (late, after_close) = (wal.preallocation(), wal.preallocation());
+    let late = wal.preallocation();
+    let after_close = wal.preallocation();
     let mut index = 0;
     let mut fill = |wal: &mut Wal, count| {
         while segments(&disk).len() < count {
@@ -184,7 +185,8 @@ fn a_full_segment_is_truncated_and_the_next_one_repeats_the_hard_state() {
         let file = disk.open(&dir().join(name), OpenMode::Read).unwrap();
         file.len().unwrap()
     };
-    let (full, total) = (names[..3].iter().map(file_len).sum::<u64>(), wal.written_bytes());
+    let full = names[..3].iter().map(file_len).sum::<u64>();
+    let total = wal.written_bytes();
     assert!(
         (full + 3000..full + 4096).contains(&total),
         "{total} bytes, {full} of them in full segments"
@@ -718,7 +720,8 @@ fn invalid_records_with_valid_checksums_never_cause_a_panic() {
     use record::{encode, encode_crc, kind};
     for seed in platform::seeds(0..2000) {
         let mut rng = SeededRng::new(seed);
-        let (mut bytes, mut crc) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut crc = 0;
         encode_crc(&mut bytes, 0);
         METADATA.encode(&mut bytes, &mut crc);
         SnapshotRecord::default().encode(&mut bytes, &mut crc);
@@ -728,7 +731,8 @@ fn invalid_records_with_valid_checksums_never_cause_a_panic() {
                 1 => rng.next_u64(),
                 _ => rng.below(4),
             };
-            let (a, b) = (number(&mut rng), number(&mut rng));
+            let a = number(&mut rng);
+            let b = number(&mut rng);
             match rng.below(5) {
                 0 => SnapshotRecord { index: a, term: b, conf_state: None }
                     .encode(&mut bytes, &mut crc),

@@ -33,7 +33,8 @@ struct Source {
 
 impl Events {
     pub(crate) fn new() -> io::Result<Events> {
-        let (epoll, signal) = (Epoll::new()?, File::from(sys::eventfd()?));
+        let epoll = Epoll::new()?;
+        let signal = File::from(sys::eventfd()?);
         epoll.add(signal.as_fd(), SIGNAL, false)?;
         Ok(Events {
             epoll,

@@ -255,9 +255,10 @@ impl Wake for Task {
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) != 0 {
             return;
         }
-        match KEEPS_TASKS.get() {
-            true => QUEUED.with_borrow_mut(|queued| queued.push_back(self.clone())),
-            false => self.pool.pass_on(self.clone()),
+        if KEEPS_TASKS.get() {
+            QUEUED.with_borrow_mut(|queued| queued.push_back(self.clone()))
+        } else {
+            self.pool.pass_on(self.clone())
         }
     }
 }

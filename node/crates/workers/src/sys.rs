@@ -36,7 +36,8 @@ impl Epoll {
             events: (libc::EPOLLET | libc::EPOLLIN | libc::EPOLLRDHUP | output) as u32,
             u64: token,
         };
-        let (epoll, fd) = (self.0.as_raw_fd(), fd.as_raw_fd());
+        let epoll = self.0.as_raw_fd();
+        let fd = fd.as_raw_fd();
         // SAFETY: `event` is valid during the call.
         checked(unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_ADD, fd, &mut event) }).map(drop)
     }

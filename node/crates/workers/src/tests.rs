@@ -91,7 +91,8 @@ fn no_task_waits_behind_a_blocked_one() {
     let blocking = [(); 2].map(|()| {
         let (sender, blocked) = mpsc::channel::<()>();
         unblock.push(sender);
-        let (report, quick) = (reporter(&reports), quick.clone());
+        let report = reporter(&reports);
+        let quick = quick.clone();
         task(&workers, Kind::Blocking, move || {
             report();
             quick.send(()).unwrap();

@@ -171,8 +171,9 @@ fn extensions(mut fields: Der<'_>, version: i64) -> Option<Der<'_>> {
         fields.optional(primitive(1))?;
         fields.optional(primitive(2))?;
     }
-    match version == 3 && fields.is_at(constructed(3)) {
-        true => fields.read(constructed(3))?.read(SEQUENCE),
-        false => Some(Der(&[])),
+    if version == 3 && fields.is_at(constructed(3)) {
+        fields.read(constructed(3))?.read(SEQUENCE)
+    } else {
+        Some(Der(&[]))
     }
 }

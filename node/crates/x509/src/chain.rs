@@ -139,9 +139,10 @@ impl<'a> Search<'a> {
             }
             let mut longer = chain.to_vec();
             longer.push(issuer);
-            let is_found = match is_trusted {
-                true => self.is_signed(&longer) && self.is_valid(&longer),
-                false => self.extend(&longer, issuer),
+            let is_found = if is_trusted {
+                self.is_signed(&longer) && self.is_valid(&longer)
+            } else {
+                self.extend(&longer, issuer)
             };
             if is_found {
                 return true;
@@ -164,9 +165,7 @@ impl<'a> Search<'a> {
             }
             let supported = issuer.key.check_supported();
             let is_signed = match supported.and(subject.algorithm.clone()) {
-                Ok(algorithm) => {
-                    (issuer.key).verify(algorithm, &subject.signed, &subject.signature)
-                }
+                Ok(algorithm) => issuer.key.verify(algorithm, &subject.signed, &subject.signature),
                 Err(error) => {
                     self.skip(issuer, error.to_string());
                     false
@@ -246,12 +245,13 @@ fn check_alone(certificate: &Certificate, now: i64) -> Result<(), Rejected> {
     if let Some(id) = &certificate.extensions.unhandled {
         return Err(Rejected::Other(format!("x509: unhandled critical extension {id}")));
     }
-    match certificate.is_valid_at(now) {
-        true => Ok(()),
-        false => Err(Rejected::Expired {
+    if certificate.is_valid_at(now) {
+        Ok(())
+    } else {
+        Err(Rejected::Expired {
             not_before: certificate.not_before,
             not_after: certificate.not_after,
-        }),
+        })
     }
 }
 
@@ -301,10 +301,11 @@ fn check_purpose(chain: &[&Certificate], purpose: Purpose) -> Result<(), Rejecte
 }
 
 fn check_policies(chain: &[&Certificate]) -> Result<(), Rejected> {
-    match policies::are_valid(chain) {
-        true => Ok(()),
-        false => Err(Rejected::Other(
+    if policies::are_valid(chain) {
+        Ok(())
+    } else {
+        Err(Rejected::Other(
             "x509: no valid chains built: the chain has invalid policies".to_owned(),
-        )),
+        ))
     }
 }

@@ -28,10 +28,7 @@ impl Revoked {
             let fields = Der(signed.content).sequence()?;
             Some((signed, fields))
         }) else {
-            let found = match Pem::parse(der).blocks.is_empty() {
-                true => "",
-                false => "the file is PEM; ",
-            };
+            let found = if Pem::parse(der).blocks.is_empty() { "" } else { "the file is PEM; " };
             return Err(Error::new(format!(
                 "x509: malformed crl: {found}expected a list in DER (`openssl crl -outform DER`)"
             )));

@@ -87,10 +87,7 @@ impl<'a> Der<'a> {
 
     /// Reads the next element if it has this tag.
     pub(crate) fn optional(&mut self, tag: u8) -> Option<Option<Der<'a>>> {
-        match self.is_at(tag) {
-            true => self.read(tag).map(Some),
-            false => Some(None),
-        }
+        if self.is_at(tag) { self.read(tag).map(Some) } else { Some(None) }
     }
 
     /// Calls `read` until all bytes are read.
@@ -160,10 +157,7 @@ impl<'a> Der<'a> {
     pub(crate) fn identifier(&mut self) -> Option<Identifier<'a>> {
         let mut fields = self.sequence()?;
         let id = fields.oid()?;
-        let parameters = match fields.is_empty() {
-            true => fields.0,
-            false => fields.whole()?,
-        };
+        let parameters = if fields.is_empty() { fields.0 } else { fields.whole()? };
         Some(Identifier { id, parameters })
     }
 }

@@ -56,9 +56,10 @@ fn certificates(file: &[u8]) -> Vec<Certificate> {
 /// Most changes of the length fail at the outermost element, so most of these keep it.
 fn changed(rng: &mut SeededRng, der: &[u8]) -> Vec<u8> {
     let mut der = der.to_vec();
-    match rng.one_in(4) {
-        true => mutate(rng, &mut der),
-        false => overwrite(rng, &mut der),
+    if rng.one_in(4) {
+        mutate(rng, &mut der)
+    } else {
+        overwrite(rng, &mut der)
     }
     der
 }
@@ -151,7 +152,8 @@ fn a_changed_public_key_verifies_no_foreign_signature() {
 
 #[test]
 fn a_changed_revocation_list_causes_no_panic() {
-    let (list, leaf) = (blocks(REVOKED).remove(0), certificates(CHAIN).remove(0));
+    let list = blocks(REVOKED).remove(0);
+    let leaf = certificates(CHAIN).remove(0);
     assert!(Revoked::parse(&list).unwrap().check(&leaf).is_err());
     ::fuzz::run("revocation lists", 10_000, |rng| {
         let revoked = Revoked::parse(&changed(rng, &list));

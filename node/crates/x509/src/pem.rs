@@ -70,9 +70,10 @@ impl Pem {
                     Err(cause) => skip(number, cause),
                 }
             } else if let Some(block) = &mut open {
-                match block.body.is_empty() && line.contains(&b':') {
-                    true => block.headers.push(line),
-                    false => block.body.push(line),
+                if block.body.is_empty() && line.contains(&b':') {
+                    block.headers.push(line)
+                } else {
+                    block.body.push(line)
                 }
             }
         }

@@ -73,7 +73,8 @@ fn valid<'a>(
 fn map<'a>(valid: &mut BTreeSet<&'a [u8]>, policies: &'a Policies, is_allowed: bool) -> bool {
     let mut mapped: BTreeMap<&[u8], Vec<&[u8]>> = BTreeMap::new();
     for (from, to) in &policies.mappings {
-        let (from, to) = (from.as_slice(), to.as_slice());
+        let from = from.as_slice();
+        let to = to.as_slice();
         if is_allowed && (from == ANY || to == ANY) {
             return false;
         }

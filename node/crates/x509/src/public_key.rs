@@ -90,7 +90,8 @@ impl PublicKey {
     /// Parses an `RSAPublicKey`.
     pub fn parse_pkcs1(der: &[u8]) -> Option<PublicKey> {
         let mut numbers = Der(der).sequence()?;
-        let (modulus, exponent) = (numbers.positive()?, numbers.positive()?);
+        let modulus = numbers.positive()?;
+        let exponent = numbers.positive()?;
         i64::try_from(der::to_u64(exponent)?).ok()?;
         Some(PublicKey::Rsa { modulus: modulus.to_vec(), exponent: exponent.to_vec() })
     }

@@ -63,7 +63,8 @@ impl Key {
         let bytes = bits.div_ceil(8);
         match self {
             Key::Ring(key) => {
-                let (mut signature, random) = (vec![0; bytes], SystemRandom::new());
+                let mut signature = vec![0; bytes];
+                let random = SystemRandom::new();
                 key.sign(encoding(algorithm)?, &random, message, &mut signature).ok()?;
                 Some(signature)
             }
@@ -105,8 +106,11 @@ fn power<const LIMBS: usize>(d: &[u8], numbers: [&[u8]; 5]) -> Option<Power> {
     let exponent_bits = p.len().max(q.len()) * 8;
     let [p, q, dp, dq, q_inverse] =
         numbers.map(|number| Some(Uint::<LIMBS>::from_be_slice(&der::padded(number, length)?)));
-    let (p, q) = (DynResidueParams::new(&p?), DynResidueParams::new(&q?));
-    let (dp, dq, q_inverse) = (dp?, dq?, DynResidue::new(&q_inverse?, p));
+    let p = DynResidueParams::new(&p?);
+    let q = DynResidueParams::new(&q?);
+    let dp = dp?;
+    let dq = dq?;
+    let q_inverse = DynResidue::new(&q_inverse?, p);
     let halves = move |number: &[u8]| {
         let number = der::padded(number, 2 * length)?;
         let (high, low) = number.split_at(length);

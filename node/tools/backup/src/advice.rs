@@ -159,7 +159,8 @@ mod tests {
             ("https://s3.example", "dns error", "check the host"),
             ("http://s3.example", "connection closed", "https://"),
         ] {
-            let (endpoint, bucket) = (endpoint.to_owned(), "b".to_owned());
+            let endpoint = endpoint.to_owned();
+            let bucket = "b".to_owned();
             let text = Advisor { endpoint, bucket }.explain("list", error);
             assert!(text.contains(expected), "{text}");
         }

@@ -130,7 +130,7 @@ impl<'a> Command<'a> {
         let mut due = Instant::now();
         loop {
             let (segment, is_compacted) =
-                (archiver.collect(due)).inspect_err(|_| writer.finish(self.store))?;
+                archiver.collect(due).inspect_err(|_| writer.finish(self.store))?;
             let now = Instant::now();
             due = now + interval;
             let has_segment = self.write_segment(&history.directory, &segment)?;
@@ -154,7 +154,8 @@ impl<'a> Command<'a> {
         stored: Option<Head>,
         mut member: Member,
     ) -> Result<Archiver<'a>> {
-        let (store, codec) = (self.store, &self.store.codec);
+        let store = self.store;
+        let codec = &self.store.codec;
         let snapshot = history.last_snapshot(store)?;
         let empty = empty_archive(&mut member, codec)?;
         let stored = match stored {
@@ -220,7 +221,8 @@ impl<'a> Archiver<'a> {
             head.cluster_id,
             member.cluster_id
         );
-        let (current, end) = (member.revision()?, Point::from(&head));
+        let current = member.revision()?;
+        let end = Point::from(&head);
         end.check(codec, current, |_| Ok(None))?;
         let next = head.revision.saturating_add(1);
         // Before the keys are read, so that events get their times meanwhile.
@@ -265,7 +267,9 @@ impl<'a> Archiver<'a> {
             after_us: self.head.time.as_microsecond(),
             ..Segment::default()
         };
-        let (mut bytes, mut is_compacted, mut last_response) = (0, false, due);
+        let mut bytes = 0;
+        let mut is_compacted = false;
+        let mut last_response = due;
         // The time and the result of the linearizable read.
         let mut goal = None;
         // A segment that is half full is ended, so that the goal is reached under high load too.
@@ -362,7 +366,8 @@ fn check_last_events(member: &mut Member, codec: &Codec, head: &Head) -> Result<
     let Some(expected) = &head.digest else {
         return Ok(());
     };
-    let (revision, deadline) = (head.revision, Instant::now() + CALL_TIMEOUT);
+    let revision = head.revision;
+    let deadline = Instant::now() + CALL_TIMEOUT;
     let mut watch = Watch::start(member, revision)?;
     // A compaction at this revision may have removed its events.
     while let Some((response, _)) = watch.next(deadline)? {
@@ -378,7 +383,8 @@ fn check_last_events(member: &mut Member, codec: &Codec, head: &Head) -> Result<
 
 /// The head of an archive that starts now.
 fn empty_archive(member: &mut Member, codec: &Codec) -> Result<Head> {
-    let (time, revision) = (Timestamp::now(), member.revision()?);
+    let time = Timestamp::now();
+    let revision = member.revision()?;
     Ok(Head {
         cluster_id: member.cluster_id.clone(),
         start_revision: revision,

@@ -63,8 +63,10 @@ impl Audit {
         }
         if self.running.is_none() && Instant::now() >= self.due {
             self.due = Instant::now() + INTERVAL;
-            let (store, base) = (self.store.clone(), self.base.clone());
-            let (history, head) = (history.clone(), head.clone());
+            let store = self.store.clone();
+            let base = self.base.clone();
+            let history = history.clone();
+            let head = head.clone();
             let runtime = tokio::runtime::Handle::current();
             self.running = Some(std::thread::spawn(move || {
                 let _entered = runtime.enter();
@@ -107,7 +109,9 @@ fn search(store: &Store, base: &Directory, own: &History, head: &Head) -> Result
     // The retention deletes a manifest before its segments, so in this order they never seem lost.
     let segments = own.directory.segment_revisions(store)?;
     let started = Instant::now();
-    let (mut complete, mut snapshot_time, mut last_history) = (Vec::new(), None, 0);
+    let mut complete = Vec::new();
+    let mut snapshot_time = None;
+    let mut last_history = 0;
     for history in History::all(store, base)? {
         let manifests = history.directory.manifests(store)?.into_iter().flatten();
         for (manifest, _) in manifests.filter(|(_, is_complete)| *is_complete) {
@@ -117,7 +121,8 @@ fn search(store: &Store, base: &Directory, own: &History, head: &Head) -> Result
         last_history = history.number;
     }
     let revisions = || complete.iter().map(|manifest| manifest.revision);
-    let (mut older_gaps, mut gap) = (Vec::new(), None);
+    let mut older_gaps = Vec::new();
+    let mut gap = None;
     if let Some((oldest, newest)) = revisions().min().zip(revisions().max()) {
         older_gaps = gaps(segments, oldest, head.revision);
         let needs_snapshot = |gap: &mut Gap| gap.last_revision > newest.max(head.start_revision);
@@ -138,7 +143,8 @@ fn gaps(
     mut covered: i64,
     last: i64,
 ) -> Vec<Gap> {
-    let (mut gaps, next) = (Vec::new(), last.saturating_add(1));
+    let mut gaps = Vec::new();
+    let next = last.saturating_add(1);
     // A listing may skip segments that are written while it runs.
     let stored = segments.into_iter().filter(|one| *one.start() <= last);
     for revisions in stored.chain([next..=next]) {

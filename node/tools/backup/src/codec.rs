@@ -60,9 +60,10 @@ impl Codec {
         source: impl Read + 'a,
         macs: bool,
     ) -> Result<Box<dyn Read + 'a>> {
-        let header = match macs && self.0.is_some() {
-            true => GzBuilder::new().comment(MACS),
-            false => GzBuilder::new(),
+        let header = if macs && self.0.is_some() {
+            GzBuilder::new().comment(MACS)
+        } else {
+            GzBuilder::new()
         };
         let compressed = header.read(source, Compression::fast());
         Ok(match &self.0 {
@@ -94,10 +95,7 @@ impl Codec {
         );
         let is_compressed = start.starts_with(GZIP_MAGIC);
         let whole = Cursor::new(start).chain(source);
-        Ok(match is_compressed {
-            true => Box::new(MultiGzDecoder::new(whole)),
-            false => Box::new(whole),
-        })
+        Ok(if is_compressed { Box::new(MultiGzDecoder::new(whole)) } else { Box::new(whole) })
     }
 }
 

@@ -35,7 +35,8 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<String> {
     let store = Store::open(&flags.store)?;
-    let (mut histories, mut count) = (History::all(&store, &flags.directory)?.into_iter(), 0);
+    let mut histories = History::all(&store, &flags.directory)?.into_iter();
+    let mut count = 0;
     while let Some(History { directory, .. }) = histories.next() {
         let (manifests, snapshots) = directory.attempts(&store, &flags.name)?;
         // A manifest goes first, because it promises a complete snapshot.

@@ -20,7 +20,8 @@ fn a_changed_archive_is_restored_or_leaves_no_member() {
     let _entered = runtime.enter();
     // Each restore syncs its files, which takes no time in memory.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    let (dir, points) = (dir.unwrap(), Release::LATEST.description("backups"));
+    let dir = dir.unwrap();
+    let points = Release::LATEST.description("backups");
     Release::LATEST.unpack("backups", dir.path());
     let data = dir.path().join("data");
     ::fuzz::run("archives", 40, |rng| {

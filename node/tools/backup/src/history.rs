@@ -61,7 +61,7 @@ impl History {
         let manifests = keys.iter().take(MANIFESTS_READ).filter_map(read);
         let last = manifests.max_by_key(|manifest| (manifest.revision, manifest.time));
         Ok(last.map(|manifest| Point {
-            state: (manifest.state).filter(|_| manifest.key_id == store.codec.key_id()),
+            state: manifest.state.filter(|_| manifest.key_id == store.codec.key_id()),
             cluster_id: manifest.cluster_id,
             revision: manifest.revision,
         }))

@@ -43,7 +43,8 @@ impl Leases {
     /// Adds the leases that still have keys to the database.
     pub(crate) fn write(&self, writer: &mut Writer) -> Result<()> {
         for id in self.used() {
-            let (key, ttl) = (id.to_be_bytes(), self.ttls.get(&id).copied());
+            let key = id.to_be_bytes();
+            let ttl = self.ttls.get(&id).copied();
             if ttl.is_some() || writer.get(Bucket::Lease, &key)?.is_none() {
                 let lease = Lease { id, ttl: ttl.unwrap_or(UNKNOWN_TTL), remaining_ttl: 0 };
                 writer.put(Bucket::Lease, &key, lease.encode_to_vec().into());

@@ -36,7 +36,8 @@ struct State {
 impl Progress {
     /// Begins a step, and logs it.
     pub(crate) fn step(&self, step: impl Into<String>) {
-        let (step, mut state) = (step.into(), self.0.lock());
+        let step = step.into();
+        let mut state = self.0.lock();
         if step != state.step {
             eprintln!("{:.3} {step}", Timestamp::now());
         }

@@ -67,8 +67,10 @@ impl Replay {
         if self.last > first {
             check_overlap(store, &segments, &database.mvcc)?;
         }
-        let (mut state, mut leases) = (database.state()?, Leases::default());
-        let (mut uncommitted, mut uncompacted) = (0, 0);
+        let mut state = database.state()?;
+        let mut leases = Leases::default();
+        let mut uncommitted = 0;
+        let mut uncompacted = 0;
         for (revisions, key) in segments {
             let current = database.mvcc.revision();
             if *revisions.end() <= current || current >= self.last {
@@ -189,7 +191,8 @@ fn check_overlap(store: &Store, segments: &Segments, mvcc: &Mvcc) -> Result<()> 
 
 /// Whether a database may have had a transaction. A compaction hides the keys that changed since.
 fn has_had(mvcc: &Mvcc, transaction: &Transaction) -> Result<bool> {
-    let (revision, mut last_events) = (transaction.revision, BTreeMap::new());
+    let revision = transaction.revision;
+    let mut last_events = BTreeMap::new();
     let readable = revision.max(mvcc.compact_revision());
     for event in &transaction.events {
         last_events.extend(event.kv.as_ref().map(|kv| (&kv.key, (event.r#type(), kv))));

@@ -73,7 +73,8 @@ impl Flags {
 
 /// Returns the restored revision and its time as JSON, unless the data is restored already.
 pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
-    let (urls, token) = (&flags.initial_advertise_peer_urls, &flags.initial_cluster_token);
+    let urls = &flags.initial_advertise_peer_urls;
+    let token = &flags.initial_cluster_token;
     let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
     let finished = flags.data_dir.join("member");
     if finished.try_exists()? {
@@ -93,7 +94,8 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     };
 
     progress.step("writing the data directory");
-    let (revision, keys) = (database.mvcc.revision(), database.mvcc.keys());
+    let revision = database.mvcc.revision();
+    let keys = database.mvcc.keys();
     let raised = raised_revision(revision, Timestamp::now());
     // The member continues at this revision, and runs the compaction when it starts.
     let scheduled = Bytes::copy_from_slice(&mvcc::Revision::new(raised, 0).to_bytes());

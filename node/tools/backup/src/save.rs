@@ -102,7 +102,7 @@ pub(crate) fn run(flags: &Flags, progress: &Progress) -> Result<String> {
     let content = progress.reading(File::open(&file)?, bytes);
     // An archiver of format 1 may still run.
     let macs = head.is_none_or(|head| head.mac.is_some());
-    let encoded = (store.codec).encode_announcing(content.chain(&checksum[..]), macs);
+    let encoded = store.codec.encode_announcing(content.chain(&checksum[..]), macs);
     let mut encoded = Hashing::new(encoded?);
     let size_bytes = store.put_large(&key, &mut encoded, bytes)?;
     let sha256 = hex(encoded.finish()?);
@@ -194,7 +194,8 @@ fn receive(member: Member, file: &Path, progress: &Progress) -> Result<Received>
 /// not help a database that takes longer to send than from one compaction to the next.
 fn hash_of(member: &Member, snapshot: &Database, progress: &Progress) -> Option<HashKvResponse> {
     progress.step("requesting the member's hash");
-    let (revision, compacted) = (snapshot.mvcc.revision(), snapshot.mvcc.compact_revision());
+    let revision = snapshot.mvcc.revision();
+    let compacted = snapshot.mvcc.compact_revision();
     // For the revision of a compaction, a member returns the hash from before that compaction.
     let request = HashKvRequest { revision: if revision == compacted { 0 } else { revision } };
     let call = member.unary::<HashKvResponse>("/etcdserverpb.Maintenance/HashKV", &request);
@@ -231,7 +232,7 @@ fn compare(
     let mut found = own;
     if expected.compact_revision > own.compact_revision {
         // The hash does not depend on whether the records are removed yet.
-        (restored.keys).compact(&mut restored.writer, expected.compact_revision)?;
+        restored.keys.compact(&mut restored.writer, expected.compact_revision)?;
         found = restored.mvcc.hash_by_revision(0)?.0;
     }
     ensure!(

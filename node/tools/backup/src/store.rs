@@ -184,7 +184,8 @@ impl Store {
 
     /// The keys in a directory that sort after `offset`.
     pub(crate) fn list_after(&self, directory: &str, offset: &str) -> Result<Vec<String>> {
-        let (path, offset) = (Path::parse(directory)?, Path::parse(offset)?);
+        let path = Path::parse(directory)?;
+        let offset = Path::parse(offset)?;
         let objects = self.objects.list_with_offset(Some(&path), &offset);
         let keys = objects.map_ok(|object| String::from(object.location));
         wait(keys.try_collect()).map_err(self.failed("list", directory))
@@ -276,9 +277,10 @@ fn s3(flags: &Flags, bucket: &str) -> Result<AmazonS3Builder> {
     if let Some(endpoint) = endpoint.map(|url| url.trim_end_matches('/')) {
         let scheme = if endpoint.contains("://") { "" } else { "https://" };
         let endpoint = format!("{scheme}{endpoint}");
-        let endpoint = match flags.s3_path_style {
-            true => endpoint,
-            false => endpoint.replacen("://", &format!("://{bucket}."), 1),
+        let endpoint = if flags.s3_path_style {
+            endpoint
+        } else {
+            endpoint.replacen("://", &format!("://{bucket}."), 1)
         };
         // The library panics at its first request with an invalid URL.
         reqwest::Url::parse(&endpoint).with_context(|| {

@@ -23,7 +23,8 @@ pub(crate) enum Target {
 /// Checks that the target is between the snapshot with this key and the end of its archive.
 pub(crate) fn plan(store: &Store, key: &str, target: Target) -> Result<Replay> {
     let archive = Archive::read(store, key)?;
-    let (manifest, end) = (&archive.manifest, archive.end);
+    let manifest = &archive.manifest;
+    let end = archive.end;
     let (last, time, state_at, head) = match target {
         Target::Revision(revision) => {
             if revision < manifest.revision {
@@ -99,7 +100,8 @@ impl<'a> Archive<'a> {
             Err(error) if error.is::<NotAuthentic>() => bail!("{error}, {advice}"),
             Err(error) => return Err(error),
         };
-        let (mut end, mut complete_to) = (manifest.revision, manifest.revision);
+        let mut end = manifest.revision;
+        let mut complete_to = manifest.revision;
         for revisions in segments {
             end = end.max(*revisions.end());
             if *revisions.start() <= complete_to.saturating_add(1) {
@@ -114,18 +116,21 @@ impl<'a> Archive<'a> {
         let head = head::read(self.store, &self.directory)?;
         let head = head.filter(|head| head.mac.is_some() || !self.needs_macs);
         let head = head.with_context(|| {
-            let (key, end) = (self.directory.head(), self.end);
+            let key = self.directory.head();
+let end = self.end;
             let lost = match self.store.codec.0 {
                 Some(_) => format!("{key} is missing, damaged or changed without the encryption key"),
                 None => format!("{key} is missing or damaged"),
             };
-            match end > self.manifest.revision {
-                true => format!("{lost}, so the end of the archive is unknown; its segments reach revision {end}, so restore with `revision: {end}` or --revision={end}"),
-                false => format!("{NO_ARCHIVE} ({lost})"),
-            }
+            if end > self.manifest.revision {
+format!("{lost}, so the end of the archive is unknown; its segments reach revision {end}, so restore with `revision: {end}` or --revision={end}")
+} else {
+format!("{NO_ARCHIVE} ({lost})")
+}
         })?;
         check_cluster(&head.cluster_id, &self.manifest.cluster_id)?;
-        let (revision, time) = (self.manifest.revision, self.manifest.time);
+        let revision = self.manifest.revision;
+        let time = self.manifest.time;
         ensure!(
             head.revision >= revision
                 || head.time.as_microsecond() - time.as_microsecond() <= UNCERTAINTY_US_MAX,
@@ -147,18 +152,19 @@ impl<'a> Archive<'a> {
 
     fn too_early(&self, target: &str, has_older: bool) -> anyhow::Error {
         let range = self.range();
-        match has_older {
-            true => {
-                anyhow::anyhow!("{target} is before this snapshot; use an older backup; {range}")
-            }
-            false => anyhow::anyhow!(
+        if has_older {
+            anyhow::anyhow!("{target} is before this snapshot; use an older backup; {range}")
+        } else {
+            anyhow::anyhow!(
                 "{target} is before the first backup of this archive; choose a later point, or use an older backup from elsewhere; {range}"
-            ),
+            )
         }
     }
 
     fn too_late(&self, time: Timestamp, head: &Head) -> anyhow::Error {
-        let (now, end, range) = (Timestamp::now(), head.time, self.range());
+        let now = Timestamp::now();
+        let end = head.time;
+        let range = self.range();
         if time > now {
             return anyhow::anyhow!(
                 "{time} is in the future, check its time zone: it is {now:.0} now, and the archive ends at {end}; {range}"
@@ -175,7 +181,8 @@ impl<'a> Archive<'a> {
 
     /// What can be restored from this snapshot.
     fn range(&self) -> String {
-        let (Manifest { revision, time, .. }, last) = (&self.manifest, self.complete_to);
+        let Manifest { revision, time, .. } = &self.manifest;
+        let last = self.complete_to;
         let until = match self.head() {
             Ok(head) if head.revision <= last => format!("until {}", head.time.max(*time)),
             Ok(_) => "until a gap in the archive".to_owned(),

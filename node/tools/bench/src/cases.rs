@@ -383,7 +383,8 @@ struct Keys {
 
 impl Keys {
     fn of(flags: &KeyFlags) -> Result<Self> {
-        let (size, space) = (flags.key_size, flags.key_space_size);
+        let size = flags.key_size;
+        let space = flags.key_space_size;
         let longest = varint(space - 1).len();
         if longest > size {
             return Err(cli::usage(format!(

@@ -204,7 +204,8 @@ impl Settings {
             "{} does not exist; build it with `make tools` or specify another executable with --etcd",
             etcd.display()
         );
-        let (mut rows, mut skipped) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut skipped = Vec::new();
         for row in chosen {
             let available = match row.mode {
                 Mode::SlowDisk => slow_disk::check_available(),
@@ -390,7 +391,8 @@ impl Run<'_> {
         let settings = self.settings;
         let started = ControlPlane::start(&tools(), dir, settings.base_port, &cluster.endpoints());
         let mut control_plane = started.with_context(|| self.place(row))?;
-        let (before, start) = (Usage::of(cluster)?, Instant::now());
+        let before = Usage::of(cluster)?;
+        let start = Instant::now();
         std::thread::sleep(IDLE_DURATION / if settings.quick { QUICK_DIVISOR } else { 1 });
         self.check_running(cluster, row)?;
         control_plane.check_running().with_context(|| self.place(row))?;

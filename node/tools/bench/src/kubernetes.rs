@@ -165,7 +165,8 @@ fn run_until(
         let revision = run.create_objects(traffic.nodes).await?;
         let streams = in_time("the creation of the watchers", run.open_watches(revision)).await?;
         ready()?;
-        let (cpu, start) = (proc::own_cpu()?, Instant::now());
+        let cpu = proc::own_cpu()?;
+        let start = Instant::now();
         let progress = Progress::new("kubernetes", traffic.writes, show);
         run.send_and_watch(streams, progress, stop).await?;
         let mut outcome = run.outcome.into_inner();

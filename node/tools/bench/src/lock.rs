@@ -23,7 +23,8 @@ pub(crate) fn run(name: &str, plan: &Plan, show: bool) -> Result<Outcome> {
     load::runtime()?.block_on(async {
         let mut first = load::connect(&plan.endpoints, &plan.access, 1).await?.remove(0);
         let connections = load::share_connections(plan, &METHODS).await?;
-        let (mut clients, mut leases) = (Vec::new(), Vec::new());
+        let mut clients = Vec::new();
+        let mut leases = Vec::new();
         for shared in connections.iter().cycle().take(plan.clients) {
             let grant = LeaseGrantRequest { ttl: LEASE_TTL_S, ..Default::default() };
             let LeaseGrantResponse { id: lease, .. } = first.unary(GRANT, &grant).await?;

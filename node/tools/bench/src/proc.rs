@@ -73,9 +73,10 @@ pub(crate) fn threads(pid: &str) -> Result<BTreeMap<String, ThreadUse>> {
         else {
             continue;
         };
-        let name = match thread == pid {
-            true => "main",
-            false => name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-'),
+        let name = if thread == pid {
+            "main"
+        } else {
+            name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-')
         };
         let ran = schedule.split_whitespace().next();
         let sum = threads.entry(name.to_owned()).or_default();

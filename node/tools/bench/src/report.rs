@@ -97,7 +97,8 @@ fn ms(nanoseconds: u64) -> String {
 
 /// The lines of a histogram with logarithmic buckets.
 fn bars(latency: &Histogram<u64>) -> Vec<String> {
-    let (least, most) = (latency.min().max(1) as f64, latency.max().max(2) as f64);
+    let least = latency.min().max(1) as f64;
+    let most = latency.max().max(2) as f64;
     let factor = (most / least).max(1.001).powf(1.0 / HISTOGRAM_LINES as f64);
     let mut from = 0;
     let mut counts = Vec::new();

@@ -105,11 +105,9 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
         "{} does not exist; build it with `make tools` or specify another executable with --etcd",
         etcd.display()
     );
-    let quorate = (flags.program.clone()).map_or_else(std::env::current_exe, Ok)?;
-    let theirs = match flags.without_etcd {
-        true => Vec::new(),
-        false => measure(flags, Side::Etcd, &etcd, &dir)?,
-    };
+    let quorate = flags.program.clone().map_or_else(std::env::current_exe, Ok)?;
+    let theirs =
+        if flags.without_etcd { Vec::new() } else { measure(flags, Side::Etcd, &etcd, &dir)? };
     let own = measure(flags, Side::Quorate, &quorate, &dir)?;
     let mut text = format!(
         "keys: {} with values of {} bytes\nmembers: {}\nnodes: {}\n",
@@ -155,10 +153,7 @@ impl Figure {
     }
 
     fn row(&self, theirs: Option<f64>) -> String {
-        let cell = |value: f64| match value.is_nan() {
-            true => "failed".to_owned(),
-            false => short(value),
-        };
+        let cell = |value: f64| if value.is_nan() { "failed".to_owned() } else { short(value) };
         let ratio = theirs.map(|it| self.value / it).filter(|it| it.is_finite());
         let verdict = |is_met| if is_met { "met" } else { "MISSED" };
         let goal = match (self.goal, ratio) {

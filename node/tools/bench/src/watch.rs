@@ -70,8 +70,10 @@ pub(crate) fn run(
     show: bool,
     ready: Ready<'_>,
 ) -> Result<Outcome> {
-    let (streams, watchers) = (flags.streams, flags.watchers_per_stream);
-    let (puts, rate) = (flags.put_total, flags.put_rate);
+    let streams = flags.streams;
+    let watchers = flags.watchers_per_stream;
+    let puts = flags.put_total;
+    let rate = flags.put_rate;
     let create = WatchCreateRequest {
         key: cases::value(flags.key_size),
         prev_kv: flags.prevkv,

@@ -98,7 +98,8 @@ async fn discover(session: Session, sampled: Arc<Mutex<Sampled>>) {
 async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
     let mut tick = tokio::time::interval_at(Instant::now() + INTERVAL / 5, INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut before, mut totals) = (BTreeMap::<String, Counters>::new(), Counters::default());
+    let mut before = BTreeMap::<String, Counters>::new();
+    let mut totals = Counters::default();
     let mut answering = Vec::new();
     for number in 0.. {
         tick.tick().await;
@@ -119,8 +120,7 @@ async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
         let point = Point {
             unix_seconds: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64(),
             totals,
-            database_bytes: (members.filter_map(|it| it["answer"]["database_bytes"].as_u64()))
-                .max(),
+            database_bytes: members.filter_map(|it| it["answer"]["database_bytes"].as_u64()).max(),
         };
         let mut sampled = sampled.lock();
         sampled.report = report;

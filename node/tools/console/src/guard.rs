@@ -38,10 +38,11 @@ pub(crate) fn check_token(headers: &HeaderMap, token: &str) -> Result<(), &'stat
     let given = given.and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
     let given = given.unwrap_or_default();
     let pairs = given.iter().zip(token.as_bytes());
-    match given.len() == token.len() && pairs.fold(0, |sum, (a, b)| sum | (a ^ b)) == 0 {
-        true => Ok(()),
-        false => Err(
+    if given.len() == token.len() && pairs.fold(0, |sum, (a, b)| sum | (a ^ b)) == 0 {
+        Ok(())
+    } else {
+        Err(
             "the token is missing or wrong; open the whole address that `quorate console` has printed",
-        ),
+        )
     }
 }

@@ -32,7 +32,8 @@ const CHANGES_REVISIONS_MAX: i64 = 1000;
 /// The keys and subfolders below a prefix, from the key `from` on.
 pub(crate) async fn list(session: &Session, prefix: &[u8], from: &[u8]) -> Result<Value> {
     let deadline = Instant::now() + LIST_TIME;
-    let (mut entries, mut next) = (Vec::new(), Some(from.max(prefix).to_vec()));
+    let mut entries = Vec::new();
+    let mut next = Some(from.max(prefix).to_vec());
     while entries.len() < ENTRIES_MAX
         && Instant::now() < deadline
         && let Some(from) = next.take()

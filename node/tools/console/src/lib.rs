@@ -73,7 +73,8 @@ pub fn main(arguments: &[String]) -> Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = listener
             .with_context(|| format!("cannot listen on 127.0.0.1:{port}; set another --port"))?;
-        let (address, token) = (listener.local_addr()?, guard::new_token());
+        let address = listener.local_addr()?;
+        let token = guard::new_token();
         // A browser sends the fragment to nobody; the page puts it into a header.
         writeln!(io::stdout(), "http://{address}/#{token}")?;
         let console = server::Console {

@@ -55,7 +55,8 @@ pub(crate) async fn serve(listener: TcpListener, console: Arc<Console>) -> Resul
         };
         let console = console.clone();
         let service = service_fn(move |request: Request<_>| {
-            let (console, request) = (console.clone(), request.map(drop));
+            let console = console.clone();
+            let request = request.map(drop);
             async move { Ok::<_, Infallible>(answer(&console, &request).await) }
         });
         tokio::spawn(async move {
@@ -68,7 +69,8 @@ pub(crate) async fn serve(listener: TcpListener, console: Arc<Console>) -> Resul
 }
 
 async fn answer(console: &Console, request: &Request<()>) -> Response<Full<Bytes>> {
-    let (headers, uri) = (request.headers(), request.uri());
+    let headers = request.headers();
+    let uri = request.uri();
     if let Err(text) = guard::check_origin(headers) {
         return error(StatusCode::FORBIDDEN, text);
     }
@@ -82,7 +84,8 @@ async fn answer(console: &Console, request: &Request<()>) -> Response<Full<Bytes
     if let Err(text) = guard::check_token(headers, &console.token) {
         return error(StatusCode::UNAUTHORIZED, text);
     }
-    let (session, key) = (&console.session, |name| parameter(uri, name));
+    let session = &console.session;
+    let key = |name| parameter(uri, name);
     let number = |name| String::from_utf8(key(name)).ok()?.parse().ok();
     let result = match uri.path() {
         "/api/cluster" => Ok(console.cluster.lock().to_json()),
@@ -126,7 +129,7 @@ fn response(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Ful
         ("referrer-policy", "no-referrer"),
         ("cache-control", "no-store"),
     ] {
-        (response.headers_mut()).insert(name, HeaderValue::from_static(value));
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
 }

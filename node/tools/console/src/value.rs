@@ -54,8 +54,11 @@ fn kubernetes(value: &[u8], parsed: Option<&Value>) -> Value {
 
 /// Indents valid JSON. Printing it again would round numbers, sort fields and drop duplicates.
 fn indented(json: &[u8]) -> Vec<u8> {
-    let (mut text, mut depth) = (Vec::new(), 0_usize);
-    let (mut in_string, mut is_escaped, mut previous) = (false, false, 0);
+    let mut text = Vec::new();
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut previous = 0;
     for &byte in json {
         if in_string {
             in_string = is_escaped || byte != b'"';
@@ -63,7 +66,8 @@ fn indented(json: &[u8]) -> Vec<u8> {
         } else if byte.is_ascii_whitespace() {
             continue;
         } else {
-            let (has_opened, closes) = (b"{[".contains(&previous), b"}]".contains(&byte));
+            let has_opened = b"{[".contains(&previous);
+            let closes = b"}]".contains(&byte);
             depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
             if has_opened != closes || previous == b',' {
                 text.push(b'\n');

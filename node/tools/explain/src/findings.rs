@@ -117,7 +117,7 @@ fn of_cluster(cluster: &Cluster, findings: &mut Vec<Finding>) {
         of_member(cluster, member, findings);
     }
     agreement(cluster, findings);
-    let largest = (cluster.answers()).find_map(|(_, answer)| answer.largest_prefixes.as_ref());
+    let largest = cluster.answers().find_map(|(_, answer)| answer.largest_prefixes.as_ref());
     let largest = largest.map_or(String::new(), |phrase| format!("; {phrase}"));
     for alarm in &cluster.alarms {
         let name = cluster.name(alarm.member);
@@ -145,8 +145,9 @@ fn of_cluster(cluster: &Cluster, findings: &mut Vec<Finding>) {
 }
 
 fn quorum_of(cluster: &Cluster, findings: &mut Vec<Finding>) {
-    let (voters, healthy, need) =
-        (cluster.quorum.voters, cluster.quorum.healthy.len(), cluster.quorum.need());
+    let voters = cluster.quorum.voters;
+    let healthy = cluster.quorum.healthy.len();
+    let need = cluster.quorum.need();
     let faulty = cluster.faulty_voters;
     if healthy < need && healthy + faulty >= need {
         findings.push(finding(

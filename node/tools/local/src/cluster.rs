@@ -359,7 +359,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_member_that_exited_is_reported_with_the_end_of_its_log() {
-        let (_turn, dir) = (turn(), tempfile::tempdir().unwrap());
+        let _turn = turn();
+        let dir = tempfile::tempdir().unwrap();
         let mut cluster = cluster(dir.path(), "exit 3");
         cluster.start().unwrap();
         let report = eventually(|| cluster.members[1].ended().unwrap());
@@ -377,7 +378,8 @@ pub(crate) mod tests {
 
     #[test]
     fn readiness_is_reset_by_a_restart() {
-        let (_turn, dir) = (turn(), tempfile::tempdir().unwrap());
+        let _turn = turn();
+        let dir = tempfile::tempdir().unwrap();
         let mut cluster = cluster(
             dir.path(),
             "echo '{\"msg\":\"ready to serve client requests\"}'; exec sleep 600",
@@ -393,7 +395,8 @@ pub(crate) mod tests {
 
     #[test]
     fn no_process_survives_stop_or_the_end_of_its_parent() {
-        let (_turn, dir) = (turn(), tempfile::tempdir().unwrap());
+        let _turn = turn();
+        let dir = tempfile::tempdir().unwrap();
         let mut stopped = cluster(dir.path(), "exec sleep 600");
         stopped.start().unwrap();
         let pid = stopped.members[0].pid().unwrap();

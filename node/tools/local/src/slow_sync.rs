@@ -57,7 +57,8 @@ fn install_filter() -> io::Result<OwnedFd> {
         libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
     // Without SPEC_ALLOW, some kernels turn on mitigations that slow the programs down.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-    let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+    let on: libc::c_ulong = 1;
+    let unused: libc::c_ulong = 0;
     // SAFETY: prctl with integers only.
     if unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused) } != 0 {
         return Err(io::Error::last_os_error());

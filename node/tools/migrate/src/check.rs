@@ -68,7 +68,8 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
     let is_join = flags.new_member.is_given();
     let wanted = flags.method.or(is_join.then_some(Method::Join));
-    let (as_json, summary_file) = (flags.json, flags.summary_file.clone());
+    let as_json = flags.json;
+    let summary_file = flags.summary_file.clone();
     let target = target(flags, review)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -83,10 +84,8 @@ pub(crate) fn run(flags: Flags, review: Review) -> Result<ExitCode> {
         std::fs::write(&file, summary::render(&report, &observed))
             .with_context(|| format!("--summary-file: cannot write {}", file.display()))?;
     }
-    let output = match as_json {
-        true => json::render(&report, &observed),
-        false => text::render(&report, &observed),
-    };
+    let output =
+        if as_json { json::render(&report, &observed) } else { text::render(&report, &observed) };
     match std::io::stdout().write_all(output.as_bytes()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
         written => written.context("cannot print the report")?,

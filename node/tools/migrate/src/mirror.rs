@@ -89,7 +89,8 @@ struct Mirror<'a> {
 #[expect(clippy::print_stdout, reason = "the output of the command")]
 pub(crate) fn run(flags: &Flags) -> Result<()> {
     flags.source.target()?;
-    let (urls, token) = (&flags.initial_advertise_peer_urls, &flags.initial_cluster_token);
+    let urls = &flags.initial_advertise_peer_urls;
+    let token = &flags.initial_cluster_token;
     let directory = NewDirectory::new(&flags.data_dir, &flags.name, urls, token)?;
     let shown = flags.data_dir.display();
     ensure!(
@@ -189,7 +190,8 @@ impl Mirror<'_> {
         note(format_args!(
             "the hashes are equal at revision {revision}; to switch, run `kill -USR1 {process}`"
         ));
-        let (mut polled, mut reported) = (Instant::now(), Instant::now());
+        let mut polled = Instant::now();
+        let mut reported = Instant::now();
         let has_followed = !is_requested();
         while !is_requested() {
             copy.apply_next(&mut watch, TURN)?;
@@ -252,8 +254,9 @@ fn switch_at_once(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result
 fn switch(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Interruption> {
     /// Without it, the gap between two writes of a busy client would look like their end.
     const QUIET: Duration = Duration::from_millis(200);
-    let (mut revision, mut since, mut reported) =
-        (member.revision()?, Instant::now(), Instant::now());
+    let mut revision = member.revision()?;
+    let mut since = Instant::now();
+    let mut reported = Instant::now();
     loop {
         copy.catch_up(member, watch, revision)?;
         copy.follow_leases(member)?;

@@ -176,7 +176,8 @@ fn nonzero_chunks(
 ) -> io::Result<u64> {
     let len = file.len()?;
     let mut buffer = vec![0; CHUNK_BYTES];
-    let (mut offset, mut bytes) = (0, 0);
+    let mut offset = 0;
+    let mut bytes = 0;
     while offset < len {
         let wanted =
             usize::try_from(len - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));

@@ -471,7 +471,8 @@ mod tests {
     fn disk_of(disk: &Arc<dyn Disk>, name: &str, entries: u64, committed: u64) -> Paths {
         let paths = Paths { data_dir: format!("/{name}").into(), wal_dir: None };
         disk.create_dir_all(&paths.snap()).expect("a folder");
-        let (local, cluster) = (id(name), seed().cluster_id());
+        let local = id(name);
+        let cluster = seed().cluster_id();
         let metadata = Metadata { node_id: local.0, cluster_id: cluster };
         let mut wal = Wal::create(disk.clone(), &paths.wal(), metadata).expect("a log");
         let mut log = bootstrap_entries(&seed());
@@ -612,7 +613,8 @@ mod tests {
     #[test]
     fn a_recovery_with_avoidable_loss_is_refused() {
         let disk = memory();
-        let (short, long) = (disk_of(&disk, "a", 6, 6), disk_of(&disk, "b", 9, 6));
+        let short = disk_of(&disk, "a", 6, 6);
+        let long = disk_of(&disk, "b", 9, 6);
         let mut options = options_for(&[&short, &long], id("a"));
         let text = error_text(&disk, &options, SPACE);
         assert!(text.contains("the disks of 2 of 3 voters exist"), "{text}");

@@ -162,7 +162,8 @@ pub(crate) fn read(
         .max_by_key(|record| record.index)
         .unwrap_or_default();
     let log = wal::read(&*disk, &wal_dir, &snapshot)?;
-    let (member, cluster) = (MemberId(log.metadata.node_id), log.metadata.cluster_id);
+    let member = MemberId(log.metadata.node_id);
+    let cluster = log.metadata.cluster_id;
     let held = |error| match error {
         backend::Error::Locked { .. } => {
             Error::Held { data_dir: paths.data_dir.clone(), member, cluster }
@@ -270,7 +271,8 @@ fn revision(view: &View) -> Result<i64, backend::Error> {
         Ok(found)
     };
     // `low` is zero or the revision of a key; there is no key at `high` or above.
-    let (mut low, mut high) = (first_from(0)?.unwrap_or(0), i64::MAX as u64);
+    let mut low = first_from(0)?.unwrap_or(0);
+    let mut high = i64::MAX as u64;
     while high - low > 1 {
         let middle = low + (high - low) / 2;
         match first_from(middle)? {

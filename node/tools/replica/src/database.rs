@@ -58,7 +58,8 @@ impl Database {
             let version = version.as_deref().unwrap_or_default();
             format!("the snapshot has the storage version {version}; use a version of Quorate that supports it")
         })?;
-        let (mvcc, keys, _) = (arrived.index(backend, &read_bytes))
+        let (mvcc, keys, _) = arrived
+            .index(backend, &read_bytes)
             .and_then(|indexed| Mvcc::open_indexed(indexed, &mut writer))
             .context("the snapshot has an invalid record")?;
         Ok(Self { writer, mvcc, keys, storage_version: version, file: file.to_owned(), committer })

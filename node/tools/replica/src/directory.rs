@@ -109,7 +109,8 @@ fn replace_members(writer: &mut Writer, member: &Member) -> Result<SnapshotRecor
         applied.index,
         applied.term
     );
-    let (index, term) = (applied.index + 1, applied.term + 1);
+    let index = applied.index + 1;
+    let term = applied.term + 1;
     writer.end_entry(index, term);
     Ok(SnapshotRecord { index, term, conf_state: Some(conf_state) })
 }

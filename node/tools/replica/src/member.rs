@@ -174,7 +174,8 @@ impl Member {
         let mut stream = within(self.target.command_timeout, call)?;
         stream.send_last(&SnapshotRequest::default())?;
         let mut output = SnapshotFile::create(file)?;
-        let (mut done, mut time) = (0, None);
+        let mut done = 0;
+        let mut time = None;
         while let Some(message) =
             self.while_alive(STREAM_TIMEOUT, stream.next::<SnapshotResponse>())?
         {

@@ -98,7 +98,7 @@ mod tests {
         let dir = tempfile::tempdir()?;
         let path = dir.path().join("db");
         let mut file = SnapshotFile::create(&path)?;
-        (snapshot.chunks(piece)).try_for_each(|piece| file.write_all(piece))?;
+        snapshot.chunks(piece).try_for_each(|piece| file.write_all(piece))?;
         Ok((file.finish()?.checksum, std::fs::read(path)?))
     }
 

@@ -32,7 +32,8 @@ impl State {
     pub fn read(
         mut page: impl FnMut(Bytes, i64) -> Result<Option<Vec<KeyValue>>>,
     ) -> Result<Option<Self>> {
-        let (mut state, mut from) = (Self::default(), Bytes::from_static(b"\0"));
+        let mut state = Self::default();
+        let mut from = Bytes::from_static(b"\0");
         let mut limit = PAGE_KEYS_FIRST;
         while let Some(kvs) = page(from.clone(), limit as i64)? {
             let Some(last) = kvs.last() else {
@@ -116,11 +117,12 @@ mod tests {
     #[test]
     fn events_lead_to_the_sum_of_a_read() {
         let mut kvs: Vec<_> = (100..200).map(|n| kv(&n.to_string(), "a")).collect();
-        let (mut followed, event) = (state(&kvs), |kind: EventType, kv: KeyValue| Event {
+        let mut followed = state(&kvs);
+        let event = |kind: EventType, kv: KeyValue| Event {
             r#type: kind.into(),
             kv: Some(kv),
             prev_kv: None,
-        });
+        };
         kvs[70].value = "b".into();
         let events =
             [event(EventType::Put, kvs[70].clone()), event(EventType::Delete, kvs.remove(3))];

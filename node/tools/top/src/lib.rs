@@ -98,7 +98,10 @@ async fn run(flags: &Flags, session: Session) -> Result<()> {
         // With another client that asks, a further scan may always be running.
         let waited = std::time::Instant::now();
         while let Some(percent) = observed.report.scan_percent
-            && (observed.report.space.as_ref())
+            && observed
+                .report
+                .space
+                .as_ref()
                 .is_none_or(|space| space.age_seconds > waited.elapsed().as_secs())
         {
             progress(percent);

@@ -24,7 +24,8 @@ struct Screen;
 impl Screen {
     fn enter() -> io::Result<Self> {
         terminal::enable_raw_mode()?;
-        let (screen, alternate) = (Self, terminal::EnterAlternateScreen);
+        let screen = Self;
+        let alternate = terminal::EnterAlternateScreen;
         execute!(io::stdout(), alternate, terminal::DisableLineWrap, Hide)?;
         Ok(screen)
     }
@@ -43,7 +44,8 @@ impl Drop for Screen {
 pub(crate) fn has_terminal() -> bool {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<_> = stat.rsplit(") ").take(1).flat_map(|it| it.split(' ')).collect();
-    let (own_group, foreground_group) = (fields.get(2), fields.get(5));
+    let own_group = fields.get(2);
+    let foreground_group = fields.get(5);
     io::stdout().is_terminal() && own_group == foreground_group
 }
 
@@ -64,7 +66,8 @@ pub(crate) async fn show(session: &Session, flags: &Flags, first: Observed) -> R
         tokio::time::sleep(REFRESH).await;
         observe(session, flags.window).await
     });
-    let (mut updates, mut latest) = (std::pin::pin!(updates), Ok(first));
+    let mut updates = std::pin::pin!(updates);
+    let mut latest = Ok(first);
     loop {
         let size = terminal::size().ok().filter(|size| size.0 > 0 && size.1 > 0);
         let (width, height) = size.unwrap_or((80, 24));

@@ -45,7 +45,8 @@ impl Observed {
 /// No member answers, or the user lacks the role `root`.
 pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed> {
     session.discover().await?;
-    let (mut observed, mut seen) = (Observed::default(), BTreeSet::new());
+    let mut observed = Observed::default();
+    let mut seen = BTreeSet::new();
     let mut can_scan = false;
     for result in loads(session, window_seconds).await? {
         match result {
@@ -119,7 +120,8 @@ async fn loads(session: &Session, window_seconds: u32) -> Result<Vec<(String, Lo
 async fn load_of(session: &Session, endpoint: &str, window_seconds: u32) -> Load {
     let request = Request { window_seconds, ..Request::default() };
     let report = session.call(endpoint, usage::METHOD, &request).await?;
-    let (path, request) = ("/etcdserverpb.Maintenance/Status", pb::StatusRequest {});
+    let path = "/etcdserverpb.Maintenance/Status";
+    let request = pb::StatusRequest {};
     let status: pb::StatusResponse = session.call(endpoint, path, &request).await?;
     Ok((status.header.unwrap_or_default().member_id, report))
 }

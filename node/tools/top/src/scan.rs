@@ -32,7 +32,9 @@ pub async fn ranges(session: &Session, progress: &mut (dyn FnMut(u32) + Send)) -
         ..Default::default()
     };
     let (endpoint, mut page): (_, pb::RangeResponse) = session.call_any(RANGE, &request).await?;
-    let (mut scan, mut seen, all) = (Scan::default(), 0, page.count.max(1) as usize);
+    let mut scan = Scan::default();
+    let mut seen = 0;
+    let all = page.count.max(1) as usize;
     // The pages are not read at one revision: a compaction would end the scan of a large store.
     let revision = page.header.as_ref().map_or(0, |header| header.revision);
     while let Some(last) = page.kvs.last() {
@@ -77,8 +79,11 @@ pub(crate) fn file(path: &Path, progress: &mut dyn FnMut(u32)) -> Result<Space> 
         Backend::open(Arc::new(RealDisk), path, backend::Options::default())
             .with_context(failed)?;
     let (mvcc, _, _) = Mvcc::open(backend, &mut writer).with_context(failed)?;
-    let (at, mut after, mut scan) = (mvcc.revision(), Revision::default(), Scan::default());
-    let (keys, mut seen) = (mvcc.keys().max(1), 0);
+    let at = mvcc.revision();
+    let mut after = Revision::default();
+    let mut scan = Scan::default();
+    let keys = mvcc.keys().max(1);
+    let mut seen = 0;
     loop {
         let records = mvcc.record_sizes(after, at).with_context(failed)?;
         if records.is_empty() {

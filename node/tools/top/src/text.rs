@@ -9,7 +9,8 @@ use crate::members::Observed;
 
 /// `is_live` omits tables, so that the rest fits on a screen.
 pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String {
-    let (mut text, report) = (String::new(), &observed.report);
+    let mut text = String::new();
+    let report = &observed.report;
     if let Some(percent) = report.scan_percent {
         let _ = writeln!(text, "scanning the database: {percent} %");
     }
@@ -20,7 +21,8 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
         }
     }
     if let Some(load) = &report.load {
-        let (seconds, members) = (load.seconds, observed.members.len());
+        let seconds = load.seconds;
+        let members = observed.members.len();
         let plural = if members == 1 { "" } else { "s" };
         let _ = writeln!(text, "load of the last {seconds:.0} s, on {members} member{plural}");
         let tables = [
@@ -49,13 +51,9 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
 }
 
 fn of_space(space: &Space, rows: usize, text: &mut String) {
-    let history = |amount| match space.has_history {
-        true => bytes(amount),
-        false => "unknown".to_owned(),
-    };
-    let sum = |of: fn(&usage::Prefix) -> u64| {
-        (space.prefixes.iter().map(of)).fold(0, u64::saturating_add)
-    };
+    let history = |amount| if space.has_history { bytes(amount) } else { "unknown".to_owned() };
+    let sum =
+        |of: fn(&usage::Prefix) -> u64| space.prefixes.iter().map(of).fold(0, u64::saturating_add);
     let _ = writeln!(
         text,
         "space at revision {}, {} s ago: {} keys, {} live, history {}",
@@ -66,7 +64,8 @@ fn of_space(space: &Space, rows: usize, text: &mut String) {
         history(sum(|row| row.history_bytes)),
     );
     let prefixes = space.prefixes.iter().take(rows).map(|row| {
-        let (live, old) = (bytes(row.live_bytes), history(row.history_bytes));
+        let live = bytes(row.live_bytes);
+        let old = history(row.history_bytes);
         [row.keys.to_string(), live, old, row.prefix.clone()]
     });
     table(["KEYS", "LIVE", "HISTORY", "PREFIX"], prefixes, text);

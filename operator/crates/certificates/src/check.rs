@@ -21,7 +21,8 @@ const ISSUERS_MAX: usize = 16;
 /// What is wrong.
 pub fn check(pair: &KeyPair, authorities: &str, names: &[String], now_s: u64) -> Result<(), Error> {
     let chain = &pair.certificate;
-    let (found, most) = (certificates(chain)?.len(), CHAIN_MAX);
+    let found = certificates(chain)?.len();
+    let most = CHAIN_MAX;
     if found > most {
         return Err(Error::TooMany { found, most });
     }

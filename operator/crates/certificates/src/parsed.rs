@@ -90,7 +90,8 @@ impl Parsed {
 
     /// Whether two thirds of its lifetime are over.
     pub(crate) fn is_due(&self, now_s: u64) -> bool {
-        let (from, until) = (self.since_s(), self.until_s());
+        let from = self.since_s();
+        let until = self.until_s();
         now_s >= from + until.saturating_sub(from) / 3 * 2
     }
 
@@ -176,7 +177,8 @@ pub(crate) fn missing_names(certificate: &str, needed: &[String]) -> Result<Vec<
 
 /// Whether two certificates are the same, byte by byte.
 pub(crate) fn same(one: &str, other: &str) -> bool {
-    let (one, other) = (certificates(one), certificates(other));
+    let one = certificates(one);
+    let other = certificates(other);
     one.is_ok() && one == other
 }
 

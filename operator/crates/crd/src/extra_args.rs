@@ -127,7 +127,8 @@ impl JsonSchema for ExtraArg {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let named = |names: &[&str]| format!("self.matches('^--({})(=|$)')", names.join("|"));
-        let (reserved, typed) = (named(RESERVED), named(TYPED));
+        let reserved = named(RESERVED);
+        let typed = named(TYPED);
         let allowed: Vec<String> = ALLOWED
             .iter()
             .map(|(values, names)| format!("({})=({values})", names.join("|")))

@@ -141,9 +141,10 @@ impl<'a> Restorable<'a> {
                 false => Reach::No,
             },
             RestorePoint::Time(time) if time > archive.time.0 && !self.is_live => {
-                match time.duration_since(archive.time.0) > STATUS_LAG {
-                    true => Reach::No,
-                    false => Reach::Unknown,
+                if time.duration_since(archive.time.0) > STATUS_LAG {
+                    Reach::No
+                } else {
+                    Reach::Unknown
                 }
             }
             RestorePoint::Latest => Reach::Unknown,
@@ -164,16 +165,18 @@ impl<'a> Restorable<'a> {
         }
         let ranges = directories.iter().take(DESCRIBED_MAX);
         let ranges: Vec<String> = ranges.map(|(newest, oldest)| oldest.range(newest)).collect();
-        match ranges.is_empty() {
-            true => "there is no completed backup".to_owned(),
-            false => format!("these can be restored: {}", ranges.join("; ")),
+        if ranges.is_empty() {
+            "there is no completed backup".to_owned()
+        } else {
+            format!("these can be restored: {}", ranges.join("; "))
         }
     }
 
     fn range(&self, newest: &Self) -> String {
         let point = |time: Timestamp, revision: i64| format!("{time:.0} (revision {revision})");
         let [first, last] = [self, newest].map(|one| {
-            let (snapshot, name) = (one.snapshot, one.backup.name_any());
+            let snapshot = one.snapshot;
+            let name = one.backup.name_any();
             format!("{name} at {}", point(snapshot.time.0, snapshot.revision))
         });
         match self.archive {

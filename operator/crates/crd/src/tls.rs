@@ -54,7 +54,8 @@ impl JsonSchema for LifetimeText {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let is_days = "self.matches('^[1-9][0-9]{0,8}d$')";
         let is_duration = "self.matches('^([0-9]{1,9}(ms|s|m|h))+$')";
-        let (days, hours) = (LIFETIME_MAX_DAYS, LIFETIME_MAX_DAYS * 24);
+        let days = LIFETIME_MAX_DAYS;
+        let hours = LIFETIME_MAX_DAYS * 24;
         let rules = [
             (
                 format!("{is_days} || {is_duration}"),

@@ -98,11 +98,13 @@ pub fn source(
     {
         return None;
     }
-    let (cluster_id, template) = (status.cluster_id.clone()?, &status.target.as_ref()?.template);
+    let cluster_id = status.cluster_id.clone()?;
+    let template = &status.target.as_ref()?.template;
     let recoveries = status.recovery.as_ref().map_or(0, |recovery| recovery.count);
     // No schedule has this name.
     let schedule = schedule.unwrap_or("_manual");
-    let (namespace, name) = (cluster.namespace()?, cluster.name_any());
+    let namespace = cluster.namespace()?;
+    let name = cluster.name_any();
     Some(BackupSource {
         directory: store.key(&format!("{namespace}/{name}/{cluster_id}-{recoveries}/{schedule}")),
         cluster_id,
@@ -120,7 +122,8 @@ pub fn save_pod(
     tls: bool,
     settings: &Settings,
 ) -> Pod {
-    let (spec, mut command) = (&backup.spec, Command::default());
+    let spec = &backup.spec;
+    let mut command = Command::default();
     command.flag("name", snapshot_name(backup));
     command.flag("scratch-dir", SCRATCH_PATH);
     let scratch = Volume {
@@ -143,7 +146,8 @@ pub fn delete_pod(
     abandoned: bool,
     settings: &Settings,
 ) -> Pod {
-    let (spec, mut command) = (&backup.spec, Command::default());
+    let spec = &backup.spec;
+    let mut command = Command::default();
     command.switch("abandoned", abandoned);
     command.flag("name", snapshot_name(backup));
     let store = Store { encryption_secret_name: None, ..spec.store.clone() };
@@ -159,7 +163,8 @@ pub fn archive_pod(
     tls: bool,
     settings: &Settings,
 ) -> Pod {
-    let (spec, mut command) = (&schedule.spec, Command::default());
+    let spec = &schedule.spec;
+    let mut command = Command::default();
     command.flag("interval-ms", i64::from(spec.archive.interval_seconds) * 1000);
     command.use_store(&spec.store, false);
     command.use_cluster(cluster, source, tls);
@@ -260,7 +265,8 @@ fn endpoints(cluster: &QuorateCluster, tls: bool, settings: &Settings) -> String
     let mut members: Vec<_> = members.filter(|member| member.role != Role::Learner).collect();
     let leader = cluster.status.as_ref().and_then(|status| status.leader.as_ref());
     members.sort_by_key(|member| (member.health != Health::Healthy, Some(&member.name) == leader));
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let namespace = cluster.namespace().unwrap_or_default();
+    let name = cluster.name_any();
     let domain = cluster.spec.membership.domain.as_deref();
     let hosts = members
         .iter()

@@ -34,7 +34,8 @@ pub fn check_pod_name(cluster: &str) -> String {
 /// Runs `quorate migrate check` with what decides whether a member reaches its peers: its labels, its
 /// DNS name, its nodes, its sidecars and its certificate. The kubelet repeats a check that fails.
 pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
-    let (tls, cluster_name) = (&cluster.spec.tls, cluster.name_any());
+    let tls = &cluster.spec.tls;
+    let cluster_name = cluster.name_any();
     let name = check_pod_name(&cluster_name);
     let transport = if tls.enabled { Transport::Tls } else { Transport::Plain };
     let mut template = template(cluster, transport);
@@ -47,10 +48,11 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let generation = cluster.metadata.generation.unwrap_or_default();
     pod.annotations_mut().insert(GENERATION_ANNOTATION.to_owned(), generation.to_string());
 
-    let (namespace, domain) = (cluster.namespace(), cluster.spec.membership.domain.as_deref());
+    let namespace = cluster.namespace();
+    let domain = cluster.spec.membership.domain.as_deref();
     let first = crate::member_name(&cluster_name, 0);
     let host =
-        (settings.member_host).host(&namespace.unwrap_or_default(), &cluster_name, &first, domain);
+        settings.member_host.host(&namespace.unwrap_or_default(), &cluster_name, &first, domain);
     let endpoints = cluster.migration_source().map(|it| it.endpoints.join(","));
     let mut arguments = vec![
         "migrate".to_owned(),
@@ -66,8 +68,8 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let spec = pod.spec.get_or_insert_default();
     spec.restart_policy = Some("OnFailure".to_owned());
     let own = spec.containers.remove(0);
-    let (mut env, mut mounts) =
-        (own.env.unwrap_or_default(), own.volume_mounts.unwrap_or_default());
+    let mut env = own.env.unwrap_or_default();
+    let mut mounts = own.volume_mounts.unwrap_or_default();
     if tls.enabled {
         let secret = secret_volume("quorate-operator", &operator_secret_name(&cluster_name));
         mounts.push(read_only(&secret.name, OPERATOR_TLS_PATH));
@@ -158,7 +160,8 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
 }
 
 fn has_voters(service: &Service, cluster: &QuorateCluster) -> bool {
-    let (selector, voters) = (selector(service), voters(&cluster.name_any()));
+    let selector = selector(service);
+    let voters = voters(&cluster.name_any());
     voters.iter().all(|(key, it)| selector.get(key) == Some(it))
 }
 
@@ -209,7 +212,8 @@ fn patch(service: &Service, mut spec: Value, annotation: Value) -> Value {
 fn former_spec(service: &Service) -> Option<Value> {
     let text = service.annotations().get(FORMER_SPEC_ANNOTATION)?;
     let former: Value = serde_json::from_str(text).ok()?;
-    let (selector, ports) = (former["selector"].as_object()?, former["ports"].as_array()?);
+    let selector = former["selector"].as_object()?;
+    let ports = former["ports"].as_array()?;
     Some(json!({"selector": selector, "ports": ports}))
 }
 

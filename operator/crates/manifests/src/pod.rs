@@ -113,7 +113,8 @@ pub fn pod(
     begin: &Begin,
     voter: bool,
 ) -> Pod {
-    let (cluster_name, name) = (cluster.name_any(), member.name_any());
+    let cluster_name = cluster.name_any();
+    let name = member.name_any();
     let template = &member.spec.template;
     let overrides = &template.pod_template;
     let mut labels = overrides.labels.clone();
@@ -444,7 +445,8 @@ fn client_urls(member: &QuorateMember, host: &Host, tls: bool) -> String {
 }
 
 fn auth_token(jwt: &crd::Jwt) -> String {
-    let (key, method) = (&jwt.secret_key, jwt.sign_method.as_deref().unwrap_or("RS256"));
+    let key = &jwt.secret_key;
+    let method = jwt.sign_method.as_deref().unwrap_or("RS256");
     let ttl = jwt.ttl.iter().map(|ttl| format!(",ttl={}", ttl.0));
     let ttl: String = ttl.collect();
     format!("--auth-token=jwt,priv-key={JWT_PATH}/{key},sign-method={method}{ttl}")

@@ -79,9 +79,10 @@ pub fn certificate(
         seconds => format!("{seconds}s"),
     };
     let (addresses, names): (Vec<_>, Vec<_>) = names.iter().partition(is_address);
-    let usages: &[&str] = match names.is_empty() {
-        true => &["digital signature", "client auth"],
-        false => &["digital signature", "client auth", "server auth"],
+    let usages: &[&str] = if names.is_empty() {
+        &["digital signature", "client auth"]
+    } else {
+        &["digital signature", "client auth", "server auth"]
     };
     json!({
         "apiVersion": "cert-manager.io/v1",

@@ -22,7 +22,8 @@ const OPAQUE: &str = "tcp";
 /// The headless Service that gives each member its DNS name, ready or not: a starting member has to
 /// find the others before any of them is ready.
 pub fn peer_service(cluster: &QuorateCluster) -> Service {
-    let (name, spec) = (peer_service_name(&cluster.name_any()), &cluster.spec.peer_service);
+    let name = peer_service_name(&cluster.name_any());
+    let spec = &cluster.spec.peer_service;
     let mut service = service(cluster, &name, &spec.labels, &spec.annotations);
     service.spec = Some(ServiceSpec {
         cluster_ip: Some("None".to_owned()),
@@ -41,7 +42,8 @@ pub fn peer_service(cluster: &QuorateCluster) -> Service {
 /// The Service for clients. It selects ready voters; a member that is about to be removed loses the
 /// label first, so that no new connection goes to it.
 pub fn client_service(cluster: &QuorateCluster) -> Service {
-    let (name, spec) = (client_service_name(&cluster.name_any()), &cluster.spec.service);
+    let name = client_service_name(&cluster.name_any());
+    let spec = &cluster.spec.service;
     let mut service = service(cluster, &name, &spec.labels, &spec.annotations);
     let protocol = spec.app_protocol.as_deref().unwrap_or(OPAQUE);
     service.spec = Some(ServiceSpec {

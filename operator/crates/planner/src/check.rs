@@ -474,7 +474,8 @@ impl SafetyCheck<'_> {
                 )?;
                 let recorded = matches!(self.kind(), Some(OperationKind::RollMember { member } | OperationKind::GrowOffline { member }) if *member == object.name);
                 require(recorded, "the restart of a healthy voter is the recorded operation")?;
-                let (voters, healthy) = (self.voters().len(), self.healthy_voters());
+                let voters = self.voters().len();
+                let healthy = self.healthy_voters();
                 if voters <= 2 {
                     return require(
                         self.policy.accept_outage,

@@ -100,7 +100,8 @@ pub(crate) fn conditions(
     waiting: &[WaitingOn],
 ) -> Vec<Condition> {
     use ConditionKind as Kind;
-    let (observed, phase) = (facts.observed, summary.phase);
+    let observed = facts.observed;
+    let phase = summary.phase;
     let quorum = summary.quorum.as_ref();
     let blocks = waiting.iter().find(|reason| !reason.is_note());
     let stalled = waiting.iter().find(|reason| reason.is_stalled());
@@ -426,7 +427,8 @@ mod tests {
             let names_field = condition.message.contains("withoutTolerance");
             (condition.status, names_field)
         };
-        let (allow, refuse) = (true, false);
+        let allow = true;
+        let refuse = false;
         let yes = (Truth::True, false);
         assert_eq!(evictable(Budget::Present(2), refuse, 3, 3, 3), yes);
         assert_eq!(evictable(Budget::Present(0), allow, 1, 1, 1), yes);

@@ -131,7 +131,8 @@ fn cannot_start(object: &MemberObject, how: Broken, observed: &Observed) -> Stri
 
 /// Why a member has not started yet; `None` while there is nothing to add.
 fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
-    let (name, pod) = (&object.name, pod(object)?);
+    let name = &object.name;
+    let pod = pod(object)?;
     let for_ms = failing_ms(object, observed)?;
     let silent = matches!(object.probe, Probe::Silent { .. });
     match pod.phase {
@@ -145,7 +146,8 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
             Some(format!("{name} has not started for {}{why}", Span(for_ms)))
         }
         PodPhase::Running { .. } if silent && pod.problem.is_some() => {
-            let (since, problem) = (Span(for_ms), pod.problem.as_ref()?);
+            let since = Span(for_ms);
+            let problem = pod.problem.as_ref()?;
             Some(format!("{name} runs and has not answered for {since}: {problem}"))
         }
         PodPhase::Running { .. } if for_ms >= LONG_MS => {

@@ -205,7 +205,8 @@ impl<'a> Planner<'a> {
 
     /// A cluster that was created again starts empty, and its user may expect the old data.
     fn report_unused_volumes(&mut self) {
-        let (desired, recorded) = (&self.facts.observed.desired, &self.facts.observed.recorded);
+        let desired = &self.facts.observed.desired;
+        let recorded = &self.facts.observed.recorded;
         let bootstraps = self
             .facts
             .operation()

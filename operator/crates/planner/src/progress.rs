@@ -107,9 +107,8 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
         let mut names: Vec<String> = members.iter().map(|it| facts.member_name(it)).collect();
         names.sort_by(|a, b| (b.len(), b).cmp(&(a.len(), a)));
         let stops = |name: &str| migration.stateful_set.iter().any(|it| it.ordinal(name).is_some());
-        let steps = names.into_iter().map(|name| match stops(&name) {
-            true => format!("stop and remove {name}"),
-            false => format!("remove {name}"),
+        let steps = names.into_iter().map(|name| {
+            if stops(&name) { format!("stop and remove {name}") } else { format!("remove {name}") }
         });
         steps.collect::<Vec<_>>()
     };
@@ -121,7 +120,8 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
         return (Vec::new(), false);
     }
 
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     if needs_backup(facts, migration) {
         before.push("save and verify a backup".to_owned());
     }

@@ -99,7 +99,10 @@ impl Summary {
             cancelled: action
                 .filter(|action| is_cancellation(action))
                 .map(|action| action.message(facts.observed)),
-            migration: (facts.observed.migration.as_ref())
+            migration: facts
+                .observed
+                .migration
+                .as_ref()
                 .map(|migration| Progress::of(facts, migration)),
             conditions: Vec::new(),
         };

@@ -79,7 +79,8 @@ pub(crate) fn follow(
     timeout_s: u64,
     read: impl Fn() -> Result<ControlFlow<String, String>>,
 ) -> Result<()> {
-    let (since, mut last) = (Instant::now(), String::new());
+    let since = Instant::now();
+    let mut last = String::new();
     while since.elapsed().as_secs() < timeout_s {
         match read()? {
             ControlFlow::Break(result) => return print(&format!("{result}\n")),
@@ -139,7 +140,8 @@ impl Overview {
     }
 
     pub(crate) fn add_to(&self, mut cluster: Value) -> Value {
-        let (schedules, backups) = (self.schedules.iter(), self.backups.iter());
+        let schedules = self.schedules.iter();
+        let backups = self.backups.iter();
         cluster["backupSchedules"] =
             schedules.map(|one| json!({"name": one.metadata.name, "status": one.status})).collect();
         cluster["backups"] =

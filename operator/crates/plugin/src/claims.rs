@@ -53,7 +53,8 @@ enum Reason {
 
 /// `kubectl quorate claims [NAME]`
 pub(crate) fn command(flags: &Flags) -> Result<()> {
-    let (kubectl, all) = (Kubectl::with(flags.kubectl.given()), flags.all_namespaces);
+    let kubectl = Kubectl::with(flags.kubectl.given());
+    let all = flags.all_namespaces;
     let selector = match &flags.name {
         Some(name) => manifests::selector_text(name),
         None => CLUSTER_LABEL.to_owned(),
@@ -62,7 +63,8 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     // object that is left out would look unused.
     let claims: Vec<PersistentVolumeClaim> =
         kubectl.select("persistentvolumeclaims", &selector, all)?;
-    let (members, clusters) = (kubectl.list(MEMBERS, all)?, kubectl.list(CLUSTERS, all)?);
+    let members = kubectl.list(MEMBERS, all)?;
+    let clusters = kubectl.list(CLUSTERS, all)?;
     let unused = claims.iter().filter_map(|claim| unused(claim, &clusters, &members));
     let unused: Vec<Unused> = unused.collect();
     if flags.output.is_json() {
@@ -79,9 +81,11 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
 
 fn unused(claim: &PersistentVolumeClaim, clusters: &[Value], members: &[Value]) -> Option<Unused> {
     let meta = &claim.metadata;
-    let (namespace, name) = (meta.namespace.clone()?, meta.name.clone()?);
+    let namespace = meta.namespace.clone()?;
+    let name = meta.name.clone()?;
     let label = |key: &str| meta.labels.as_ref()?.get(key).cloned();
-    let (cluster, member) = (label(CLUSTER_LABEL)?, manifests::member_of_volume_claim(&name)?);
+    let cluster = label(CLUSTER_LABEL)?;
+    let member = manifests::member_of_volume_claim(&name)?;
     manifests::member_number(&cluster, member)?;
     let is = |object: &Value, name: &str| {
         object["metadata"]["namespace"] == namespace && object["metadata"]["name"] == name
@@ -142,7 +146,8 @@ mod tests {
             |name: &str| json!({"metadata": {"namespace": "n", "name": name, "uid": "new"}});
         let mut running = named("a");
         running["status"] = json!({"clusterID": "1"});
-        let (clusters, members) = ([running, named("adopts")], [named("a-3")]);
+        let clusters = [running, named("adopts")];
+        let members = [named("a-3")];
         for (member, uid, released, expected) in [
             ("a-0", "old", "", Some(Reason::ClusterDeleted)),
             ("a-1", "new", "true", Some(Reason::MemberRemoved)),

@@ -45,8 +45,10 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     let cluster = kubectl.cluster(&flags.name)?;
     let members = cluster.own(&kubectl.members(false)?);
     let first = query::healthiest_first(&cluster, &members).into_iter().next();
-    let pod = (flags.pod.clone().or(first))
-        .with_context(|| format!("{} has no members; see `kubectl quorate status`", flags.name))?;
+    let pod =
+        flags.pod.clone().or(first).with_context(|| {
+            format!("{} has no members; see `kubectl quorate status`", flags.name)
+        })?;
     let connect = query::connect_flags(&cluster, &members);
     let mut words = vec!["exec", "-i", &pod, "-c", manifests::CONTAINER, "--"];
     words.extend(["quorate", "console", "--until-end-of-input"]);

@@ -146,7 +146,8 @@ impl Kubectl {
         let list: List<Value> = self.get(&[&[kind, &selector], everywhere].concat())?;
         let parse = |object: &Value| {
             let meta = &object["metadata"];
-            let (name, namespace) = (&meta["name"], &meta["namespace"]);
+            let name = &meta["name"];
+            let namespace = &meta["namespace"];
             T::deserialize(object)
                 .inspect_err(|error| {
                     eprintln!(
@@ -163,7 +164,8 @@ impl Kubectl {
     /// # Errors
     /// The Pod does not run, or kubectl cannot forward to it.
     pub(crate) fn forward(&self, pod: &str, port: i32) -> Result<Forward> {
-        let (pod, port) = (format!("pod/{pod}"), format!(":{port}"));
+        let pod = format!("pod/{pod}");
+        let port = format!(":{port}");
         let command = self.command(&["port-forward", "--address=127.0.0.1", &pod, &port]);
         Forward::start(command, &pod)
     }
@@ -215,7 +217,8 @@ const CANNOT_RUN: &str = "cannot run kubectl, which must be on PATH";
 fn run_within(mut command: Command, timeout: Duration) -> Result<String> {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context(CANNOT_RUN)?;
-    let (stdout, stderr) = (read_all(child.stdout.take()), read_all(child.stderr.take()));
+    let stdout = read_all(child.stdout.take());
+    let stderr = read_all(child.stderr.take());
     let started = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait()? {

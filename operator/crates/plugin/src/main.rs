@@ -61,10 +61,7 @@ fn main() -> ExitCode {
             if let Some(usage) = error.downcast_ref::<clap::Error>() {
                 // The output may be closed.
                 let _ = usage.print();
-                return match usage.use_stderr() {
-                    true => ExitCode::FAILURE,
-                    false => ExitCode::SUCCESS,
-                };
+                return if usage.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
             }
             eprintln!("error: {error:#}");
             ExitCode::FAILURE

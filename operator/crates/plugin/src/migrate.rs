@@ -53,7 +53,8 @@ enum Step {
 
 /// `kubectl quorate migrate NAME [STEP]`
 pub(crate) fn command(flags: &Flags) -> Result<()> {
-    let (kubectl, name) = (Kubectl::with(flags.kubectl.given()), &flags.name);
+    let kubectl = Kubectl::with(flags.kubectl.given());
+    let name = &flags.name;
     let mut cluster = kubectl.cluster(name)?;
     ensure!(
         cluster.spec.migration.is_some(),
@@ -67,7 +68,8 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         }
         cluster = kubectl.cluster(name)?;
     }
-    let (mut last, mut waited) = (String::new(), Duration::ZERO);
+    let mut last = String::new();
+    let mut waited = Duration::ZERO;
     while flags.wait && !is_at_rest(&cluster) {
         let line = progress(&cluster);
         if line != last && !flags.output.is_json() {
@@ -81,11 +83,10 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         cluster = kubectl.cluster(name)?;
     }
     let status = cluster.status.clone().unwrap_or_default();
-    match flags.output.is_json() {
-        true => {
-            print(&format!("{:#}\n", json!({"version": VERSION, "migration": status.migration})))
-        }
-        false => print(&render(&cluster, &status)),
+    if flags.output.is_json() {
+        print(&format!("{:#}\n", json!({"version": VERSION, "migration": status.migration})))
+    } else {
+        print(&render(&cluster, &status))
     }
 }
 

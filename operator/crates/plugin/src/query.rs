@@ -23,7 +23,8 @@ const ROUNDS_MAX: u32 = 10;
 
 /// `kubectl quorate explain NAME`
 pub(crate) fn explain(flags: &Explain) -> Result<()> {
-    let (timeout, json) = (flags.timeout, flags.output.is_json());
+    let timeout = flags.timeout;
+    let json = flags.output.is_json();
     let endpoints = flags.endpoints.list();
     let kubectl = Kubectl::with(flags.kubectl.given());
     let cluster = kubectl.cluster(&flags.name)?;

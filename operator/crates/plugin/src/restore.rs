@@ -66,7 +66,8 @@ pub(crate) struct Flags {
 
 /// `kubectl quorate restore NAME`
 pub(crate) fn command(flags: &Flags) -> Result<()> {
-    let (kubectl, name) = (Kubectl::with(flags.kubectl.given()), &flags.name);
+    let kubectl = Kubectl::with(flags.kubectl.given());
+    let name = &flags.name;
     let backup = find_backup(&kubectl, flags)?;
     let source = &backup.spec.cluster_name;
     let mut spec = spec::of(&kubectl, flags.filename.as_deref(), source, name)?;
@@ -125,7 +126,9 @@ fn describe(restored: &Restored) -> String {
 
 /// Waits for the status of a running archive if only that can show whether a revision exists.
 fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
-    let point = (flags.revision.map(RestorePoint::Revision))
+    let point = flags
+        .revision
+        .map(RestorePoint::Revision)
         .or(flags.time.map(RestorePoint::Time))
         .or(flags.latest.then_some(RestorePoint::Latest));
     let request = Request { backup: flags.backup.as_deref(), point, time: Timestamp::now() };
@@ -135,7 +138,8 @@ fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
     };
     let since = Instant::now();
     loop {
-        let (backups, schedules) = (kubectl.list(BACKUPS, false)?, kubectl.list(SCHEDULES, false)?);
+        let backups = kubectl.list(BACKUPS, false)?;
+        let schedules = kubectl.list(SCHEDULES, false)?;
         let all = Restorable::all(&cluster, &backups, &schedules, Timestamp::now());
         match select(&request, &all)? {
             (_, Reach::Pending) if since.elapsed() < ARCHIVE_DELAY_MAX => {

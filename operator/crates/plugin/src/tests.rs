@@ -107,7 +107,8 @@ fn a_status_that_the_pods_contradict_is_shown_as_outdated() {
         crate::outdated::correct(&mut cluster, &pods);
         status::as_text(&cluster, &members, now)
     };
-    let (unchanged, later) = (status::as_text(&cluster, &members, now), now.to_string());
+    let unchanged = status::as_text(&cluster, &members, now);
+    let later = now.to_string();
     assert_eq!(text(["True"; 3], &later), unchanged);
     // The member has served since, and its first probe is still to come.
     assert_eq!(text(["False"; 3], "2000-01-01T00:00:00Z"), unchanged);

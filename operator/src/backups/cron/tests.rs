@@ -84,9 +84,12 @@ fn field(random: &mut Random, at: usize, near: DateTime) -> Field {
         3 => (1, 12, DateTime::month),
         _ => (0, 6, |time| time.weekday().to_sunday_zero_offset()),
     };
-    let (value, other) = (read(near), low + random.below((high - low + 1) as usize) as i8);
-    let (from, to) = (value.min(other), value.max(other));
-    let (step, week) = (1 + random.below(5) as i8, (near.day() - 1) / 7 + 1);
+    let value = read(near);
+    let other = low + random.below((high - low + 1) as usize) as i8;
+    let from = value.min(other);
+    let to = value.max(other);
+    let step = 1 + random.below(5) as i8;
+    let week = (near.day() - 1) / 7 + 1;
     let of = |text: String, has: Box<dyn Fn(i8, DateTime) -> bool>| -> Field {
         (text, Box::new(move |time| has(read(time), time)))
     };
@@ -115,10 +118,8 @@ fn model_matches(fields: &[Field; 5], time: DateTime) -> bool {
     let [minute, hour, day, month, weekday] = fields;
     // As in Vixie's cron, one of two restricted fields for the day is enough.
     let needs_both = day.0.starts_with('*') || weekday.0.starts_with('*');
-    let has_day = || match needs_both {
-        true => day.1(time) && weekday.1(time),
-        false => day.1(time) || weekday.1(time),
-    };
+    let has_day =
+        || if needs_both { day.1(time) && weekday.1(time) } else { day.1(time) || weekday.1(time) };
     minute.1(time) && hour.1(time) && month.1(time) && has_day()
 }
 
@@ -146,7 +147,8 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
             let cron = Cron::parse(&expression, Some(name.as_str())).unwrap();
 
             let mut after = start + SignedDuration::from_millis(random.below(2) as i64 * 59_999);
-            let (mut found, mut shown) = (cron.next(after), zone.to_datetime(start));
+            let mut found = cron.next(after);
+            let mut shown = zone.to_datetime(start);
             for now in (1..=900).map(|minutes| start + MINUTE * minutes) {
                 let before = std::mem::replace(&mut shown, zone.to_datetime(now));
                 let passed =
@@ -179,7 +181,8 @@ fn the_times_are_those_of_cronexpr_except_for_the_end_of_december() {
         &["*", "7", "0-7/2", "mon-fri", "5L", "SUN#2", "*/3", "6/1"],
         &["UTC", "asia/kathmandu", "+0530", "-03", "EST5", "Etc/GMT+12"],
     ];
-    let (random, mut compared) = (&mut Random(1), 0);
+    let random = &mut Random(1);
+    let mut compared = 0;
     for _ in 0..1000 {
         let [fields @ .., zone] = choices.map(|texts| texts[random.below(texts.len())]);
         let expression = fields.join("  ");

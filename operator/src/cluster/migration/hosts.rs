@@ -14,7 +14,8 @@ pub(crate) const HINT: &str = "a host outside the cluster's namespace must be in
 /// The URL that leads the operator to where `url` leads a Pod of `namespace`; `None` if the operator
 /// may not connect there. A pattern in `allowed` may have one `*`.
 pub(crate) fn for_operator(url: &str, namespace: &str, allowed: &[String]) -> Option<String> {
-    let (host, (scheme, address)) = (url_host(url), url.split_once("://")?);
+    let host = url_host(url);
+    let (scheme, address) = url.split_once("://")?;
     let is_valid = |letter: char| letter.is_ascii_alphanumeric() || "-_.:[]".contains(letter);
     if !address.trim_end_matches('/').chars().all(is_valid) {
         return None;

@@ -130,7 +130,8 @@ pub(super) fn remove_unknown_roles(
 /// The changes in their order. Grants come before revocations, so that an application whose
 /// permission moves to another role keeps it throughout. Only users and roles in `recorded` are deleted.
 pub(super) fn changes(desired: &Accounts, actual: &Accounts, recorded: &AuthStatus) -> Vec<Change> {
-    let (mut first, mut last) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut last = Vec::new();
     if actual.enabled && !desired.enabled && recorded.enabled_by_spec {
         first.push(Change::Disable);
     }
@@ -261,7 +262,8 @@ mod tests {
 
     /// The changes from a store that has the spec `old`.
     fn between(old: Value, new: Value) -> Vec<Change> {
-        let (old, new) = (spec(old), spec(new));
+        let old = spec(old);
+        let new = spec(new);
         let recorded = record_before(record_after(&AuthStatus::default(), &old), &new, "app", 0);
         changes(&desired(&new, "app"), &desired(&old, "app"), &recorded)
     }
@@ -274,7 +276,8 @@ mod tests {
     fn a_user_from_the_data_keeps_its_roles_if_the_client_certificate_has_its_name() {
         let spec = Auth { enabled: true, ..Auth::default() };
         for (present, expected) in [(&["orders"][..], "orders"), (&[], CLIENT_ROLE)] {
-            let (mut wanted, mut actual) = (desired(&spec, "app"), Accounts::default());
+            let mut wanted = desired(&spec, "app");
+            let mut actual = Accounts::default();
             let roles = present.iter().map(|role| (*role).to_owned()).collect();
             actual.users.insert("app".to_owned(), roles);
             keep_foreign_client(&mut wanted, &actual, &spec);
@@ -288,7 +291,8 @@ mod tests {
         let enable = between(json!({}), on.clone());
         assert_eq!(enable.last(), Some(&Change::Enable));
         for (user, role) in [(OPERATOR_USER, ROOT), (ROOT, ROOT), ("app", CLIENT_ROLE)] {
-            let (user, role) = (user.to_owned(), role.to_owned());
+            let user = user.to_owned();
+            let role = role.to_owned();
             assert!(enable.contains(&Change::GrantRole { user, role }));
         }
         assert_eq!(between(on.clone(), on.clone()), []);

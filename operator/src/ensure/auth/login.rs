@@ -44,7 +44,8 @@ pub(crate) async fn ensure_login(
     let mut cache = match known {
         Some(known) if is_current => known,
         known => {
-            let (auth, mut given) = (&cluster.spec.auth, None);
+            let auth = &cluster.spec.auth;
+            let mut given = None;
             if let Some(name) = &auth.root_password_secret_name {
                 let secret = read_given_secret(scope, name).await?;
                 given = text(secret.as_ref(), auth.root_password_key());

@@ -36,7 +36,8 @@ pub(super) async fn read_passwords(
             secrets.push((&user.name, name.clone(), PASSWORD));
         }
     }
-    let (mut passwords, mut warnings) = (BTreeMap::new(), Vec::new());
+    let mut passwords = BTreeMap::new();
+    let mut warnings = Vec::new();
     for (user, name, key) in secrets {
         let secret = read_given_secret(scope, &name).await?;
         match text(secret.as_ref(), key) {

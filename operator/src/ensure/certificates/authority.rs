@@ -35,7 +35,8 @@ pub(super) async fn own_authority(
     let deleted = copied.as_ref().filter(|_| is_in_use);
     let lifetime_s = cluster.spec.tls.duration.as_s() * AUTHORITY_LIFETIMES;
     // The time distinguishes it from its predecessor.
-    let (common_name, period) = (format!("{name} {now_s}"), Period { now_s, lifetime_s });
+    let common_name = format!("{name} {now_s}");
+    let period = Period { now_s, lifetime_s };
     let next = next_authority(current.as_ref(), deleted, &common_name, period);
     let next = next.map_err(invalid(&name))?;
     if let Some(next) = &next {

@@ -30,7 +30,8 @@ pub(super) async fn request_certificate(
     if is_applied && let Ok(known) = api.get(name).await {
         return Ok(known);
     }
-    let (secret, Subject { common_name, names }) = (issued_secret_name(name), subject);
+    let secret = issued_secret_name(name);
+    let Subject { common_name, names } = subject;
     let object = manifests::certificate(cluster, name, &secret, common_name, names, issuer);
     let params = PatchParams::apply(MANAGER);
     match api.patch(name, &params, &Patch::Apply(&object)).await {

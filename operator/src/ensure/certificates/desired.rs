@@ -17,7 +17,8 @@ pub(super) struct DesiredSecret {
 
 /// The Secret of the members, and those of the clients.
 pub(super) fn desired_secrets(cluster: &QuorateCluster) -> (DesiredSecret, Vec<DesiredSecret>) {
-    let (name, tls) = (cluster.name_any(), &cluster.spec.tls);
+    let name = cluster.name_any();
+    let tls = &cluster.spec.tls;
     let one = |secret: &str, common_name: &str, given: Option<&String>| DesiredSecret {
         name: secret.to_owned(),
         subject: Subject { common_name: common_name.to_owned(), names: Vec::new() },
@@ -26,7 +27,8 @@ pub(super) fn desired_secrets(cluster: &QuorateCluster) -> (DesiredSecret, Vec<D
             None => given.cloned(),
         },
     };
-    let (server, client) = (server_secret_name(&name), client_secret_name(&name));
+    let server = server_secret_name(&name);
+    let client = client_secret_name(&name);
     let mut server = one(&server, &server, tls.server_secret_name.as_ref());
     let (required, others) = manifests::server_names(cluster);
     server.subject.names = [required, others].concat();

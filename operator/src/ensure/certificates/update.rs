@@ -45,7 +45,8 @@ pub(super) async fn update_secrets(
     }
 
     // Members accept a client of any of these authorities, whichever Secret has it.
-    let (mut authorities, mut given) = (String::new(), BTreeMap::new());
+    let mut authorities = String::new();
+    let mut given = BTreeMap::new();
     for wanted in std::iter::once(&of_members).chain(&of_clients) {
         let Some(origin) = &wanted.origin else {
             continue;
@@ -69,7 +70,8 @@ pub(super) async fn update_secrets(
             Err(error) => result = result.and(Err(error)),
         }
     }
-    let (own_name, mut own) = (authority_secret_name(&scope.key.name), None);
+    let own_name = authority_secret_name(&scope.key.name);
+    let mut own = None;
     if of_members.origin.is_none() {
         let is_in_use = server.object.is_some();
         let authority = own_authority(scope, cluster, is_in_use, now_s).await?;

@@ -23,10 +23,12 @@ pub(super) fn of_source(
     report: &CheckReport,
     members: &[pb::Member],
 ) -> Vec<String> {
-    let (cluster, mut found) = (&objects.cluster, Vec::new());
-    let (spec, mut add) = (&cluster.spec, |holds: bool, text: &str| {
+    let cluster = &objects.cluster;
+    let mut found = Vec::new();
+    let spec = &cluster.spec;
+    let mut add = |holds: bool, text: &str| {
         found.extend(holds.then(|| text.to_owned()));
-    });
+    };
     add(members.iter().any(is_of_an_operator), RIVAL);
 
     let sets_token = spec.options.extra_args.iter().any(|it| it.0.starts_with("--auth-token=jwt"));
@@ -51,7 +53,8 @@ pub(super) fn of_source(
 
     let quota = spec.options.quota_backend_bytes.as_ref();
     let quota = quota.and_then(|it| it.as_bytes().ok()).unwrap_or(QUOTA_BYTES_DEFAULT);
-    let (size, needed) = (report.database_bytes.unwrap_or(0), report.quota_bytes.unwrap_or(0));
+    let size = report.database_bytes.unwrap_or(0);
+    let needed = report.quota_bytes.unwrap_or(0);
     add(
         quota < needed.max(size),
         &format!(
@@ -182,7 +185,8 @@ fn of_members<'a>(
     mut names: impl Iterator<Item = &'a String>,
     urls: impl Iterator<Item = &'a String> + Clone,
 ) -> Vec<String> {
-    let (own, tls) = (cluster.name_any(), &cluster.spec.tls);
+    let own = cluster.name_any();
+    let tls = &cluster.spec.tls;
     let has = |scheme: &str| urls.clone().any(|url| url.starts_with(scheme));
     let from_source = cluster.migration_source().is_some();
     let problems = [
@@ -258,7 +262,8 @@ mod tests {
     #[test]
     fn a_spec_that_does_not_fit_the_source_has_one_obstacle_that_names_the_field() {
         let fits = CheckReport::default;
-        let (plain, secure) = ("http://etcd-0:2380", "https://etcd-0:2380");
+        let plain = "http://etcd-0:2380";
+        let secure = "https://etcd-0:2380";
         assert_eq!(obstacles(&json!({}), &fits(), "etcd-0", plain), [""; 0]);
         let tls = json!({"tls": {"enabled": true, "extraNames": ["etcd.n.svc"]}});
         assert_eq!(obstacles(&tls, &fits(), "etcd-0", secure), [""; 0]);

@@ -68,9 +68,10 @@ fn every_failpoint_runs() {
         // Rejected until the follower has been connected for some seconds.
         let add = ["member", "add", "learner", "--learner", "--peer-urls=http://127.0.0.1:1"];
         let output = etcdctl.run(&add);
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     });
 
@@ -84,9 +85,10 @@ fn every_failpoint_runs() {
                 count.map_err(|error| format!("{name}: {error}"))?;
         }
         counts.retain(|_, count| *count == 0);
-        match counts.is_empty() {
-            true => Ok(()),
-            false => Err(format!("these did not run: {:?}", counts.keys())),
+        if counts.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("these did not run: {:?}", counts.keys()))
         }
     });
 

@@ -118,7 +118,8 @@ pub(crate) fn assert_running(clusters: [&mut Cluster; 2], differences: &[String]
 /// depends on timing or on random values.
 pub(crate) fn run_calls(etcd: &str, quorate: &str, calls: &[Call]) -> Vec<String> {
     let mut differences = Vec::new();
-    let (mut etcd_tokens, mut quorate_tokens) = (Tokens::new(), Tokens::new());
+    let mut etcd_tokens = Tokens::new();
+    let mut quorate_tokens = Tokens::new();
     let reference = testkit::quorate().ends_with("etcd");
     runtime().block_on(async {
         let (to_etcd, to_ours) = tokio::join!(Wire::connect(etcd), Wire::connect(quorate));
@@ -241,7 +242,8 @@ fn compare_http(etcd: &str, quorate: &str) -> Vec<String> {
     }
     let mut differences = Vec::new();
     for (method, target) in requests {
-        let (etcd, quorate) = (http1(etcd, method, target), http1(quorate, method, target));
+        let etcd = http1(etcd, method, target);
+        let quorate = http1(quorate, method, target);
         if etcd != quorate {
             differences
                 .push(format!("{method} {target}\n--- etcd\n{etcd}\n--- quorate\n{quorate}"));
@@ -271,7 +273,8 @@ fn compare_metrics(etcd: &str, quorate: &str) -> Vec<String> {
             .map(|(name, kind)| (name.to_owned(), kind.to_owned()))
             .collect()
     };
-    let (etcd, quorate) = (types(etcd), types(quorate));
+    let etcd = types(etcd);
+    let quorate = types(quorate);
     let of_go = |name: &String| name.starts_with("go_");
     assert!(etcd.keys().any(of_go), "etcd has metrics of the Go runtime");
     assert!(!quorate.keys().any(of_go), "quorate has metrics of the Go runtime");

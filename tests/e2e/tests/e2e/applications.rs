@@ -161,7 +161,8 @@ impl Store {
         let issue = |file, common_name| {
             authority.issue(&Request { file, common_name, ..Request::default() })
         };
-        let (member, client) = (issue("member", "member"), issue("client", common_name));
+        let member = issue("member", "member");
+        let client = issue("client", common_name);
         let flags = ["", "peer-"].map(|port| {
             [
                 format!("--{port}cert-file={}", member.cert()),

@@ -84,7 +84,8 @@ fn assert_no_password(mut cluster: Cluster) {
         .iter()
         .map(|page| http1(&endpoint, "GET", page))
         .collect();
-    let (kind, data_dir) = (member.kind, member.data_dir.clone());
+    let kind = member.kind;
+    let data_dir = member.data_dir.clone();
     member.terminate();
 
     let mut searched = vec![("a debug page".to_owned(), pages.concat().into_bytes())];
@@ -105,10 +106,5 @@ fn assert_no_password(mut cluster: Cluster) {
 fn files(dir: &Path) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(dir).expect("the directory is readable");
     let paths = entries.map(|entry| entry.expect("the directory is readable").path());
-    paths
-        .flat_map(|path| match path.is_dir() {
-            true => files(&path),
-            false => vec![path],
-        })
-        .collect()
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }

@@ -176,7 +176,8 @@ impl Connection {
 
     /// Reads `count` messages of a stream.
     fn messages<M: Message + Default>(&mut self, stream: u32, count: usize) -> Vec<M> {
-        let (mut messages, mut bytes) = (Vec::new(), Vec::new());
+        let mut messages = Vec::new();
+        let mut bytes = Vec::new();
         while messages.len() < count {
             let frame = self.next_alive();
             if (frame.kind, frame.stream) != (DATA, stream) {

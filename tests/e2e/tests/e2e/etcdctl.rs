@@ -257,7 +257,8 @@ fn run_case(cluster: &mut Cluster, case: &Case, mask: &mut Mask) -> CallResult {
     };
     let stdout = collect(child.stdout.take().expect("the pipe exists"));
     let stderr = collect(child.stderr.take().expect("the pipe exists"));
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let began = Instant::now();
     let deadline = began + CALL_TIMEOUT;
     let mut enough_since = None;
@@ -332,7 +333,8 @@ fn the_version_output_begins_like_that_of_etcd_and_names_quorate() {
         let text = String::from_utf8(output.stdout).expect("the output is UTF-8");
         text.lines().map(str::to_owned).collect()
     };
-    let (etcd, quorate) = (lines(&etcd), lines(&testkit::quorate()));
+    let etcd = lines(&etcd);
+    let quorate = lines(&testkit::quorate());
     assert_eq!(etcd[0], quorate[0]);
     assert_eq!(quorate.len(), 3, "{quorate:?}");
     assert!(quorate[1].starts_with("Quorate Version: "), "{quorate:?}");

@@ -121,7 +121,8 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
     // A member that hangs delays `explain` by its timeout at most, and its data directory is
     // reported as in use.
     let leader = cluster.leader();
-    let (failed, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let failed = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.members[failed].signal(SIGSTOP);
     let leader_endpoint = cluster.members[leader].endpoint();
     let began = Instant::now();
@@ -166,7 +167,8 @@ fn finds_the_disk_of_a_removed_member_and_endpoints_of_two_clusters() {
     };
     let etcdctl = cluster.members[0].etcdctl();
     let learner = cluster.add_member(Kind::Quorate, &[]);
-    let (name, url) = (learner.name.clone(), format!("--peer-urls={}", learner.peer_url));
+    let name = learner.name.clone();
+    let url = format!("--peer-urls={}", learner.peer_url);
     let added = etcdctl.json(&["member", "add", &name, "--learner", &url]);
     let id = format!("{:x}", added["member"]["ID"].as_u64().expect("an ID"));
     cluster.members[1].start();

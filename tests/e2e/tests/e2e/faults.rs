@@ -85,7 +85,8 @@ fn a_damaged_wal_record_is_reported_with_file_and_offset() {
 /// The checksum covers this byte, but not the length before a record or the padding after it.
 fn last_byte_of_middle_record(path: &PathBuf) -> u64 {
     let bytes = std::fs::read(path).expect("the WAL segment exists");
-    let (mut end, middle) = (0_usize, end_of_records(path) as usize / 2);
+    let mut end = 0_usize;
+    let middle = end_of_records(path) as usize / 2;
     while end < middle {
         let frame = end.next_multiple_of(8);
         let len = bytes[frame..].first_chunk().expect("a frame");

@@ -80,10 +80,7 @@ fn a_former_name_conflicts_with_its_successor_as_in_etcd_3_6() {
             gate => format!("--feature-gates={gate}"),
         };
         let ends = ["-time", "-interval", "-duration"];
-        let value = match ends.iter().any(|end| name.ends_with(end)) {
-            true => "1s",
-            false => "0",
-        };
+        let value = if ends.iter().any(|end| name.ends_with(end)) { "1s" } else { "0" };
         let flags = [format!("--{name}={value}"), format!("{successor}={value}")];
         for program in [&etcd, &quorate()] {
             let errors = refusal(program, &flags);
@@ -150,9 +147,10 @@ fn the_database_stays_locked_in_memory_while_it_grows_and_is_replaced() {
             let line = status.lines().find(|line| line.starts_with("VmLck:"));
             let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok());
             let locked = kib.expect("a number") << 10;
-            match size > 100_000 && locked >= size {
-                true => Ok(()),
-                false => Err(format!("{locked} of {size} bytes")),
+            if size > 100_000 && locked >= size {
+                Ok(())
+            } else {
+                Err(format!("{locked} of {size} bytes"))
             }
         });
     };

@@ -26,7 +26,7 @@ const MIB: usize = 1 << 20;
 
 /// A member whose clients may hold 32 MiB.
 fn small_member(flags: &[&str]) -> Option<(Cluster, String)> {
-    let spec = (flags.iter()).fold(Spec::of(Kind::Quorate, 1), |spec, flag| spec.flag(flag));
+    let spec = flags.iter().fold(Spec::of(Kind::Quorate, 1), |spec, flag| spec.flag(flag));
     let Some(mut cluster) = Cluster::prepare(&spec) else {
         report_skipped_test("gateway", MISSING);
         return None;
@@ -84,7 +84,8 @@ fn connect(endpoint: &str) -> TcpStream {
 
 /// Reads the headers of a response and nothing more, and returns the status with them.
 fn read_head(mut socket: &TcpStream) -> (u16, String) {
-    let (mut head, mut byte) = (String::new(), [0]);
+    let mut head = String::new();
+    let mut byte = [0];
     while !head.ends_with("\r\n\r\n") {
         socket.read_exact(&mut byte).unwrap();
         head.push(byte[0].into());
@@ -196,7 +197,8 @@ fn a_client_that_disconnects_cancels_its_call() {
         return;
     };
     // With a complete body, an open one, and one whose rest is ignored.
-    let (watch, with_text) = (watch_of("k"), watch_of("k") + "ping");
+    let watch = watch_of("k");
+    let with_text = watch_of("k") + "ping";
     let watches = [(&watch, 0), (&watch, 100), (&with_text, 100)].map(|(body, missing)| {
         let socket = begin(&endpoint, "/v3/watch", body.len() + missing, body);
         assert_eq!(read_head(&socket).0, 200);

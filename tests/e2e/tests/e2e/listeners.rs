@@ -33,10 +33,7 @@ fn split(kind: Kind) -> Option<(Cluster, Ports)> {
     cluster.start_all();
     eventually("the cluster's version", Duration::from_secs(20), || {
         let version = http1(&http, "GET", "/version");
-        match version.contains(r#""storage":"3.7.0""#) {
-            true => Ok(()),
-            false => Err(version),
-        }
+        if version.contains(r#""storage":"3.7.0""#) { Ok(()) } else { Err(version) }
     });
     let grpc = cluster.members[0].endpoint();
     Some((cluster, Ports { grpc, http, metrics }))
@@ -120,10 +117,8 @@ fn each_listener_serves_only_its_part_of_the_api() {
             .map(|line| {
                 let (name, count) = line.rsplit_once(' ').expect("a value");
                 // The buckets depend on the speed of the machine, but not the number of calls.
-                let shown = match name.contains("_count{") || name.contains("+Inf") {
-                    true => count,
-                    false => "",
-                };
+                let shown =
+                    if name.contains("_count{") || name.contains("+Inf") { count } else { "" };
                 format!("{name} {shown}")
             })
             .collect();

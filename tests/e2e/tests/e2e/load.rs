@@ -54,8 +54,9 @@ impl Load {
             .map(|writer| {
                 let client = client(endpoints);
                 let prefix = format!("{prefix}/{writer:03}/");
-                let (stop, acknowledged, count) =
-                    (stop.clone(), acknowledged.clone(), count.clone());
+                let stop = stop.clone();
+                let acknowledged = acknowledged.clone();
+                let count = count.clone();
                 runtime().spawn(write(client, prefix, stop, acknowledged, count))
             })
             .collect();

@@ -148,7 +148,8 @@ impl Client {
     }
 
     fn campaign(&self, name: &str, lease: i64, value: &str) -> Pending<CampaignResponse> {
-        let (name, value) = (bytes(name), bytes(value));
+        let name = bytes(name);
+        let value = bytes(value);
         let request = CampaignRequest { name, lease, value };
         call!(self, ElectionClient::campaign, request)
     }

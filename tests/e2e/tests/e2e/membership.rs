@@ -117,10 +117,7 @@ fn refused_promotion(cluster: &Cluster, id: &str, expected: &str) -> tonic::Stat
             client.member_promote(pb::MemberPromoteRequest { id }).await
         });
         let refusal = response.expect_err("the promotion of this learner is rejected");
-        match reason(&refusal).contains(expected) {
-            true => Ok(refusal),
-            false => Err(format!("{refusal:?}")),
-        }
+        if reason(&refusal).contains(expected) { Ok(refusal) } else { Err(format!("{refusal:?}")) }
     })
 }
 
@@ -188,7 +185,8 @@ fn promise_13_a_change_that_could_cost_the_quorum_is_rejected() {
     };
     wait_connected(&cluster);
     let leader = cluster.leader();
-    let (dead, follower) = ((leader + 1) % 3, (leader + 2) % 3);
+    let dead = (leader + 1) % 3;
+    let follower = (leader + 2) % 3;
     cluster.members[dead].kill();
     let unhealthy = "etcdserver: unhealthy cluster";
     for contacted in [leader, follower] {
@@ -219,7 +217,8 @@ fn a_cluster_of_one_can_grow_as_soon_as_it_serves_clients() {
     };
     cluster.members[0].spawn();
     let second = cluster.add_member(Kind::Quorate, &[]);
-    let (name, url) = (second.name.clone(), format!("--peer-urls={}", second.peer_url));
+    let name = second.name.clone();
+    let url = format!("--peer-urls={}", second.peer_url);
     let etcdctl = cluster.members[0].etcdctl();
     eventually("an addition", Duration::from_secs(30), || {
         let output = etcdctl.run(&["member", "add", &name, &url]);

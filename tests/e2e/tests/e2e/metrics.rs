@@ -112,7 +112,8 @@ fn elections(cluster: &mut Cluster) {
     };
     // On a busy machine there may be another election. Then the transfer is repeated.
     eventually("one change of the leader", TIMEOUT, || {
-        let (from, before) = (cluster.leader(), changes(cluster));
+        let from = cluster.leader();
+        let before = changes(cluster);
         let to = (from + 1) % 3;
         let target = id_of(&cluster.etcdctl(), &cluster.members[to].peer_url);
         let etcdctl = cluster.members[from].etcdctl();
@@ -195,7 +196,8 @@ fn a_cluster_has_the_metrics_of_etcd_after_a_snapshot() {
     let (Some(etcd), Some(quorate)) = (etcd, quorate) else {
         return report_skipped_test("metrics", "etcd or etcdctl is missing; run `make tools`");
     };
-    let (etcd, quorate) = (shape(&etcd), shape(&quorate));
+    let etcd = shape(&etcd);
+    let quorate = shape(&quorate);
     assert!(etcd.contains_key("etcd_network_snapshot_receive_success"));
     let of_go = |name: &str| name.starts_with("go_");
     let missing: Vec<String> = etcd

@@ -83,10 +83,7 @@ fn until(cluster: &Cluster, arguments: &[&str], expected: &str) -> Value {
         codes.dedup();
         let exit_code = output.status.code().expect("no signal");
         let found = format!("{exit_code} {}: {}", string(&report["verdict"]), codes.join(" "));
-        match found.trim_end() == expected {
-            true => Ok(report),
-            false => Err(format!("{found}\n{report:#}")),
-        }
+        if found.trim_end() == expected { Ok(report) } else { Err(format!("{found}\n{report:#}")) }
     })
 }
 
@@ -222,7 +219,8 @@ fn a_downgrade_and_an_alarm_are_blockers() {
     let Some(cluster) = start("etcd", 1, &["--quota-backend-bytes=1000000"]) else {
         return;
     };
-    let (etcdctl, join) = (etcdctl(&cluster), ["--method=join"]);
+    let etcdctl = etcdctl(&cluster);
+    let join = ["--method=join"];
     until(&cluster, &join, "0 ready: settings_to_copy");
     eventually("the downgrade", DEADLINE, || {
         let output = etcdctl.run(&["downgrade", "enable", "3.6"]);
@@ -249,7 +247,8 @@ fn flags_and_v2_keys_are_reported_without_secrets_or_control_characters() {
     let Some(mut cluster) = prepare("etcd-3.5.35", 1, &flags) else {
         return;
     };
-    let (member, name) = (&mut cluster.members[0], "a\u{1b}[2J\nverdict\u{9b}");
+    let member = &mut cluster.members[0];
+    let name = "a\u{1b}[2J\nverdict\u{9b}";
     member.flags.push(format!("--name={name}"));
     let initial = format!("--initial-cluster={name}={}", member.peer_url);
     member.flags.push(initial);

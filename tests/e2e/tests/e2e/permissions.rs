@@ -96,7 +96,8 @@ fn compare(change: Change) {
         return report_skipped_test("permissions", "etcd or etcdctl is missing; run `make tools`");
     };
     let mut faults: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    let (starting, own_state) = (documented(STARTING), documented(OWN_STATE));
+    let starting = documented(STARTING);
+    let own_state = documented(OWN_STATE);
     for (call @ (method, caller), current) in &etcd.healthy {
         let mut fault =
             |text: String| faults.entry(format!("{method}: {text}")).or_default().push(caller);
@@ -303,9 +304,10 @@ impl World {
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
             let was_done =
                 ["already exists", "is not granted"].iter().any(|text| error.contains(text));
-            match output.status.success() || was_done {
-                true => Ok(serde_json::from_slice(&output.stdout).unwrap_or_default()),
-                false => Err(error),
+            if output.status.success() || was_done {
+                Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+            } else {
+                Err(error)
             }
         })
     }
@@ -452,13 +454,16 @@ impl World {
                     continue;
                 }
                 verdicts.send_modify(|all| _ = all.insert(call, Verdict::Unanswered));
-                let (verdicts, connection) = (verdicts.clone(), connection.clone());
-                let (caller, [plain, secure]) = (caller.clone(), endpoints.clone());
+                let verdicts = verdicts.clone();
+                let connection = connection.clone();
+                let caller = caller.clone();
+                let [plain, secure] = endpoints.clone();
                 let changes = changes.clone();
                 let task = async move {
-                    let _permit = match method.name.starts_with("Member") {
-                        true => changes.acquire().await.ok(),
-                        false => None,
+                    let _permit = if method.name.starts_with("Member") {
+                        changes.acquire().await.ok()
+                    } else {
+                        None
                     };
                     let client =
                         connection.get_or_init(|| Client::connect(caller, &plain, &secure));

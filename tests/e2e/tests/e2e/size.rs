@@ -94,7 +94,8 @@ fn a_replaced_file_can_be_copied_but_not_used_by_a_tool_that_waits_for_its_lock(
     let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1)) else {
         return report_skipped_test("replaced_file", MISSING);
     };
-    let (path, etcdctl) = (cluster.members[0].database(), cluster.etcdctl());
+    let path = cluster.members[0].database();
+    let etcdctl = cluster.etcdctl();
     let is_zeroed = |mut file: fs::File| {
         let mut metas = [1; 8192];
         file.read_exact(&mut metas).expect("two pages");
@@ -192,7 +193,8 @@ fn the_index_cache_is_used_only_if_nothing_else_has_touched_the_directory() {
     let (Some((mut cluster, mut other)), Some(etcdutl)) = (started, tool("etcdutl")) else {
         return report_skipped_test("index_cache", MISSING);
     };
-    let (member, other) = (&mut cluster.members[0], &mut other.members[0]);
+    let member = &mut cluster.members[0];
+    let other = &mut other.members[0];
     let etcdctl = member.etcdctl();
     let granted = etcdctl.ok(&["lease", "grant", "600"]);
     let lease = granted.split(' ').nth(1).expect("an ID");
@@ -260,7 +262,8 @@ fn one_snapshot_is_enough_for_a_new_member_under_load() {
     };
     // Enough for an index that is built on all cores.
     overwrite(&cluster.members[0], 700);
-    let (etcdctl, endpoints) = (cluster.etcdctl(), cluster.endpoints());
+    let etcdctl = cluster.etcdctl();
+    let endpoints = cluster.endpoints();
     let load = Load::start(&endpoints, "load/", 4);
     let learner = cluster.add_member(Kind::Quorate, &[]);
     let add = ["member", "add", &learner.name, "--learner", "--peer-urls"];
@@ -285,12 +288,14 @@ fn rounds_of_churn(kind: Kind, rounds_max: usize) -> Option<usize> {
     let cluster = Cluster::start(&Spec::of(kind, 1).flag(QUOTA))?;
     let mut client = client(&cluster.endpoints());
     let mut round = async |round: usize| -> Result<(), tonic::Status> {
-        let (size, mut revision) = (60_000 + round % 20 * 8192, 0);
+        let size = 60_000 + round % 20 * 8192;
+        let mut revision = 0;
         for object in 0..1_500_000 / size {
             for (key, size) in
                 [(format!("big/{object}"), size), (format!("small/{}/{object}", round % 20), 900)]
             {
-                let (key, value) = (key.into(), vec![0; size].into());
+                let key = key.into();
+                let value = vec![0; size].into();
                 let put = client.put(pb::PutRequest { key, value, ..Default::default() }).await?;
                 revision = put.into_inner().header.expect("a header").revision;
             }
@@ -377,8 +382,8 @@ fn a_large_list_equals_that_of_etcd() {
         let cluster = Cluster::start(&Spec::of(kind, 1))?;
         let mut client = client(&cluster.endpoints());
         for number in 0..50 {
-            let (key, value) =
-                (format!("k{}", number * 7 % 40).into(), vec![number as u8; number * 3000].into());
+            let key = format!("k{}", number * 7 % 40).into();
+            let value = vec![number as u8; number * 3000].into();
             let put = pb::PutRequest { key, value, ..Default::default() };
             runtime().block_on(client.put(put)).expect("a put");
         }
@@ -388,7 +393,8 @@ fn a_large_list_equals_that_of_etcd() {
         for (revision, sort_order, sort_target) in
             [(0, 0, 0), (45, 1, 0), (34, 0, 0), (99, 0, 0), (0, 2, 0), (0, 0, 3)]
         {
-            let (key, range_end) = ("k".into(), "l".into());
+            let key = "k".into();
+            let range_end = "l".into();
             let range = pb::RangeRequest {
                 key,
                 range_end,

@@ -87,7 +87,8 @@ fn a_leader_with_a_slow_log_disk_knows_the_leases_that_a_follower_has_acknowledg
     cluster.start_all();
     move_leader(&cluster, 0);
     delay.set(Duration::from_millis(500));
-    let (one, other) = (cluster.members[1].etcdctl(), cluster.members[2].etcdctl());
+    let one = cluster.members[1].etcdctl();
+    let other = cluster.members[2].etcdctl();
     let grant = || {
         let granted = one.json(&["lease", "grant", "300"]);
         format!("{:016x}", granted["ID"].as_i64().expect("an ID"))

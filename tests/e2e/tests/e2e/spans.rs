@@ -191,7 +191,8 @@ async fn call(channel: &Channel) -> Result<(), tonic::Status> {
     kv.range(traced(3, range(99))).await.expect_err("future");
     let mut chunks = kv.range_stream(traced(4, range(0))).await?.into_inner();
     while chunks.message().await?.is_some() {}
-    let (id, ttl) = (5, 600);
+    let id = 5;
+    let ttl = 600;
     let grant = pb::LeaseGrantRequest { id, ttl };
     leases.lease_grant(traced(5, grant)).await?;
     let op = |op| pb::RequestOp { request: Some(op) };
@@ -211,7 +212,8 @@ async fn call(channel: &Channel) -> Result<(), tonic::Status> {
     let delete =
         pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     kv.delete_range(traced(9, delete)).await?;
-    let (revision, physical) = (2, true);
+    let revision = 2;
+    let physical = true;
     let compaction = pb::CompactionRequest { revision, physical };
     kv.compact(traced(10, compaction)).await?;
     let create = pb::WatchRequest {

@@ -312,7 +312,8 @@ fn directories(outputs: &mut Outputs) {
         .arg(small.path())
         .status()
         .is_ok_and(|status| status.success());
-    let (full, other_user) = ("the disk is full", "a directory of another user");
+    let full = "the disk is full";
+    let other_user = "a directory of another user";
     let read_only = "the file system is read-only";
     if !mounted {
         report_skipped_test("failed_starts_disk", "a tmpfs cannot be mounted here; run as root");
@@ -461,9 +462,10 @@ fn undecided(outputs: &mut Outputs) {
     cluster.members[0].spawn();
     let first = &cluster.members[0];
     eventually("the first member", Duration::from_secs(20), || {
-        match first.log_text().contains("loaded cluster") {
-            true => Ok(()),
-            false => Err("it is starting".to_owned()),
+        if first.log_text().contains("loaded cluster") {
+            Ok(())
+        } else {
+            Err("it is starting".to_owned())
         }
     });
     let second = &mut cluster.members[1];
@@ -556,7 +558,8 @@ fn messages_after_exit(member: &mut Member, code: i32) -> Vec<String> {
 pub(crate) fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("the directory can be created");
     for entry in std::fs::read_dir(from).expect("the directory is readable").flatten() {
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if from.is_dir() {
             copy_directory(&from, &to);
         } else {

@@ -33,7 +33,8 @@ impl Pki {
         let issue = |file, serial| {
             ca.issue(&Request { file, common_name: file, serial, ..Request::default() })
         };
-        let (member, client) = (issue("member", 2), issue("client", 3));
+        let member = issue("member", 2);
+        let client = issue("client", 3);
         Pki { _dir: dir, ca, member, client }
     }
 
@@ -94,9 +95,10 @@ fn start(kind: Kind, pki: &Pki, more: &[String]) -> Option<Cluster> {
 fn put(etcdctl: &Etcdctl, key: &str) {
     eventually("a put", Duration::from_secs(20), || {
         let output = etcdctl.run(&["--command-timeout=3s", "put", key, "v"]);
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     });
 }
@@ -354,7 +356,8 @@ fn unix_sockets_and_both_protocols_on_one_port_are_served() {
     };
     let socket = |name| cluster.dir().join(name);
     // Clients expect a certificate for the name of the file.
-    let (plain, secure): (PathBuf, PathBuf) = (socket("plain"), socket("localhost"));
+    let plain: PathBuf = socket("plain");
+    let secure: PathBuf = socket("localhost");
     let member = &mut cluster.members[0];
     let url = member.client_url.clone();
     let urls = format!(
@@ -418,7 +421,8 @@ fn generated_certificates_survive_a_change_of_the_program() {
 #[test]
 fn invalid_settings_have_the_errors_of_etcd() {
     let pki = Pki::new();
-    let (cert, key) = (pki.member.cert(), pki.member.key());
+    let cert = pki.member.cert();
+    let key = pki.member.key();
     let client = "--listen-client-urls=https://127.0.0.1:0";
     let peer = "--listen-peer-urls=https://127.0.0.1:0";
     let given = format!("--cert-file={cert} --key-file={key}");

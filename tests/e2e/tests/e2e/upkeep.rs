@@ -137,7 +137,8 @@ fn alter(member: &Member) {
     let path = member.database();
     let mut bytes = std::fs::read(&path).expect("the database file exists");
     // A record consists of the key, some numbers and the value.
-    let (key, value) = (b"key7".as_slice(), WRITTEN.as_bytes());
+    let key = b"key7".as_slice();
+    let value = WRITTEN.as_bytes();
     let places: Vec<usize> = (0..bytes.len() - value.len())
         .filter(|at| bytes[*at..].starts_with(value))
         .filter(|at| {
@@ -164,7 +165,8 @@ fn periodic_compaction_keeps_only_the_configured_retention() {
     let Some(cluster) = Cluster::start(&spec) else {
         return report_skipped_test("auto_compaction", MISSING);
     };
-    let (member, etcdctl) = (&cluster.members[0], cluster.etcdctl());
+    let member = &cluster.members[0];
+    let etcdctl = cluster.etcdctl();
     for value in 0..10 {
         etcdctl.ok(&["put", "key", &value.to_string()]);
     }

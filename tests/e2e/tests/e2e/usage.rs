@@ -79,9 +79,10 @@ fn http(address: &str, head: &str) -> String {
 fn run(arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(quorate()).args(arguments).output();
     let output = output.expect("quorate starts");
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout).expect("UTF-8")),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).expect("UTF-8"))
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 
@@ -124,7 +125,7 @@ pub(crate) fn fill(endpoint: &str) {
 }
 
 fn one(kind: Kind, flags: &[&str]) -> Option<(Cluster, String)> {
-    let spec = (flags.iter()).fold(Spec::of(kind, 1), |spec, flag| spec.flag(flag));
+    let spec = flags.iter().fold(Spec::of(kind, 1), |spec, flag| spec.flag(flag));
     let cluster = Cluster::start(&spec)?;
     let endpoint = cluster.members[0].endpoint();
     Some((cluster, endpoint))
@@ -382,7 +383,8 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
 
         let folders = json!([{"key": "/app/big/", "keys": 120}, {"key": "/app/hot/", "keys": 1}]);
         assert_eq!(console.get("/api/keys?prefix=%2Fapp%2F")["entries"], folders);
-        let (mut from, mut keys) = (Some(String::new()), 0);
+        let mut from = Some(String::new());
+        let mut keys = 0;
         while let Some(next) = from {
             let page = console.get(&format!("/api/keys?prefix=/app/big/&from={next}"));
             keys += page["entries"].as_array().expect("entries").len();

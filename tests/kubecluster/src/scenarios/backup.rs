@@ -40,7 +40,8 @@ pub(super) fn delete_and_restore(test: &TestCluster) -> Result<String> {
     };
     until_archived()?;
     test.check_cluster()?;
-    let (run, count) = (test.run_number()?, test.written()?.acknowledged);
+    let run = test.run_number()?;
+    let count = test.written()?.acknowledged;
     test.stop_writing()?;
     until_archived()?;
 

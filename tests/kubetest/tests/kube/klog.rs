@@ -67,7 +67,9 @@ fn klog_warning(line: &str) -> Option<Warning<'_>> {
 fn second_of_day(time: &str) -> Option<f64> {
     let mut parts = time.split(':').map(str::parse::<f64>);
     let mut next = || parts.next()?.ok();
-    let (hours, minutes, seconds) = (next()?, next()?, next()?);
+    let hours = next()?;
+    let minutes = next()?;
+    let seconds = next()?;
     Some((hours * 60.0 + minutes) * 60.0 + seconds)
 }
 

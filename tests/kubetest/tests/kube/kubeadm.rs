@@ -129,9 +129,10 @@ fn renew_and_restart(nodes: &mut [Node], writer: &mut Writer) {
     let expiring = nodes[0].etcdctl("expiring");
     eventually("the expiry", lifetime + Duration::from_secs(20), || {
         let output = expiring.run(&["--command-timeout=1s", "get", "foo"]);
-        match nodes[0].log().contains("certificate has expired") {
-            true => Ok(()),
-            false => Err(format!("etcdctl with the expiring certificate: {output:?}")),
+        if nodes[0].log().contains("certificate has expired") {
+            Ok(())
+        } else {
+            Err(format!("etcdctl with the expiring certificate: {output:?}"))
         }
     });
     writer.wait_for_writes(WRITES);
@@ -152,9 +153,10 @@ fn join(first: &Node, node: &mut Node, manifest: &str) {
     let repeat = |arguments: &[&str]| {
         eventually(&format!("{arguments:?}"), TIMEOUT, || {
             let output = etcdctl.run(arguments);
-            match output.status.success() {
-                true => Ok(output.stdout),
-                false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+            if output.status.success() {
+                Ok(output.stdout)
+            } else {
+                Err(String::from_utf8_lossy(&output.stderr).into_owned())
             }
         })
     };

@@ -138,8 +138,9 @@ fn assert_streams(metrics: &str, log: &str, cache: Cache) {
             let labels = [("fallback", fallback), ("success", success)];
             figures::total(metrics, "apiserver_watch_cache_consistent_read_total", &labels)
         };
-        let (fresh, fallen, failed) =
-            (reads("false", "true"), reads("true", "true"), reads("true", "false"));
+        let fresh = reads("false", "true");
+        let fallen = reads("true", "true");
+        let failed = reads("true", "false");
         assert!(fresh > 0.0, "no read was served from the cache at the store's revision");
         // Only during the failover may the store not respond to a progress request.
         assert!(

@@ -53,7 +53,8 @@ impl Node {
         let pki = dir.join(format!("{name}-pki"));
         let url = |port| format!("https://{address}:{port}");
         let member = Member::new(kind, &name, url(2379), url(2380), dir);
-        let (local_port, metrics_port) = (ports::free(), ports::free());
+        let local_port = ports::free();
+        let metrics_port = ports::free();
         let path = |path: &Path| path.display().to_string();
         let mut replacements = vec![
             ("127.0.0.1:2379".into(), format!("127.0.0.1:{local_port}")),

@@ -75,7 +75,8 @@ fn users_roles_and_passwords_follow_the_spec() {
     set_password(&cluster, "shop", "first");
     cluster.until_ready(1, STEP);
 
-    let (client, shop) = (for_logins(&cluster), etcdctl(&cluster, "q-user-shop"));
+    let client = for_logins(&cluster);
+    let shop = etcdctl(&cluster, "q-user-shop");
     client.ok(&["put", "/prices/tea", "3"]);
     assert_fails(&client, &["user", "list"], "permission denied");
     shop.ok(&["put", "/orders/1", "tea"]);

@@ -138,7 +138,8 @@ fn ready(world: &'static World, rounds: usize) -> Value {
     let mut rows = Vec::new();
     for (word, without_delay) in [("defaults", false), ("fast", true)] {
         for members in [1, 3, 5] {
-            let (mut seconds, mut requests) = (Vec::new(), Vec::new());
+            let mut seconds = Vec::new();
+            let mut requests = Vec::new();
             for round in 0..rounds {
                 let cluster = Cluster::planned(world, &format!("{word}-{members}-{round}"));
                 let namespace = &cluster.ns.name;
@@ -420,8 +421,9 @@ fn process_usage(operator: &Operator) -> Value {
 
 /// Measures an idle operator for this time.
 fn measure_idle(operator: &Operator, span: Duration) -> Value {
-    let (before, reconciles, cpu) =
-        (operator.proxy.seen().len(), operator.reconciles(), process::cpu(operator.pid()));
+    let before = operator.proxy.seen().len();
+    let reconciles = operator.reconciles();
+    let cpu = process::cpu(operator.pid());
     let began = Instant::now();
     std::thread::sleep(span);
     let seconds = began.elapsed().as_secs_f64();
@@ -452,7 +454,8 @@ fn many(world: &'static World, clusters: usize, span: Duration) -> Value {
     let alone = process_usage(&operator);
     world.kubelet.probe_ready_every(PROBE_INTERVAL_MANY);
 
-    let (before, cpu) = (operator.proxy.seen().len(), process::cpu(operator.pid()));
+    let before = operator.proxy.seen().len();
+    let cpu = process::cpu(operator.pid());
     let began = Instant::now();
     for number in 0..clusters {
         create(world, namespace, &format!("c{number:03}"), &spec(1));

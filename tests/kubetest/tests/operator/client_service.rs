@@ -28,7 +28,8 @@ async fn update_slice(
     let services: Api<Service> = Api::namespaced(client.clone(), &namespace);
     let pods: Api<Pod> = Api::namespaced(client.clone(), &namespace);
     let slices: Api<EndpointSlice> = Api::namespaced(client, &namespace);
-    let (mut before, mut removed_at) = (BTreeMap::new(), BTreeMap::new());
+    let mut before = BTreeMap::new();
+    let mut removed_at = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let service = services.get_opt("q").await.expect("the read succeeds");

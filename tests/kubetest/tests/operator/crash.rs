@@ -264,7 +264,8 @@ impl Scenario {
 /// Asserts that both clusters have the same final state.
 pub(crate) fn assert_same_state(one: &Cluster, other: &Cluster) {
     eventually("the state of a new cluster", STEP, || {
-        let (state, fresh) = (end_state(one), end_state(other));
+        let state = end_state(one);
+        let fresh = end_state(other);
         if state == fresh {
             return Ok(());
         }

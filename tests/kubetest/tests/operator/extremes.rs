@@ -49,10 +49,8 @@ impl Tenants {
     }
 
     fn requests(&self, kind: &str) -> Request {
-        let group = match kind.starts_with("Quorate") {
-            true => "apis/quorate.dev/v1alpha1",
-            false => "api/v1",
-        };
+        let group =
+            if kind.starts_with("Quorate") { "apis/quorate.dev/v1alpha1" } else { "api/v1" };
         Request::new(format!("/{group}/namespaces/{}/{}", self.neighbor.ns.name, plural(kind)))
     }
 
@@ -83,8 +81,9 @@ impl Tenants {
 
     /// A change with a status goes to that subresource.
     fn patch(&self, kind: &str, name: &str, change: &Value) -> Result<Value, String> {
-        let (requests, params, patch) =
-            (self.requests(kind), PatchParams::default(), Patch::Merge(change));
+        let requests = self.requests(kind);
+        let params = PatchParams::default();
+        let patch = Patch::Merge(change);
         let request = match change.get("status") {
             Some(_) => requests.patch_subresource("status", name, &params, &patch),
             None => requests.patch(name, &params, &patch),

@@ -817,7 +817,8 @@ fn evictions_leave_a_quorum() {
 
 /// Evicts a Pod with kubectl, because the Kubernetes client retries until the budget allows it.
 pub(crate) fn evict(cluster: &Cluster, pod: &str) -> Result<String, String> {
-    let (world, n) = (cluster.world(), cluster.ns.name.as_str());
+    let world = cluster.world();
+    let n = cluster.ns.name.as_str();
     let body = json!({"apiVersion": "policy/v1", "kind": "Eviction",
         "metadata": {"name": pod, "namespace": n}});
     let file = world.dir().join(format!("eviction-{n}.json"));

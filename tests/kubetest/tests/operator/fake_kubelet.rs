@@ -364,8 +364,8 @@ impl Kubelet {
         {
             return Ok(());
         }
-        let (namespace, uid) =
-            (claim.namespace().unwrap_or_default(), claim.uid().unwrap_or_default());
+        let namespace = claim.namespace().unwrap_or_default();
+        let uid = claim.uid().unwrap_or_default();
         fs::create_dir_all(self.volume(&uid)).expect("the test directory is writable");
         let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &namespace);
         let capacity = &json!(claim.spec)["resources"]["requests"];
@@ -398,7 +398,8 @@ impl Kubelet {
         pod: &Pod,
         claims: &[Arc<PersistentVolumeClaim>],
     ) -> Result<(), kube::Error> {
-        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let namespace = pod.namespace().unwrap_or_default();
+        let name = pod.name_any();
         let api: Api<Pod> = Api::namespaced(client.clone(), &namespace);
         let node = pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
         let Some(node) = node else {
@@ -438,7 +439,8 @@ impl Kubelet {
         claims: &[Arc<PersistentVolumeClaim>],
         report: &mut Report,
     ) -> Result<(), kube::Error> {
-        let (namespace, uid) = (pod.namespace().unwrap_or_default(), pod.uid().unwrap_or_default());
+        let namespace = pod.namespace().unwrap_or_default();
+        let uid = pod.uid().unwrap_or_default();
         let Some(program) = self.program_of(pod) else {
             report.add(status::without_image(pod));
             return Ok(());
@@ -515,7 +517,8 @@ impl Kubelet {
         pod: &Pod,
         claims: &[Arc<PersistentVolumeClaim>],
     ) -> Result<(), kube::Error> {
-        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let namespace = pod.namespace().unwrap_or_default();
+        let name = pod.name_any();
         if pod.metadata.deletion_timestamp.is_some() {
             api.delete(&name, &DeleteParams::default().grace_period(0)).await?;
             return Ok(());
@@ -601,7 +604,9 @@ impl Kubelet {
     ) -> Option<bool> {
         let mut all = pod.spec.as_ref()?.init_containers.as_ref()?.iter();
         let init = all.find(|one| one.name != manifests::backup::PROGRAM)?;
-        let (namespace, name, uid) = (pod.namespace()?, pod.name_any(), pod.uid()?);
+        let namespace = pod.namespace()?;
+        let name = pod.name_any();
+        let uid = pod.uid()?;
         let volume = self.volume(&volume_of(pod, claims)?);
         let mut runs = self.with(|state| state.init.remove(&uid)).unwrap_or_default();
         if runs.exit_code() != Some(0) && runs.may_start() {
@@ -637,7 +642,8 @@ impl Kubelet {
         program: &Path,
         claims: &[Arc<PersistentVolumeClaim>],
     ) {
-        let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+        let namespace = pod.namespace().unwrap_or_default();
+        let name = pod.name_any();
         let Some(volume) = volume_of(pod, claims) else {
             return;
         };
@@ -772,7 +778,9 @@ impl Kubelet {
 
 impl Running {
     fn start(&mut self, program: &Path, args: &[String], log: &Path) {
-        let (program, args, log) = (program.to_owned(), args.to_owned(), log.to_owned());
+        let program = program.to_owned();
+        let args = args.to_owned();
+        let log = log.to_owned();
         let child = run_on_spawner(move || {
             let log = File::options()
                 .create(true)

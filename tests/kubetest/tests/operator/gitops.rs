@@ -104,7 +104,8 @@ fn flux_and_argo_cd_assess_each_state_of_a_cluster() {
     let n = cluster.ns.name.as_str();
     let patch = fs::read_to_string(chart("quorate-operator").join("files/argocd-health.yaml"));
     let patch: Value = serde_yaml::from_str(&patch.expect("the file exists")).expect("valid YAML");
-    let (script, input) = (world.dir().join("health.lua"), world.dir().join("health.json"));
+    let script = world.dir().join("health.lua");
+    let input = world.dir().join("health.json");
     let text = patch["data"][HEALTH_KEY].as_str().expect("a script");
     fs::write(&script, text).expect("the test directory is writable");
     let until = |expected: &str| {

@@ -578,7 +578,8 @@ struct DowntimeRecorder {
 impl DowntimeRecorder {
     fn watch(world: &'static World, cluster: &Cluster) -> Self {
         let stop = std::sync::Arc::<std::sync::atomic::AtomicBool>::default();
-        let (namespace, stopped) = (cluster.ns.name.clone(), std::sync::Arc::clone(&stop));
+        let namespace = cluster.ns.name.clone();
+        let stopped = std::sync::Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             let mut max_down = 0;
             while !stopped.load(std::sync::atomic::Ordering::Relaxed) {

@@ -66,7 +66,8 @@ fn joining(cluster: &Cluster, source: &Source, until: &str) -> Value {
 
 /// Writes the Secrets of `spec.tls`, with certificates of the source's authority.
 fn issue(cluster: &Cluster, source: &Source, valid_for: Duration) {
-    let (name, namespace) = (&cluster.name, &cluster.ns.name);
+    let name = &cluster.name;
+    let namespace = &cluster.ns.name;
     let tls = crate::tls::tls_of(cluster, &json!({}));
     let addresses = tls["extraNames"].as_array().unwrap().iter();
     let peers = format!("{name}-peers.{namespace}.svc");
@@ -133,7 +134,8 @@ fn measure(what: &str, clients: &Clients, work: impl FnOnce()) {
     clients.take_gaps();
     let began = Instant::now();
     work();
-    let (took, gaps) = (began.elapsed(), clients.take_gaps());
+    let took = began.elapsed();
+    let gaps = clients.take_gaps();
     let figure =
         format!("{what}: {took:.0?}; longest write gap {:.0?} (target 200ms)\n", gaps.all_writers);
     // The harness captures only the macros for printing.
@@ -304,7 +306,8 @@ fn the_operator_is_killed_again_and_again() {
     let mut spec = joining(&cluster, &source, "Joined");
     spec["membership"]["minHealthySeconds"] = json!(0);
     cluster.apply(&spec);
-    let (mut change, mut seen) = (0, Vec::new());
+    let mut change = 0;
+    let mut seen = Vec::new();
     let mut run_until = |phase: &str| {
         let began = Instant::now();
         while !is_in(&cluster.object(), phase) {
@@ -413,7 +416,8 @@ fn a_source_that_cannot_move_stays_as_it_is() {
         return;
     };
     let _operator = Operator::start(cluster.world(), &Options::of(&cluster.ns.name));
-    let (fitting, etcdctl) = (joining(&cluster, &source, "Joined"), source.pods().etcdctl());
+    let fitting = joining(&cluster, &source, "Joined");
+    let etcdctl = source.pods().etcdctl();
     let mut attempt = 0;
     let mut assert_stalls = |change: Value, text: &str| {
         // Another generation starts another check.
@@ -538,7 +542,8 @@ fn certificates_that_expire_halfway_stop_the_migration_until_they_are_renewed() 
     let Some((cluster, source)) = prepare(test, "etcd", Access::Tls) else {
         return;
     };
-    let (clients, spec) = (source.start_clients(LIGHT_LOAD), joining(&cluster, &source, "Joined"));
+    let clients = source.start_clients(LIGHT_LOAD);
+    let spec = joining(&cluster, &source, "Joined");
     let lifetime = Duration::from_secs(90);
     issue(&cluster, &source, lifetime);
     let issued = Instant::now();

@@ -235,8 +235,10 @@ impl Shared {
         };
         let connection = tokio::spawn(connection);
         let service = service_fn(|request| {
-            let (shared, gate) = (Arc::clone(&self), Arc::clone(&gate));
-            let (sender, address) = (sender.clone(), address.clone());
+            let shared = Arc::clone(&self);
+            let gate = Arc::clone(&gate);
+            let sender = sender.clone();
+            let address = address.clone();
             async move { shared.call(request, sender, &address, process, &gate).await }
         });
         let front = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -387,7 +389,8 @@ fn unavailable() -> ProxyResponse {
 
 /// The inode of the local socket from which a connection comes.
 fn inode(from: SocketAddr, to: SocketAddr) -> Option<String> {
-    let (from, to) = (hexadecimal(from)?, hexadecimal(to)?);
+    let from = hexadecimal(from)?;
+    let to = hexadecimal(to)?;
     let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
     table.lines().find_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();

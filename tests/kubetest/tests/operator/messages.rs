@@ -67,7 +67,8 @@ fn a_member_that_cannot_start_gets_the_corrected_default_image() {
     drop(corrected);
 
     // A member that runs is not restarted.
-    let (uid, moved) = (pod_uid(&cluster), operator("mirror/quorate"));
+    let uid = pod_uid(&cluster);
+    let moved = operator("mirror/quorate");
     moved.until_first_reconcile();
     cluster.patch(&json!({"membership": {"operationTimeout": "11m"}}));
     cluster.until_ready(1, STEP);

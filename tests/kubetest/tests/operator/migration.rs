@@ -70,7 +70,8 @@ fn a_release_of_bitnami_moves_with_the_commands_of_the_page() {
     let mut cluster = Cluster::planned(world, "bitnami");
     cluster.name = "store".to_owned();
     let source = Source::start(&cluster, "etcd-3.5.35", 1, Access::Bitnami);
-    let (clients, old_service) = (source.start_clients(LIGHT_LOAD), service(&cluster));
+    let clients = source.start_clients(LIGHT_LOAD);
+    let old_service = service(&cluster);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));
     let mut page = open(&cluster, "migrate-with-the-operator.md");
     page.replace("http://etcd:2379", &source.endpoint());

@@ -273,7 +273,8 @@ fn write(cluster: &Cluster, clients: usize, value_bytes: usize, deadline: Durati
 
 /// Stops a member for most of the time, as a low CPU limit does, until the result is dropped.
 fn throttle(cluster: &Cluster, member: &'static str) -> JoinSet<()> {
-    let (world, namespace) = (cluster.world(), cluster.ns.name.clone());
+    let world = cluster.world();
+    let namespace = cluster.ns.name.clone();
     let pulses = async move {
         for (signal, ms) in [(libc::SIGSTOP, 700), (libc::SIGCONT, 50)].into_iter().cycle() {
             world.kubelet.signal(&namespace, member, signal);

@@ -247,7 +247,9 @@ fn program() -> PathBuf {
 }
 
 fn spawn(kubeconfig: &std::path::Path, log: &std::path::Path, options: &Options) -> Child {
-    let (kubeconfig, log, options) = (kubeconfig.to_owned(), log.to_owned(), options.clone());
+    let kubeconfig = kubeconfig.to_owned();
+    let log = log.to_owned();
+    let options = options.clone();
     run_on_spawner(move || {
         let log = File::options()
             .create(true)
@@ -280,8 +282,8 @@ const ACCOUNTS: [&str; 2] = ["quorate-operator", "quorate-operator-narrow"];
 fn kubeconfig_of_operator(world: &World, namespaced: bool) -> PathBuf {
     static CREATED: std::sync::Mutex<[Option<PathBuf>; 2]> = std::sync::Mutex::new([None, None]);
     let mut created = CREATED.lock().expect("the mutex is not poisoned");
-    let (created, account) =
-        (&mut created[usize::from(namespaced)], ACCOUNTS[usize::from(namespaced)]);
+    let created = &mut created[usize::from(namespaced)];
+    let account = ACCOUNTS[usize::from(namespaced)];
     if let Some(path) = &*created {
         return path.clone();
     }

@@ -76,7 +76,8 @@ impl Page {
     /// Runs commands of the test in the terminal of the page.
     pub(crate) fn shell(&self, commands: &str) -> String {
         let tools = program("kubectl").with_file_name("");
-        let (dir, tools) = (self.dir.display(), tools.display());
+        let dir = self.dir.display();
+        let tools = tools.display();
         // The first directory of PATH is that of the user, whose kubectl must stay in front.
         let script = format!(
             "set -a -o pipefail; cd '{dir}'; HOME=$PWD; PATH=${{PATH%%:*}}:'{tools}':$PATH\n\
@@ -114,7 +115,8 @@ fn read(file: &str) -> String {
 
 /// The `sh` blocks of a Markdown text, each with the last heading above it.
 fn blocks(text: &str) -> Vec<(String, String)> {
-    let (mut all, mut heading) = (Vec::new(), "");
+    let mut all = Vec::new();
+    let mut heading = "";
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if line.starts_with('#') {

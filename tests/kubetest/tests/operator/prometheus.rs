@@ -47,7 +47,8 @@ pub(crate) struct Prometheus<'a> {
 impl<'a> Prometheus<'a> {
     /// Returns when the rules have been evaluated with several samples of every target.
     pub(crate) fn start(cluster: &'a Cluster, operator: &Operator) -> Self {
-        let (world, n) = (cluster.world(), &cluster.ns.name);
+        let world = cluster.world();
+        let n = &cluster.ns.name;
         let values = format!(
             "metrics.serviceMonitor.enabled=true,metrics.prometheusRule.enabled=true,crds.install=false,watchNamespaces={{other,{n}}}"
         );
@@ -168,7 +169,8 @@ impl<'a> Prometheus<'a> {
 
     /// Writes the Pods behind the Services that the ServiceMonitor selects, and returns their number.
     fn update_targets(&self) -> usize {
-        let (monitor, pods) = (&self.monitor, self.cluster.list("pods"));
+        let monitor = &self.monitor;
+        let pods = self.cluster.list("pods");
         let mut targets = Vec::new();
         for service in self.cluster.list("services") {
             let port = items(&service["spec"]["ports"])

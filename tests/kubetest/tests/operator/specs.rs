@@ -111,7 +111,8 @@ fn value(rng: &mut Rng, schema: &Value, path: &str) -> Option<Value> {
     match schema["type"].as_str() {
         Some("boolean") => Some(json!(rng.one_in(2))),
         Some("integer") => {
-            let (min, max) = (limit("minimum")?, limit("maximum")?);
+            let min = limit("minimum")?;
+            let max = limit("maximum")?;
             Some(json!(min + rng.below(max - min + 1)))
         }
         Some("string") if schema["pattern"].is_null() => Some(json!(word(rng))),
@@ -244,7 +245,8 @@ fn sequence(world: &'static World, seed: u64, length: usize) {
     fixed.put(&mut first, false);
     let cluster = Cluster::create(world, &format!("specs-{seed}"), &first);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
-    let (mut last, mut rejected) = (first, 0);
+    let mut last = first;
+    let mut rejected = 0;
     for number in 1..=length {
         let (spec, more) = apply_one(&cluster, &mut rng, &schema, &fixed, number == length);
         eprintln!("seed {seed}, spec {number}: {spec}");

@@ -94,8 +94,10 @@ impl Application {
         let namespace = cluster.ns.name.clone();
         let dir = world.dir().join(format!("application-{namespace}"));
         let stop = Arc::new(AtomicBool::new(false));
-        let (starts_with_tls, uses_tls) = (uses_tls, Arc::new(AtomicBool::new(uses_tls)));
-        let (written, results) = (Arc::default(), Arc::default());
+        let starts_with_tls = uses_tls;
+        let uses_tls = Arc::new(AtomicBool::new(uses_tls));
+        let written = Arc::default();
+        let results = Arc::default();
         let secrets = Api::namespaced(world.client.clone(), &namespace);
         let name = manifests::client_secret_name(&cluster.name);
         let mount = mount(secrets, name, dir.clone(), Arc::clone(&stop));
@@ -161,9 +163,10 @@ impl Application {
 
     /// Waits for writes on a connection that was opened after this call began.
     fn use_tls(&self, uses_tls: bool) {
-        match uses_tls {
-            true => self.restart(),
-            false => drop(self.go_client.take()),
+        if uses_tls {
+            self.restart()
+        } else {
+            drop(self.go_client.take())
         }
         self.uses_tls.store(uses_tls, Ordering::Relaxed);
         self.until_more_writes();
@@ -291,7 +294,8 @@ impl Client {
         let dir = self.dir.join("..data").canonicalize().unwrap_or_default();
         let file = |name: &str| Some(dir.join(name)).filter(|_| uses_tls);
         let ca = uses_tls.then(|| self.dir.join(AUTHORITIES_AT_START));
-        let (cert, key) = (file("tls.crt"), file("tls.key"));
+        let cert = file("tls.crt");
+        let key = file("tls.key");
         let security = Security::new(ca, cert, key, false);
         let security = security.map_err(|error| Failure::Rejected(error.to_string()))?;
         let endpoint = security.endpoint(&format!("{address}:2379"));
@@ -374,7 +378,8 @@ pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
 
 /// Writes the Secrets `server`, `shop` and `quorate-operator` with certificates of a new authority.
 fn give_certificates(cluster: &Cluster, authority: &str) {
-    let (namespace, dir) = (&cluster.ns.name, tempfile::tempdir().expect("a directory"));
+    let namespace = &cluster.ns.name;
+    let dir = tempfile::tempdir().expect("a directory");
     let authority = testkit::pki::Authority::new(dir.path(), authority);
     let addresses = &tls_of(cluster, &json!({}))["extraNames"];
     let names = ["q", "q-peers", "*.q-peers"].map(|name| format!("{name}.{namespace}.svc"));

@@ -26,7 +26,8 @@ fn a_full_cluster_names_its_largest_prefix_and_has_a_console() {
     let cluster = Cluster::create(world, "usage", &spec);
     let _operator = Operator::start(world, &Options::of(&cluster.ns.name));
     cluster.until_ready(1, STEP * 2);
-    let (etcdctl, value) = (cluster.etcdctl(), "x".repeat(100_000));
+    let etcdctl = cluster.etcdctl();
+    let value = "x".repeat(100_000);
     let put = |number| etcdctl.run(&["put", &format!("/full/{number}"), &value]);
     assert!((0..1000).any(|number| !put(number).status.success()));
     cluster.until("the largest prefix", STEP * 2, |object| {

@@ -140,7 +140,9 @@ async fn write(
     count: Arc<AtomicU64>,
 ) -> Written {
     let written = Mutex::new(Written::default());
-    let (mut number, mut next_member, mut last) = (0u64, 0usize, Instant::now());
+    let mut number = 0u64;
+    let mut next_member = 0usize;
+    let mut last = Instant::now();
     // A write without a response may take effect after later ones, so its key is not used again.
     let mut keys = 0u64;
     while !stop.load(Ordering::Relaxed) {

@@ -57,7 +57,9 @@ fn a_history_of_reads_is_correct_during_compactions() {
     let result = runtime().block_on(async {
         let mut tasks = JoinSet::new();
         for key in 0..KEYS {
-            let (mut client, progress, stop) = (client(key), progress.clone(), stop.clone());
+            let mut client = client(key);
+            let progress = progress.clone();
+            let stop = stop.clone();
             tasks.spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     write(&mut client, &progress, key).await;
@@ -119,7 +121,8 @@ async fn write_static_keys(client: &mut KvClient<Channel>) {
 
 /// Compacts at the current revision until `stop`.
 async fn compact(mut client: KvClient<Channel>, stop: Arc<AtomicBool>) -> Result<[u64; 3], String> {
-    let (mut count, mut compacted) = (0, 0);
+    let mut count = 0;
+    let mut compacted = 0;
     while !stop.load(Ordering::Relaxed) {
         let range = pb::RangeRequest { key: key_name(0).into(), ..Default::default() };
         let response = client.range(range).await;

@@ -67,9 +67,10 @@ impl Holders {
             }
         });
         let lost = self.shared.lost.lock().expect("not poisoned");
-        match lost.is_empty() {
-            true => Ok(self.shared.renewed.load(Ordering::Relaxed)),
-            false => Err(lost.join("\n")),
+        if lost.is_empty() {
+            Ok(self.shared.renewed.load(Ordering::Relaxed))
+        } else {
+            Err(lost.join("\n"))
         }
     }
 }

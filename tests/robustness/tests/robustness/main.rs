@@ -60,10 +60,7 @@ fn a_history_under_kills_is_linearizable_and_watches_are_complete() {
         pause(&mut rng, 1500, 3500);
         // Every second time, kill the leader.
         let is_leader = kills % 2 == 0;
-        let member = match is_leader {
-            true => cluster.leader(),
-            false => (next(&mut rng) % 3) as usize,
-        };
+        let member = if is_leader { cluster.leader() } else { (next(&mut rng) % 3) as usize };
         if is_leader {
             leaders_killed.push(clients.now());
         }
@@ -158,7 +155,8 @@ fn check_watch(events: &Watched, history: &[Operation]) -> Result<(), String> {
     // consecutive.
     for (which, events) in [("during the kills", &events.during), ("afterwards", &events.after)] {
         for pair in events.windows(2) {
-            let (expected, found) = (pair[0].revision + 1, pair[1].revision);
+            let expected = pair[0].revision + 1;
+            let found = pair[1].revision;
             let what = match found.cmp(&expected) {
                 Ordering::Equal => continue,
                 Ordering::Greater => "a gap",
@@ -170,7 +168,7 @@ fn check_watch(events: &Watched, history: &[Operation]) -> Result<(), String> {
             ));
         }
     }
-    if let Some((during, after)) = (events.during.iter().zip(&events.after)).find(|(a, b)| a != b) {
+    if let Some((during, after)) = events.during.iter().zip(&events.after).find(|(a, b)| a != b) {
         return Err(format!(
             "the watch during the kills received {during:?} where the later one received {after:?}"
         ));

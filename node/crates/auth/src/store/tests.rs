@@ -167,7 +167,10 @@ fn the_database_has_the_same_content_as_the_memory() {
     let names = ["a", "b", "c", "d"];
     for round in 0..3000 {
         let mut name = || names[rng.below(4) as usize];
-        let (user, role, key, end) = (name(), name(), name(), name());
+        let user = name();
+        let role = name();
+        let key = name();
+        let end = name();
         let writer = &mut writer;
         // Many of them fail, for example because a name exists already.
         let _ = match rng.below(9) {

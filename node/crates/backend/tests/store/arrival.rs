@@ -17,7 +17,8 @@ fn read(file: &[u8], arrived: &Arc<Leaves>, taken: &Taken) -> Option<((u64, Vec<
     let (backend, _, mut committer) = opened.ok()?;
     let check = committer.page_check().unwrap();
     committer.add_free(check.run_after(arrived, &AtomicU64::new(0)).ok()?);
-    let (mut content, mut saved) = (Vec::new(), 0);
+    let mut content = Vec::new();
+    let mut saved = 0;
     for bucket in Bucket::ALL {
         let mut all = Vec::new();
         let scanned = arrived.scan(&backend.view(), bucket, &mut |key, value| {
@@ -37,7 +38,8 @@ fn read(file: &[u8], arrived: &Arc<Leaves>, taken: &Taken) -> Option<((u64, Vec<
 
 #[test]
 fn files_with_free_and_damaged_pages_read_the_same_after_their_arrival() {
-    let (mut saved, mut damaged) = (0, 0);
+    let mut saved = 0;
+    let mut damaged = 0;
     for seed in 1..=20 {
         let mut rng = SeededRng::new(seed);
         let page_bytes = 4096 << rng.below(2);
@@ -48,7 +50,8 @@ fn files_with_free_and_damaged_pages_read_the_same_after_their_arrival() {
         }
         let mut file = copy_out(&store.backend.snapshot());
         for round in 0..10 {
-            let (mut arrival, mut rest) = (Arrival::default(), &file[..]);
+            let mut arrival = Arrival::default();
+            let mut rest = &file[..];
             let mut taken = Taken::new();
             while !rest.is_empty() {
                 let len = rest.len().min(1 << rng.below(17));

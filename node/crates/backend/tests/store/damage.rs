@@ -108,12 +108,14 @@ fn damaged_files_cause_errors_but_never_a_panic() {
                     bytes[at] ^= 1 << rng.below(8);
                 }
                 2 => {
-                    let (from, to) = (page(&mut rng), page(&mut rng));
+                    let from = page(&mut rng);
+                    let to = page(&mut rng);
                     bytes.copy_within(from..from + 1024, to);
                 }
                 3 => {
                     // A page in the wrong place, but with the number expected there.
-                    let (from, to) = (page(&mut rng), page(&mut rng));
+                    let from = page(&mut rng);
+                    let to = page(&mut rng);
                     bytes.copy_within(from..from + 1024, to);
                     bytes[to..to + 8].copy_from_slice(&(to as u64 / 1024).to_le_bytes());
                 }

@@ -94,7 +94,8 @@ fn batches_committed_during_a_defragmentation_are_in_the_copy() {
     // A copy takes a few steps, and batches change keys before, at and after its current position.
     // If the other thread rarely runs on a busy machine, more copies are made until there are
     // enough such batches.
-    let (mut during, mut copies) = (0, 0);
+    let mut during = 0;
+    let mut copies = 0;
     while copies < 12 || during <= 12 {
         assert!(copies < 120, "only {during} commits during {copies} defragmentations");
         copies += 1;
@@ -176,7 +177,8 @@ fn steps_are_short_unless_large_batches_are_committed_between_them() {
         }
         steps
     };
-    let (light, full) = (steps(1), steps(1000));
+    let light = steps(1);
+    let full = steps(1000);
     assert!(light > 60 && full < 25, "{light} and {full} steps");
 }
 

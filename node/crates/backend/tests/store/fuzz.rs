@@ -46,7 +46,8 @@ pub(super) fn set_checksum(meta: &mut [u8]) {
 
 /// Has branch pages, overflow pages and free pages.
 fn own_database() -> Vec<u8> {
-    let (disk, mut rng) = (MemDisk::new(), SeededRng::new(1));
+    let disk = MemDisk::new();
+    let mut rng = SeededRng::new(1);
     let mut store = Store::open(&disk, 1024, Model::new()).unwrap();
     store.put(Bucket::Key, b"large", vec![1; 5000].into());
     for _ in 0..8 {

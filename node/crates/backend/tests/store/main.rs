@@ -317,7 +317,8 @@ fn trees_that_grow_and_shrink_match_a_naive_model() {
             let shrinking = round / 10 % 2 == 1;
             for _ in 0..1 + rng.below(4) {
                 let from = rng.below(4000);
-                let (len, step) = (rng.below(600), 1 + rng.below(4));
+                let len = rng.below(600);
+                let step = 1 + rng.below(4);
                 for key in (from..from + len).step_by(step as usize) {
                     let key = key.to_be_bytes();
                     if rng.below(10) < if shrinking { 8 } else { 2 } {
@@ -361,13 +362,12 @@ fn scans_and_gets_match_a_naive_model() {
             }
             let empty = BTreeMap::new();
             let model = store.model.get(&bucket).unwrap_or(&empty);
-            let (from, to) = (random_key(&mut rng), random_key(&mut rng));
-            let expected: Vec<_> = match from < to {
-                true => model
-                    .range(from.clone()..to.clone())
-                    .map(|(k, v)| (k.clone(), v.clone()))
-                    .collect(),
-                false => Vec::new(),
+            let from = random_key(&mut rng);
+            let to = random_key(&mut rng);
+            let expected: Vec<_> = if from < to {
+                model.range(from.clone()..to.clone()).map(|(k, v)| (k.clone(), v.clone())).collect()
+            } else {
+                Vec::new()
             };
             assert!(scan_all(&view, bucket, &from, Some(&to)) == expected);
             let key = match model.keys().nth(rng.below(1 + model.len() as u64) as usize) {
@@ -574,7 +574,8 @@ fn appended_revisions_fill_their_pages_and_take_few_writes() {
             store.end_entry();
             bytes += 16 + key.len() + 256;
         }
-        let (writes, syncs) = (disk.stats().writes, disk.stats().syncs);
+        let writes = disk.stats().writes;
+        let syncs = disk.stats().syncs;
         store.commit();
         if store.backend.commits() > 1 {
             assert_eq!(disk.stats().syncs - syncs, 2);

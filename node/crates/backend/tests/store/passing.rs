@@ -31,7 +31,8 @@ impl Cold {
             ..options(4096)
         };
         let (_, mut writer, mut committer) = open_real(&path, options.clone());
-        let (keys, value) = (DATA_BYTES / value_bytes, vec![7; value_bytes as usize]);
+        let keys = DATA_BYTES / value_bytes;
+        let value = vec![7; value_bytes as usize];
         let value = Bytes::from(value);
         (0..keys).for_each(|key| writer.put(Bucket::Key, &key.to_be_bytes(), value.clone()));
         writer.end_entry(1, 1);
@@ -70,21 +71,25 @@ impl Cold {
 
     /// In parts, as a hash does.
     fn scan(&mut self) {
-        let (mut next, part) = (0_u64, self.keys / 48);
+        let mut next = 0_u64;
+        let part = self.keys / 48;
         while next < self.keys {
-            let (from, end) = (next.to_be_bytes(), (next + part).to_be_bytes());
+            let from = next.to_be_bytes();
+            let end = (next + part).to_be_bytes();
             let mut visit = |key: &[u8], value: &[u8]| {
                 assert_eq!(key, next.to_be_bytes());
                 assert!(value.iter().all(|byte| *byte == 7));
                 next += 1;
                 ControlFlow::Continue(())
             };
-            (self.backend.view().scan_values(Bucket::Key, &from, Some(&end), &mut visit)).unwrap();
+            self.backend.view().scan_values(Bucket::Key, &from, Some(&end), &mut visit).unwrap();
         }
     }
 
     fn snapshot(&mut self) {
-        let (snapshot, mut buffer, mut offset) = (self.backend.snapshot(), vec![0; 1 << 20], 0);
+        let snapshot = self.backend.snapshot();
+        let mut buffer = vec![0; 1 << 20];
+        let mut offset = 0;
         while offset < snapshot.len() {
             offset += snapshot.read_at(offset, &mut buffer).unwrap() as u64;
         }
@@ -210,6 +215,6 @@ fn a_scan_of_keys_does_not_read_large_values() {
         return;
     };
     let mut visit = |_: &[u8], _: &[u8]| ControlFlow::Continue(());
-    (cold.backend.view().scan(Bucket::Key, &[], None, &mut visit)).unwrap();
+    cold.backend.view().scan(Bucket::Key, &[], None, &mut visit).unwrap();
     assert!(cold.cached_percent() < 10, "{}", cold.cached_percent());
 }

@@ -79,7 +79,8 @@ impl Application {
         let Some(call) = self.calls.iter_mut().rev().nth(below(rng, 4)) else {
             return;
         };
-        let (stream, end) = (call.stream, rng.one_in(5));
+        let stream = call.stream;
+        let end = rng.one_in(5);
         let bound = *pick(rng, &[1, 100, 100, 100, 20_000, 100_000]);
         let length = below(rng, bound);
         let fits = server.can_send(stream, length);
@@ -213,7 +214,8 @@ impl Table {
     }
 
     pub(super) fn decode(&mut self, mut block: &[u8]) -> Option<Vec<Field>> {
-        let (block, mut fields) = (&mut block, Vec::new());
+        let block = &mut block;
+        let mut fields = Vec::new();
         while let Some(first) = block.first() {
             match first.leading_zeros() {
                 0 => fields.push(self.get(integer(block, 7)?)?),
@@ -285,8 +287,10 @@ fn integer(block: &mut &[u8], bits: u32) -> Option<usize> {
 }
 
 fn string(block: &mut &[u8]) -> Option<Vec<u8>> {
-    let (is_huffman, length) = (*block.first()? >= 128, integer(block, 7)?);
-    let (bytes, mut text) = (block.split_off(..length)?, Vec::new());
+    let is_huffman = *block.first()? >= 128;
+    let length = integer(block, 7)?;
+    let bytes = block.split_off(..length)?;
+    let mut text = Vec::new();
     if !is_huffman {
         return Some(bytes.to_vec());
     }

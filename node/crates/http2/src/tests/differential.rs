@@ -27,8 +27,8 @@ async fn session(rng: &mut SeededRng) -> bool {
         strict: rng.one_in(2),
         ..CONFIG
     };
-    let (pipe_bytes, window) =
-        (*pick(rng, &[7, 1000, 1 << 20]), *pick(rng, &[1, 300, 65_535, 1 << 22]));
+    let pipe_bytes = *pick(rng, &[7, 1000, 1 << 20]);
+    let window = *pick(rng, &[1, 300, 65_535, 1 << 22]);
     let bytes_max = if window == 1 { 40 } else { 400 * pipe_bytes.min(window).min(1000) };
     let (near, far) = tokio::io::duplex(pipe_bytes);
     let server = tokio::spawn(serve(far, config, SeededRng::new(rng.next_u64())));
@@ -76,14 +76,16 @@ async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng:
         sent.extend_from_slice(&part);
         sender.send_data(part.into(), false).unwrap();
     }
-    match rng.one_in(4) {
-        true => sender.send_trailers(http::HeaderMap::new()).unwrap(),
-        false => sender.send_data(Bytes::new(), true).unwrap(),
+    if rng.one_in(4) {
+        sender.send_trailers(http::HeaderMap::new()).unwrap()
+    } else {
+        sender.send_data(Bytes::new(), true).unwrap()
     }
     let response = response.await.unwrap();
     assert_eq!(response.headers()["x-echo"].as_bytes(), value);
     let cancel_at = if rng.one_in(4) { below(rng, sent.len()) } else { usize::MAX };
-    let (mut body, mut received) = (response.into_body(), Vec::new());
+    let mut body = response.into_body();
+    let mut received = Vec::new();
     while let Some(part) = body.data().await {
         let part = part.unwrap();
         body.flow_control().release_capacity(part.len()).unwrap();
@@ -100,7 +102,8 @@ async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng:
 async fn serve(pipe: DuplexStream, config: Config, mut rng: SeededRng) -> Option<Close> {
     let (mut reader, mut writer) = tokio::io::split(pipe);
     let mut server = Connection::new(config, Duration::ZERO);
-    let (mut buffer, mut lengths) = (vec![0; 70_000], BTreeMap::new());
+    let mut buffer = vec![0; 70_000];
+    let mut lengths = BTreeMap::new();
     while server.closed().is_none() || server.has_output() {
         let mut slices = [IoSlice::new(&[]); 4];
         let count = server.output(&mut slices);
@@ -146,9 +149,10 @@ fn echo(
             }
         }
         Event::Data { stream, data, end } => {
-            match rng.one_in(2) {
-                true => server.send_data(stream, Bytes::copy_from_slice(data), false),
-                false => server.send_with(stream, |buffer| buffer.extend_from_slice(data)),
+            if rng.one_in(2) {
+                server.send_data(stream, Bytes::copy_from_slice(data), false)
+            } else {
+                server.send_with(stream, |buffer| buffer.extend_from_slice(data))
             }
             server.release(stream, data.len());
             let length = lengths.entry(stream).or_default();

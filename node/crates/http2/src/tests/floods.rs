@@ -24,7 +24,9 @@ fn flood(
     part: impl Fn(u32) -> Vec<u8>,
 ) -> Flood {
     let bytes = (1..=count).map(|at| part(2 * at + 1)).collect::<Vec<_>>().concat();
-    let (mut input, mut flood, server) = (&bytes[..], Flood::default(), &mut client.server);
+    let mut input = &bytes[..];
+    let mut flood = Flood::default();
+    let server = &mut client.server;
     loop {
         let before = input.len();
         while let Some(event) = server.receive(&mut input, client.now) {

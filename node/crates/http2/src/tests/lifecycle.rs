@@ -61,7 +61,8 @@ fn probe(client: &mut Client, stream: Stream, pause: Duration) -> Vec<String> {
 
 #[test]
 fn only_frequent_probes_of_the_bandwidth_wait_for_their_answer() {
-    let (short, long) = (Duration::from_millis(1), Duration::from_millis(100));
+    let short = Duration::from_millis(1);
+    let long = Duration::from_millis(100);
     let mut client = with_policy();
     let stream = client.open(1, false);
     assert_eq!(probe(&mut client, stream, long), ["ping ack"]);

@@ -44,7 +44,8 @@ fn each_part_has_its_own_frame_also_after_a_wait_for_the_window() {
 #[test]
 fn large_data_is_dropped_when_it_has_been_written() {
     let mut client = Client::new(CONFIG);
-    let (stream, owner) = (client.open(1, true), Arc::<[u8]>::from([7; 30_000]));
+    let stream = client.open(1, true);
+    let owner = Arc::<[u8]>::from([7; 30_000]);
     client.server.send_data(stream, Bytes::from_owner(owner.clone()), true);
     write(&mut client.server, 30_000 + 2 * HEADER_BYTES - 1);
     assert_eq!(Arc::strong_count(&owner), 2);
@@ -56,7 +57,8 @@ fn large_data_is_dropped_when_it_has_been_written() {
 fn a_stream_without_a_window_holds_back_no_other() {
     let mut client = Client::new(CONFIG);
     client.send(&settings(setting::INITIAL_WINDOW_SIZE, 10));
-    let (slow, other) = (client.open(1, true), client.open(3, true));
+    let slow = client.open(1, true);
+    let other = client.open(3, true);
     client.server.send_data(slow, zeros(15), false);
     assert_eq!((client.server.queued(slow), client.server.can_send(slow, 0)), (5, false));
     assert!(client.server.can_send(other, 10) && !client.server.can_send(other, 11));

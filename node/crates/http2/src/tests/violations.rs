@@ -122,7 +122,8 @@ fn odd_authorities_and_schemes_reach_the_caller() {
         let fields = [(":authority", authority), (":scheme", "1 odd"), ("te", "gzip")];
         let block =
             fields.iter().fold(Block::default(), |block, (name, value)| block.with(name, value));
-        let (mut client, input) = (Client::new(CONFIG), headers(1, &block.0, true));
+        let mut client = Client::new(CONFIG);
+        let input = headers(1, &block.0, true);
         assert!(matches!(
             client.server.receive(&mut &input[..], client.now),
             Some(Event::Request { .. })
@@ -151,7 +152,8 @@ fn the_rules_of_http_apply_on_request() {
         (&length, "ab", "headers 1 1 end"),
         (&length, "abc", "headers 1 1 end, reset 1 1"),
     ] {
-        let (mut client, input) = (Client::new(CONFIG), headers(1, block, false));
+        let mut client = Client::new(CONFIG);
+        let input = headers(1, block, false);
         let Some(Event::Request { stream, .. }) =
             client.server.receive(&mut &input[..], client.now)
         else {

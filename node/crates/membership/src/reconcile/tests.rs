@@ -47,9 +47,10 @@ fn add(text: &str) -> Entry {
 fn add_at(text: &str, host: &str) -> Entry {
     let mut member = members(text).remove(0);
     member.peer_urls = vec![format!("http://{host}:1")];
-    match member.is_learner {
-        true => Proposal::AddLearner(member).to_entry(1),
-        false => Proposal::Add(member).to_entry(1),
+    if member.is_learner {
+        Proposal::AddLearner(member).to_entry(1)
+    } else {
+        Proposal::Add(member).to_entry(1)
     }
 }
 
@@ -62,7 +63,8 @@ fn remove(id: u64) -> Entry {
 }
 
 fn update(id: u64, host: &str) -> Entry {
-    let (id, peer_urls) = (MemberId(id), vec![format!("http://{host}:1")]);
+    let id = MemberId(id);
+    let peer_urls = vec![format!("http://{host}:1")];
     Proposal::Update { id, peer_urls }.to_entry(1)
 }
 

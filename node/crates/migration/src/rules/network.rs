@@ -38,7 +38,8 @@ fn client_urls(observed: &Observed, cluster: &Cluster, findings: &mut Findings) 
         let message = match &endpoint.answer {
             Ok(status) => {
                 if status.cluster == cluster.id {
-                    let (id, not_after_s) = (Some(status.member), status.not_after_s);
+                    let id = Some(status.member);
+                    let not_after_s = status.not_after_s;
                     let what = "the certificate of the client port";
                     expiry(what, id, not_after_s, observed, findings);
                 }
@@ -73,7 +74,8 @@ fn peer_url(
     cluster: &Cluster,
     findings: &mut Findings,
 ) {
-    let (url, id) = (&peer.url, member.listed.id);
+    let url = &peer.url;
+    let id = member.listed.id;
     let error = match &peer.reply {
         PeerReply::Unreachable(error) => Some(error.clone()),
         PeerReply::Cluster(other) if *other != cluster.id => {
@@ -105,7 +107,8 @@ fn peer_tls(peer: &Peer, id: MemberId, observed: &Observed, findings: &mut Findi
     if !is_tls(&peer.url) {
         return;
     }
-    let (what, member) = ("the certificate of the peer port", Some(id));
+    let what = "the certificate of the peer port";
+    let member = Some(id);
     expiry(what, member, peer.not_after_s, observed, findings);
     if let PeerReply::Unsupported(error) = &peer.reply {
         return findings.add(

@@ -59,7 +59,8 @@ fn load(store: &Fixture, mut file: &[u8]) -> Result<Indexed, CacheError> {
 #[test]
 fn a_cache_written_during_changes_gives_the_index_of_the_records() {
     for seed in platform::seeds(0..12) {
-        let (mut store, mut rng) = (store(), Rng::new(seed));
+        let mut store = store();
+        let mut rng = Rng::new(seed);
         change(&mut store, &mut rng, 3000);
         if seed % 2 == 0 {
             store.compact(500);
@@ -83,7 +84,8 @@ fn a_cache_written_during_changes_gives_the_index_of_the_records() {
 
 #[test]
 fn a_compaction_that_a_kill_has_interrupted_ends_with_the_same_records() {
-    let (mut store, mut rng) = (store(), Rng::new(1));
+    let mut store = store();
+    let mut rng = Rng::new(1);
     change(&mut store, &mut rng, 3000);
     let file = written(&store);
     store.mvcc_writer.compact(&mut store.writer, 2000).unwrap();
@@ -208,7 +210,8 @@ fn an_old_cache_shows_the_stale_records_in_every_state_of_the_compactions() {
 
 #[test]
 fn a_cache_of_another_or_a_later_database_is_refused() {
-    let (mut later, mut earlier) = (store(), store());
+    let mut later = store();
+    let mut earlier = store();
     change(&mut later, &mut Rng::new(1), 50);
     change(&mut earlier, &mut Rng::new(1), 40);
     let file = written(&later);
@@ -228,10 +231,13 @@ fn a_damaged_cache_is_refused_and_a_forged_one_causes_no_panic() {
         flipped[at] ^= 1 << (at % 8);
         assert!(load(&store, &flipped).is_err(), "byte {at}");
     }
-    let (header, block) = (&file[8..40], &file[48..file.len() - 8]);
+    let header = &file[8..40];
+    let block = &file[48..file.len() - 8];
     let mut rng = Rng::new(2);
     for _ in 0..5000 {
-        let (mut block, mut forged, mut sum) = (block.to_vec(), Vec::new(), 0);
+        let mut block = block.to_vec();
+        let mut forged = Vec::new();
+        let mut sum = 0;
         let at = rng.below(block.len() as u64) as usize;
         block[at] = rng.next() as u8;
         for block in [header, &block, &[]] {
@@ -243,7 +249,8 @@ fn a_damaged_cache_is_refused_and_a_forged_one_causes_no_panic() {
 
 #[test]
 fn parts_give_the_same_index_as_one_scan() {
-    let (mut store, mut rng) = (store(), Rng::new(1));
+    let mut store = store();
+    let mut rng = Rng::new(1);
     change(&mut store, &mut rng, 9000);
     store.compact(2000);
     store.commit();
@@ -265,15 +272,18 @@ fn parts_give_the_same_index_as_one_scan() {
 #[test]
 fn an_arriving_file_gives_the_index_of_its_tree_and_not_of_its_free_pages() {
     for seed in platform::seeds(0..6) {
-        let (mut store, mut rng) = (store(), Rng::new(seed));
+        let mut store = store();
+        let mut rng = Rng::new(seed);
         for round in 1..=6 {
             change(&mut store, &mut rng, 700);
             store.compact(round * 300);
             store.commit();
         }
         let backend = store.writer.backend();
-        let (snapshot, mut arriving) = (backend.snapshot(), Arriving::default());
-        let (mut offset, mut chunk) = (0, [0; 10_000]);
+        let snapshot = backend.snapshot();
+        let mut arriving = Arriving::default();
+        let mut offset = 0;
+        let mut chunk = [0; 10_000];
         while let len @ 1.. = snapshot.read_at(offset, &mut chunk).unwrap() {
             arriving.push(&chunk[..len]);
             offset += len as u64;

@@ -29,7 +29,8 @@ pub(crate) struct Encoded {
 impl Index {
     /// Encodes the next keys, from `from` on.
     pub(crate) fn encode_block(&self, from: &[u8]) -> Encoded {
-        let (mut block, mut previous) = (Encoded::default(), &[][..]);
+        let mut block = Encoded::default();
+        let mut previous = &[][..];
         let _ = self.root.visit(from, None, false, &mut |key, entry| {
             let bytes = &mut block.bytes;
             if bytes.len() >= BLOCK_BYTES {
@@ -83,7 +84,7 @@ impl Decoder {
                 self.leases.push((Bytes::copy_from_slice(&key), id));
             }
             self.removed.clear();
-            let is_kept = (self.compaction).is_none_or(|at| entry.compact(at, &mut self.removed));
+            let is_kept = self.compaction.is_none_or(|at| entry.compact(at, &mut self.removed));
             if is_kept && !self.builder.push(&key, entry) {
                 return None;
             }
@@ -110,7 +111,8 @@ pub(super) fn encode_key(previous: &[u8], key: &[u8], bytes: &mut Vec<u8>) -> us
 /// Replaces `key` by the one that follows it.
 pub(super) fn decode_key(bytes: &mut &[u8], key: &mut Vec<u8>) -> Option<()> {
     let mut length = || usize::try_from(decode_varint(bytes).ok()?).ok();
-    let (shared, rest) = (length()?, length()?);
+    let shared = length()?;
+    let rest = length()?;
     key.truncate(shared);
     key.extend_from_slice(bytes.split_off(..rest)?);
     Some(())

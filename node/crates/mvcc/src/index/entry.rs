@@ -201,8 +201,10 @@ impl Entry {
     pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
         // The flags are moved to the lowest bits, so that the numbers stay short.
         let state = self.state.rotate_left(2);
-        let (main, created) = (self.main as u64, self.created as u64);
-        let (older, sub) = (self.history.revisions(), self.history.last_sub());
+        let main = self.main as u64;
+        let created = self.created as u64;
+        let older = self.history.revisions();
+        let sub = self.history.last_sub();
         for number in [main, sub.into(), created, state, older.len() as u64] {
             encode_varint(number, bytes);
         }
@@ -218,7 +220,9 @@ impl Entry {
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Entry> {
         let bytes_max = bytes.len() as u64;
         let mut number = || decode_varint(bytes).ok();
-        let (main, sub, created) = (number()? as i64, number()? as u32, number()? as i64);
+        let main = number()? as i64;
+        let sub = number()? as u32;
+        let created = number()? as i64;
         let state = number()?.rotate_right(2);
         let older_len = u32::try_from(number().filter(|len| *len <= bytes_max)?).ok()?;
         let mut history = History::with_capacity(older_len as usize, sub);
@@ -269,9 +273,10 @@ impl Entry {
         let last = Older {
             main: self.main,
             sub: self.history.last_sub(),
-            state: match self.is_live() {
-                true => (self.version() as u64).min(u64::from(OLDER_VERSION_MAX)) as u32,
-                false => OLDER_TOMBSTONE,
+            state: if self.is_live() {
+                (self.version() as u64).min(u64::from(OLDER_VERSION_MAX)) as u32
+            } else {
+                OLDER_TOMBSTONE
             },
         };
         self.history.push(last);

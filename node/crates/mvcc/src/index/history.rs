@@ -154,7 +154,8 @@ mod tests {
         ];
         for (main, sub, is_ordinary) in cases {
             for (len, count) in (0..5).flat_map(|len| (0..=len).map(move |count| (len, count))) {
-                let (mut history, mut expected) = (History::with_capacity(0, 7), Vec::new());
+                let mut history = History::with_capacity(0, 7);
+                let mut expected = Vec::new();
                 let check = |history: &History, expected: &[Older]| {
                     assert_eq!((&*history.revisions(), history.last_sub()), (expected, 7));
                     let is_free = expected.len() <= usize::from(is_ordinary);

@@ -43,7 +43,8 @@ impl KeyList {
 
     /// Returns the place of a key, or as an error the place at which to insert it.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             match self.get(middle).cmp(key) {
@@ -70,7 +71,8 @@ impl KeyList {
                 if ends.len() == ends.capacity() {
                     ends.reserve_exact(2 * GROWTH_KEYS);
                 }
-                let (at, len) = (start(ends, place), bytes.len());
+                let at = start(ends, place);
+                let len = bytes.len();
                 bytes.resize(len + key.len(), 0);
                 bytes.copy_within(at..len, at + key.len());
                 bytes[at..at + key.len()].copy_from_slice(key);
@@ -181,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_list_matches_a_sorted_vector_with_short_and_long_keys() {
-        let (mut rng, mut list) = (Rng::new(3), KeyList::default());
+        let mut rng = Rng::new(3);
+        let mut list = KeyList::default();
         let mut model: Vec<Vec<u8>> = Vec::new();
         let mut boxed = 0;
         for _ in 0..3000 {

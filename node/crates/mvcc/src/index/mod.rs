@@ -250,10 +250,7 @@ impl Index {
                 return Retain::Stop;
             }
             keys_visited += 1;
-            match entry.compact(at, removed) {
-                true => Retain::Keep,
-                false => Retain::Remove,
-            }
+            if entry.compact(at, removed) { Retain::Keep } else { Retain::Remove }
         });
         self.root.shrink();
         CompactedLeaf { next, keys_visited }

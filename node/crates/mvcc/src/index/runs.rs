@@ -98,7 +98,7 @@ impl Runs {
     }
 
     fn end_run(&mut self) {
-        let keyed = (self.unsorted.iter()).map(|(key, record)| (&self.keys[key.clone()], record));
+        let keyed = self.unsorted.iter().map(|(key, record)| (&self.keys[key.clone()], record));
         let mut records: Vec<_> = keyed.collect();
         records.sort_unstable();
         let mut writer = Writer::default();
@@ -111,7 +111,8 @@ impl Runs {
     }
 
     fn combine(&mut self) {
-        let (mut writer, mut size) = (Writer::default(), Size::default());
+        let mut writer = Writer::default();
+        let mut size = Size::default();
         in_order(take(&mut self.sorted), &|_| true, |key, record| {
             writer.push(key, record, &mut size);
         });
@@ -208,7 +209,7 @@ impl Writer {
     }
 
     fn finish(mut self) -> Run {
-        (self.blocks).extend((!self.block.is_empty()).then(|| self.block.into()));
+        self.blocks.extend((!self.block.is_empty()).then(|| self.block.into()));
         self.blocks.reverse();
         self.blocks
     }
@@ -265,7 +266,9 @@ impl Merged {
         let Record { main, sub, .. } = record;
         self.last_main = self.last_main.max(main);
         let leased = record.lease != 0;
-        let (put, created, version) = (Put { main, sub, leased }, record.created, record.version);
+        let put = Put { main, sub, leased };
+        let created = record.created;
+        let version = record.version;
         let origin = Origin { created, version };
         match (&mut self.entry, record.tombstone) {
             (None, false) => self.entry = Some(Entry::restore(put, origin)),

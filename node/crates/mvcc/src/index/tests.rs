@@ -104,7 +104,8 @@ fn compare(
     for _ in 0..4 {
         let at = compacted + rng.below((current - compacted + 2) as u64) as i64;
         let key = key_of(rng.next());
-        let (located, expected) = (index.get(&key, at), model.locate(&key, at));
+        let located = index.get(&key, at);
+        let expected = model.locate(&key, at);
         assert_eq!(located.map(|located| located.modified), expected.map(|expected| expected.0));
         if let Some(Located { origin: Some(origin), .. }) = located {
             assert_eq!(Some(origin), expected.map(|expected| expected.1));
@@ -114,7 +115,8 @@ fn compare(
         {
             assert!(located.origin.is_some(), "the origin must be known at the current revision");
         }
-        let (mut from, mut end) = (key_of(rng.next()), Some(key_of(rng.next())));
+        let mut from = key_of(rng.next());
+        let mut end = Some(key_of(rng.next()));
         match rng.below(4) {
             0 => (from, end) = (Vec::new(), None),
             1 => end = None,
@@ -145,13 +147,16 @@ fn run(seed: u64, rounds: u64, key_space: u64) {
     let key_of = move |number: u64| {
         format!("{:03}/{}", number % key_space / 7, number % key_space).into_bytes()
     };
-    let (mut index, mut model) = (Index::default(), Model::default());
-    let (mut current, mut compacted) = (1, 0);
+    let mut index = Index::default();
+    let mut model = Model::default();
+    let mut current = 1;
+    let mut compacted = 0;
     for round in 0..rounds {
         current += 1;
         let delete = rng.below(100) < if round / 500 % 2 == 0 { 25 } else { 60 };
         for sub in 0..=rng.below(3) as i64 {
-            let (key, revision) = (key_of(rng.next()), Revision::new(current, sub));
+            let key = key_of(rng.next());
+            let revision = Revision::new(current, sub);
             let leased = rng.below(3) == 0;
             if delete {
                 assert_eq!(index.tombstone(&key, revision), model.tombstone(&key, revision));
@@ -163,7 +168,8 @@ fn run(seed: u64, rounds: u64, key_space: u64) {
             compacted = compacted.max(current - rng.below(60) as i64);
             // In steps of any size, but of at least one key.
             let piece = 1 + rng.below(40) as usize;
-            let (mut removed, mut from) = (Vec::new(), Some(Box::<[u8]>::default()));
+            let mut removed = Vec::new();
+            let mut from = Some(Box::<[u8]>::default());
             while let Some(at) = from {
                 let goal = removed.len() + piece;
                 from = index.compact_leaf(compacted, &at, goal, &mut removed).next;
@@ -210,7 +216,8 @@ fn a_large_tree_keeps_its_invariants() {
         }
         assert_eq!(count(&index, Keys { from: b"", end: None }, 2), total as usize);
         assert_eq!(count(&index, Keys { from: b"", end: None }, 3), 200);
-        let (mut removed, mut from) = (Vec::new(), Some(Box::<[u8]>::default()));
+        let mut removed = Vec::new();
+        let mut from = Some(Box::<[u8]>::default());
         while let Some(at) = from {
             from = index.compact_leaf(4, &at, usize::MAX, &mut removed).next;
         }

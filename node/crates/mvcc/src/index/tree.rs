@@ -119,7 +119,8 @@ impl Node {
 
     /// The number of live keys below `key`.
     pub(super) fn rank(&self, key: &[u8]) -> usize {
-        let (mut node, mut rank) = (self, 0);
+        let mut node = self;
+        let mut rank = 0;
         loop {
             match node {
                 Node::Inner(inner) => {
@@ -390,7 +391,8 @@ impl Leaf {
         from: &[u8],
         decide: &mut dyn FnMut(&mut Entry) -> Retain,
     ) -> Option<Box<[u8]>> {
-        let (before, mut place) = (self.entries.len(), self.keys.below(from));
+        let before = self.entries.len();
+        let mut place = self.keys.below(from);
         while let Some(entry) = self.entries.get_mut(place) {
             match decide(entry) {
                 Retain::Keep => place += 1,

@@ -72,7 +72,8 @@ impl Mvcc {
         let Some(sink) = &queue.sink else {
             return false;
         };
-        let (mut events, mut bytes) = (0, 0);
+        let mut events = 0;
+        let mut bytes = 0;
         queue.claim(|response| {
             // A sync step may add to the queue meanwhile.
             events += response.event_count();

@@ -294,9 +294,10 @@ impl Response {
                 let message = |event: &Arc<Event>| {
                     let decode = |prior: &Prior| record::decode(prior.at, prior.record.clone());
                     let prior = event.prior(mvcc, prev_kv)?.map(decode).transpose()?;
-                    let kind = match event.change.tombstone {
-                        true => mvccpb::event::EventType::Delete,
-                        false => mvccpb::event::EventType::Put,
+                    let kind = if event.change.tombstone {
+                        mvccpb::event::EventType::Delete
+                    } else {
+                        mvccpb::event::EventType::Put
                     };
                     Ok(mvccpb::Event {
                         r#type: kind.into(),

@@ -320,7 +320,7 @@ impl WatchHub {
         if hub.unsynced.is_empty() {
             return lag;
         }
-        let watchers = (stream.watchers.values()).filter_map(|key| hub.watchers.get(key));
+        let watchers = stream.watchers.values().filter_map(|key| hub.watchers.get(key));
         for watcher in watchers.filter(|watcher| {
             use WatcherState::{Blocked, Syncing, Waiting};
             matches!(watcher.state, Waiting | Syncing | Blocked)
@@ -352,10 +352,13 @@ impl WatchHub {
             ) {
                 (_, ..0) => Refusal::NegativeStart,
                 (None, _) => Refusal::EmptyRange,
-                (Some(watched), _) => match hub.add_watcher(stream, request, watched, wakes) {
-                    true => return,
-                    false => Refusal::DuplicateId,
-                },
+                (Some(watched), _) => {
+                    if hub.add_watcher(stream, request, watched, wakes) {
+                        return;
+                    } else {
+                        Refusal::DuplicateId
+                    }
+                }
             };
             hub.refuse(stream, &refusal, wakes);
         });
@@ -566,7 +569,8 @@ impl Hub {
             return;
         }
         let mut full = Vec::new();
-        let (synced, watchers) = (&self.synced, &mut self.watchers);
+        let synced = &self.synced;
+        let watchers = &mut self.watchers;
         let budget = &self.budget;
         match changes {
             [change] => {
@@ -704,7 +708,9 @@ impl Hub {
 impl Watcher {
     /// Returns `false` if the queue is full.
     pub(super) fn push(&mut self, revision: i64, events: Events, wakes: &mut Wakes) -> bool {
-        let (watch_id, prev_kv, fragment) = (self.id, self.prev_kv, self.fragment);
+        let watch_id = self.id;
+        let prev_kv = self.prev_kv;
+        let fragment = self.fragment;
         let pushed = wakes
             .push(&self.queue, Response::Events { watch_id, revision, events, prev_kv, fragment });
         self.quiet &= !pushed;

@@ -95,7 +95,8 @@ fn stab<V>(link: &Link<V>, key: &[u8], visitor: &mut dyn FnMut(&V)) {
 
 fn insert<V: Default>(link: Link<V>, from: &Bytes, end: &End) -> Box<Node<V>> {
     let Some(mut node) = link else {
-        let (from, end) = (from.clone(), end.clone());
+        let from = from.clone();
+        let end = end.clone();
         return Box::new(Node {
             from,
             highest_end: end.clone(),
@@ -211,7 +212,8 @@ mod tests {
 
     fn check(link: &Link<u64>) -> u8 {
         let Some(node) = link else { return 0 };
-        let (left, right) = (check(&node.left), check(&node.right));
+        let left = check(&node.left);
+        let right = check(&node.right);
         assert!(left.abs_diff(right) <= 1);
         assert_eq!(node.height, 1 + left.max(right));
         node.height
@@ -220,7 +222,8 @@ mod tests {
     #[test]
     fn a_search_finds_exactly_the_ranges_that_contain_the_key() {
         let mut rng = Rng::new(7);
-        let (mut tree, mut model) = (IntervalTree::<u64>::default(), BTreeMap::new());
+        let mut tree = IntervalTree::<u64>::default();
+        let mut model = BTreeMap::new();
         for round in 1..4000u64 {
             let key = |number: u64| Bytes::from(format!("{number:03}"));
             let from = rng.below(200);

@@ -179,7 +179,9 @@ impl Round {
 
     /// Reads records into the batches. Returns the last revision that was read completely.
     pub(super) fn read(&mut self, mvcc: &Mvcc, records_max: usize) -> Result<i64, Error> {
-        let (mut records, mut bytes, mut open) = (0, 0, self.chosen.len());
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut open = self.chosen.len();
         // The revision of the current record; all revisions below it are complete.
         let mut reading = self.from;
         let mut outcome = Ok(self.to);
@@ -187,7 +189,8 @@ impl Round {
         let end = (self.to + 1).to_be_bytes();
         let budget = &mvcc.watch_hub().budget;
         let bytes_max = STEP_BYTES_MAX.min(budget.bytes_max() / STEP_SHARE);
-        let (group, chosen) = (&self.group, &mut self.chosen);
+        let group = &self.group;
+        let chosen = &mut self.chosen;
         mvcc.view().scan(Bucket::Key, &from, Some(&end), &mut |key, value| {
             let RecordKey { revision, tombstone } = match RecordKey::from_bytes(key) {
                 Ok(key) => key,

@@ -63,7 +63,7 @@ fn the_deletions_of_a_revoke_reach_every_kind_of_watcher() {
         };
         is_early.then(create);
         let keys = ["a", "absent", "b"].map(|key| key.as_bytes().into());
-        (store.mvcc_writer.txn(&mut store.writer)).end_with_deletions(keys.into_iter());
+        store.mvcc_writer.txn(&mut store.writer).end_with_deletions(keys.into_iter());
         store.writer.end_local();
         (!is_early).then(create);
         sync(&store);
@@ -363,7 +363,8 @@ fn fragments_stay_below_the_size_limit() {
 /// at their own revisions, even if records of the old store were being read for them.
 #[test]
 fn watchers_survive_a_received_snapshot() {
-    let (mut store, mut ahead) = (Fixture::new(), Fixture::new());
+    let mut store = Fixture::new();
+    let mut ahead = Fixture::new();
     for store in [&mut store, &mut ahead] {
         store.put("a", "1");
         store.put("a", "2");
@@ -454,7 +455,8 @@ fn run(seed: u64) {
                 let mut txn = store.mvcc_writer.txn(&mut store.writer);
                 // No transaction changes a key twice: clients cannot do that either.
                 if rng.below(3) == 0 {
-                    let (from, end) = (key(&mut rng), key(&mut rng));
+                    let from = key(&mut rng);
+                    let end = key(&mut rng);
                     txn.delete_range(&from, if rng.below(2) == 0 { b"" } else { &end }).unwrap();
                 } else {
                     let keys: BTreeSet<_> = (0..1 + rng.below(3)).map(|_| key(&mut rng)).collect();
@@ -479,8 +481,10 @@ fn run(seed: u64) {
                 }
             }
             8 => {
-                let (current, place) = (store.mvcc.revision(), rng.below(3) as usize);
-                let (from, end) = (key(&mut rng), key(&mut rng));
+                let current = store.mvcc.revision();
+                let place = rng.below(3) as usize;
+                let from = key(&mut rng);
+                let end = key(&mut rng);
                 let end = [Bytes::new(), Bytes::from("\0"), end][rng.below(3) as usize].clone();
                 let Some(watched) = Watched::from_request(&from, &end) else {
                     continue;
@@ -562,7 +566,8 @@ fn run(seed: u64) {
             }
             _ => {
                 // The client of the first stream is slow.
-                let (place, much) = (rng.below(3) as usize, 1 + rng.below(6) as usize);
+                let place = rng.below(3) as usize;
+                let much = 1 + rng.below(6) as usize;
                 let (stream, watchers) = &mut streams[place];
                 if place > 0 || rng.below(30) == 0 {
                     read(&store, stream, watchers, much * much, &values);
@@ -627,7 +632,8 @@ fn read(
             "the revision in the header must not decrease"
         );
         expected.header = revision(&message);
-        let (first, last) = (message.events.first(), message.events.last());
+        let first = message.events.first();
+        let last = message.events.last();
         if let (Some(first), Some((before, ..))) = (first, expected.seen.last()) {
             assert!(
                 first.kv.as_ref().unwrap().mod_revision > *before,

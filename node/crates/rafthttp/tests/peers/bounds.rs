@@ -20,14 +20,12 @@ fn headers(cluster: &str) -> String {
 
 #[test]
 fn the_queue_of_a_slow_reader_is_bounded() {
-    let (a, b) = (
-        Member::start_with(1, |config| {
-            config.limits.stream_queue_bytes_max = 1 << 20;
-            // Long enough that the connection stays open while nothing is read.
-            config.timeouts.write = Duration::from_secs(20);
-        }),
-        Member::start(2),
-    );
+    let a = Member::start_with(1, |config| {
+        config.limits.stream_queue_bytes_max = 1 << 20;
+        // Long enough that the connection stays open while nothing is read.
+        config.timeouts.write = Duration::from_secs(20);
+    });
+    let b = Member::start(2);
     a.add_peer(&b);
     // A reader that opens the stream of appends and never reads it.
     let dial =
@@ -50,7 +48,8 @@ fn the_queue_of_a_slow_reader_is_bounded() {
 
 #[test]
 fn the_connection_of_a_peer_that_stops_reading_is_closed() {
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     a.add_peer(&b);
     let dial =
         format!("GET /raft/stream/msgapp/2 HTTP/1.1\r\nX-Raft-To: 1\r\n{}\r\n", headers("c1"));
@@ -73,7 +72,8 @@ fn the_connection_of_a_peer_that_stops_reading_is_closed() {
 fn broken_peer(bytes: &'static [u8]) -> (TcpListener, Arc<AtomicUsize>) {
     let listener = listen();
     let dials = Arc::new(AtomicUsize::new(0));
-    let (theirs, counter) = (listener.try_clone().unwrap(), dials.clone());
+    let theirs = listener.try_clone().unwrap();
+    let counter = dials.clone();
     std::thread::spawn(move || {
         while let Ok((mut tcp, _)) = theirs.accept() {
             counter.fetch_add(1, Ordering::Relaxed);
@@ -208,7 +208,8 @@ fn remotes_are_bounded() {
 
 #[test]
 fn a_remote_that_moved_is_answered_at_its_new_url() {
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     let dial = |urls: &str| {
         let request = format!(
             "GET /raft/stream/message/1 HTTP/1.1\r\nX-Raft-To: 2\r\nX-PeerURLs: {urls}\r\n{}\r\n",

@@ -27,7 +27,8 @@ fn peer_that_answers(answers_max: usize) -> (SocketAddr, Requests) {
     let shared = seen.clone();
     std::thread::spawn(move || {
         for (number, tcp) in listener.incoming().enumerate() {
-            let (tcp, seen) = (tcp.unwrap(), shared.clone());
+            let tcp = tcp.unwrap();
+            let seen = shared.clone();
             std::thread::spawn(move || serve(&tcp, number, &seen, answers_max));
         }
     });

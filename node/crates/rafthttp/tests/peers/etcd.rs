@@ -51,8 +51,10 @@ struct Etcd {
 
 impl Etcd {
     fn new(tools: PathBuf, ours: SocketAddr) -> Etcd {
-        let (peer, client) = (listen(), listen());
-        let (peer, client) = (peer.local_addr().unwrap(), client.local_addr().unwrap());
+        let peer = listen();
+        let client = listen();
+        let peer = peer.local_addr().unwrap();
+        let client = client.local_addr().unwrap();
         Etcd {
             tools,
             dir: tempfile::tempdir().unwrap(),
@@ -234,7 +236,8 @@ fn etcd_accepts_a_quorate_member() {
         let member = members.iter().find(|member| member["name"] == name).unwrap();
         MemberId(member["id"].as_u64().unwrap())
     };
-    let (theirs, our_id) = (id_of("theirs"), id_of("ours"));
+    let theirs = id_of("theirs");
+    let our_id = id_of("ours");
     let versions = client.runtime.block_on(peer_client.version(&[etcd.url()])).unwrap();
     assert_eq!(versions.server, "3.7.3");
 
@@ -293,9 +296,11 @@ fn etcd_accepts_a_quorate_member() {
         ours.record.removal_reports.load(Ordering::Relaxed) > 0
     });
     // Both reject a POST of a removed member.
-    let (etcds, our_own) = (vote_post(cluster, theirs, our_id), vote_post(cluster, our_id, theirs));
+    let etcds = vote_post(cluster, theirs, our_id);
+    let our_own = vote_post(cluster, our_id, theirs);
     ours.record.removed.lock().push(theirs);
-    let (a, b) = (raw(etcd.peer, &etcds), raw(ours.address, &our_own));
+    let a = raw(etcd.peer, &etcds);
+    let b = raw(ours.address, &our_own);
     assert_eq!((parts(&a).0, parts(&b).0), (500, 500), "etcd: {a}\nours: {b}");
     assert!(a.contains(parts(&b).1), "etcd: {a}\nours: {b}");
 }
@@ -369,8 +374,10 @@ fn both_answer_alike(ours: &Member, etcd: &Etcd, cluster: ClusterId, theirs: Mem
     for (start, headers, rest) in requests {
         let rest = if rest.contains("\r\n\r\n") { rest } else { format!("{rest}\r\n") };
         let request = format!("{start} HTTP/1.1\r\nHost: x\r\n{headers}{rest}");
-        let (a, b) = (raw(etcd.peer, request.as_bytes()), raw(ours.address, request.as_bytes()));
-        let (theirs_response, ours_response) = (parts(&a), parts(&b));
+        let a = raw(etcd.peer, request.as_bytes());
+        let b = raw(ours.address, request.as_bytes());
+        let theirs_response = parts(&a);
+        let ours_response = parts(&b);
         assert_eq!(theirs_response.0, ours_response.0, "{request}\netcd: {a}\nours: {b}");
         if theirs_response.0 == 500 {
             // etcd closes the connection after the text, so its framing differs.
@@ -390,7 +397,8 @@ fn both_answer_alike(ours: &Member, etcd: &Etcd, cluster: ClusterId, theirs: Mem
             "x-server-version",
             "transfer-encoding",
         ] {
-            let (theirs, ours) = (header_of(&a, name), header_of(&b, name));
+            let theirs = header_of(&a, name);
+            let ours = header_of(&b, name);
             assert_eq!(theirs, ours, "{name}: {request}\netcd: {a}\nours: {b}");
         }
     }
@@ -402,7 +410,8 @@ fn both_answer_alike(ours: &Member, etcd: &Etcd, cluster: ClusterId, theirs: Mem
 
 /// Both must respond with 500 and the same text.
 fn same_refusal(etcd: &Etcd, ours: &Member, request: &[u8]) {
-    let (a, b) = (raw(etcd.peer, request), raw(ours.address, request));
+    let a = raw(etcd.peer, request);
+    let b = raw(ours.address, request);
     assert_eq!((parts(&a).0, parts(&b).0), (500, 500), "etcd: {a}\nours: {b}");
     assert!(a.contains(parts(&b).1), "etcd: {a}\nours: {b}");
 }

@@ -33,7 +33,8 @@ fn messages_use_the_streams_and_arrive_in_order() {
 
 #[test]
 fn without_streams_messages_are_sent_by_post() {
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     // a is not a peer of b, so b never dials it.
     a.add_peer(&b);
     for _ in 0..10 {
@@ -49,7 +50,8 @@ fn without_streams_messages_are_sent_by_post() {
 #[test]
 fn a_remote_is_answered_by_post() {
     // The new member b has no membership yet; member a dials it.
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     a.add_peer(&b);
     eventually("b has added a as a remote", || b.transport.peers().iter().any(|peer| peer.remote));
     b.transport.send(vec![message(Type::MsgVoteResp, b.id, a.id)]);
@@ -144,7 +146,8 @@ fn promise_05_a_listener_closes_idle_connections_and_no_others() {
 fn a_restarted_peer_is_active_again() {
     let (a, b) = pair();
     let first = a.transport.active_since(b.id).unwrap();
-    let (address, id) = (b.address, b.id);
+    let address = b.address;
+    let id = b.id;
     drop(b);
     eventually("the peer is inactive", || a.transport.active_since(id).is_none());
     let view = &a.transport.peers()[0];
@@ -165,7 +168,8 @@ fn a_restarted_peer_is_active_again() {
 #[test]
 fn a_failure_at_the_old_address_does_not_affect_the_streams_at_the_new_one() {
     use std::io::Read;
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     // A listener at the old address accepts connections and never responds.
     let old = listen();
     let old_url = format!("http://{}", old.local_addr().unwrap());
@@ -263,7 +267,8 @@ fn a_paused_peer_exchanges_no_messages() {
 
 #[test]
 fn a_url_that_fails_is_replaced_by_the_next() {
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     let unreachable = listen().local_addr().unwrap();
     let urls = [format!("http://{unreachable}"), b.url()];
     a.transport.add_peer(b.id, &urls).unwrap();
@@ -326,7 +331,8 @@ fn probes_measure_round_trip_time_and_clock() {
 
 #[test]
 fn promise_12_every_request_to_a_peer_returns_its_result_or_the_exact_reason() {
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     let peer_client = a.peer_client();
     let url = b.url();
     assert!(a.runtime.block_on(peer_client.promote(&url, MemberId(7), Some("secret"))).is_ok());

@@ -112,7 +112,8 @@ fn a_stalled_transfer_is_aborted() {
     let stall = |config: &mut rafthttp::Config| {
         config.timeouts.snapshot_stall = std::time::Duration::from_millis(200);
     };
-    let (a, b) = (Member::start_with(1, stall), Member::start(2));
+    let a = Member::start_with(1, stall);
+    let b = Member::start(2);
     a.add_peer(&b);
     b.add_peer(&a);
     send(&a, b.id, 1 << 20, End::Hangs);
@@ -158,7 +159,8 @@ fn answers_snapshots_with(status: &'static str) -> std::net::TcpListener {
     std::thread::spawn(move || {
         while let Ok((mut tcp, _)) = theirs.accept() {
             std::thread::spawn(move || {
-                let (mut request, mut piece) = (Vec::new(), [0; 4096]);
+                let mut request = Vec::new();
+                let mut piece = [0; 4096];
                 while let Ok(count @ 1..) = tcp.read(&mut piece) {
                     request.extend_from_slice(&piece[..count]);
                     if !request.starts_with(b"POST /raft/snapshot") {

@@ -389,7 +389,8 @@ impl Drop for Member {
 
 /// Two members that are peers and have all four streams.
 pub(crate) fn pair() -> (Member, Member) {
-    let (a, b) = (Member::start(1), Member::start(2));
+    let a = Member::start(1);
+    let b = Member::start(2);
     a.add_peer(&b);
     b.add_peer(&a);
     eventually("all streams are open", || a.streams_attached(b.id) && b.streams_attached(a.id));

@@ -43,7 +43,9 @@ pub(super) fn check(headers: &HeaderMap, allowed: &[String]) -> Result<(), Statu
 fn is_websocket_library(headers: &HeaderMap, origin: &HeaderValue) -> bool {
     let text = |name| headers.get(name).map(HeaderValue::as_bytes);
     let origin = origin.to_str().unwrap_or_default().trim_end_matches('/');
-    let is_own = (origin.split_once("://").zip(text(header::HOST)))
+    let is_own = origin
+        .split_once("://")
+        .zip(text(header::HOST))
         .is_some_and(|((_, authority), host)| host.eq_ignore_ascii_case(authority.as_bytes()));
     let is_browser = headers.contains_key(FETCH_SITE)
         || headers.contains_key(header::ACCEPT_LANGUAGE)

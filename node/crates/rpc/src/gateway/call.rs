@@ -58,15 +58,17 @@ pub(super) async fn run(
 ) -> Reply {
     let deadline = client.timeout.map(|timeout| Instant::now() + timeout);
     // As in etcd, invalid JSON is no call, and is not counted.
-    let payload = match route.streams_requests {
-        true => Bytes::new(),
-        false => match reader.only().await {
+    let payload = if route.streams_requests {
+        Bytes::new()
+    } else {
+        match reader.only().await {
             Ok(payload) => payload,
             Err(status) => return Reply::Failed(status),
-        },
+        }
     };
     let metadata = &client.metadata;
-    let (config, began) = (&context.config, std::time::Instant::now());
+    let config = &context.config;
+    let began = std::time::Instant::now();
     let mut counted = Counted::start(route.counters, metadata, client.remote, config, began);
     let span = counted.trace(metadata, client.local);
     let result = {
@@ -75,7 +77,8 @@ pub(super) async fn run(
             // A certificate never identifies the user of the gateway.
             let call = metadata.call(None, client.remote, span.clone())?;
             counted.identify(context, &call);
-            let (service, name) = (route.service, route.name);
+            let service = route.service;
+            let name = route.name;
             match methods::dispatch(context.clone(), call, service, name, front).await?? {
                 Answer::Stream(mut responses, _) => {
                     responses.recipient.set_weak(&client.activity);
@@ -108,9 +111,10 @@ pub(super) async fn run(
         })),
         Err(status) => {
             counted.end(status.code, None);
-            match route.streams_responses {
-                true => Reply::StreamFailed(status),
-                false => Reply::Failed(status),
+            if route.streams_responses {
+                Reply::StreamFailed(status)
+            } else {
+                Reply::Failed(status)
             }
         }
     }
@@ -122,7 +126,7 @@ async fn before<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> 
     match deadline {
         None => Ok(work.await),
         Some(deadline) if deadline <= Instant::now() => Err(too_late()),
-        Some(deadline) => (tokio::time::timeout_at(deadline, work).await).map_err(|_| too_late()),
+        Some(deadline) => tokio::time::timeout_at(deadline, work).await.map_err(|_| too_late()),
     }
 }
 

@@ -85,7 +85,7 @@ fn parse(descriptor: &MessageDescriptor, json: &str) -> serde_json::Result<Dynam
 }
 
 fn field(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
-    (message.get_field_by_name(name)).or_else(|| message.get_field_by_json_name(name))
+    message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name))
 }
 
 /// Rewrites values that only `protojson` accepts: base64 with line breaks, as the program `base64`
@@ -171,8 +171,8 @@ impl<'de> Visitor<'de> for Strict<'_> {
         // One bit for each field; the highest number in a request is 64.
         let mut seen = 0_u128;
         while let Some(Name(name)) = members.next_key()? {
-            let field = (self.0.and_then(Kind::as_message)).and_then(|known| field(known, &name));
-            let bit = (field.as_ref()).and_then(|field| 1_u128.checked_shl(field.number()));
+            let field = self.0.and_then(Kind::as_message).and_then(|known| field(known, &name));
+            let bit = field.as_ref().and_then(|field| 1_u128.checked_shl(field.number()));
             if bit.is_some_and(|bit| seen & bit != 0) {
                 return Err(de::Error::custom(format!("duplicate field {name:?}")));
             }

@@ -114,12 +114,11 @@ impl Reader {
             if self.receive().await? {
                 continue;
             }
-            return match self.splitter.is_within_object() {
+            return if self.splitter.is_within_object() {
                 // Go's text.
-                true => {
-                    Err(Rejected::Invalid(Status::new(Code::InvalidArgument, "unexpected EOF")))
-                }
-                false => Ok(None),
+                Err(Rejected::Invalid(Status::new(Code::InvalidArgument, "unexpected EOF")))
+            } else {
+                Ok(None)
             };
         }
     }

@@ -70,9 +70,10 @@ impl Target {
             return Some(Self::Moved("/v3/".to_owned()));
         }
         if clean != path && after_prefix(&clean).is_some() {
-            return Some(Self::Moved(match path.starts_with("/v3beta/") {
-                true => clean.replacen("/v3beta/", "/v3/", 1),
-                false => clean,
+            return Some(Self::Moved(if path.starts_with("/v3beta/") {
+                clean.replacen("/v3beta/", "/v3/", 1)
+            } else {
+                clean
             }));
         }
         if clean != path {

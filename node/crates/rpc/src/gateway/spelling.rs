@@ -7,8 +7,10 @@ use serde::de::IgnoredAny;
 /// Rewrites each number that a parser would read as a float, which has only 53 bits: an ID such as
 /// `7.5878e+18`, which Lua writes, would become another one. No request has a field for a float.
 pub(super) fn with_exact_numbers(json: &str) -> Cow<'_, str> {
-    let (mut exact, mut copied) = (String::new(), 0);
-    let (mut bytes, mut in_string) = (json.bytes().enumerate(), false);
+    let mut exact = String::new();
+    let mut copied = 0;
+    let mut bytes = json.bytes().enumerate();
+    let mut in_string = false;
     while let Some((start, byte)) = bytes.next() {
         match byte {
             b'"' => in_string = !in_string,

@@ -141,9 +141,10 @@ impl Splitter {
             if self.after_backslash && rest.next().is_some() {
                 self.after_backslash = false;
             }
-            let next = match self.in_string {
-                true => rest.find(|byte| matches!(byte, b'"' | b'\\')),
-                false => rest.next(),
+            let next = if self.in_string {
+                rest.find(|byte| matches!(byte, b'"' | b'\\'))
+            } else {
+                rest.next()
             };
             match next {
                 None => return Ok(part.len()),
@@ -203,7 +204,8 @@ mod tests {
     use super::*;
 
     fn split(text: &str, part_bytes: usize) -> Result<Vec<Bytes>, Status> {
-        let (mut splitter, mut objects) = (Splitter::new(1000, 200), Vec::new());
+        let mut splitter = Splitter::new(1000, 200);
+        let mut objects = Vec::new();
         for part in text.as_bytes().chunks(part_bytes) {
             let mut part = Bytes::copy_from_slice(part);
             while let Some(object) = splitter.take(&mut part)? {

@@ -139,7 +139,8 @@ impl Level {
             length += more;
         }
         // The result is `{"name":value}` or `{"name":[values]}`; only the values are kept.
-        let (start, list) = (text.len(), usize::from(field.is_list()));
+        let start = text.len();
+        let list = usize::from(field.is_list());
         write_message(&self.descriptor, self.rest.split_to(length), text)?;
         text.truncate(text.len() - 1 - list);
         let name_end = start + r#"{"":"#.len() + field.name().len() + list;
@@ -218,10 +219,12 @@ mod tests {
 
     /// Converts the message in pieces, and compares their text with that of the library alone.
     fn pieces(path: &str, message: &impl Message) -> Vec<Vec<u8>> {
-        let (descriptor, message) = (&route(path).response, Bytes::from(message.encode_to_vec()));
+        let descriptor = &route(path).response;
+        let message = Bytes::from(message.encode_to_vec());
         let mut expected = Vec::new();
         write_message(descriptor, message.clone(), &mut expected).unwrap();
-        let (mut json, mut pieces) = (Json::new(descriptor, message), Vec::new());
+        let mut json = Json::new(descriptor, message);
+        let mut pieces = Vec::new();
         while !json.is_complete() {
             pieces.push(Vec::new());
             json.write_piece(pieces.last_mut().unwrap());
@@ -256,7 +259,9 @@ mod tests {
         let txn = |responses: Vec<Response>| pb::TxnResponse {
             header: None,
             succeeded: true,
-            responses: (responses.into_iter().map(Some))
+            responses: responses
+                .into_iter()
+                .map(Some)
                 .map(|response| pb::ResponseOp { response })
                 .collect(),
         };

@@ -120,7 +120,7 @@ pub(super) fn accept(
 fn failed_handshake(status: StatusCode) -> Response<Bytes> {
     let mut response = error(status, status.canonical_reason().unwrap_or_default());
     let version = HeaderValue::from_static("13");
-    (response.headers_mut()).insert(header::SEC_WEBSOCKET_VERSION, version);
+    response.headers_mut().insert(header::SEC_WEBSOCKET_VERSION, version);
     response
 }
 
@@ -270,10 +270,10 @@ async fn receive(
             None => return Ok(()),
         };
         // A ping may arrive between the frames of a message.
-        let left = match message.is_ping() || message.is_pong() {
-            true => (unfinished.load(Ordering::Relaxed))
-                .saturating_sub(CONTROL_HEADER_BYTES + message.len()),
-            false => 0,
+        let left = if message.is_ping() || message.is_pong() {
+            unfinished.load(Ordering::Relaxed).saturating_sub(CONTROL_HEADER_BYTES + message.len())
+        } else {
+            0
         };
         unfinished.store(left, Ordering::Relaxed);
         match message {
@@ -304,7 +304,7 @@ async fn send_close(output: &Output, code: CloseCode) -> io::Result<()> {
 async fn send(output: &Output, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
     let header = FrameHeader { opcode, ..FrameHeader::default() };
     let mut formatted = Vec::new();
-    (header.format(payload.len() as u64, &mut formatted)).map_err(io::Error::other)?;
+    header.format(payload.len() as u64, &mut formatted).map_err(io::Error::other)?;
     // One write for both, and so one TLS record.
     let mut frame = bytes::Buf::chain(&formatted[..], payload);
     let mut output = output.lock().await;
@@ -342,7 +342,7 @@ impl AsyncRead for Metered<'_> {
             let grown = self.held.grow_to(unfinished);
             grown.map_err(|status| io::Error::new(io::ErrorKind::OutOfMemory, status.message))?;
             let client = Recipient::from(self.client);
-            (self.closable).get_or_insert_with(|| unread::until_received(Bytes::new(), client));
+            self.closable.get_or_insert_with(|| unread::until_received(Bytes::new(), client));
         }
         Poll::Ready(Ok(()))
     }

@@ -84,8 +84,12 @@ impl Head {
         now: Instant,
     ) -> Result<Self, Refusal> {
         let [mut method, mut path, mut encoding, mut bad_type]: [&[u8]; 4] = Default::default();
-        let (mut authorities, mut hosts, mut has_connection) = (0, 0, false);
-        let (mut subtype, mut deadline, mut invalid) = (None, None, None);
+        let mut authorities = 0;
+        let mut hosts = 0;
+        let mut has_connection = false;
+        let mut subtype = None;
+        let mut deadline = None;
+        let mut invalid = None;
         let mut metadata = Metadata::default();
         for (name, value) in fields {
             match name {
@@ -196,7 +200,8 @@ fn check_binary(name: &[u8], value: &[u8]) -> Result<(), Status> {
     let Some(position) = position else {
         return Ok(());
     };
-    let (name, value) = (lossy(name), lossy(value));
+    let name = lossy(name);
+    let value = lossy(value);
     let text = format!(
         "malformed binary metadata {value:?} in header {name:?}: illegal base64 data at input byte {position}"
     );

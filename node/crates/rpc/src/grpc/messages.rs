@@ -162,10 +162,7 @@ impl Messages {
         if !is_small || self.buffer.is_empty() {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
-        let payload = match is_small {
-            true => Bytes::copy_from_slice(&payload),
-            false => payload,
-        };
+        let payload = if is_small { Bytes::copy_from_slice(&payload) } else { payload };
         self.held = Held::default();
         self.payload(compressed, payload).map(Some)
     }

@@ -128,10 +128,7 @@ pub(crate) async fn encode_response(
     if length <= memory::SMALL_BYTES_MAX {
         return Ok(encode(&message, length, Held::default()));
     }
-    let failed = |status: Status| match is_write {
-        true => status.after_write(),
-        false => status,
-    };
+    let failed = |status: Status| if is_write { status.after_write() } else { status };
     let held = Held::response(length).map_err(failed)?;
     if length <= ENCODE_INLINE_BYTES_MAX {
         return Ok(encode(&message, length, held));
@@ -148,7 +145,7 @@ pub(super) async fn compress(message: Bytes) -> Bytes {
     }
     let copy = message.clone();
     // This fails only while the runtime stops. The prefix states whether a message is compressed.
-    (spawn_blocking(move || compressed(&copy)).await).unwrap_or(message)
+    spawn_blocking(move || compressed(&copy)).await.unwrap_or(message)
 }
 
 /// The message compressed with gzip; an empty message is not compressed, as in grpc-go.

@@ -146,7 +146,8 @@ pub(crate) async fn role_list(
 
 /// Returns the user of a request that reads users, roles or the status, after a linearizable read.
 async fn identify_reader(context: &Context, credentials: &Credentials) -> Result<Identity, Status> {
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     raft_client.linearizable_read().await?;
     Ok(member.identify(raft_client, credentials).await?)
 }
@@ -157,7 +158,8 @@ async fn hash_password(
     credentials: &Credentials,
     password: String,
 ) -> Result<String, Status> {
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     member.require_root_to_hash(raft_client, credentials).await?;
     Ok(member.hash_password(password).await?)
 }

@@ -24,7 +24,8 @@ pub(crate) async fn add(
     options: ChangeOptions,
 ) -> Result<pb::MemberAddResponse, Status> {
     let urls = membership::parse_urls(&request.peer_urls).map_err(|_| api::Error::MemberBadUrls)?;
-    let (member, raft_client) = (context.member.clone(), context.raft_client.clone());
+    let member = context.member.clone();
+    let raft_client = context.raft_client.clone();
     // In a task, so that the learner is also promoted if the client disconnects meanwhile.
     let adding = tokio::spawn(async move {
         let add = member.member_add(

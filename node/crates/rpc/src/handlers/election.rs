@@ -77,9 +77,10 @@ pub(crate) async fn proclaim(
         requests::proclaim(leader, request.value)
     };
     let response = write_as_leader(context, credentials, request.leader, txn).await?;
-    match response.succeeded {
-        true => Ok(ProclaimResponse { header: response.header }),
-        false => Err(Status::new(Code::Unknown, "election: not leader")),
+    if response.succeeded {
+        Ok(ProclaimResponse { header: response.header })
+    } else {
+        Err(Status::new(Code::Unknown, "election: not leader"))
     }
 }
 

@@ -124,7 +124,8 @@ async fn read_permitted(
     let state = context.member.state.get();
     match short_read(&state.mvcc, request) {
         Err(mvcc::Error::TooLarge) => {
-            let (mvcc, request) = (state.mvcc.clone(), request.clone());
+            let mvcc = state.mvcc.clone();
+            let request = request.clone();
             on_another_thread(move |meter| {
                 if may_list {
                     return Ranged::list(&mvcc, &request, meter);
@@ -250,9 +251,10 @@ pub(crate) async fn txn(
     context.member.check_quota(&context.raft_client, cost, is_accepted).await?;
     valid.map_err(invalid_txn)?;
     apply::clear_negative_revisions(&mut request);
-    let visited_keys = match check::has_ranges(&request) {
-        true => visited_keys(&context, &credentials, &request).await?,
-        false => 0,
+    let visited_keys = if check::has_ranges(&request) {
+        visited_keys(&context, &credentials, &request).await?
+    } else {
+        0
     };
     if apply::is_read_only(&request) {
         if !apply::is_serializable(&request) {
@@ -267,7 +269,8 @@ pub(crate) async fn txn(
         let has_or_needs_user = identity.revision != 0 || check::operations(&request) > 0;
         let request = Arc::new(request);
         let result = read_only_txn(mvcc, request.clone(), visited_keys).await?;
-        let (took, stats) = (began.elapsed(), &member.stats);
+        let took = began.elapsed();
+        let stats = &member.stats;
         stats.count_request("ReadonlyTxn", result.is_ok(), took);
         slow_read::note_txn(member, &request, took, &result);
         let mut response = result.map_err(|error| server::from_mvcc(&error))?;

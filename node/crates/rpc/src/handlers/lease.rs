@@ -63,11 +63,10 @@ pub(crate) async fn time_to_live(
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
     let id = request.id;
     let shows_keys = request.keys;
-    let (member, raft_client) = (&context.member, &context.raft_client);
-    let permits = |check: &PermissionCheck<'_>| match shows_keys {
-        true => check.read_lease(id),
-        false => Ok(()),
-    };
+    let member = &context.member;
+    let raft_client = &context.raft_client;
+    let permits =
+        |check: &PermissionCheck<'_>| if shows_keys { check.read_lease(id) } else { Ok(()) };
     member.permit_read(raft_client, &credentials, permits).await?;
     let revision = member.state.get().mvcc.revision();
     let mut response = match member.lease_time_to_live(raft_client, request).await {
@@ -129,7 +128,8 @@ async fn renew_all(
     requests: &mut impl Requests,
     sender: &Sender<pb::LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     loop {
         let request = match requests.next::<pb::LeaseKeepAliveRequest>().await {
             Ok(Some(request)) => request,

@@ -149,7 +149,8 @@ pub(crate) async fn downgrade(
     request: pb::DowngradeRequest,
 ) -> Result<pb::DowngradeResponse, Status> {
     use pb::downgrade_request::DowngradeAction;
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     let version = match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
             member.downgrade_validate(raft_client, &request.version).await?
@@ -224,7 +225,8 @@ async fn send_database(
             return Ok(());
         };
         let _piece_memory = room.into_held();
-        let (reading, hashing) = (source.clone(), digest);
+        let reading = source.clone();
+        let hashing = digest;
         let read = move || read_and_hash(&reading, sent, hashing);
         let (mut piece, hashed) = tokio::task::spawn_blocking(read)
             .await
@@ -339,9 +341,6 @@ fn health(context: &Context) -> HealthCheckResponse {
     let member = &context.member;
     let is_stopped = member.config.features.stop_grpc_service_on_defrag
         && *member.committer.defragmenting.borrow();
-    let status = match is_stopped {
-        true => ServingStatus::NotServing,
-        false => ServingStatus::Serving,
-    };
+    let status = if is_stopped { ServingStatus::NotServing } else { ServingStatus::Serving };
     HealthCheckResponse { status: status as i32 }
 }

@@ -101,7 +101,8 @@ pub(super) async fn acquire(
     let bytes = name.len() + value.as_ref().map_or(0, Bytes::len);
     let memory = LockMemory::for_call(bytes, || is_held(&context, name))?;
     let lease = lease_or_new(&context, &credentials, lease).await?;
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     let user = member.identify(raft_client, &credentials).await?.user;
     let contender = Contender::new(name, lease, value);
     let acquisition = Acquisition {
@@ -265,7 +266,8 @@ impl Acquisition {
     /// Checks that the key, which was the oldest, still exists, and that the user may still read the
     /// keys of the lock. Returns the revision at which that was so.
     async fn confirm(&self, created: i64) -> Result<i64, Status> {
-        let (context, contender) = (&self.context, &self.contender);
+        let context = &self.context;
+        let contender = &self.contender;
         context.raft_client.linearizable_read().await?;
         let state = context.member.state.get();
         let identity = current_identity(context, &self.user);
@@ -279,10 +281,7 @@ impl Acquisition {
         }
         // A call on another member has taken the key over, and would delete it when it is abandoned.
         let response = write_as(context, &self.user, contender.reclaim(created)).await?;
-        match response.succeeded {
-            true => Ok(revision_of(&response)),
-            false => Err(self.expired()),
-        }
+        if response.succeeded { Ok(revision_of(&response)) } else { Err(self.expired()) }
     }
 
     /// Ends the call, and deletes the key if no call has returned it or still waits with it.

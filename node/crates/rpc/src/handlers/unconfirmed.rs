@@ -82,9 +82,10 @@ impl Unconfirmed {
         // `check` may have advanced the version of the batch during the check of this watch.
         batch.checked = batch.checked.min(checked);
         batch.bytes += size_of_val(range) + range.key.len() + range.range_end.len();
-        match batch.bytes <= BATCH_BYTES_MAX {
-            true => batch.ranges.push(copy(&range.key, &range.range_end)),
-            false => batch.ranges = vec![copy(&[0], &[0])],
+        if batch.bytes <= BATCH_BYTES_MAX {
+            batch.ranges.push(copy(&range.key, &range.range_end))
+        } else {
+            batch.ranges = vec![copy(&[0], &[0])]
         }
         self.added.notify_one();
     }

@@ -78,12 +78,13 @@ pub(crate) async fn report(
 /// Starts a scan if one is due. Returns whether one runs.
 fn start_scan(member: &Arc<Member>) -> bool {
     let mut scans = SCANS.lock();
-    let is_due = (scans.last.as_ref()).is_none_or(|last| last.next <= Instant::now());
+    let is_due = scans.last.as_ref().is_none_or(|last| last.next <= Instant::now());
     if scans.percent.is_none() && is_due {
         scans.percent = Some(0);
         let member = member.clone();
         tokio::task::spawn_blocking(move || {
-            let (mvcc, began) = (member.state.get().mvcc.clone(), Instant::now());
+            let mvcc = member.state.get().mvcc.clone();
+            let began = Instant::now();
             let space = scan(&member, &mvcc).map_err(Status::from);
             let next = Instant::now() + PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR);
             *SCANS.lock() = Scans { last: Some(Finished { space, began, next }), percent: None };
@@ -94,8 +95,11 @@ fn start_scan(member: &Arc<Member>) -> bool {
 }
 
 fn scan(member: &Member, mvcc: &Mvcc) -> Result<Space, api::Error> {
-    let (at, mut after, mut scan) = (mvcc.revision(), Revision::default(), Scan::default());
-    let (keys, mut seen) = (mvcc.keys().max(1), 0);
+    let at = mvcc.revision();
+    let mut after = Revision::default();
+    let mut scan = Scan::default();
+    let keys = mvcc.keys().max(1);
+    let mut seen = 0;
     while !member.lifecycle.is_stopping() {
         let records = mvcc.record_sizes(after, at);
         let records = records.map_err(|error| server::from_mvcc(&error))?;
@@ -123,7 +127,7 @@ pub(crate) fn write(context: &Context, text: &mut Text) {
     let is_public = |name: &str| is_open || usage::is_kubernetes(name);
     let prefix = |name: &str| format!("prefix=\"{name}\"");
     let client = |name: &str| format!("client=\"{name}\"");
-    let space = (SCANS.lock().last.as_ref()).and_then(|last| last.space.clone().ok());
+    let space = SCANS.lock().last.as_ref().and_then(|last| last.space.clone().ok());
     let prefixes = space.unwrap_or_default().prefixes;
     let of_space = |amount: fn(&usage::Prefix) -> u64| {
         let rows = prefixes.iter().map(|row| (&*row.prefix, amount(row)));
@@ -172,11 +176,13 @@ fn series<'a>(
     is_public: impl Fn(&str) -> bool,
 ) -> Vec<(String, u64)> {
     let labels = |name: &str| label(&name.replace('\\', "\\\\").replace('"', "\\\""));
-    let (mut series, mut rest) = (Vec::new(), 0);
+    let mut series = Vec::new();
+    let mut rest = 0;
     for (name, amount) in rows {
-        match series.len() < LABELS_MAX && name != usage::OTHER && is_public(name) {
-            true => series.push((labels(name), amount)),
-            false => rest += amount,
+        if series.len() < LABELS_MAX && name != usage::OTHER && is_public(name) {
+            series.push((labels(name), amount))
+        } else {
+            rest += amount
         }
     }
     series.push((labels(usage::OTHER), rest));

@@ -150,7 +150,8 @@ async fn read_requests(
 }
 
 fn create_within_limit(stream: &WatchStream, create: &pb::WatchCreateRequest) {
-    let (bytes, max) = (stream.all_watchers_bytes(), memory::watchers_bytes_max());
+    let bytes = stream.all_watchers_bytes();
+    let max = memory::watchers_bytes_max();
     if bytes <= max {
         return stream.create(create);
     }
@@ -172,14 +173,12 @@ async fn permit_watch(
         return Ok(()); // rejected for this reason
     }
     let range = pb::RangeRequest {
-        key: match create.key.is_empty() {
-            true => Bytes::from_static(&[0]),
-            false => create.key.clone(),
-        },
+        key: if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() },
         range_end: create.range_end.clone(),
         ..Default::default()
     };
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     let version = AuthVersion::of(context);
     member.permit_read(raft_client, credentials, |check| check.range(&range)).await?;
     unconfirmed.add(&range, version);
@@ -193,7 +192,8 @@ async fn send_responses(
     capacity: &Notify,
     sender: &Sender<pb::WatchResponse>,
 ) -> Result<(), Status> {
-    let (context, unconfirmed) = (&direct.context, &direct.unconfirmed);
+    let context = &direct.context;
+    let unconfirmed = &direct.unconfirmed;
     let interval = progress_interval(context.config.watch_progress_notify_interval);
     let mut progress = tokio::time::interval_at((Instant::now() + interval).into(), interval);
     progress.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -268,7 +268,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_stream_with_many_watchers_waits_for_its_removal() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, file) = (Arc::new(platform::RealDisk), dir.path().join("db"));
+        let disk = Arc::new(platform::RealDisk);
+        let file = dir.path().join("db");
         let (backend, mut writer, _committer) =
             Backend::open(disk, &file, Options::default()).unwrap();
         let (mvcc, ..) = mvcc::Mvcc::open(backend, &mut writer).unwrap();

@@ -31,7 +31,8 @@ pub(super) fn vars(context: &Context, method: &Method) -> Response<Bytes> {
     if method != Method::GET {
         return method_not_allowed();
     }
-    let (member, progress) = (&context.member, &context.member.progress);
+    let member = &context.member;
+    let progress = &context.member.progress;
     let program = std::env::args_os().next().unwrap_or_default();
     let vars = serde_json::json!({
         "cmdline": [program.to_string_lossy()],
@@ -72,12 +73,14 @@ async fn cpu_profile(context: &Context, query: &str) -> Response<Bytes> {
     let seconds = seconds.filter(|seconds| *seconds > 0);
     let duration = seconds.map_or(PROFILE_DURATION_DEFAULT, Duration::from_secs);
     if duration > PROFILE_DURATION_MAX {
-        let (given, max) = (duration.as_secs(), PROFILE_DURATION_MAX.as_secs());
+        let given = duration.as_secs();
+        let max = PROFILE_DURATION_MAX.as_secs();
         let reason = format!("seconds is {given}, expected at most {max}");
         return reject(StatusCode::BAD_REQUEST, reason);
     }
     if memory::process_bytes() < PROFILE_MEMORY_BYTES_MIN {
-        let (given, min) = (memory::process_bytes() >> 20, PROFILE_MEMORY_BYTES_MIN >> 20);
+        let given = memory::process_bytes() >> 20;
+        let min = PROFILE_MEMORY_BYTES_MIN >> 20;
         let reason = format!(
             "this member may use {given} MiB of memory, and a profile is safe only from {min} MiB on; raise the limit"
         );

@@ -43,7 +43,8 @@ impl LockMemory {
         if bytes <= self.0 {
             LOCKS_HELD.fetch_sub(self.0 - bytes, Ordering::Relaxed);
         } else {
-            let (more, max) = (bytes - self.0, locks_bytes_max());
+            let more = bytes - self.0;
+            let max = locks_bytes_max();
             let add = |held| Some(held + more).filter(|held| *held <= max);
             LOCKS_HELD
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)

@@ -42,7 +42,8 @@ type Responses = BTreeMap<MemberId, BTreeSet<Difference>>;
 /// Stops the member when two comparisons in a row find the same difference.
 pub(super) async fn compare_members(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     let mut changes = member.state.membership_changes();
-    let (mut pause, mut suspected) = (PAUSE_MIN, None);
+    let mut pause = PAUSE_MIN;
+    let mut suspected = None;
     loop {
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -77,7 +78,8 @@ async fn compare(member: &Arc<Member>, raft_client: &RaftClient) -> Option<Diffe
     let mut requests = JoinSet::new();
     for id in ours.voters().map(|voter| voter.id) {
         if id != member.id {
-            let (member, ours) = (member.clone(), ours.clone());
+            let member = member.clone();
+            let ours = ours.clone();
             requests.spawn(async move { Some((id, request(&member, &ours, id).await?)) });
         }
     }

@@ -45,7 +45,7 @@ pub(super) async fn run(member: Arc<Member>, quota: u64) {
         let now = sample(&member);
         let left = forecast.time_left(now);
         let seconds = left.map_or(0, |left| left.as_secs().max(1));
-        (member.stats.history_full_seconds).store(seconds, Ordering::Relaxed);
+        member.stats.history_full_seconds.store(seconds, Ordering::Relaxed);
         if let Some(left) = left.filter(|_| now.at >= next_line) {
             next_line = now.at + (left / 2).clamp(12 * SAMPLE_INTERVAL, LOG_INTERVAL);
             tracing::warn!(
@@ -81,7 +81,8 @@ impl Forecast {
         } else if now.at >= self.newer.at + WINDOW {
             self.older = std::mem::replace(&mut self.newer, now);
         }
-        let (then, was_compacted) = (self.older, now.compacted > 0);
+        let then = self.older;
+        let was_compacted = now.compacted > 0;
         let observed = now.at.saturating_sub(then.at);
         let is_late = !was_compacted && now.in_use_bytes >= self.quota / 2;
         let is_history = now.puts - then.puts > 2 * now.keys.saturating_sub(then.keys);
@@ -89,10 +90,7 @@ impl Forecast {
         let room = self.quota.saturating_sub(now.in_use_bytes);
         let left_s = observed.as_secs_f64() * room as f64 / grown as f64;
         let left = Duration::try_from_secs_f64(left_s).ok()?;
-        let horizon = match was_compacted {
-            true => HORIZON_AFTER_COMPACTION,
-            false => HORIZON,
-        };
+        let horizon = if was_compacted { HORIZON_AFTER_COMPACTION } else { HORIZON };
         (is_history && left <= horizon && (is_late || observed >= UNCOMPACTED_MIN)).then_some(left)
     }
 }

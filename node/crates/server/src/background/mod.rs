@@ -37,7 +37,8 @@ pub fn start(
     no_space: mpsc::UnboundedReceiver<(u64, Reply)>,
     changes: mpsc::Receiver<raftpb::Message>,
 ) {
-    let (m, c) = (|| member.clone(), || raft_client.clone());
+    let m = || member.clone();
+    let c = || raft_client.clone();
     spawn(member, follow_membership(m()));
     spawn(member, advance_ticks(m()));
     spawn(member, publish(m(), c()));
@@ -171,7 +172,7 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut leadership = member.progress.leadership();
     loop {
-        let _ = (leadership.wait_for(|soft| soft.role == raftnode::Role::Leader)).await;
+        let _ = leadership.wait_for(|soft| soft.role == raftnode::Role::Leader).await;
         interval.tick().await;
         let state = member.state.get();
         let Some(term) = state.lessor.primary_term() else {
@@ -191,7 +192,8 @@ async fn end_leases(member: Arc<Member>, raft_client: Arc<RaftClient>) {
             let Ok(permit) = revokes.clone().acquire_owned().await else {
                 return;
             };
-            let (member, raft_client) = (member.clone(), raft_client.clone());
+            let member = member.clone();
+            let raft_client = raft_client.clone();
             tokio::spawn(async move {
                 revoke(&member, &raft_client, id, term).await;
                 drop(permit);

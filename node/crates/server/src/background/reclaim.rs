@@ -49,7 +49,8 @@ pub(super) async fn run(member: Arc<Member>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let (sizes, is_compacting) = {
             let state = member.state.get();
-            let (file, in_use) = (state.backend.size_bytes(), state.backend.size_in_use_bytes());
+            let file = state.backend.size_bytes();
+            let in_use = state.backend.size_in_use_bytes();
             (Sizes { file, in_use }, state.mvcc.is_compacting())
         };
         let is_due = policy.is_due(member.clock.now(), sizes, is_compacting);
@@ -120,12 +121,13 @@ impl Policy {
     }
 
     fn is_due(&mut self, now: Duration, sizes: Sizes, is_compacting: bool) -> bool {
-        let (file, free) = (sizes.file, sizes.file.saturating_sub(sizes.in_use));
+        let file = sizes.file;
+        let free = sizes.file.saturating_sub(sizes.in_use);
         let frees = |part: u64, min: u64| free >= (file / part).max(min);
         let is_wasteful = frees(2, GAIN_BYTES_MIN)
             || file >= self.quota / 5 * 4 && frees(5, GAIN_BYTES_MIN_NEAR_QUOTA);
         self.wasteful_since = is_wasteful.then(|| self.wasteful_since.unwrap_or(now));
-        let has_waited = (self.wasteful_since).is_some_and(|since| now >= since + self.patience);
+        let has_waited = self.wasteful_since.is_some_and(|since| now >= since + self.patience);
         let is_urgent = file >= self.quota && frees(20, GAIN_BYTES_MIN_NEAR_QUOTA);
         // A compaction would leave free pages in the copy, too.
         let may_begin = !is_compacting || file >= self.quota.saturating_add(self.quota / 10);
@@ -158,7 +160,8 @@ mod tests {
     fn attempts(mut file: u64, in_use: impl Fn(u64) -> u64, succeeds: bool) -> Vec<u64> {
         let mut policy = Policy::new(Some(2000 * MIB));
         let attempt = |second: &u64| {
-            let (now, in_use) = (Duration::from_secs(*second), in_use(*second));
+            let now = Duration::from_secs(*second);
+            let in_use = in_use(*second);
             file = file.max(in_use);
             let sizes = Sizes { file: file * MIB, in_use: in_use * MIB };
             let is_due = policy.is_due(now, sizes, false);
@@ -203,7 +206,8 @@ mod tests {
     #[test]
     fn a_compaction_ends_first_unless_the_file_keeps_growing() {
         let is_due = |file| {
-            let (mut policy, in_use) = (Policy::new(Some(100 * MIB)), MIB);
+            let mut policy = Policy::new(Some(100 * MIB));
+            let in_use = MIB;
             policy.is_due(Duration::ZERO, Sizes { file, in_use }, true)
         };
         assert_eq!([100 * MIB, 110 * MIB].map(is_due), [false, true]);

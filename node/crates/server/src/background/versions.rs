@@ -128,7 +128,7 @@ fn log_holders(versions: &[Announced], logged: &mut Vec<String>) {
 /// version.
 pub(super) async fn log_hold(member: Arc<Member>, hold: VersionHold) {
     // Until then, a joining member applies the earlier versions of its cluster.
-    let _ = (member.lifecycle.published().wait_for(|done| *done)).await;
+    let _ = member.lifecycle.published().wait_for(|done| *done).await;
     let mut logged = None;
     loop {
         let cluster = member.state.get().cluster.get().version().cloned();
@@ -166,7 +166,8 @@ pub(super) async fn exclude_old_members(member: &Arc<Member>) -> Result<(), api:
     let deadline = Instant::now() + VERSION_FIRST_INTERVAL;
     let mut requests = JoinSet::new();
     for other in cluster.members().filter(|other| other.id != member.id) {
-        let (member, other) = (member.clone(), other.clone());
+        let member = member.clone();
+        let other = other.clone();
         requests.spawn(async move {
             let versions = member.peers.versions(&other.peer_urls, deadline).await;
             (other, versions)
@@ -196,7 +197,8 @@ pub(super) async fn exclude_old_members(member: &Arc<Member>) -> Result<(), api:
 /// The next cluster version during a downgrade: its target, if all members can still run it.
 fn downgrade_target(cluster: &membership::Membership, lowest: Option<&Version>) -> Option<Version> {
     let target: Version = cluster.downgrade().target_version.parse().ok()?;
-    let (decided, lowest) = (cluster.version()?, lowest?);
+    let decided = cluster.version()?;
+    let lowest = lowest?;
     if target == *decided {
         return None;
     }

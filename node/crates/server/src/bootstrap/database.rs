@@ -74,9 +74,10 @@ pub(crate) fn apply_config(config: &Config) -> Result<apply::Config, Error> {
 /// must stay within it, because etcd would raise an alarm.
 pub fn quota(config: &Config) -> Quota {
     let quota = Quota::from_flag(config.storage.quota_bytes.map_or(-1, |bytes| bytes as i64));
-    match config.storage.auto_defrag && config.cluster.version_hold.is_none() {
-        true => quota.without_free_pages(),
-        false => quota,
+    if config.storage.auto_defrag && config.cluster.version_hold.is_none() {
+        quota.without_free_pages()
+    } else {
+        quota
     }
 }
 

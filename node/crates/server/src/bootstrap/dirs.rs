@@ -56,7 +56,8 @@ pub(super) fn check(disk: &dyn Disk, config: &config::Storage) -> Result<(), Err
 fn warn_of_foreign_files(disk: &dyn Disk, config: &config::Storage) -> Result<(), Error> {
     /// The number of logged names. The directory may be a home directory with many files.
     const NAMED_MAX: usize = 20;
-    let (data_dir, wal_dir) = (&config.data_dir, config.wal_dir());
+    let data_dir = &config.data_dir;
+    let wal_dir = config.wal_dir();
     if !disk.exists(data_dir).map_err(Error::io("use", data_dir))? {
         return Ok(());
     }

@@ -99,7 +99,8 @@ pub(super) fn rebuild(committer: &mut Committer, arrived: Arrived) -> Result<Ind
     let backend = committer.backend();
     // First, because it reads the file in its order, which is much faster on a cold disk.
     check_pages(committer, &arrived.leaves)?;
-    let (has_arrived, is_large) = (arrived.leaves.count() > 0, backend.size_bytes() >= LARGE_BYTES);
+    let has_arrived = arrived.leaves.count() > 0;
+    let is_large = backend.size_bytes() >= LARGE_BYTES;
     let indexed = with_progress("indexing keys", &backend, |read| match (has_arrived, is_large) {
         (true, _) => arrived.index(backend.clone(), read),
         (false, true) => Indexed::of_parts(backend.clone(), on_all_cores(&backend.view(), read)?),

@@ -31,7 +31,8 @@ pub(super) fn with_progress<T>(
     backend: &Backend,
     work: impl FnOnce(&AtomicU64) -> T,
 ) -> T {
-    let (read, total_bytes) = (&AtomicU64::new(0), backend.size_in_use_bytes().max(1));
+    let read = &AtomicU64::new(0);
+    let total_bytes = backend.size_in_use_bytes().max(1);
     if total_bytes < LARGE_BYTES {
         return work(read);
     }

@@ -26,8 +26,10 @@ pub(crate) struct BackgroundPool {
 
 impl BackgroundWork for BackgroundPool {
     fn make_snapshot(&self, peer: MemberId) {
-        let (inbox, pinned) = (self.inbox.clone(), self.pinned.clone());
-        let (state, hold) = (self.state.clone(), self.hold.clone());
+        let inbox = self.inbox.clone();
+        let pinned = self.pinned.clone();
+        let state = self.state.clone();
+        let hold = self.hold.clone();
         self.runtime.spawn_blocking(move || {
             let state = state.get();
             let database = state.backend.snapshot();
@@ -49,7 +51,8 @@ impl BackgroundWork for BackgroundPool {
     }
 
     fn fetch(&self, fetch: Fetch) {
-        let (inbox, wal) = (self.inbox.clone(), self.wal.clone());
+        let inbox = self.inbox.clone();
+        let wal = self.wal.clone();
         self.runtime.spawn_blocking(move || {
             let entries = match wal.entries(fetch.from, fetch.to, fetch.max_bytes) {
                 Ok(entries) => Some(entries),

@@ -248,7 +248,9 @@ impl CommitterThread {
     pub fn restart(&mut self, committer: Committer) {
         self.control.stop.store(false, Ordering::Relaxed);
         *self.control.progress.lock() = Progress::default();
-        let (control, interval, fatal) = (self.control.clone(), self.interval, self.fatal.clone());
+        let control = self.control.clone();
+        let interval = self.interval;
+        let fatal = self.fatal.clone();
         let backend = committer.backend();
         let thread = std::thread::Builder::new().name("committer".into()).spawn(move || {
             let mut guard = Guard { control, fatal, stopped_in_order: false };
@@ -337,9 +339,10 @@ fn run(
             control.progress.lock().began = Some(began);
             // A waiting request needs everything that was applied before it, not only the next
             // batch.
-            let result = match waiting.is_empty() {
-                true => committer.commit().map(|_| true),
-                false => committer.commit_all(interval),
+            let result = if waiting.is_empty() {
+                committer.commit().map(|_| true)
+            } else {
+                committer.commit_all(interval)
             };
             control.progress.lock().began = None;
             last_commit = Instant::now();

@@ -130,7 +130,7 @@ impl Follower {
         self.has = self.has.max(member.matched);
         let has_caught_up = member.matched == self.has
             && self.has.saturating_add(usual_entries) >= status.committed;
-        let is_silent = (member.last_contact_ticks).is_none_or(|ticks| ticks > SILENT_TICKS_MAX);
+        let is_silent = member.last_contact_ticks.is_none_or(|ticks| ticks > SILENT_TICKS_MAX);
         !has_caught_up && !is_silent && written <= self.written_bytes_max
     }
 }
@@ -144,7 +144,8 @@ mod tests {
     #[test]
     fn the_hold_follows_a_follower_until_it_has_caught_up_or_is_too_slow() {
         let held = |role, matched, silent_ticks, written| {
-            let (id, mut status) = (MemberId(2), Status::default());
+            let id = MemberId(2);
+            let mut status = Status::default();
             (status.role, status.committed) = (role, 1000);
             status.members.push(MemberStatus {
                 id,
@@ -155,7 +156,7 @@ mod tests {
                 last_contact_ticks: Some(silent_ticks),
             });
             let mut follower = Follower { earlier: Weak::new(), has: 100, written_bytes_max: 50 };
-            (follower.advance(id, &status, 10, written)).then_some(follower.has)
+            follower.advance(id, &status, 10, written).then_some(follower.has)
         };
         assert_eq!(held(Role::Leader, 0, 600, 50), Some(100));
         assert_eq!(held(Role::Leader, 989, 0, 0), Some(989));

@@ -482,7 +482,8 @@ mod tests {
         in_runtime(async {
             let raft_client = raft_client(Duration::from_secs(3600));
             let task = tokio::spawn(raft_client.clone().run());
-            let (writer, reader) = (raft_client.clone(), raft_client.clone());
+            let writer = raft_client.clone();
+            let reader = raft_client.clone();
             let put_waits = tokio::spawn(async move { writer.propose(put(), usize::MAX).await });
             let read_waits = tokio::spawn(async move { reader.linearizable_read().await });
             // Both have been passed to raft, which never replies.

@@ -133,7 +133,8 @@ impl RaftLoop {
         let mut inputs = Inputs::default();
         let mut kept = Kept::default();
         let mut next_tick = Instant::now() + self.tick;
-        let (mut has_heard, mut had_heard) = (false, false);
+        let mut has_heard = false;
+        let mut had_heard = false;
         loop {
             let follows = had_heard && self.progress.leader() != 0 && !self.progress.is_leader();
             let mut deadline = next_tick + self.tick * u32::from(follows);
@@ -157,9 +158,10 @@ impl RaftLoop {
                 }
             };
             let ticks = ticks_due(late, self.tick, self.election_ticks);
-            next_tick = match late < self.tick * ticks {
-                true => next_tick + self.tick * ticks,
-                false => now + self.tick,
+            next_tick = if late < self.tick * ticks {
+                next_tick + self.tick * ticks
+            } else {
+                now + self.tick
             };
             had_heard = std::mem::take(&mut has_heard);
             if follows && had_heard {
@@ -167,9 +169,10 @@ impl RaftLoop {
             }
             // A tick that has waited for these messages comes before them. It would otherwise count
             // as time since the last heartbeat, and shorten the election timeout.
-            let after_tick = match follows && ticks <= 2 {
-                true => std::mem::take(&mut inputs.messages),
-                false => Vec::new(),
+            let after_tick = if follows && ticks <= 2 {
+                std::mem::take(&mut inputs.messages)
+            } else {
+                Vec::new()
             };
             self.tick(ticks, &mut inputs, &mut kept);
             if self.turn(&mut inputs, &mut kept, true).is_break() {

@@ -104,7 +104,8 @@ impl ReceivedDatabases {
     /// Writes the next bytes, within the limits.
     pub fn write(&self, incoming: &mut Incoming, bytes: &[u8]) -> Result<(), Rejected> {
         let receiver = &mut incoming.file;
-        let (before, after) = (receiver.written(), receiver.written() + bytes.len() as u64);
+        let before = receiver.written();
+        let after = receiver.written() + bytes.len() as u64;
         let max = self.bytes_max();
         if after > max {
             return Err(Rejected::TooLarge { max });
@@ -124,8 +125,9 @@ impl ReceivedDatabases {
         snapshot: &Snapshot,
         local: MemberId,
     ) -> Result<PathBuf, Rejected> {
-        let (index, receiver, arrived) =
-            (snapshot.index(), incoming.file, incoming.arrival.finish());
+        let index = snapshot.index();
+        let receiver = incoming.file;
+        let arrived = incoming.arrival.finish();
         tracing::info!(
             index,
             read_leaves = arrived.leaves.count(),
@@ -184,7 +186,8 @@ impl ReceivedDatabases {
         let index = snapshot.index();
         let mut undecided = self.undecided.lock();
         let received = self.snapshotter.database_path(index);
-        let (disk, config) = (&self.disk, &self.config);
+        let disk = &self.disk;
+        let config = &self.config;
         match undecided.remove(&index) {
             Some(database) => database.install(disk, config, &received, snapshot, applier),
             None => bootstrap::install_received(disk, config, &received, snapshot, applier),

@@ -140,7 +140,8 @@ impl Snapshots {
 
     /// Starts an own snapshot when it is due, and finishes one when the database is committed.
     pub fn step(&mut self, applier: &apply::Applier) -> Result<(), String> {
-        let (backend, applied) = (applier.backend(), applier.applied().index);
+        let backend = applier.backend();
+        let applied = applier.applied().index;
         self.hold.update(self.config.snapshot_catchup_entries);
         let has_hold_ended = self.holds_segments && self.hold.needed_after().is_none();
         let is_due = applied > self.last + self.config.snapshot_count

@@ -191,7 +191,8 @@ fn promise_02_raft_never_waits_for_the_applier() {
         metrics: Arc::default(),
     };
     let wal_thread = spawn({
-        let (wal, shared) = (wal.clone(), shared.clone());
+        let wal = wal.clone();
+        let shared = shared.clone();
         move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
     });
     let mut raft = raft_loop(node, &shared, &wal, &applier, Box::new(NoPeers), Box::new(NoPeers));
@@ -474,7 +475,8 @@ fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
     let shared = parts.shared.clone();
     let mut applier = applier_loop(parts, &runtime);
     applier.snapshots.config.memory_bytes = 8 * 95_000;
-    let (writer, inbox) = (applier.snapshots.writer.clone(), Arc::<ApplierInbox>::default());
+    let writer = applier.snapshots.writer.clone();
+    let inbox = Arc::<ApplierInbox>::default();
     let thread = spawn({
         let inbox = inbox.clone();
         move |timer| applier.run(inbox, timer)
@@ -483,7 +485,7 @@ fn entries_that_a_start_could_not_hold_in_memory_cause_a_snapshot() {
         let index = entry.index;
         // A later snapshot would replace one that came too early.
         assert!(writer.quietly(|own| own.is_none()), "before {index}");
-        (inbox.try_push(Job::Entries(vec![entry]))).expect("free capacity");
+        inbox.try_push(Job::Entries(vec![entry])).expect("free capacity");
         until("the apply", || shared.progress.applied() == index);
         if index % 10 == 0 {
             until("a snapshot", || writer.quietly(|own| own.is_some()));
@@ -541,7 +543,8 @@ fn an_applier_with_a_full_disk_continues_when_there_is_space_and_can_be_stopped(
     let runtime = runtime();
     for room_comes_back in [true, false] {
         let parts = parts();
-        let (disk, shared) = (parts.memory.clone(), parts.shared.clone());
+        let disk = parts.memory.clone();
+        let shared = parts.shared.clone();
         disk.set_capacity(Some(disk.used_bytes() + (1 << 20)));
         let applier = applier_loop(parts, &runtime);
         let control = applier.snapshots.committer.control().clone();
@@ -647,11 +650,13 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
         metrics: Arc::default(),
     };
     let wal_thread = spawn({
-        let (wal, shared) = (wal.clone(), shared.clone());
+        let wal = wal.clone();
+        let shared = shared.clone();
         move |timer| writer.run(wal, shared.inbox, shared.lifecycle, timer)
     });
     let (sent, messages) = mpsc::channel();
-    let (outbound, background) = (Box::new(Sent(sent)), Box::new(background));
+    let outbound = Box::new(Sent(sent));
+    let background = Box::new(background);
     let raft = raft_loop(node, &shared, &wal, &applier, outbound, background);
     let raft_thread = spawn(|timer| raft.run(timer));
     shared.inbox.advance_ticks(30);
@@ -674,9 +679,10 @@ fn promise_07_commits_continue_while_the_creation_of_a_snapshot_is_blocked() {
                 MessageType::MsgApp | MessageType::MsgHeartbeat => {
                     let is_append = message.msg_type() == MessageType::MsgApp;
                     shared.inbox.messages(vec![Message {
-                        msg_type: match is_append {
-                            true => MessageType::MsgAppResp.into(),
-                            false => MessageType::MsgHeartbeatResp.into(),
+                        msg_type: if is_append {
+                            MessageType::MsgAppResp.into()
+                        } else {
+                            MessageType::MsgHeartbeatResp.into()
                         },
                         from: LEARNER.0,
                         to: id.0,
@@ -752,7 +758,8 @@ fn old_segments_are_removed_after_the_turn_of_their_snapshot() {
     assert!(segments() > 8, "{}", segments());
     let inbox: Arc<WalInbox> = Arc::default();
     let thread = spawn({
-        let (inbox, shared) = (inbox.clone(), shared.clone());
+        let inbox = inbox.clone();
+        let shared = shared.clone();
         move |timer| writer.run(inbox, shared.inbox, shared.lifecycle, timer)
     });
     until("only the needed segments", || segments() <= 4);
@@ -790,7 +797,7 @@ fn an_own_snapshot_is_not_recorded_after_a_newer_one() {
     });
     let mut compacted = Vec::new();
     let mut jobs = vec![received, own(68), own(200)];
-    (writer.turn(&mut jobs, |index| compacted.push(index))).expect("a write");
+    writer.turn(&mut jobs, |index| compacted.push(index)).expect("a write");
     let records = wal::valid_snapshots(&*parts.disk, &parts.config.storage.wal_dir());
     let indexes: Vec<_> = records.expect("a log").iter().map(|it| it.index).collect();
     assert_eq!((indexes, compacted), (vec![0, 200, 200], vec![200]));
@@ -827,9 +834,11 @@ fn old_snapshot_files_are_removed_in_intervals() {
     }
     assert_eq!(files(), SNAPSHOTS as usize);
     // The first removal is at the start.
-    let (inbox, wal) = (Arc::<SnapshotInbox>::default(), Arc::<WalInbox>::default());
+    let inbox = Arc::<SnapshotInbox>::default();
+    let wal = Arc::<WalInbox>::default();
     let thread = spawn({
-        let (inbox, wal) = (inbox.clone(), wal.clone());
+        let inbox = inbox.clone();
+        let wal = wal.clone();
         move |timer| writer.run(inbox, wal, shared.lifecycle, timer)
     });
     until("the removal", || files() == 5);

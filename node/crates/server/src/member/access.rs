@@ -265,7 +265,8 @@ impl Member {
     /// # Errors
     /// There is no quorum.
     pub async fn catch_up(&self, raft_client: &RaftClient) -> Result<(), api::Error> {
-        let (leader, leaders) = (self.progress.leader(), self.progress.leader_changes());
+        let leader = self.progress.leader();
+        let leaders = self.progress.leader_changes();
         if leader == 0 || self.caught_up_with.load(Ordering::Acquire) < leaders {
             raft_client.linearizable_read().await?;
             self.caught_up_with.fetch_max(leaders, Ordering::Release);
@@ -331,10 +332,7 @@ impl Member {
             0 => auth.is_enabled(),
             revision => revision != auth.revision(),
         };
-        match has_changed {
-            true => Err(api::Error::AuthOldRevision),
-            false => Ok(()),
-        }
+        if has_changed { Err(api::Error::AuthOldRevision) } else { Ok(()) }
     }
 
     /// Sends a client's request through raft, together with its user. The applier decides whether it

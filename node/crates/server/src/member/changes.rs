@@ -123,7 +123,8 @@ impl Member {
     /// Promotes a learner as soon as that is possible. This member does not store the request:
     /// after a restart it does not continue.
     pub fn promote_when_ready(self: &Arc<Self>, raft_client: &Arc<RaftClient>, id: MemberId) {
-        let (member, raft_client) = (self.clone(), raft_client.clone());
+        let member = self.clone();
+        let raft_client = raft_client.clone();
         tokio::spawn(async move {
             let mut stopping = member.lifecycle.stopping();
             tokio::select! {
@@ -419,7 +420,8 @@ impl Member {
                 self.peer_diagnostics.catches_up(id);
             }
             let matched = |id| known(&status, id).map_or(0, |member| member.matched);
-            let (matched, ours) = (matched(id), matched(self.id));
+            let ours = matched(self.id);
+            let matched = matched(id);
             return Err(self.why_not_ready(id, matched, ours, rule, may_log.is_some()));
         }
         Ok(())
@@ -538,7 +540,8 @@ fn write_response(result: Result<Vec<MemberInfo>, api::Error>) -> String {
             format!("{{\"code\":0,\"members\":{members}}}")
         }
         Err(error) => {
-            let (code, message) = (error.code() as i32, error.text());
+            let code = error.code() as i32;
+            let message = error.text();
             match error.reason() {
                 Some(reason) => json!({ "code": code, "message": message, "reason": reason }),
                 None => json!({ "code": code, "message": message }),

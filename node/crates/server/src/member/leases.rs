@@ -22,9 +22,10 @@ impl Member {
     pub async fn lease_renew(&self, raft_client: &RaftClient, id: i64) -> Result<i64, api::Error> {
         let deadline = Instant::now() + self.config.raft.request_timeout();
         loop {
-            let leader = match self.progress.is_leader() {
-                true => self.id,
-                false => self.wait_leader(deadline).await?,
+            let leader = if self.progress.is_leader() {
+                self.id
+            } else {
+                self.wait_leader(deadline).await?
             };
             if leader == self.id {
                 match self.lease_renew_here(raft_client, id).await {

@@ -12,7 +12,8 @@ impl Member {
     /// The body of `GET /metrics`.
     pub fn metrics_text(&self) -> String {
         let mut text = Text::default();
-        let (progress, stats) = (&self.progress, &self.stats);
+        let progress = &self.progress;
+        let stats = &self.stats;
         let raft_clients = self.raft_clients.all().iter();
         let state = self.state.get();
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -111,7 +112,7 @@ impl Member {
         let hold = self.config.cluster.version_hold.as_ref();
         let cluster = state.cluster.get();
         let is_held = hold.is_some_and(|hold| {
-            (cluster.version()).is_none_or(|version| hold.effect(version) == Effect::Holds)
+            cluster.version().is_none_or(|version| hold.effect(version) == Effect::Holds)
         });
         text.gauge(
             "quorate_cluster_version_held",

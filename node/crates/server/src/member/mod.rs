@@ -160,9 +160,10 @@ impl Member {
     /// rejected, so that their keys do not accumulate under overload.
     fn admit(&self, request: &pb::InternalRaftRequest) -> Result<(), api::Error> {
         self.progress.admit_proposal().or_else(|error| {
-            match self.config.features.priority_request && request.lease_revoke.is_some() {
-                true => self.progress.admit_priority_proposal(),
-                false => Err(error),
+            if self.config.features.priority_request && request.lease_revoke.is_some() {
+                self.progress.admit_priority_proposal()
+            } else {
+                Err(error)
             }
         })
     }

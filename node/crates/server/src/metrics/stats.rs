@@ -194,10 +194,7 @@ impl Stats {
 
     /// Counts a response to `/health`.
     pub fn count_health(&self, healthy: bool) {
-        let counter = match healthy {
-            true => &self.health_success,
-            false => &self.health_failures,
-        };
+        let counter = if healthy { &self.health_success } else { &self.health_failures };
         add(counter, 1);
     }
 

@@ -141,7 +141,9 @@ impl Raft for Inbound {
         let reason = format!(
             "member {peer} reports that this member was removed from the cluster ({reason}); its data directory must be removed before it can be added again: delete it, `etcdctl member add` it as a new member, and start it with --initial-cluster-state=existing"
         );
-        let (id, state, lifecycle) = (self.id, self.state.clone(), self.lifecycle.clone());
+        let id = self.id;
+        let state = self.state.clone();
+        let lifecycle = self.lifecycle.clone();
         self.runtime.spawn(async move {
             tokio::time::sleep(REMOVED_STOP_DELAY).await;
             // If this member has applied its removal, the raft core stops it, with a more exact

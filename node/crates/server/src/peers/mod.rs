@@ -52,7 +52,8 @@ impl Peers {
         runtime: &tokio::runtime::Handle,
         workers: &workers::Workers,
     ) -> Result<Peers> {
-        let (id, cluster_id) = (transport.member_id, transport.cluster_id);
+        let id = transport.member_id;
+        let cluster_id = transport.cluster_id;
         transport.process = RealRng::new().next_u64().max(1);
         let peer_client = PeerClient::new(&transport.timeouts, &transport.limits, &transport.tls);
         let handle = Transport::start(

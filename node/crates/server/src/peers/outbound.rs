@@ -126,7 +126,8 @@ impl SnapshotSource for DatabaseSource {
 
     fn read(&mut self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
         Box::pin(async {
-            let (snapshot, offset) = (self.snapshot.clone(), self.sent);
+            let snapshot = self.snapshot.clone();
+            let offset = self.sent;
             let read = self.runtime.spawn_blocking(move || {
                 let mut chunk = vec![0; SNAPSHOT_CHUNK_BYTES];
                 let read = snapshot.read_at(offset, &mut chunk).map_err(io::Error::other)?;

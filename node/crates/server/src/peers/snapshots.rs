@@ -84,7 +84,9 @@ impl SnapshotStore for ReceivedSnapshots {
             // them has a database, which is removed if raft ignores it.
             self.inbox.posted(message.clone());
         }
-        let (databases, stats, id) = (self.databases.clone(), self.stats.clone(), self.id);
+        let databases = self.databases.clone();
+        let stats = self.stats.clone();
+        let id = self.id;
         let snapshot = message.snapshot.clone().unwrap_or_default();
         Box::pin(async move {
             let index = checked.map_err(io::Error::other)?;
@@ -136,7 +138,8 @@ impl Drop for Receiving {
 impl SnapshotWriter for Receiving {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            let (mut receiver, databases) = (self.take()?, self.databases.clone());
+            let mut receiver = self.take()?;
+            let databases = self.databases.clone();
             let written = blocking(move || {
                 databases.write(&mut receiver, &bytes)?;
                 Ok(receiver)
@@ -149,8 +152,10 @@ impl SnapshotWriter for Receiving {
     fn finish(mut self: Box<Self>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let receiver = self.take()?;
-            let (bytes, syncing) = (receiver.file.written(), Instant::now());
-            let (databases, id) = (self.databases.clone(), self.id);
+            let bytes = receiver.file.written();
+            let syncing = Instant::now();
+            let databases = self.databases.clone();
+            let id = self.id;
             let snapshot = self.snapshot.clone();
             let path = blocking(move || databases.finish(receiver, &snapshot, id)).await?;
             self.stats.database_synced.observe(syncing.elapsed());

@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn an_obstacle_is_removed_when_a_snapshot_arrives() {
-        let (known, member) = (PeerDiagnostics::default(), MemberId(7));
+        let known = PeerDiagnostics::default();
+        let member = MemberId(7);
         known.snapshot(member, Err("No space left on device".to_owned()));
         let reason = known.obstacle(member).expect("noted");
         assert!(reason.contains("No space left on device"), "{reason}");

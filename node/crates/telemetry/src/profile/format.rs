@@ -38,7 +38,8 @@ impl<'a> Builder<'a> {
         // The format requires it at index 0.
         builder.string("");
         let [count, time] = [("samples", "count"), ("cpu", "nanoseconds")].map(|(kind, unit)| {
-            let (kind, unit) = (builder.string(kind), builder.string(unit));
+            let kind = builder.string(kind);
+            let unit = builder.string(unit);
             ValueType { kind, unit }
         });
         builder.profile.sample_type = vec![count, time];

@@ -41,7 +41,8 @@ impl Symbols {
         if !header.starts_with(ELF_64) {
             return Err(io::Error::other("expected 64-bit little-endian ELF"));
         }
-        let (e_entry, e_shoff) = (number(&header[24..32]), number(&header[40..48]));
+        let e_entry = number(&header[24..32]);
+        let e_shoff = number(&header[40..48]);
         let e_shnum = number(&header[60..62]);
         let sections = read(e_shoff, e_shnum * SECTION_BYTES as u64)?;
         let sections: Vec<&[u8]> = sections.chunks_exact(SECTION_BYTES).collect();

@@ -62,7 +62,8 @@ impl Exporter {
     pub(super) fn start(address: &str, resource: Resource) -> std::io::Result<(Self, Processor)> {
         let queue = Arc::new(Queue::default());
         let (running, ended) = mpsc::channel();
-        let (source, address) = (queue.clone(), address.to_owned());
+        let source = queue.clone();
+        let address = address.to_owned();
         let thread = std::thread::Builder::new().name("span-exporter".to_owned());
         thread.spawn(move || {
             run(&source, &address, &resource);

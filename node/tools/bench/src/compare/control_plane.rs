@@ -131,7 +131,8 @@ impl ControlPlane {
         let mut process = Member::new(name, self.tools.join(name), flags, &self.dir);
         process.start()?;
         self.processes.push(process);
-        let (runtime, start) = (load::runtime()?, Instant::now());
+        let runtime = load::runtime()?;
+        let start = Instant::now();
         loop {
             let attempt = async { tokio::time::timeout(load::CONNECT_TIMEOUT, ready()).await? };
             let Err(error) = runtime.block_on(attempt) else {

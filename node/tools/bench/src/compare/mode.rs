@@ -207,7 +207,8 @@ fn issue(
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, authority)?;
-    let (cert_file, key_file) = (dir.join(format!("{name}.pem")), dir.join(format!("{name}.key")));
+    let cert_file = dir.join(format!("{name}.pem"));
+    let key_file = dir.join(format!("{name}.key"));
     write(&cert_file, "CERTIFICATE", certificate.der())?;
     write(&key_file, "PRIVATE KEY", key.serialized_der())?;
     Ok((cert_file, key_file))

@@ -59,7 +59,8 @@ pub(crate) fn tables(machine: &[(&str, String)], rounds: usize, lines: &[Line]) 
             }
         }
         if !body.is_empty() {
-            let (names, rule) = (figures.join(" | "), "---|".repeat(figures.len()));
+            let names = figures.join(" | ");
+            let rule = "---|".repeat(figures.len());
             text += &format!("\n### {title}\n\n| row | {names} |\n|---|{rule}\n{body}");
         }
     }
@@ -71,7 +72,8 @@ fn find<'a>(row: &'a [Line], figure: &str) -> Option<&'a Line> {
 }
 
 fn cell(line: &Line) -> String {
-    let (etcd, quorate) = (short(line.etcd.median), short(line.quorate.median));
+    let etcd = short(line.etcd.median);
+    let quorate = short(line.quorate.median);
     format!("{etcd} → {quorate} ({:.2}x)", line.ratio)
 }
 

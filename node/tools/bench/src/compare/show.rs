@@ -239,7 +239,8 @@ fn filesystem(dir: &Path) -> Option<String> {
     let mounts = fs::read_to_string("/proc/mounts").ok()?;
     let holding = mounts.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        let (point, kind) = (fields.next()?, fields.next()?);
+        let point = fields.next()?;
+        let kind = fields.next()?;
         dir.starts_with(point).then_some((point.len(), kind))
     });
     // Of several mounts on the same path, the last one is visible.

@@ -103,8 +103,10 @@ impl Traffic {
         let per_second = self.nodes as f64 * writes_per_node() * (1.0 + self.reads_per_write);
         let compaction_every = self.writes as f64 * LAST_COMPACTION / self.compactions as f64;
         let mut updates = [0; RESOURCES.len()];
-        let (mut arrivals, mut at) = (Vec::new(), Duration::ZERO);
-        let (mut writes, mut compactions) = (0, 0);
+        let mut arrivals = Vec::new();
+        let mut at = Duration::ZERO;
+        let mut writes = 0;
+        let mut compactions = 0;
         while writes < self.writes {
             at += Duration::from_secs_f64(-(1.0 - random.fraction()).ln() / per_second);
             let resource = resource(random.fraction());

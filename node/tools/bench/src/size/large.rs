@@ -60,7 +60,8 @@ pub(super) fn starts(store: &mut Store, flags: &Flags) -> Result<[Figure; 4]> {
 }
 
 fn update(store: &Store, flags: &Flags) -> Result<()> {
-    let (value, mut random) = (cases::value(flags.val_size), Random::new());
+    let value = cases::value(flags.val_size);
+    let mut random = Random::new();
     store.load(PUT, UPDATES.min(flags.keys), 100, &mut |_| {
         framed(&store::put(random.next() % flags.keys, &value, 0))
     })

@@ -45,7 +45,8 @@ fn watchers(store: &Store, many: u64) -> Result<[Figure; 3]> {
             Ok::<_, anyhow::Error>(())
         })?;
         store.wait("the watchers are gone", || {
-            let (endpoint, security) = (store.endpoint(), client::Security::default());
+            let endpoint = store.endpoint();
+            let security = client::Security::default();
             let metrics = store.runtime.block_on(client::metrics(&endpoint, &security))?;
             Ok(metrics.body.lines().any(|it| it == "etcd_debugging_mvcc_watcher_total 0"))
         })
@@ -91,7 +92,8 @@ fn leases(store: &Store, many: u64) -> Result<[Figure; 3]> {
 
 /// The time includes the TTL, which begins before the keys are written.
 fn expiry(store: &Store, many: u64) -> Result<[Figure; 3]> {
-    let (count, id) = (many / 10, 1);
+    let count = many / 10;
+    let id = 1;
     let ttl = 2 + count as i64 / 10_000;
     let _: pb::LeaseGrantResponse = store.call(GRANT, &pb::LeaseGrantRequest { ttl, id })?;
     store.fill(count, VALUE_BYTES, id)?;
@@ -115,7 +117,9 @@ fn list(store: &Store, many: u64) -> Result<[Figure; 3]> {
 
 fn measure(store: &Store, name: &str, work: impl FnOnce() -> Result<()>) -> Result<[Figure; 3]> {
     store.announce(name);
-    let (endpoint, is_done, began) = (store.endpoint(), AtomicBool::new(false), Instant::now());
+    let endpoint = store.endpoint();
+    let is_done = AtomicBool::new(false);
+    let began = Instant::now();
     let ((result, memory), slowest) = std::thread::scope(|scope| {
         let other = scope.spawn(|| load::runtime()?.block_on(slowest_put(&endpoint, &is_done)));
         let result = store.with_memory(work);

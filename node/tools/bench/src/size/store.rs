@@ -45,8 +45,9 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn create(side: Side, program: &Path, flags: &Flags, dir: &Path) -> Result<Store> {
         let name = format!("size-{}-{}", side.name(), std::process::id());
-        let (dir, members) = (TemporaryDir(dir.join(&name)), flags.members);
-        let logs = (flags.wal_dir.as_ref()).map(|it| TemporaryDir(it.join(name + "-wal")));
+        let dir = TemporaryDir(dir.join(&name));
+        let members = flags.members;
+        let logs = flags.wal_dir.as_ref().map(|it| TemporaryDir(it.join(name + "-wal")));
         let options = Options {
             program: program.to_owned(),
             members,
@@ -73,7 +74,8 @@ impl Store {
 
     /// The time until a linearizable read succeeds.
     pub(super) fn start(&mut self) -> Result<Duration> {
-        let (began, read) = (Instant::now(), get(0));
+        let began = Instant::now();
+        let read = get(0);
         self.cluster.start()?;
         while !(self.cluster.all_ready()? && self.call::<pb::RangeResponse>(RANGE, &read).is_ok()) {
             ensure!(began.elapsed() < STEP_TIMEOUT, "the start does not end");
@@ -142,7 +144,8 @@ impl Store {
     /// Starts a learner, and returns when it has applied what the leader had. It is a member until
     /// the result is dropped. With `is_nice` it gets only idle cores.
     pub(super) fn add_learner(&self, parent: Option<&Path>, is_nice: bool) -> Result<Learner<'_>> {
-        let (base, new) = (self.options.base_port, self.options.members as u16);
+        let base = self.options.base_port;
+        let new = self.options.members as u16;
         let endpoint = |member: u16| format!("127.0.0.1:{}", base + 2 * member);
         let peer = |member: u16| format!("http://127.0.0.1:{}", base + 2 * member + 1);
         let request = pb::MemberAddRequest { peer_urls: vec![peer(new)], is_learner: true };
@@ -283,10 +286,10 @@ pub(super) struct Learner<'a> {
 impl Drop for Learner<'_> {
     fn drop(&mut self) {
         self.member.kill();
-        let (path, id) = ("/etcdserverpb.Cluster/MemberRemove", self.id);
+        let path = "/etcdserverpb.Cluster/MemberRemove";
+        let id = self.id;
         // If it stays, the next learner is rejected.
-        let _ =
-            (self.store).call::<pb::MemberRemoveResponse>(path, &pb::MemberRemoveRequest { id });
+        let _ = self.store.call::<pb::MemberRemoveResponse>(path, &pb::MemberRemoveRequest { id });
     }
 }
 

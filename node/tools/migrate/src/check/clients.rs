@@ -37,7 +37,8 @@ impl Clients {
         let answer = match answer {
             Ok(answer) => Ok(Status {
                 // The storage version follows the cluster version, and needs no HTTP.
-                cluster_version: (version.json["etcdcluster"].as_str())
+                cluster_version: version.json["etcdcluster"]
+                    .as_str()
                     .or(Some(&answer.storage_version[..]).filter(|text| !text.is_empty()))
                     .map(str::to_owned),
                 not_after_s: version.not_after_s,

@@ -64,7 +64,8 @@ fn cluster(cluster: &Cluster) -> Value {
 }
 
 fn member(member: &Member) -> Value {
-    let (listed, status) = (&member.listed, member.status.as_ref());
+    let listed = &member.listed;
+    let status = member.status.as_ref();
     json!({
         "id": listed.id.to_string(),
         "name": listed.name,

@@ -96,7 +96,8 @@ fn certificate(path: &Path, flags: &Flags) -> Result<NewCertificate> {
     if let Some(path) = &flags.peer_trusted_ca_file {
         let authorities = certificates(path)?;
         authorities_not_after_s = authorities.iter().map(Certificate::not_after).max();
-        let (trusted, now_s) = (Trusted::new(authorities), now_s());
+        let trusted = Trusted::new(authorities);
+        let now_s = now_s();
         let verify = |purpose| trusted.verify(leaf, others, purpose, now_s);
         match verify(Purpose::Server).and(verify(Purpose::Client)) {
             // The rules report an expiry themselves.

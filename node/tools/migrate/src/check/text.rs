@@ -46,19 +46,25 @@ fn summary(cluster: &Cluster, observed: &Observed, text: &mut String) {
 }
 
 fn row(member: &Member, cluster: &Cluster) -> [String; 8] {
-    let (listed, status) = (&member.listed, member.status.as_ref());
-    let role = match listed.is_learner {
-        true => "learner",
-        false if cluster.leader == Some(listed.id) => "leader",
-        false => "voter",
+    let listed = &member.listed;
+    let status = member.status.as_ref();
+    let role = if listed.is_learner {
+        "learner"
+    } else if cluster.leader == Some(listed.id) {
+        "leader"
+    } else {
+        "voter"
     };
     let cells = [
         Some(listed.id.to_string()),
         Some(listed.name.clone()).filter(|name| !name.is_empty()),
         Some(role.to_owned()),
-        status.map(|status| match status.is_quorate {
-            true => format!("quorate (etcd {})", status.version),
-            false => format!("etcd {}", status.version),
+        status.map(|status| {
+            if status.is_quorate {
+                format!("quorate (etcd {})", status.version)
+            } else {
+                format!("etcd {}", status.version)
+            }
         }),
         status.map(|status| explain::bytes(status.database_bytes)),
         status.and_then(|status| match u64::try_from(status.quota_bytes) {
@@ -107,10 +113,12 @@ fn verdict(report: &Report, text: &mut String) {
         return;
     }
     for (method, is_possible) in &report.methods {
-        let state = match is_possible {
-            true if report.verdict == Verdict::Ready(*method) => "possible, recommended".to_owned(),
-            true => "possible".to_owned(),
-            false => format!("blocked by {}", blockers(report, *method)),
+        let state = if !is_possible {
+            format!("blocked by {}", blockers(report, *method))
+        } else if report.verdict == Verdict::Ready(*method) {
+            "possible, recommended".to_owned()
+        } else {
+            "possible".to_owned()
         };
         let _ = writeln!(text, "  {:<8}  {state}", method.as_str());
     }

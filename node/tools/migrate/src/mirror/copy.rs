@@ -160,7 +160,8 @@ impl Copy {
                 return Err(Interruption::Outdated(why));
             }
         }
-        let (own, current) = (self.database.mvcc.revision(), member.revision()?);
+        let own = self.database.mvcc.revision();
+        let current = member.revision()?;
         if own > current {
             let why =
                 format!("the source is back at revision {current}, behind the mirror at {own}");

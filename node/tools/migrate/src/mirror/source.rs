@@ -51,7 +51,8 @@ fn unary<T: prost::Message + Default>(
 }
 
 pub(super) fn auth(member: &Member) -> Result<Auth> {
-    let (path, request) = ("/etcdserverpb.Auth/AuthStatus", pb::AuthStatusRequest {});
+    let path = "/etcdserverpb.Auth/AuthStatus";
+    let request = pb::AuthStatusRequest {};
     match call::<pb::AuthStatusResponse>(member, path, &request, STREAM_TIMEOUT)? {
         Err(Error::Status { code, .. }) if code == api::Code::Unimplemented as u32 => {}
         status => return Ok(status.map(|it| Auth::Revision(it.enabled, it.auth_revision))?),
@@ -73,13 +74,15 @@ pub(super) fn auth(member: &Member) -> Result<Auth> {
         let role: pb::AuthRoleGetResponse = unary(member, "/etcdserverpb.Auth/RoleGet", &request)?;
         Ok((request.role, role.perm))
     });
-    let (users, roles): (Result<_>, Result<_>) = (users.collect(), roles.collect());
+    let users: Result<_> = users.collect();
+    let roles: Result<_> = roles.collect();
     Ok(Auth::Listed(users?, roles?))
 }
 
 /// The hash of the member's current revision, which is in the header.
 pub(super) fn hash(member: &Member) -> Result<(pb::HashKvResponse, i64)> {
-    let (path, request) = ("/etcdserverpb.Maintenance/HashKV", pb::HashKvRequest { revision: 0 });
+    let path = "/etcdserverpb.Maintenance/HashKV";
+    let request = pb::HashKvRequest { revision: 0 };
     let hash: pb::HashKvResponse = call(member, path, &request, HASH_TIMEOUT)??;
     let header = hash.header.as_ref().context("the hash has no header")?;
     let revision = if hash.hash_revision > 0 { hash.hash_revision } else { header.revision };
@@ -103,16 +106,14 @@ pub(super) fn compaction(member: &Member, known: i64, current: i64) -> Result<Op
             read => Ok(read.map(|_| false)?),
         }
     };
-    let (mut compacted, mut readable) = (known.max(1), current);
+    let mut compacted = known.max(1);
+    let mut readable = current;
     if compacted >= readable || !is_compacted(compacted)? || is_compacted(readable)? {
         return Ok(None);
     }
     while readable - compacted > 1 {
         let middle = compacted.midpoint(readable);
-        match is_compacted(middle)? {
-            true => compacted = middle,
-            false => readable = middle,
-        }
+        if is_compacted(middle)? { compacted = middle } else { readable = middle }
     }
     Ok(Some(readable))
 }

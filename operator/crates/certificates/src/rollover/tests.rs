@@ -78,7 +78,8 @@ impl Cluster {
     fn give(&mut self, authority: &KeyPair, authorities: &str) {
         let period = period(self.now_s, 365 * DAY);
         let pair = |subject: &Subject| issue(authority, subject, period).expect("a certificate");
-        let (server, client) = (pair(&self.subject), pair(&subject(&[])));
+        let server = pair(&self.subject);
+        let client = pair(&subject(&[]));
         self.given = Some((authorities.to_owned(), server, client));
         self.pass(0);
     }
@@ -101,7 +102,8 @@ impl Cluster {
     fn pass(&mut self, after_s: u64) {
         self.now_s += after_s;
         self.next_authority(false);
-        let (authority, of_client) = (&self.authority, subject(&[]));
+        let authority = &self.authority;
+        let of_client = subject(&[]);
         let own = first_certificate(&authority.certificate).expect("a certificate");
         let issued = |subject| Leaf::Issued { authority, subject };
         let (authorities, leaf, client_leaf) = match &self.given {
@@ -153,7 +155,8 @@ impl Cluster {
 
     /// Whether a client with these files and the members accept each other.
     fn serves(&self, client: &Content) -> bool {
-        let (server, now_s) = (self.server(), self.now_s);
+        let server = self.server();
+        let now_s = self.now_s;
         let names = &self.subject.names[..1];
         check(&server.pair, &client.authorities, names, now_s).is_ok()
             && check(&client.pair, &server.authorities, &[], now_s).is_ok()
@@ -225,7 +228,8 @@ fn after_the_automatic_replacement_clients_work_until_their_authority_expires() 
 #[test]
 fn a_deleted_authority_signs_its_successor_and_is_trusted_for_one_more_lifetime() {
     let mut cluster = Cluster::new(authority("a"));
-    let (old_server, old_client) = (cluster.server(), cluster.client());
+    let old_server = cluster.server();
+    let old_client = cluster.client();
     cluster.pass(DAY);
     cluster.delete_authority();
     cluster.pass(SPREAD_MAX_S - 1);
@@ -274,7 +278,8 @@ fn without_a_cross_certificate_members_keep_theirs_until_the_date_in_the_status(
         assert_eq!(restart_by_s, until_s - MARGIN_MAX_S);
         assert!(!cluster.serves_client_of(&old_client.authorities));
         // Members that have not read the new certificate yet still reach the others.
-        let (authorities, now_s) = (cluster.server().authorities, cluster.now_s);
+        let authorities = cluster.server().authorities;
+        let now_s = cluster.now_s;
         assert!(leads_to(&old.certificate, &authorities, now_s));
         cluster.pass(50 * DAY);
         cluster.pass(50 * DAY);
@@ -286,7 +291,8 @@ fn without_a_cross_certificate_members_keep_theirs_until_the_date_in_the_status(
 fn clients_with_certificates_of_a_user_work_until_these_expire() {
     // cert-manager gives a renewed authority a new key and the same name.
     for (name, is_bundle) in [("b", false), ("b", true), ("a", false)] {
-        let (old, new) = (authority("a"), authority(name));
+        let old = authority("a");
+        let new = authority(name);
         let mut cluster = Cluster::given_by(&old);
         let old_client = cluster.client();
         let both = [&*old.certificate, &new.certificate, &new.certificate].concat();
@@ -302,7 +308,8 @@ fn clients_with_certificates_of_a_user_work_until_these_expire() {
 
 #[test]
 fn a_confirmed_restart_of_the_clients_completes_the_change() {
-    let (old, new) = (authority("a"), authority("b"));
+    let old = authority("a");
+    let new = authority("b");
     let mut cluster = Cluster::given_by(&old);
     let old_client = cluster.client();
     cluster.give(&new, &new.certificate);
@@ -336,12 +343,11 @@ fn without_the_secret_of_the_members_the_old_authority_ends_at_once() {
 #[test]
 fn a_change_that_an_earlier_version_began_is_continued() {
     for is_used in [false, true] {
-        let (old, new) = (constrained_authority(), authority("b"));
+        let old = constrained_authority();
+        let new = authority("b");
         let mut cluster = Cluster::new(old.clone());
-        let mut server = match is_used {
-            true => Cluster::new(new.clone()).server(),
-            false => cluster.server(),
-        };
+        let mut server =
+            if is_used { Cluster::new(new.clone()).server() } else { cluster.server() };
         server.authorities = [&*new.certificate, &old.certificate].concat();
         server.extended_s = START;
         (cluster.server, cluster.authority) = (Some(server.clone()), new);

@@ -86,7 +86,8 @@ mod tests {
         add_restore(&mut pod, &cluster, &Default::default(), &restore, &settings);
 
         let spec = &json!(pod)["spec"];
-        let (init, volumes) = (&spec["initContainers"][0], spec["volumes"].as_array().unwrap());
+        let init = &spec["initContainers"][0];
+        let volumes = spec["volumes"].as_array().unwrap();
         let mounted = init["volumeMounts"].as_array().unwrap().iter().map(|mount| {
             let volume = volumes.iter().find(|one| one["name"] == mount["name"]).unwrap();
             json!([mount["mountPath"], volume["persistentVolumeClaim"]["claimName"]])

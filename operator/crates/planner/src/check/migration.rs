@@ -56,10 +56,7 @@ impl SafetyCheck<'_> {
 
     fn side_of(&self, member: &ClusterMember) -> Side {
         let mut objects = self.observed.members.iter();
-        match objects.any(|o| member.peer_urls.contains(&o.peer_url)) {
-            true => Side::Own,
-            false => Side::Etcd,
-        }
+        if objects.any(|o| member.peer_urls.contains(&o.peer_url)) { Side::Own } else { Side::Etcd }
     }
 
     fn voters_of(&self, side: Side) -> usize {
@@ -74,7 +71,8 @@ impl SafetyCheck<'_> {
                 "the steps of a migration are taken only if the spec has one",
             );
         };
-        let (new, old) = (migration.to, migration.to.other());
+        let new = migration.to;
+        let old = migration.to.other();
         let is_reversible = migration.stage == Some(Stage::Reversible);
         let is_compared = self
             .membership

@@ -119,7 +119,8 @@ impl<'a> Facts<'a> {
     pub(crate) fn other_revision(&self, name: &str, but: &str) -> Option<&'a str> {
         let ran = self.object(name).and_then(|object| object.last_version);
         self.objects.iter().copied().find_map(|other| {
-            let (pod, answer) = (pod(other)?, answer(other)?);
+            let pod = pod(other)?;
+            let answer = answer(other)?;
             let fits = self.runs(other)
                 && pod.revision != but
                 && answer.version >= ran

@@ -149,7 +149,8 @@ impl<'a> Planner<'a> {
         match &object.volume {
             Volume::Unknown => self.unreadable(&object.name, Part::Volume),
             Volume::Present(_) if self.facts.has_foreign_volume(object) => {
-                let (member, how) = (object.name.clone(), Broken::ForeignVolume);
+                let member = object.name.clone();
+                let how = Broken::ForeignVolume;
                 self.wait(WaitingOn::MemberCannotStart { member, how })
             }
             Volume::Absent => self.attempt(Action::EnsureVolume { name: object.name.clone() }),

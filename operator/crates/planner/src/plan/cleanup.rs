@@ -217,7 +217,8 @@ impl<'a> Planner<'a> {
             // The alarm stays until a user resolves it: nothing else stops writes to members whose
             // data differs.
             if alarm.member == NO_MEMBER && alarm.kind == AlarmKind::Corrupt {
-                let (member, kind) = (None, alarm.kind);
+                let member = None;
+                let kind = alarm.kind;
                 self.note(WaitingOn::AlarmRaised { member, kind });
                 corrupt = true;
                 continue;

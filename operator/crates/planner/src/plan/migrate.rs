@@ -191,17 +191,20 @@ impl<'a> Planner<'a> {
                 };
             }
             Move::AddEtcd(EtcdMember { name, peer_url, .. }) => {
-                let (name, peer_url) = (name.clone(), peer_url.clone());
+                let name = name.clone();
+                let peer_url = peer_url.clone();
                 let add = Action::MemberAddLearner { name, peer_url, expected };
                 (Step::AddLearner, add)
             }
             Move::Promote(member) => {
-                let (name, id) = (self.facts.member_name(member), member.id);
+                let name = self.facts.member_name(member);
+                let id = member.id;
                 let promote = Action::MemberPromote { name, id, expected };
                 (Step::Promote(id), promote)
             }
             Move::Remove(member) => {
-                let (name, id) = (self.facts.member_name(member), member.id);
+                let name = self.facts.member_name(member);
+                let id = member.id;
                 let remove = Action::MemberRemove { name, id, expected };
                 (Step::Remove(id), remove)
             }
@@ -216,9 +219,10 @@ impl<'a> Planner<'a> {
 
     fn allowed(&mut self, step: Step) -> Ready {
         let verdict = self.facts.check_step(step);
-        match verdict.allowed() {
-            true => Ok(()),
-            false => Err(self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict)))),
+        if verdict.allowed() {
+            Ok(())
+        } else {
+            Err(self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict))))
         }
     }
 
@@ -239,7 +243,8 @@ impl<'a> Planner<'a> {
             self.note_replacement(object);
             return Err(self.wait_for(object));
         }
-        let (name, id) = (self.facts.member_name(member), member.id);
+        let name = self.facts.member_name(member);
+        let id = member.id;
         Err(if self.facts.is_scaled_away(member) {
             self.blocked(format!(
                 "the StatefulSet has no Pod for the member {name} any more; scale it up again, or run \

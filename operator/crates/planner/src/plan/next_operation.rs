@@ -216,7 +216,8 @@ impl Planner<'_> {
         let (Some(membership), Some(target)) = (self.facts.membership, self.facts.target()) else {
             return Next::Wait;
         };
-        let (voters, desired) = (self.facts.voters(), target.replicas as usize);
+        let voters = self.facts.voters();
+        let desired = target.replicas as usize;
         let learners: Vec<_> = self.facts.learner_objects().collect();
         if voters < desired && learners.iter().all(|learner| !learner.deletion_requested) {
             // Two at a time only from one voter to three, because a cluster of two tolerates no

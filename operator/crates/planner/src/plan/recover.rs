@@ -143,8 +143,8 @@ impl<'a> Planner<'a> {
         let Some(survivor) = self.facts.object(name) else {
             return self.finish(Outcome::NotWanted);
         };
-        let (desired, recorded) =
-            (&self.facts.observed.desired, self.facts.observed.recorded.cluster_id);
+        let desired = &self.facts.observed.desired;
+        let recorded = self.facts.observed.recorded.cluster_id;
         // The same request may be repeated with `others-are-gone`.
         let same = |now: &&RecoverOrder| now.survivor == name && Some(now.cluster_id) == recorded;
         let ordered = desired.recover.as_ref().filter(same);

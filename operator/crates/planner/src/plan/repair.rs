@@ -84,7 +84,8 @@ impl<'a> Planner<'a> {
         if stuck.is_empty() {
             return Next::Idle;
         }
-        let (desired, target) = (&self.facts.observed.desired, self.facts.target());
+        let desired = &self.facts.observed.desired;
+        let target = self.facts.target();
         if let Some(target) = target
             && (desired.revision != target.revision || desired.version != target.version)
             && self.version_is_acceptable()
@@ -109,9 +110,10 @@ impl<'a> Planner<'a> {
             if !self.facts.outdated(object) || !fits {
                 continue;
             }
-            let why = match self.runs_in_vain(object) {
-                true => Why::OutdatedWithoutQuorum,
-                false => Why::CannotStart,
+            let why = if self.runs_in_vain(object) {
+                Why::OutdatedWithoutQuorum
+            } else {
+                Why::CannotStart
             };
             let next = match self.set_target_revision(object) {
                 Next::Idle => self.delete_pod(object, why),
@@ -188,9 +190,10 @@ pub(crate) fn why_no_quorum(facts: &Facts<'_>) -> WaitingOn {
         && facts.objects.is_empty()
     {
         let why = "no member has joined the source yet".to_owned();
-        return match migration.to == crate::Side::Etcd || migration.rollback {
-            true => WaitingOn::HandedOver,
-            false => WaitingOn::Migrating { why },
+        return if migration.to == crate::Side::Etcd || migration.rollback {
+            WaitingOn::HandedOver
+        } else {
+            WaitingOn::Migrating { why }
         };
     }
     let (voters, answering, needed) = facts.last_count();

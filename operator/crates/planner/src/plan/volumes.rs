@@ -23,12 +23,14 @@ impl Planner<'_> {
     pub(super) fn grow_volumes(&mut self) -> Next {
         let mut members = self.facts.objects.clone();
         members.retain(|object| self.may_start(object));
-        let (mut waits, mut is_stuck) = (false, false);
+        let mut waits = false;
+        let mut is_stuck = false;
         for object in &members {
             if !self.facts.is_growing(object) {
                 continue;
             }
-            let (member, overdue) = (object.name.clone(), self.facts.is_growth_overdue(object));
+            let member = object.name.clone();
+            let overdue = self.facts.is_growth_overdue(object);
             self.note(WaitingOn::VolumeGrowing { member, overdue });
             waits |= !overdue;
             is_stuck |= overdue;

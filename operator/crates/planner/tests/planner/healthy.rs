@@ -77,7 +77,9 @@ fn a_single_member_that_is_starting_has_not_lost_the_quorum() {
 fn a_ready_cluster_names_the_claims_of_a_deleted_one() {
     let mut world = World::healthy(1);
     for number in 1..11 {
-        let (released, written, cluster) = (number == 10, true, OWN + 1);
+        let released = number == 10;
+        let written = true;
+        let cluster = OWN + 1;
         world.kept.insert(number, RetainedClaim { released, written, cluster });
     }
     assert_eq!(warnings(&mut world), []);

@@ -84,7 +84,8 @@ impl World {
         let mut moving = moving(Side::Own, etcd.into());
         moving.replicas = has_stateful_set.then_some(etcd);
         for number in moving.etcd.keys() {
-            let (role, started) = (Role::Voter, true);
+            let role = Role::Voter;
+            let started = true;
             world.config.insert(*number, Peer { role, started });
         }
         (world.moving, world.learners_max) = (Some(moving), 1);
@@ -133,7 +134,8 @@ impl World {
         let numbers: Vec<u64> = self.moving.iter().flat_map(|it| it.etcd.keys().copied()).collect();
         for number in numbers {
             let serves = self.leader.is_some() && self.connected(number);
-            let (now, is_member) = (self.now, self.config.contains_key(&number));
+            let now = self.now;
+            let is_member = self.config.contains_key(&number);
             let process = self.migration().etcd.get_mut(&number).unwrap();
             // A removed member exits.
             process.is_up &= is_member;
@@ -206,7 +208,8 @@ impl World {
     /// Applies what an action does to the migration. `None`: [`World`] applies it.
     pub(crate) fn apply_to_migration(&mut self, action: &Action) -> Option<Result<(), String>> {
         let harm = |text: &str| Some(Err(format!("{action}: {text}")));
-        let (digest, has_quorum) = (self.digest(), self.has_quorum());
+        let digest = self.digest();
+        let has_quorum = self.has_quorum();
         let is_deleted = self.desired.deletion_requested;
         let moving = self.moving.as_mut()?;
         let is_approved = moving.until == Until::Replaced || is_deleted && moving.to == Side::Etcd;
@@ -242,7 +245,8 @@ impl World {
                 if *expected != digest || !has_quorum {
                     return Some(Ok(()));
                 }
-                let (role, started) = (Role::Learner, false);
+                let role = Role::Learner;
+                let started = false;
                 match action {
                     Action::MemberAddLearner { .. } => {
                         self.config.insert(number, Peer { role, started });
@@ -398,7 +402,8 @@ pub(crate) fn faults(world: &World, next: &mut Events) {
         let is_removed = !world.config.contains_key(&number) && !world.is_scaled_away(number);
         if moving.to == Side::Own && is_removed && world.has_quorum() {
             push(next, world, &format!("{} adds itself again", name(number)), (1, 0), |world| {
-                let (role, started) = (Role::Voter, true);
+                let role = Role::Voter;
+                let started = true;
                 world.config.insert(number, Peer { role, started });
                 world.migration().is_compared = false;
                 let process = world.migration().etcd.get_mut(&number).unwrap();
@@ -438,7 +443,8 @@ pub(crate) fn edits(world: &World, next: &mut Events) {
 
 /// Follows the plan until it waits for the owner. Returns the actions that the source notices.
 fn run(world: &mut World) -> Vec<String> {
-    let (mut actions, mut idle) = (Vec::new(), 0);
+    let mut actions = Vec::new();
+    let mut idle = 0;
     while idle < 8 {
         let observed = world.observe();
         let plan = plan(&observed, &world.policy);
@@ -509,7 +515,8 @@ fn the_source_serves_the_clients_again_when_the_link_is_cut_before_the_approval(
     world.update();
     assert!(world.has_quorum());
     world.advance(world.policy.min_healthy_ms);
-    let (name, to) = ("etcd".to_owned(), Side::Etcd);
+    let name = "etcd".to_owned();
+    let to = Side::Etcd;
     let action = plan(&world.observe(), &world.policy).action;
     assert_eq!(action, Some(Action::RouteService { name, to }));
 }

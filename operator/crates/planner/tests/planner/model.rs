@@ -128,7 +128,8 @@ impl Search {
             }
             for (event, world, fault, edit) in next {
                 let world = world.canonical();
-                let (faults, edits) = (node.faults + fault, node.edits + edit);
+                let faults = node.faults + fault;
+                let edits = node.edits + edit;
                 let print = world.fingerprint();
                 if !known.insert((print, faults, edits)) {
                     continue;

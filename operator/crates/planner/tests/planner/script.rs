@@ -671,7 +671,8 @@ impl Scenario {
 fn describe(action: &Action) -> String {
     match action {
         Action::MoveLeader { from, to } => {
-            let (from, to) = (name(leader(*from)), name(leader(*to)));
+            let from = name(leader(*from));
+            let to = name(leader(*to));
             format!("move the leader from {from} to {to}")
         }
         _ => action.to_string(),
@@ -706,7 +707,8 @@ fn spec(world: &mut World, words: &[&str]) {
             "version" => {
                 desired.version = Version::parse(value).unwrap();
                 desired.revision = format!("v{value}");
-                let (revision, version) = (desired.revision.clone(), desired.version);
+                let revision = desired.revision.clone();
+                let version = desired.version;
                 world.versions.insert(revision, version);
             }
             "paused" => desired.paused = true,

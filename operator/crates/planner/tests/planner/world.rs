@@ -1209,7 +1209,8 @@ impl World {
             let Some(disk) = &mut member.volume else {
                 continue;
             };
-            let (mounted, online) = (member.pod.is_some(), self.resizer == Resizer::Online);
+            let mounted = member.pod.is_some();
+            let online = self.resizer == Resizer::Online;
             disk.size.growth = match disk.size.growth {
                 None => continue,
                 _ if self.resizer == Resizer::Never => continue,
@@ -1394,9 +1395,8 @@ impl World {
         let age = |then: u64| self.now.saturating_sub(then);
         let replace_after_ms = self.policy.replace_failed_after_ms;
         let replace_after_ms = replace_after_ms.unwrap_or(self.policy.operation_timeout_ms);
-        world.quorum_since = self.quorum_since.map(|since| match age(since) >= replace_after_ms {
-            true => START_MS - 3 * HOUR,
-            false => START_MS,
+        world.quorum_since = self.quorum_since.map(|since| {
+            if age(since) >= replace_after_ms { START_MS - 3 * HOUR } else { START_MS }
         });
         world.cut_off = self.cut_off.map(|since| match age(since) {
             age if age < self.policy.min_healthy_ms => START_MS,

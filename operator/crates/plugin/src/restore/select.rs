@@ -101,7 +101,9 @@ pub(super) fn select<'a>(
 fn check_one_history(backups: &[Restorable<'_>]) -> Result<()> {
     let mut histories = BTreeMap::new();
     for one in backups.iter().rev() {
-        let (name, revision, time) = (name(one), one.snapshot.revision, one.snapshot.time.0);
+        let name = name(one);
+        let revision = one.snapshot.revision;
+        let time = one.snapshot.time.0;
         let line = format!("\n  {name}: revision {revision} at {time}");
         histories.insert(one.backup.history(), line);
     }
@@ -158,7 +160,9 @@ mod tests {
     ) {
         for (point, expected) in cases {
             let all = Restorable::all("a", backups, schedules, at(12));
-            let (backup, point, time) = (None, Some(*point), at(12));
+            let backup = None;
+            let point = Some(*point);
+            let time = at(12);
             let found = match select(&Request { backup, point, time }, &all) {
                 Ok((one, reach)) => format!("{} {reach:?}", name(&one)),
                 Err(error) => error.to_string(),

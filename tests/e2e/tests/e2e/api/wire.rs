@@ -109,7 +109,8 @@ impl Wire {
         // A script that ends with `Close` waits for the end of the stream.
         let ends = matches!(steps.last(), Some(Step::Close));
         let mut steps = steps.iter();
-        let (mut expected, mut done) = (0, false);
+        let mut expected = 0;
+        let mut done = false;
         let mut response = Response::default();
         let mut buffer = BytesMut::new();
         loop {
@@ -250,9 +251,10 @@ pub(crate) fn http1_with(
     let split = bytes.windows(4).position(|window| window == b"\r\n\r\n");
     let (head, body) = bytes.split_at(split.map_or(bytes.len(), |at| at + 4));
     let head = String::from_utf8_lossy(head).into_owned();
-    let body = match head.to_lowercase().contains("transfer-encoding: chunked") {
-        true => without_chunks(body),
-        false => body.to_vec(),
+    let body = if head.to_lowercase().contains("transfer-encoding: chunked") {
+        without_chunks(body)
+    } else {
+        body.to_vec()
     };
     let body = String::from_utf8_lossy(&body).into_owned();
     let mut lines = head.lines();

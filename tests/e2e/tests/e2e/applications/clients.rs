@@ -94,7 +94,8 @@ fn coredns_resolves_a_name() {
     for store in Store::with_and_without_tls() {
         let record = ["put", "/skydns/test/www", r#"{"host":"192.0.2.7"}"#];
         store.etcdctl(0).ok(&record);
-        let (port, urls) = (ports::free(), store.urls().join(" "));
+        let port = ports::free();
+        let urls = store.urls().join(" ");
         let tls = store.tls.as_ref().map(|(ca, _)| format!("tls {}", ca.cert()));
         let tls = tls.unwrap_or_default();
         let text = format!(
@@ -115,9 +116,10 @@ fn coredns_resolves_a_name() {
             let sent = socket.send_to(query, ("127.0.0.1", port));
             let length = sent.and_then(|_| socket.recv(&mut response));
             let response = &response[..length.map_err(|error| error.to_string())?];
-            match response.ends_with(&[0, 4, 192, 0, 2, 7]) {
-                true => Ok(()),
-                false => Err(response.escape_ascii().to_string()),
+            if response.ends_with(&[0, 4, 192, 0, 2, 7]) {
+                Ok(())
+            } else {
+                Err(response.escape_ascii().to_string())
             }
         });
     }

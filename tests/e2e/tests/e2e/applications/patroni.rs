@@ -27,10 +27,12 @@ fn the_replica_takes_over_with_tls_and_auth() {
 }
 
 fn fail_over(store: Option<Store>) -> Option<()> {
-    let (mut store, postgresql) = (store?, installed("postgresql")?);
+    let mut store = store?;
+    let postgresql = installed("postgresql")?;
     let postgresql = postgresql.canonicalize().expect("the link has a target");
     let start = |name| Node::start(name, &store, &postgresql);
-    let (mut primary, mut replica) = (start("a")?, start("b")?);
+    let mut primary = start("a")?;
+    let mut replica = start("b")?;
     let leader = eventually("a primary with a replica", TIMEOUT, || {
         primary.assert_running();
         replica.assert_running();
@@ -89,8 +91,10 @@ struct Node {
 
 impl Node {
     fn start(name: &'static str, store: &Store, postgresql: &Path) -> Option<Self> {
-        let (dir, port) = (store.cluster.dir(), ports::free());
-        let (address, api) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", ports::free()));
+        let dir = store.cluster.dir();
+        let port = ports::free();
+        let address = format!("127.0.0.1:{port}");
+        let api = format!("127.0.0.1:{}", ports::free());
         let settings = json!({
             "scope": "test",
             "name": name,
@@ -196,15 +200,9 @@ fn libraries(postgresql: &Path) -> Option<(&'static str, PathBuf)> {
 fn output(command: &mut Command) -> Result<String, String> {
     let done = command.output().expect("the program is installed");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    match done.status.success() {
-        true => Ok(text(&done.stdout)),
-        false => Err(text(&done.stderr)),
-    }
+    if done.status.success() { Ok(text(&done.stdout)) } else { Err(text(&done.stderr)) }
 }
 
 fn equal(actual: &str, expected: &str) -> Result<(), String> {
-    match actual == expected {
-        true => Ok(()),
-        false => Err(format!("expected {expected:?}, got {actual:?}")),
-    }
+    if actual == expected { Ok(()) } else { Err(format!("expected {expected:?}, got {actual:?}")) }
 }

@@ -60,9 +60,10 @@ fn replicate(name: &str, kinds: [Kind; 3]) {
     cluster.members[1].start();
     let behind = &cluster.members[1];
     eventually("the snapshot", Duration::from_secs(20), || {
-        match behind.log_text().contains("applied snapshot") {
-            true => Ok(()),
-            false => Err("it is not in the log of the member".to_owned()),
+        if behind.log_text().contains("applied snapshot") {
+            Ok(())
+        } else {
+            Err("it is not in the log of the member".to_owned())
         }
     });
     wait_for_quorum(&cluster, 1);
@@ -107,7 +108,8 @@ fn change(cluster: &Cluster, members: &[usize], steps: std::ops::Range<usize>) {
             member.etcdctl().ok(&[&[ROOT], arguments].concat());
         };
         let writer = WRITERS[step % WRITERS.len()];
-        let (user, role) = (format!("user-{step}"), format!("role-{step}"));
+        let user = format!("user-{step}");
+        let role = format!("role-{step}");
         run(&["user", "add", &format!("{user}:{user}")]);
         run(&["role", "add", &role]);
         run(&["role", "grant-permission", &role, "readwrite", "shared"]);
@@ -141,9 +143,10 @@ fn wait_for_quorum(cluster: &Cluster, index: usize) {
     let etcdctl = cluster.members[index].etcdctl();
     eventually("a proposal", Duration::from_secs(30), || {
         let output = etcdctl.run(&[ROOT, "user", "list"]);
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     });
 }
@@ -193,10 +196,7 @@ fn assert_leases(cluster: &Cluster) {
         let etcdctl = member.etcdctl();
         eventually("the expiry of the lease", Duration::from_secs(30), || {
             let read = etcdctl.ok(&[&credentials, "get", "--consistency=s", &key]);
-            match read.is_empty() {
-                true => Ok(()),
-                false => Err(read),
-            }
+            if read.is_empty() { Ok(()) } else { Err(read) }
         });
     }
 }
@@ -213,9 +213,10 @@ fn assert_same_buckets(cluster: &mut Cluster) {
     let last = last.expect("the members return their status");
     eventually("all entries are applied", Duration::from_secs(20), || {
         let applied = status(cluster, "raftAppliedIndex");
-        match applied.iter().all(|&index| index >= last) {
-            true => Ok(()),
-            false => Err(format!("{applied:?} of {last}")),
+        if applied.iter().all(|&index| index >= last) {
+            Ok(())
+        } else {
+            Err(format!("{applied:?} of {last}"))
         }
     });
     for member in &mut cluster.members {

@@ -242,7 +242,9 @@ async fn members() -> Result<(Connection, Option<String>), Error> {
     let member = list.members.first();
     let member = member.filter(|member| !member.client_urls.is_empty());
     let text = member.map(|member| {
-        let (name, peers, clients) = (&member.name, &member.peer_urls, &member.client_urls);
+        let name = &member.name;
+        let peers = &member.peer_urls;
+        let clients = &member.client_urls;
         format!("{cluster:x} {:x} {name:.20} {peers:?} {clients:?}", member.id)
     });
     Ok((connection, text))

@@ -92,12 +92,10 @@ fn generated_headers(rng: &mut SeededRng, mut frames: Burst, stream: u32) -> Bur
     for (name, value) in fields {
         rest.extend(literal(*pick(rng, &[0, 0x10, 0x40]), name, value));
     }
-    let (mut kind, mut flags) = (HEADERS, 0);
+    let mut kind = HEADERS;
+    let mut flags = 0;
     loop {
-        let length = match rng.one_in(2) {
-            true => rest.len(),
-            false => 1 + below(rng, rest.len()),
-        };
+        let length = if rng.one_in(2) { rest.len() } else { 1 + below(rng, rest.len()) };
         let mut payload: Vec<u8> = rest.drain(..length).collect();
         if kind == HEADERS {
             let priority = rng.one_in(3);
@@ -117,10 +115,7 @@ fn generated_headers(rng: &mut SeededRng, mut frames: Burst, stream: u32) -> Bur
 
 /// The flags and the payload of a frame.
 fn maybe_padded(rng: &mut SeededRng, content: Vec<u8>) -> (u8, Vec<u8>) {
-    match rng.one_in(3) {
-        true => (PADDED, padded(&content, rng.below(256) as u8)),
-        false => (0, content),
-    }
+    if rng.one_in(3) { (PADDED, padded(&content, rng.below(256) as u8)) } else { (0, content) }
 }
 
 fn padded(content: &[u8], padding: u8) -> Vec<u8> {
@@ -139,13 +134,15 @@ struct Table {
 impl Table {
     /// Adds frames that contain a complete request on the stream `id`.
     fn call(&mut self, name: impl Into<String>, frames: Burst) {
-        let (name, calls) = (name.into(), vec![self.id]);
+        let name = name.into();
+        let calls = vec![self.id];
         self.cases.push(Case { name, frames, calls });
     }
 
     /// Adds frames that need no response.
     fn other(&mut self, name: impl Into<String>, frames: Burst) {
-        let (name, calls) = (name.into(), Vec::new());
+        let name = name.into();
+        let calls = Vec::new();
         self.cases.push(Case { name, frames, calls });
     }
 
@@ -184,9 +181,8 @@ impl Table {
             ("content-type", &types),
         ] {
             for value in values {
-                let fields = call_headers(RANGE).map(|(other, usual)| match other == name {
-                    true => (name, *value),
-                    false => (other, usual),
+                let fields = call_headers(RANGE).map(|(other, usual)| {
+                    if other == name { (name, *value) } else { (other, usual) }
                 });
                 self.range_with(format!("{name} is {value:?}"), &block(&fields));
             }
@@ -213,7 +209,8 @@ impl Table {
             let fields = [&[field][..], &usual].concat();
             self.range_with(format!("{field:?} first"), &block(&fields));
         }
-        let (length, long) = (range().len().to_string(), "v".repeat(10_000));
+        let length = range().len().to_string();
+        let long = "v".repeat(10_000);
         for more in [
             &[("host", "other")][..],
             &[("host", "a"), ("host", "b")],
@@ -279,7 +276,8 @@ impl Table {
         let resize = |size| integer(0x20, 5, size);
         let indexed = literal(0x40, "x", "y");
         let too_large = literal(0x40, "x", &"v".repeat(5000));
-        let (none, newest) = (Vec::new, vec![0x80 | 62]);
+        let none = Vec::new;
+        let newest = vec![0x80 | 62];
         for (name, before, after) in [
             ("table size 0", resize(0), none()),
             ("table size 4096", resize(4096), none()),
@@ -304,7 +302,8 @@ impl Table {
             self.range_with(name, &[before, usual.clone(), after].concat());
         }
         // The table must also take the entries of a request that is rejected.
-        let (id, next) = (self.id, self.id + 2);
+        let id = self.id;
+        let next = self.id + 2;
         let rejected = [&resize(4096)[..], &usual, &indexed, &block(&[("connection", "x")])];
         let frames = frame(HEADERS, END_HEADERS | END_STREAM, id, &rejected.concat())
             .frame(HEADERS, END_HEADERS, next, &[usual, newest].concat())
@@ -317,7 +316,8 @@ impl Table {
     }
 
     fn framing(&mut self) {
-        let (id, usual) = (self.id, block(&call_headers(RANGE)));
+        let id = self.id;
+        let usual = block(&call_headers(RANGE));
         let open = || Burst::default().call(id, RANGE);
         let depends_on = |stream: u32| [&stream.to_be_bytes()[..], &[16], &usual].concat();
         for (name, flags, payload) in [
@@ -382,7 +382,8 @@ impl Table {
     fn stream_states(&mut self) {
         let id = self.id;
         let watch = || Burst::default().call(id, WATCH);
-        let (request, trailers) = (block(&call_headers(RANGE)), block(&[("x", "y")]));
+        let request = block(&call_headers(RANGE));
+        let trailers = block(&[("x", "y")]);
         let whole = END_HEADERS | END_STREAM;
         for (state, before, stream) in [
             ("stream 0", Burst::default(), 0),

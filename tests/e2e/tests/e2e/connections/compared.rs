@@ -56,9 +56,10 @@ fn compare(port: Port, step: usize) {
         let mut sequence = Sequence::open(&servers);
         for _ in 0..SEQUENCE_LENGTH {
             let position = sequence.position();
-            match rng.one_in(2) {
-                true => sequence.send(&cases::generated(rng, first_stream(position))),
-                false => sequence.send(fuzz::pick(rng, &tables[position])),
+            if rng.one_in(2) {
+                sequence.send(&cases::generated(rng, first_stream(position)))
+            } else {
+                sequence.send(fuzz::pick(rng, &tables[position]))
             };
         }
         sequence.assert_no_differences();
@@ -108,7 +109,8 @@ impl<'a> Sequence<'a> {
             let quorate = self.clients[1].outcomes(&streams, TIMEOUT);
             is_usable = quorate.iter().zip(&etcd).all(|(ours, theirs)| ours <= theirs);
             self.differences.extend((!is_usable).then(|| {
-                let (name, names) = (&case.name, &self.names);
+                let name = &case.name;
+                let names = &self.names;
                 format!("{name}: etcd {etcd:?}, Quorate {quorate:?}\n    after {names:?}")
             }));
         }

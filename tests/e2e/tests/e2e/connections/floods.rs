@@ -139,7 +139,8 @@ fn withstand(port: Port) {
     let memory_max = peak_memory_mib(&server) + GROWTH_MIB_MAX;
 
     for flood in floods {
-        let (name, before) = (flood.name, server.metric(&flood.metric));
+        let name = flood.name;
+        let before = server.metric(&flood.metric);
         let mut sender = Sender::connect(&server, &flood);
         let start = Instant::now();
         while start.elapsed() < duration || server.metric(&flood.metric) == before {
@@ -191,14 +192,17 @@ fn a_stream_that_is_not_read_holds_back_no_other() {
         return report_skipped_test("unread_stream", MISSING);
     };
     server.cluster.start_all();
-    let (unread, read, call) = (1, 3, 5);
+    let unread = 1;
+    let read = 3;
+    let call = 5;
     let mut connection = Connection::open(&server.member().endpoint(), 1000);
     for stream in [unread, read] {
         connection.send(Burst::default().call(stream, WATCH).message(stream, &watch_of("w")));
         connection.messages::<pb::WatchResponse>(stream, 1);
     }
     connection.send(Burst::default().window(read, 1 << 30));
-    let (mut writer, mut streams) = (server.connect(), (1..).step_by(2));
+    let mut writer = server.connect();
+    let mut streams = (1..).step_by(2);
     // All that the member has sent on each stream since then.
     let mut received: [Vec<u8>; 6] = Default::default();
     let mut receive = |connection: &mut Connection, stream: u32, bytes: usize| {

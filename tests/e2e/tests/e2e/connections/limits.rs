@@ -100,10 +100,7 @@ fn a_request_that_only_etcd_accepts_has_the_same_effect_on_all_members() {
             let flags = ["get", "", "--prefix", "--keys-only", "--consistency=s"];
             let keys = member.etcdctl().ok(&flags);
             let keys: String = keys.split_whitespace().collect();
-            match keys == "abc" {
-                true => Ok(()),
-                false => Err(format!("{} has {keys:?}", member.name)),
-            }
+            if keys == "abc" { Ok(()) } else { Err(format!("{} has {keys:?}", member.name)) }
         });
     }
 }
@@ -209,7 +206,8 @@ fn only_a_valid_and_permitted_request_raises_the_space_alarm() {
     let Some(cluster) = Cluster::start(&spec.flag("--bcrypt-cost=4")) else {
         return report_skipped_test("alarm", MISSING);
     };
-    let (endpoint, etcdctl) = (cluster.members[0].endpoint(), cluster.members[0].etcdctl());
+    let endpoint = cluster.members[0].endpoint();
+    let etcdctl = cluster.members[0].etcdctl();
     let exceed_quota = |key: &str| {
         let put = put(key, vec![0; 1_000_000]);
         let txn = pb::TxnRequest {
@@ -235,7 +233,8 @@ fn only_a_user_who_may_read_keys_gets_their_number() {
     let Some(cluster) = Cluster::start(&Spec::of(Kind::Quorate, 1).flag("--bcrypt-cost=4")) else {
         return report_skipped_test("count", MISSING);
     };
-    let (endpoint, etcdctl) = (cluster.members[0].endpoint(), cluster.members[0].etcdctl());
+    let endpoint = cluster.members[0].endpoint();
+    let etcdctl = cluster.members[0].etcdctl();
     for batch in 0..32 {
         let puts = (0..128).map(|key| op(Request::RequestPut(put(&format!("k{batch}/{key}"), ""))));
         let txn = pb::TxnRequest { success: puts.collect(), ..Default::default() };

@@ -70,10 +70,8 @@ fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
         let leader = cluster.leader();
         let mut running = (0..5).filter(|index| cluster.members[*index].is_running());
         let follower = running.find(|index| *index != leader).expect("a follower");
-        let (leaving, other) = match step.ends_with("leader") {
-            true => (leader, follower),
-            false => (follower, leader),
-        };
+        let (leaving, other) =
+            if step.ends_with("leader") { (leader, follower) } else { (follower, leader) };
         let endpoint = cluster.members[leaving].endpoint();
         // A client chooses its member itself.
         eventually("watches on the member", TIMEOUT, || {

@@ -57,8 +57,11 @@ pub(super) fn parse(table: &str) -> Vec<Case> {
             continue;
         }
         let mut words = words(text).into_iter();
-        let (mut expected, mut differs, mut name) = (None, false, None);
-        let (mut sorted, mut racy) = (false, false);
+        let mut expected = None;
+        let mut differs = false;
+        let mut name = None;
+        let mut sorted = false;
+        let mut racy = false;
         for word in words.by_ref() {
             match word.as_str() {
                 "differs" => differs = true,

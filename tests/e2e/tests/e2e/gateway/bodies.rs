@@ -70,16 +70,17 @@ impl Generator<'_> {
     /// One request.
     pub(super) fn body(&mut self, message: &MessageDescriptor) -> Vec<u8> {
         let json = self.message(message, 0);
-        let json = match self.is_mistake() {
-            false => format!("{}{json}{}", self.space(), self.space()),
-            true => match self.rng.below(8) {
+        let json = if self.is_mistake() {
+            match self.rng.below(8) {
                 0 => self.one_of(&["", " ", "\n", "\0", "\u{feff}"]),
                 1 => format!("\u{feff}{json}"),
                 2 => format!("[{json}]"),
                 3 => self.one_of(VALUES),
                 4 => json.chars().take(below(self.rng, json.len())).collect(),
                 _ => json + &self.one_of(&["x", "}", ",", "{}", "{", "\0", " null", "\u{e000}"]),
-            },
+            }
+        } else {
+            format!("{}{json}{}", self.space(), self.space())
         };
         let invalid = *pick(self.rng, &[&b"\xff"[..], b"\xc0\x80", b"\xed\xa0\x80", b"\xe2\x82"]);
         let parts: Vec<&[u8]> = json.split(NOT_UTF8).map(str::as_bytes).collect();
@@ -94,9 +95,10 @@ impl Generator<'_> {
         let alternatives: Vec<_> =
             message.oneofs().flat_map(|one| one.fields().collect::<Vec<_>>()).collect();
         // Most requests of a watch stream create a watch.
-        let chosen = match message.name() == "WatchRequest" && self.rng.one_in(2) {
-            true => alternatives.first(),
-            false => alternatives.get(below(self.rng, alternatives.len())),
+        let chosen = if message.name() == "WatchRequest" && self.rng.one_in(2) {
+            alternatives.first()
+        } else {
+            alternatives.get(below(self.rng, alternatives.len()))
         };
         // With both and without an order, etcd returns wrong keys.
         let omitted = match message.name() {
@@ -121,10 +123,8 @@ impl Generator<'_> {
                 members.push((self.name(&field), "null".to_owned()));
             }
             if is_set && depth < 8 && self.is_mistake() {
-                let value = match self.rng.one_in(2) {
-                    true => self.field(&field, depth),
-                    false => "null".to_owned(),
-                };
+                let value =
+                    if self.rng.one_in(2) { self.field(&field, depth) } else { "null".to_owned() };
                 members.push((self.name(&field), value));
             }
         }
@@ -147,9 +147,10 @@ impl Generator<'_> {
 
     fn name(&mut self, field: &FieldDescriptor) -> String {
         let name = *pick(self.rng, &[field.name(), field.json_name()]);
-        match self.is_mistake() && self.rng.one_in(2) {
-            true => format!("\"{}\"", pick(self.rng, &[name.to_uppercase(), name.to_lowercase()])),
-            false => self.quoted(name),
+        if self.is_mistake() && self.rng.one_in(2) {
+            format!("\"{}\"", pick(self.rng, &[name.to_uppercase(), name.to_lowercase()]))
+        } else {
+            self.quoted(name)
         }
     }
 
@@ -178,9 +179,10 @@ impl Generator<'_> {
     }
 
     fn any_value(&mut self) -> String {
-        match self.style == Style::Hostile && self.rng.one_in(3) {
-            true => self.one_of(BROKEN),
-            false => self.one_of(VALUES),
+        if self.style == Style::Hostile && self.rng.one_in(3) {
+            self.one_of(BROKEN)
+        } else {
+            self.one_of(VALUES)
         }
     }
 
@@ -195,9 +197,10 @@ impl Generator<'_> {
             let number = *pick(self.rng, &[&[5, 99], &EXTREME_NUMBERS[..6]].concat());
             return self.number(number);
         }
-        match self.rng.one_in(2) {
-            true => self.quoted(value.name()),
-            false => self.number(value.number().into()),
+        if self.rng.one_in(2) {
+            self.quoted(value.name())
+        } else {
+            self.number(value.number().into())
         }
     }
 
@@ -235,10 +238,7 @@ impl Generator<'_> {
             ];
             return format!("\"{}\"", pick(self.rng, &forms).replace('#', &number));
         }
-        match self.rng.one_in(2) {
-            true => self.quoted(&number),
-            false => number,
-        }
+        if self.rng.one_in(2) { self.quoted(&number) } else { number }
     }
 
     fn number(&mut self, number: i128) -> String {
@@ -311,18 +311,14 @@ impl Generator<'_> {
             // Lua's and PHP's encoders escape slashes.
             return json.replace('/', &self.one_of(&["/", "\\/"]));
         }
-        let escaped = text.encode_utf16().map(|unit| match self.rng.one_in(2) {
-            true => format!("\\u{unit:04x}"),
-            false => format!("\\u{unit:04X}"),
+        let escaped = text.encode_utf16().map(|unit| {
+            if self.rng.one_in(2) { format!("\\u{unit:04x}") } else { format!("\\u{unit:04X}") }
         });
         format!("\"{}\"", escaped.collect::<String>())
     }
 
     fn space(&mut self) -> String {
-        match self.is_odd() {
-            true => self.one_of(&[" ", "\n", "\t", "\r\n  "]),
-            false => String::new(),
-        }
+        if self.is_odd() { self.one_of(&[" ", "\n", "\t", "\r\n  "]) } else { String::new() }
     }
 
     fn one_of(&mut self, all: &[&str]) -> String {

@@ -62,7 +62,8 @@ impl Pair {
         let issue = |file, common_name| {
             authority.issue(&pki::Request { file, common_name, ..pki::Request::default() })
         };
-        let (without_name, root) = (issue("without-name", ""), issue("root", "root"));
+        let without_name = issue("without-name", "");
+        let root = issue("root", "root");
         let spawn = |kind| {
             let mut cluster = Cluster::prepare(&Spec::of(kind, 1))?;
             let member = &mut cluster.members[0];
@@ -116,7 +117,8 @@ impl Pair {
     /// Sends a request to both members.
     pub(super) fn open(&self, request: &Request) -> Call {
         let (sender, parts) = mpsc::channel();
-        let (mut tasks, mut bodies) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut bodies = Vec::new();
         for (index, side) in self.members.iter().enumerate() {
             let mut request = request.clone();
             for (name, text) in &side.variables {
@@ -192,16 +194,19 @@ impl Pair {
             let comparable = |one: &Response| one.comparable(call.request.path, without_message);
             let [etcd, quorate] = call.responses.each_ref().map(comparable);
             let agree = etcd == quorate || is_intended(&call.request, &call.responses);
-            let patience = match agree {
-                true if call.responses[0].status == 0 => 3 * QUIET,
-                true => QUIET,
-                false => deadline.saturating_duration_since(Instant::now()),
+            let patience = if !agree {
+                deadline.saturating_duration_since(Instant::now())
+            } else if call.responses[0].status == 0 {
+                3 * QUIET
+            } else {
+                QUIET
             };
             if call.receive(patience) {
                 continue;
             }
             if !agree {
-                let (etcd, quorate) = (etcd.to_string(), quorate.to_string());
+                let etcd = etcd.to_string();
+                let quorate = quorate.to_string();
                 self.differences.push(format!(
                     "{}\n  etcd    {etcd:.2000}\n  quorate {quorate:.2000}\n  {}",
                     call.request,

@@ -94,10 +94,7 @@ impl Walk {
     fn request(&mut self) -> Request {
         let rng = &mut self.rng;
         let (path, method) = pick(rng, &self.routes);
-        let count = match method.is_client_streaming() {
-            true => *pick(rng, &[1, 1, 2, 4]),
-            false => 1,
-        };
+        let count = if method.is_client_streaming() { *pick(rng, &[1, 1, 2, 4]) } else { 1 };
         let mut generator = Generator {
             style: match self.subject {
                 Subject::Json => {

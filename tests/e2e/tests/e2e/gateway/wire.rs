@@ -123,10 +123,7 @@ pub(super) async fn exchange(
                 skip_server_verification: true,
                 ..tls::Settings::default()
             };
-            let protocols = match is_http2 {
-                true => tls::Protocols::Http2,
-                false => tls::Protocols::Http1,
-            };
+            let protocols = if is_http2 { tls::Protocols::Http2 } else { tls::Protocols::Http1 };
             let connector = tls::Connector::new(settings, protocols);
             connector.connect("127.0.0.1", socket).await?
         }
@@ -140,9 +137,10 @@ pub(super) async fn exchange(
             _ => head = head.header(*name, value.as_bytes()),
         }
     }
-    head = match is_http2 {
-        true => head.uri(format!("https://{host}{}", request.target)),
-        false => head.uri(&request.target).header("host", host),
+    head = if is_http2 {
+        head.uri(format!("https://{host}{}", request.target))
+    } else {
+        head.uri(&request.target).header("host", host)
     };
     let body = match request.framing {
         Framing::Whole => Full::new(Bytes::from(request.body)).boxed_unsync(),

@@ -125,8 +125,8 @@ fn websockets_get_the_messages_and_permissions_of_etcd() {
     let mut unary = open(&endpoint, "/v3/kv/range", &[]);
     assert_eq!(ask(&mut unary, r#"{"key":"aw=="}"#)["count"], "1");
     assert!(unary.read().unwrap().is_close());
-    let ((token, seen), (token_of_etcd, expected)) =
-        (watch_with_tokens(&endpoint), watch_with_tokens(&etcd));
+    let (token, seen) = watch_with_tokens(&endpoint);
+    let (token_of_etcd, expected) = watch_with_tokens(&etcd);
     assert_eq!(seen, expected);
     assert_eq!(seen[0], json!({"result": {"created": true}}));
     assert_eq!(seen[1]["result"]["canceled"], true);

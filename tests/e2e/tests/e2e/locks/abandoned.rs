@@ -95,7 +95,8 @@ fn an_abandoned_call_deletes_its_key_unless_another_call_uses_it() {
 
     // The lock is released at about the time at which the calls replace each other.
     for round in 0..24 {
-        let (first, second) = (&clients[round % 2], &clients[round / 2 % 2]);
+        let first = &clients[round % 2];
+        let second = &clients[round / 2 % 2];
         client.lock("l", 1).ok();
         let older = client.queued("l", || first.lock("l", 2));
         let early = (round / 4 % 2 == 0).then(|| clients[2].unlock("l/1"));

@@ -86,7 +86,8 @@ fn a_wait_outlasts_its_token_but_not_its_permission() {
     let client = Client::of(member);
     client.grant_all(1..=4);
     enable_auth(member);
-    let (root, user) = (login(&client, "root"), login(&client, "user"));
+    let root = login(&client, "root");
+    let user = login(&client, "user");
     let denied = user.campaign("own", 4, "v").error();
     assert_eq!(denied, unknown("etcdserver: permission denied"));
     assert_eq!(root.keys("own/"), []);
@@ -134,7 +135,8 @@ fn compare(test: &str, script: impl Fn(&mut Session<'_>) + Sync) {
         });
         lines.collect::<Vec<_>>()
     };
-    let (expected, seen) = (run(&etcd), run(&quorate));
+    let expected = run(&etcd);
+    let seen = run(&quorate);
     for (number, (etcd, quorate)) in expected.iter().zip(&seen).enumerate() {
         let before = expected[number.saturating_sub(6)..number].join("\n");
         assert_eq!(quorate, etcd, "left is Quorate, after:\n{before}");
@@ -149,7 +151,8 @@ impl Session<'_> {
 
     /// One random call. None deletes the key of a waiter, for which etcd answers late or wrongly.
     fn step(&mut self, rng: &mut SeededRng) {
-        let (name, lease) = (*pick(rng, &NAMES), *pick(rng, &LEASES));
+        let name = *pick(rng, &NAMES);
+        let lease = *pick(rng, &LEASES);
         let value = *pick(rng, &["", "x", "y"]);
         let leader = (!self.leaders.is_empty()).then(|| pick(rng, &self.leaders).clone());
         let is_waiting = |key: &str| self.waiters.iter().any(|waiter| waiter.key == key);
@@ -199,9 +202,10 @@ impl Session<'_> {
     /// Waits for the calls whose key is the oldest of their lock.
     fn settle(&mut self) {
         for waiter in std::mem::take(&mut self.waiters) {
-            match self.client.keys(&waiter.prefix)[0].key == waiter.key {
-                true => self.finish(waiter.call),
-                false => self.waiters.push(waiter),
+            if self.client.keys(&waiter.prefix)[0].key == waiter.key {
+                self.finish(waiter.call)
+            } else {
+                self.waiters.push(waiter)
             }
         }
         self.note("keys", self.client.keys(""));
@@ -290,7 +294,8 @@ impl Session<'_> {
         assert_eq!(locked.key, key_of("zero", keys[0].lease));
         assert_ne!(keys[1].lease, won.lease);
         for kv in keys {
-            let (id, keys) = (kv.lease, false);
+            let id = kv.lease;
+            let keys = false;
             let request = pb::LeaseTimeToLiveRequest { id, keys };
             let lease = call!(client, LeaseClient::lease_time_to_live, request).ok();
             self.note("TTL", lease.granted_ttl);

@@ -40,7 +40,8 @@ fn many_waiters_use_no_cpu_time_and_get_the_lock_in_order() {
     assert!(bytes < WAITER_BYTES_MAX, "{bytes} bytes for each waiter");
 
     eventually("an idle second", TIMEOUT, || {
-        let (began, before) = (Instant::now(), cpu_time(member));
+        let began = Instant::now();
+        let before = cpu_time(member);
         std::thread::sleep(Duration::from_secs(1));
         let used = cpu_time(member) - before;
         println!("{used:?} of CPU time in {:?}", began.elapsed());

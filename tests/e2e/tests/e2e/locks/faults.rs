@@ -57,7 +57,8 @@ fn a_lock_has_one_holder_in_a_mixed_cluster_whose_leader_is_killed() {
         }
         let _end = End(&contest);
         for number in 0..6 {
-            let (contest, clients) = (&contest, &clients);
+            let contest = &contest;
+            let clients = &clients;
             scope.spawn(move || contest.take_turns(clients, number % 3, number < 3));
         }
         contest.wait_for_turns(&[0, 1, 2]);
@@ -112,9 +113,10 @@ impl Contest {
             if survivor.grant(lease, LONG).wait().is_err() {
                 continue;
             }
-            let result = match campaigns {
-                true => client.campaign("l", lease, "v").wait().map(drop),
-                false => client.lock("l", lease).wait().map(drop),
+            let result = if campaigns {
+                client.campaign("l", lease, "v").wait().map(drop)
+            } else {
+                client.lock("l", lease).wait().map(drop)
             };
             if result.is_ok() {
                 let others = self.holders.fetch_add(1, SeqCst);
@@ -154,7 +156,8 @@ fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
     };
     let leader = cluster.leader();
     let paused = &cluster.members[(leader + 1) % 3];
-    let (client, behind) = (Client::of(&cluster.members[leader]), Client::of(paused));
+    let client = Client::of(&cluster.members[leader]);
+    let behind = Client::of(paused);
     client.grant_all(1..=4);
     client.lock("l", 1).ok();
     let expired = behind.queued("l", || behind.campaign("l", 2, "expired"));

@@ -108,11 +108,13 @@ fn the_expected_membership_is_checked_when_the_change_is_appended() {
         return report_skipped_test("membership_held", MISSING);
     };
     let second = cluster.add_member(Kind::Quorate, &spec.flags);
-    let (name, url) = (second.name.clone(), format!("--peer-urls={}", second.peer_url));
+    let name = second.name.clone();
+    let url = format!("--peer-urls={}", second.peer_url);
     let etcdctl = cluster.members[0].etcdctl();
     etcdctl.ok(&["member", "add", &name, &url]);
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
-    let (first, late) = ("http://127.0.0.1:1", "http://127.0.0.1:2");
+    let first = "http://127.0.0.1:1";
+    let late = "http://127.0.0.1:2";
     let mut client = runtime.block_on(connect(&cluster.members[0]));
     let request = pb::MemberListRequest { linearizable: false };
     let list = runtime.block_on(client.member_list(request));

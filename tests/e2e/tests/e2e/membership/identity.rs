@@ -135,7 +135,8 @@ fn wait_settled(cluster: &Cluster) {
         let logs = [0, 1].map(|index| cluster.members[index].log_text());
         logs.map(|log| log.matches("stream-writer-type").count())
     };
-    let (mut last, mut since) = (connections(), Instant::now());
+    let mut last = connections();
+    let mut since = Instant::now();
     eventually("stable streams", Duration::from_secs(20), || {
         let now = connections();
         if now != last {

@@ -75,7 +75,8 @@ fn the_promotion_error_names_a_full_disk_of_the_learner() {
             *flag = format!("--data-dir={}", data.display());
         }
     }
-    let (url, name) = (place.peer_url.clone(), place.name.clone());
+    let url = place.peer_url.clone();
+    let name = place.name.clone();
     let etcdctl = cluster.members[0].etcdctl();
     let add = ["member", "add", &name, "--learner"];
     etcdctl.ok(&[&add[..], &[&format!("--peer-urls={url}")]].concat());

@@ -68,7 +68,8 @@ fn in_a_mixed_cluster_quorate_checks_additions_and_removals_under_any_leader() {
         };
         let quorate = cluster.members[index].etcdctl();
         eventually("the same members", Duration::from_secs(5), || {
-            let (quorate, etcds) = (list(&quorate), list(&etcd));
+            let quorate = list(&quorate);
+            let etcds = list(&etcd);
             (quorate == etcds).then_some(()).ok_or(format!("{quorate} and {etcds}"))
         });
         quorate.ok(&["put", "six", "voters"]);
@@ -187,7 +188,8 @@ fn wait_in_sync(cluster: &Cluster, learner: usize) {
         json[0]["Status"]["raftAppliedIndex"].as_u64().unwrap_or(0)
     };
     eventually("the learner's log", Duration::from_secs(20), || {
-        let (has, all) = (applied(learner), applied(QUORATE));
+        let has = applied(learner);
+        let all = applied(QUORATE);
         (has == all).then_some(()).ok_or(format!("{has} of {all}"))
     });
 }

@@ -602,7 +602,8 @@ fn differences(situation: &Situation, observed: &Mutex<Vec<Observed>>) -> Option
         let quorate = run_changes(situation, Kind::Quorate);
         (etcd.join().expect("the changes on etcd finish"), quorate)
     });
-    let (etcd, quorate) = (etcd?, quorate?);
+    let etcd = etcd?;
+    let quorate = quorate?;
     for ((step, _), text) in situation.rows.iter().zip(&quorate) {
         let text = text.rsplit_once(" desc = ").map_or(&text[..], |(_, text)| text);
         let mut observed = observed.lock().expect("the mutex is not poisoned");
@@ -610,7 +611,8 @@ fn differences(situation: &Situation, observed: &Mutex<Vec<Observed>>) -> Option
     }
     let mut problems = Vec::new();
     for (at, (step, expected)) in situation.rows.iter().enumerate() {
-        let (etcd, quorate) = (&etcd[at], &quorate[at]);
+        let etcd = &etcd[at];
+        let quorate = &quorate[at];
         let as_expected = match expected {
             Both(text) => etcd.contains(text) && quorate == etcd,
             Stricter(text) => {

@@ -164,7 +164,8 @@ fn differences(etcd: &Metrics, quorate: &Metrics, elapsed: Duration) -> Vec<Stri
                 differences.push(format!("{series}: only one has the bucket"));
             }
             let value = |series: &Series| series.get(labels).copied().unwrap_or_default();
-            let (etcd, quorate) = (value(etcd), value(quorate));
+            let etcd = value(etcd);
+            let quorate = value(quorate);
             let equal = match rule {
                 Rule::Equal => etcd == quorate,
                 // Go's value may be rounded down to zero.

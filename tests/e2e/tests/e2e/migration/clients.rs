@@ -169,7 +169,8 @@ impl Clients {
             turn: 0,
         };
         let client = |turn| Client { turn, ..shared.clone() };
-        let (mut tasks, handle) = (JoinSet::new(), runtime().handle());
+        let mut tasks = JoinSet::new();
+        let handle = runtime().handle();
         for number in 0..WRITERS {
             tasks.spawn_on(client(number).write(number, write_pause), handle);
         }
@@ -214,7 +215,8 @@ impl Clients {
         let members = eventually("a read on each member", PATIENCE, || {
             let urls = self.shared.record().urls.clone();
             let read = |url: String| {
-                let (stored, leases) = (self.read(&url, "load/")?, self.read(&url, "lease/")?);
+                let stored = self.read(&url, "load/")?;
+                let leases = self.read(&url, "lease/")?;
                 Ok((url, stored.kvs, leases.count))
             };
             urls.into_iter().map(read).collect::<Result<Vec<_>, String>>()
@@ -265,7 +267,7 @@ impl Clients {
 
 impl Client {
     fn record(&self) -> MutexGuard<'_, Record> {
-        (self.record.lock()).unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.record.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Connects to the first endpoint that responds, in turn.
@@ -298,7 +300,8 @@ impl Client {
             let keys = &keys[..if number % 3 == 0 { 2 } else { 1 }];
             match within(CLIENT_TIMEOUT, write(&mut connection, keys)).await {
                 Ok(revision) => {
-                    let (mut record, now) = (self.record(), Instant::now());
+                    let mut record = self.record();
+                    let now = Instant::now();
                     for key in keys {
                         record.acknowledged.insert(key.clone().into(), revision);
                     }

@@ -174,6 +174,6 @@ fn held_metric(world: &mut World) -> String {
     let get = format!("curl -sS {}/metrics", world.members[0].client_url);
     let metrics = world.repeat(&get, None).unwrap_or_default();
     let mut values =
-        (metrics.lines()).filter_map(|line| line.strip_prefix("quorate_cluster_version_held "));
+        metrics.lines().filter_map(|line| line.strip_prefix("quorate_cluster_version_held "));
     values.next().expect("the metric").to_owned()
 }

@@ -70,7 +70,8 @@ pub(super) fn run(source: Source, access: Access, procedure: Procedure, form: Fo
             (Procedure::Join, Kind::Quorate) => cluster.replace(name, "join-held"),
             (Procedure::Join, Kind::Etcd) => cluster.replace(name, "join-etcd"),
         });
-        let (took, gaps) = (began.elapsed(), cluster.clients.take_gaps());
+        let took = began.elapsed();
+        let gaps = cluster.clients.take_gaps();
         if form == Form::Long {
             figure(&format!(
                 "etcd {}, {access:?}, {megabytes} MB, {procedure:?} to {to:?}: {took:.1?}; longest write gap {:.0?} (target 200ms), of one writer {:.0?}",
@@ -148,7 +149,7 @@ impl Move {
     fn each_member(&mut self, count: usize, mut step: impl FnMut(&mut Move, &str)) {
         let leader = self.world.leader();
         let mut names: Vec<String> =
-            (self.world.members.iter()).map(|one| one.name.clone()).collect();
+            self.world.members.iter().map(|one| one.name.clone()).collect();
         names.rotate_left(leader + 1);
         for (done, name) in (1..=count).zip(names) {
             step(self, &name);
@@ -174,7 +175,8 @@ impl Move {
 
     /// Adds a member that a step of the page starts, promotes it, and removes the old one.
     fn replace(&mut self, name: &str, step: &str) {
-        let (old, leader) = (self.index(name), self.world.leader());
+        let old = self.index(name);
+        let leader = self.world.leader();
         let world = &mut self.world;
         let new = world.machine();
         let add = Step::named("add").on("node1", &world.members[leader]);
@@ -189,7 +191,8 @@ impl Move {
         world.start(new, join);
         world.await_log(new, "applied snapshot");
 
-        let (new_id, old_id) = (world.id(new), world.id(old));
+        let new_id = world.id(new);
+        let old_id = world.id(old);
         let promote = Step::named("promote").on("node1", &world.members[leader]);
         let promote = promote.with("NEW_ID", &new_id);
         world.change(&promote, Some("can only promote a learner member"));

@@ -107,7 +107,9 @@ impl World {
             Access::Tls => {
                 let authority = Authority::new(self.dir.path(), "ca");
                 let files = authority.issue(&Request::default());
-                let (ca, cert, key) = (authority.cert(), files.cert(), files.key());
+                let ca = authority.cert();
+                let cert = files.cert();
+                let key = files.key();
                 for port in ["", "peer-"] {
                     self.flags.extend([
                         format!("--{port}trusted-ca-file={ca}"),
@@ -174,7 +176,7 @@ impl World {
 
     /// Starts a process with a step of the page, without waiting for it.
     pub(super) fn spawn(&mut self, index: usize, step: Step) {
-        let initial = (self.members.iter()).map(|one| format!("{}={}", one.name, one.peer_url));
+        let initial = self.members.iter().map(|one| format!("{}={}", one.name, one.peer_url));
         let initial = initial.collect::<Vec<_>>().join(",");
         let member = &mut self.members[index];
         let mut flags = vec![
@@ -191,10 +193,7 @@ impl World {
         flags.extend(self.flags.iter().cloned());
         let hold = |version| format!("--hold-cluster-version={version}");
         let script = step.with(&hold("3.5"), &hold(self.held)).script;
-        member.kind = match script.starts_with("etcd") {
-            true => Kind::Etcd,
-            false => Kind::Quorate,
-        };
+        member.kind = if script.starts_with("etcd") { Kind::Etcd } else { Kind::Quorate };
         member.program = Some("bash".into());
         let exec = if script.contains("exec ") { "" } else { "exec " };
         member.flags = vec!["-c".to_owned(), format!("{exec}{script}")];
@@ -239,7 +238,8 @@ impl World {
     }
 
     fn status(&self, index: usize) -> Result<pb::StatusResponse, String> {
-        let (url, path) = (&self.members[index].client_url, "/etcdserverpb.Maintenance/Status");
+        let url = &self.members[index].client_url;
+        let path = "/etcdserverpb.Maintenance/Status";
         self.dialer.call(url, path, &pb::StatusRequest::default())
     }
 
@@ -252,8 +252,8 @@ impl World {
     /// Waits until a voter lists exactly the members of this world.
     pub(super) fn await_members(&mut self, index: usize) {
         self.until("the expected members", |world| {
-            let (url, path) =
-                (&world.members[index].client_url, "/etcdserverpb.Cluster/MemberList");
+            let url = &world.members[index].client_url;
+            let path = "/etcdserverpb.Cluster/MemberList";
             let list: pb::MemberListResponse =
                 world.dialer.call(url, path, &pb::MemberListRequest::default())?;
             let listed: BTreeSet<_> = list.members.iter().flat_map(|one| &one.peer_urls).collect();
@@ -272,11 +272,12 @@ impl World {
                 let text = world.shell(&step.script)?;
                 let versions: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
                 let storage = versions.get("storage");
-                match versions["etcdcluster"] == *expected
+                if versions["etcdcluster"] == *expected
                     && storage.is_none_or(|one| *one == *expected)
                 {
-                    true => Ok(text),
-                    false => Err(text),
+                    Ok(text)
+                } else {
+                    Err(text)
                 }
             });
             if self.members[index].kind == Kind::Quorate {
@@ -348,9 +349,10 @@ impl World {
             .output()
             .expect("bash starts");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(text(&output.stdout) + &text(&output.stderr)),
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stdout) + &text(&output.stderr))
         }
     }
 
@@ -361,9 +363,7 @@ impl World {
         path: &'static str,
         request: &impl prost::Message,
     ) -> T {
-        self.until(path, |world| {
-            (world.dialer).call(&world.members[index].client_url, path, request)
-        })
+        self.until(path, |world| world.dialer.call(&world.members[index].client_url, path, request))
     }
 
     /// Repeats an attempt until it succeeds. No member may exit meanwhile.

@@ -86,7 +86,8 @@ pub(super) fn methods(targets: &Targets) -> Vec<Method> {
         }))
     };
     let urls = || vec![targets.peer_url.clone()];
-    let (user, role) = (|| "reader".to_owned(), || "none".to_owned());
+    let user = || "reader".to_owned();
+    let role = || "none".to_owned();
     let deactivate = pb::alarm_request::AlarmAction::Deactivate.into();
     add! { "KV":
         "Range" => RangeRequest { key: SECRET.into() };
@@ -217,7 +218,8 @@ impl Client {
         let request = request.body(Full::new(method.message.clone()));
         let response = self.sender.send_request(request.expect("a valid request"));
         let (head, mut body) = response.await.ok()?.into_parts();
-        let (mut status, mut buffer) = (head.headers, BytesMut::new());
+        let mut status = head.headers;
+        let mut buffer = BytesMut::new();
         while !status.contains_key("grpc-status") {
             match body.frame().await?.ok()?.into_data() {
                 Ok(data) => buffer.extend_from_slice(&data),

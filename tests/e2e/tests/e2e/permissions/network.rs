@@ -42,10 +42,12 @@ impl Network {
         let listener =
             self.runtime.block_on(TcpListener::bind(member.peer_url.replace("http://", "")));
         let listener = listener.expect("the port is free");
-        let (route, cut) = (Arc::new((member.peer_url.clone(), behind)), self.cut.subscribe());
+        let route = Arc::new((member.peer_url.clone(), behind));
+        let cut = self.cut.subscribe();
         let proxy = async move {
             while let Ok((socket, _)) = listener.accept().await {
-                let (route, cut) = (route.clone(), cut.clone());
+                let route = route.clone();
+                let cut = cut.clone();
                 tokio::spawn(async move { forward(socket, &route.0, &route.1, cut).await });
             }
         };
@@ -72,11 +74,13 @@ async fn forward(
     mut cut: watch::Receiver<Option<Cut>>,
 ) -> std::io::Result<()> {
     let mut to = TcpStream::connect(behind).await?;
-    let (mut head, mut is_cut) = (String::new(), false);
+    let mut head = String::new();
+    let mut is_cut = false;
     let mut buffer = vec![0; 16 * 1024];
     from.set_nodelay(true)?;
     to.set_nodelay(true)?;
-    let ((mut requests, mut client), (mut responses, mut server)) = (from.split(), to.split());
+    let (mut requests, mut client) = from.split();
+    let (mut responses, mut server) = to.split();
     let mut back = std::pin::pin!(tokio::io::copy(&mut responses, &mut client));
     while !is_cut {
         let length = tokio::select! {

@@ -46,13 +46,16 @@ fn walks(first: &[Program]) {
 
 /// Runs a random procedure. Returns false if that is not possible now.
 fn step(world: &mut World, choices: &mut Choices) -> bool {
-    let (voters, members) = (world.voters(), world.nodes.len());
+    let voters = world.voters();
+    let members = world.nodes.len();
     let learner = world.nodes.iter().position(|node| node.is_learner);
-    let (via, voter) = (choices.one_of(&voters), choices.one_of(&voters));
+    let via = choices.one_of(&voters);
+    let voter = choices.one_of(&voters);
     let any = choices.below(members);
     match (choices.below(16), learner) {
         (0..=3, _) => {
-            let (kills, run) = (choices.rng.one_in(2), choices.run());
+            let kills = choices.rng.one_in(2);
+            let run = choices.run();
             eprintln!("exchange {any}, kill {kills}: {run:?}");
             if kills {
                 world.nodes[any].member.kill();
@@ -92,7 +95,8 @@ fn step(world: &mut World, choices: &mut Choices) -> bool {
         (12 | 13, _) => {
             (choices.log_of_3_5, choices.records_of_3_5_16) = (choices.minor == 5, false);
             let runs: Vec<Run> = (0..=choices.below(3)).map(|_| choices.run()).collect();
-            let (kept, token) = (choices.below(4), choices.one_of(&["etcd-cluster", "new"]));
+            let kept = choices.below(4);
+            let token = choices.one_of(&["etcd-cluster", "new"]);
             eprintln!("restore {via}, keep {kept}, token {token}: {runs:?}");
             world.restore(via, &runs, kept, token);
             for index in 0..runs.len() {

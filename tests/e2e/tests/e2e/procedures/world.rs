@@ -253,7 +253,8 @@ impl World {
     }
 
     pub(super) fn promote(&mut self, via: usize, index: usize) {
-        let (id, url) = (self.id(via, index), self.nodes[index].member.peer_url.clone());
+        let id = self.id(via, index);
+        let url = self.nodes[index].member.peer_url.clone();
         self.until("a promotion", |world| {
             if world.listed(via, &url)?["isLearner"] != true {
                 return Ok(());
@@ -268,7 +269,8 @@ impl World {
 
     /// Removes a member through another one, and returns it.
     pub(super) fn remove(&mut self, via: usize, index: usize) -> Node {
-        let (id, url) = (self.id(via, index), self.nodes[index].member.peer_url.clone());
+        let id = self.id(via, index);
+        let url = self.nodes[index].member.peer_url.clone();
         // It may end at any time from now on.
         let mut node = self.nodes.remove(index);
         let via = via - usize::from(index < via);
@@ -287,7 +289,8 @@ impl World {
 
     /// Gives a member another peer URL, and restarts it there.
     pub(super) fn relocate(&mut self, via: usize, index: usize) {
-        let (id, url) = (self.id(via, index), new_url());
+        let id = self.id(via, index);
+        let url = new_url();
         self.until("an update", |world| {
             if world.listed(via, &url).is_ok() {
                 return Ok(());
@@ -356,10 +359,7 @@ impl World {
         self.await_version("3.7.0");
         self.until("a downgrade", |world| {
             let enable = world.request_downgrade(pb::downgrade_request::DowngradeAction::Enable);
-            enable.or_else(|error| match error.contains("in progress") {
-                true => Ok(()),
-                false => Err(error),
-            })
+            enable.or_else(|error| if error.contains("in progress") { Ok(()) } else { Err(error) })
         });
         self.await_version("3.6.0");
         self.exchange(index, run);
@@ -448,7 +448,8 @@ impl World {
             let name = names.then(|| node.member.name.clone());
             (node.member.peer_url.clone(), node.is_learner, name)
         });
-        let (mut found, mut expected): (Vec<_>, Vec<_>) = (found.collect(), expected.collect());
+        let mut found: Vec<_> = found.collect();
+        let mut expected: Vec<_> = expected.collect();
         found.sort();
         expected.sort();
         (found == expected).then_some(()).ok_or(format!("{found:?}, expected {expected:?}"))
@@ -490,7 +491,8 @@ impl World {
     pub(super) fn check_no_write(&self, minority: &[usize]) {
         let mut writes = tokio::task::JoinSet::new();
         for member in minority.iter().map(|index| &self.nodes[*index].member) {
-            let (url, name) = (member.client_url.clone(), member.name.clone());
+            let url = member.client_url.clone();
+            let name = member.name.clone();
             let write = async move {
                 let mut attempts = tokio::time::interval(MINORITY_TIME / 10);
                 loop {
@@ -606,7 +608,8 @@ fn peer_get(member: &Member, path: &str) -> Value {
         let request = format!("GET {path} HTTP/1.0\r\n\r\n");
         stream.write_all(request.as_bytes()).ok()?;
         // etcd closes the connection only five seconds after its response.
-        let (mut response, mut buffer) = (String::new(), [0; 4096]);
+        let mut response = String::new();
+        let mut buffer = [0; 4096];
         loop {
             let length = stream.read(&mut buffer).ok().filter(|length| *length > 0)?;
             response.push_str(&String::from_utf8_lossy(&buffer[..length]));

@@ -139,7 +139,8 @@ fn recovery_is_rejected_if_it_would_lose_more_than_necessary() {
         return report_skipped_test("recover_refused", MISSING);
     };
     let leader = cluster.leader();
-    let (short, lost) = ((leader + 1) % 3, (leader + 2) % 3);
+    let short = (leader + 1) % 3;
+    let lost = (leader + 2) % 3;
     cluster.members[short].terminate();
     for key in 0..5 {
         cluster.members[leader].etcdctl().ok(&["put", &format!("k{key}"), "v"]);
@@ -206,7 +207,9 @@ fn read(member: &Member, revision: i64) -> (i64, Acknowledged) {
 /// Decodes base64, in which etcdctl prints bytes.
 fn decode(text: &str) -> Vec<u8> {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bits, mut count, mut bytes) = (0u32, 0, Vec::new());
+    let mut bits = 0u32;
+    let mut count = 0;
+    let mut bytes = Vec::new();
     for digit in text.bytes().filter(|digit| *digit != b'=') {
         let value = DIGITS.iter().position(|candidate| *candidate == digit);
         bits = bits << 6 | value.expect("base64") as u32;

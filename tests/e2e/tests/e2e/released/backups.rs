@@ -22,7 +22,8 @@ fn the_backups_of_every_release_are_restored_and_expire() {
         if release.is_recorded_now() {
             record(release);
         }
-        let (dir, description) = (tempfile::tempdir().unwrap(), release.description(FIXTURE));
+        let dir = tempfile::tempdir().unwrap();
+        let description = release.description(FIXTURE);
         release.unpack(FIXTURE, dir.path());
         for name in STORES {
             let program = testkit::quorate().with_file_name("quorate-backup");
@@ -117,8 +118,8 @@ fn record_store(release: Release, store: &Store) -> Value {
     let mut cluster = Cluster::prepare(&Spec::of(Kind::Quorate, 1)).unwrap();
     cluster.members[0].launcher = release.launcher();
     cluster.start_all();
-    let (etcdctl, endpoints) =
-        (cluster.etcdctl(), format!("--endpoints={}", cluster.members[0].client_url));
+    let etcdctl = cluster.etcdctl();
+    let endpoints = format!("--endpoints={}", cluster.members[0].client_url);
     let mut archiver =
         store.command("archive").args([&endpoints, "--interval-ms=100"]).spawn().unwrap();
     let until_archived = |revision: i64| {

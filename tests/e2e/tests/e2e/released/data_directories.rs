@@ -23,7 +23,8 @@ fn the_data_directories_of_every_release_open_whole() {
         if release.is_recorded_now() {
             record(release);
         }
-        let (dir, expected) = (tempfile::tempdir().unwrap(), release.description(FIXTURE));
+        let dir = tempfile::tempdir().unwrap();
+        let expected = release.description(FIXTURE);
         release.unpack(FIXTURE, dir.path());
         let mut members = [0, 1, 2].map(|number| member(number, 3, dir.path()));
         if has_index_cache(release) {
@@ -58,7 +59,8 @@ fn peer_url(number: usize) -> String {
 
 /// A member that was configured when the cluster had `size` members.
 fn member(number: usize, size: usize, dir: &Path) -> Member {
-    let (name, peer) = (format!("m{number}"), peer_url(number));
+    let name = format!("m{number}");
+    let peer = peer_url(number);
     let client = format!("http://127.0.0.1:{}", ports::free());
     let mut member = Member::new(Kind::Quorate, &name, client.clone(), peer.clone(), dir);
     let initial: Vec<String> = (0..size).map(|one| format!("m{one}={}", peer_url(one))).collect();

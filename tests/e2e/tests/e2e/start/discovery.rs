@@ -180,7 +180,8 @@ fn invalid_flags_have_the_errors_of_etcd() {
     let Some(etcd) = Kind::Etcd.program() else {
         return report_skipped_test("discovery_flags", MISSING);
     };
-    let (endpoint, token) = ("--discovery-endpoints=127.0.0.1:1", "--discovery-token=t");
+    let endpoint = "--discovery-endpoints=127.0.0.1:1";
+    let token = "--discovery-token=t";
     let domain = "--discovery-srv=none.test";
     let members = "--initial-cluster=joiner=http://127.0.0.1:1";
     let dir = tempfile::tempdir().expect("the directory can be created");
@@ -373,11 +374,9 @@ fn login(outputs: &mut Outputs, dir: &Path) {
 
 /// SRV records with which a member cannot start.
 fn srv_records(outputs: &mut Outputs, dir: &Path) {
-    let (none, others, unresolved) = (
-        "no SRV record",
-        "no SRV record for this member",
-        "an SRV record for a host without an address",
-    );
+    let none = "no SRV record";
+    let others = "no SRV record for this member";
+    let unresolved = "an SRV record for a host without an address";
     let zone = Zone::default()
         .srv("_etcd-server._tcp.others.test", "b.test", 1)
         .host("b.test")

@@ -140,9 +140,10 @@ fn ten_thousand_half_handshakes_on_each_port_disturb_nobody() {
         let mut files = 0;
         eventually("all half handshakes", Duration::from_secs(60), || {
             files = files.max(open_files(pid));
-            match floods.iter().all(|flood| flood.is_finished()) {
-                true => Ok(()),
-                false => Err(format!("{files} files are open")),
+            if floods.iter().all(|flood| flood.is_finished()) {
+                Ok(())
+            } else {
+                Err(format!("{files} files are open"))
             }
         });
         assert!(files <= OPEN_FILES_MAX, "{files} files are open");
@@ -201,7 +202,8 @@ fn each_port_answers_a_client_with_the_wrong_protocol() {
     let (Some(plain), Some(tls)) = (start(None), start(Some(flags))) else {
         return report_skipped_test("wrong_protocol", MISSING);
     };
-    let (plain, tls) = (&plain.members[0], &tls.members[0]);
+    let plain = &plain.members[0];
+    let tls = &tls.members[0];
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n";
     for (url, bytes, reason) in [
         (&plain.client_url, HALF_HELLO, "an HTTPS request to an HTTP server"),
@@ -272,9 +274,10 @@ fn outlive(kind: Kind) {
     let etcdctl = pki.etcdctl(member);
     eventually("the end of the certificates", Duration::from_secs(20), || {
         let output = etcdctl.run(&["--command-timeout=1s", "get", "k"]);
-        match output.status.success() {
-            true => Err("a new connection is accepted".to_owned()),
-            false => Ok(()),
+        if output.status.success() {
+            Err("a new connection is accepted".to_owned())
+        } else {
+            Ok(())
         }
     });
     // Both members are needed for a write.

@@ -37,7 +37,8 @@ fn the_certificate_of_one_member_does_not_allow_the_id_of_another() {
         return report_skipped_test("tls_senders", MISSING);
     };
     let pki = Pki::new();
-    let (mut certificates, mut addresses) = (Vec::new(), Vec::new());
+    let mut certificates = Vec::new();
+    let mut addresses = Vec::new();
     for (index, host) in ["127.0.0.11", "127.0.0.12", "127.0.0.13"].into_iter().enumerate() {
         let old = cluster.members[index].peer_url.clone();
         let address = old.replace("http://127.0.0.1", host);

@@ -23,7 +23,8 @@ const MEMORY_KIB_MAX: u64 = 100 << 10;
 fn measure(name: &str, megabytes: f64, command: &mut Command) -> u64 {
     let start = Instant::now();
     let mut process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
-    let (pid, mut peak) = (process.0.id(), 0);
+    let pid = process.0.id();
+    let mut peak = 0;
     loop {
         peak = peak.max(anonymous_memory(pid).unwrap_or_default());
         let cpu = cpu(pid);

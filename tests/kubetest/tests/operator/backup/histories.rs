@@ -167,10 +167,12 @@ fn after_random_rollbacks_a_restore_gives_only_states_that_existed() {
             return;
         };
         println!("QUORATE_SEED_FIRST={seed}");
-        let (mut rng, mut archiver) = (Rng::new(seed), Some(tool.archiver()));
+        let mut rng = Rng::new(seed);
+        let mut archiver = Some(tool.archiver());
         tool.until_archived();
         tool.copy_volume();
-        let (mut states, mut snapshots) = (vec![tool.keys()], vec![tool.save("0").unwrap()]);
+        let mut states = vec![tool.keys()];
+        let mut snapshots = vec![tool.save("0").unwrap()];
         for step in 1..=24 {
             // Few keys and values, so that the histories resemble each other.
             let key = *rng.pick(&["a", "b", "c"]);

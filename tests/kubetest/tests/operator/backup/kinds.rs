@@ -36,7 +36,8 @@ struct Scene {
 
 impl Scene {
     fn new(word: &str, scheme: &str) -> Option<Self> {
-        let (world, s3) = (world(word)?, S3::start(word, scheme)?);
+        let world = world(word)?;
+        let s3 = S3::start(word, scheme)?;
         let cluster = Cluster::planned(world, word);
         let restricted = "pod-security.kubernetes.io/enforce=restricted";
         cluster.kubectl(&["label", "--overwrite", "namespace", &cluster.ns.name, restricted]);
@@ -263,7 +264,8 @@ fn a_schedule_reports_failures_and_gaps_and_recovers() {
     let Some(scene) = Scene::new("schedule", "http") else {
         return;
     };
-    let (kubelet, namespace) = (&scene.cluster.world().kubelet, &scene.cluster.ns.name);
+    let kubelet = &scene.cluster.world().kubelet;
+    let namespace = &scene.cluster.ns.name;
     scene.apply(SCHEDULE, "s", json!({"store": {"s3": {"bucket": "other"}}}));
     let data = scene.start();
     scene.until(SCHEDULE, "s", "create the bucket");

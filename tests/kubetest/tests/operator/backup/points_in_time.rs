@@ -87,7 +87,8 @@ fn random_points_in_time_equal_the_history() {
     type Point = (usize, String, RangeInclusive<i64>);
     let [mut revisions, mut idle_times, mut busy_times]: [Vec<Point>; 3] = Default::default();
     let mut history: BTreeMap<i64, Vec<KeyValue>> = [(1, Vec::new())].into();
-    let (mut snapshots, mut archived) = (Vec::new(), 1);
+    let mut snapshots = Vec::new();
+    let mut archived = 1;
     for round in 0..8 {
         let lease = tool.lease("900");
         if round % 3 == 0 {
@@ -205,7 +206,8 @@ fn a_gap_in_the_archive_is_never_skipped() {
         fs::write(file, bytes).unwrap();
     }
 
-    let (mut head, file) = (tool.head().unwrap().0, tool.s3.file("d/revisions/head.json"));
+    let mut head = tool.head().unwrap().0;
+    let file = tool.s3.file("d/revisions/head.json");
     head["time"] = json!("2020-01-01T00:00:00Z");
     for copy in tool.s3.files("revisions/head.") {
         fs::remove_file(copy).unwrap();

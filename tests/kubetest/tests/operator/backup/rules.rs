@@ -90,7 +90,8 @@ impl Drop for Front {
 impl Bucket {
     /// Returns the version that the request creates, if the bucket has versions.
     fn admit(&mut self, request: &Parts, body: &[u8]) -> Result<Option<usize>, Refusal> {
-        let (path, method) = (request.uri.path(), &request.method);
+        let path = request.uri.path();
+        let method = &request.method;
         let query = request.uri.query().unwrap_or_default();
         let parameter = |name: &str| {
             let mut pairs = query.split('&').map(|one| one.split_once('=').unwrap_or((one, "")));
@@ -101,7 +102,8 @@ impl Bucket {
         let key = path.strip_prefix(&format!("/{BUCKET}/")).unwrap_or(path);
         let has_checksum = has_header("x-amz-checksum-");
         let is_checked = has_checksum || has_header("content-md5");
-        let (is_put, is_bulk) = (method == Method::PUT, parameter("delete").is_some());
+        let is_put = method == Method::PUT;
+        let is_bulk = parameter("delete").is_some();
         let part = parameter("partNumber").map(|number| number.parse().unwrap_or(0));
         let in_upload = parameter("uploadId").is_some();
         let writes = is_put && !in_upload || method == Method::POST && in_upload;
@@ -188,8 +190,9 @@ async fn serve(
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
     loop {
-        let (stream, server, bucket) =
-            (listener.accept().await?.0, server.clone(), Arc::clone(&bucket));
+        let stream = listener.accept().await?.0;
+        let server = server.clone();
+        let bucket = Arc::clone(&bucket);
         stream.set_nodelay(true)?;
         let service =
             service_fn(move |request| forward(request, server.clone(), Arc::clone(&bucket)));

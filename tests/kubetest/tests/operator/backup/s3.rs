@@ -68,7 +68,8 @@ impl S3 {
             return None;
         };
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (objects, metadata) = (dir.path().join("objects"), dir.path().join("metadata"));
+        let objects = dir.path().join("objects");
+        let metadata = dir.path().join("metadata");
         for path in [&objects.join(BUCKET), &metadata] {
             fs::create_dir_all(path).expect("the test directory is writable");
         }
@@ -170,9 +171,12 @@ impl Proxy {
 
 fn proxy(listener: &TcpListener, address: &str, fault: &Arc<Faults>) -> io::Result<()> {
     loop {
-        let (client, server) = (listener.accept()?.0, TcpStream::connect(address)?);
+        let client = listener.accept()?.0;
+        let server = TcpStream::connect(address)?;
         for (from, to, is_request) in [(&client, &server, true), (&server, &client, false)] {
-            let (from, to, fault) = (from.try_clone()?, to.try_clone()?, Arc::clone(fault));
+            let from = from.try_clone()?;
+            let to = to.try_clone()?;
+            let fault = Arc::clone(fault);
             to.set_nodelay(true)?;
             std::thread::spawn(move || {
                 // Either side may have closed its connection.
@@ -191,7 +195,8 @@ fn forward(
 ) -> io::Result<()> {
     const DATE: &[u8] = b"x-amz-date: ";
     let fault = || faults.current.lock().expect("the mutex is not poisoned");
-    let (mut buffer, mut total) = (vec![0; 64 << 10], 0);
+    let mut buffer = vec![0; 64 << 10];
+    let mut total = 0;
     loop {
         let read = from.read(&mut buffer)?;
         let bytes = &mut buffer[..read];

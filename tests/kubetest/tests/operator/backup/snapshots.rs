@@ -40,7 +40,8 @@ fn a_restore_keeps_keys_leases_and_users_and_repeats_no_revision() {
     let Some(tool) = Tool::start("a_restore_keeps_keys", Kind::Quorate) else {
         return;
     };
-    let (old, lease) = (tool.cluster.etcdctl(), tool.lease("900"));
+    let old = tool.cluster.etcdctl();
+    let lease = tool.lease("900");
     tool.data.put("a", "1");
     let revision = tool.data.write([put("a", "2", 0), put("leased", "3", lease)]);
     old.ok(&["compact", "--physical", &revision.to_string()]);

@@ -191,7 +191,8 @@ fn a_wrong_setting_of_the_store_is_named() {
     let secret = tool.s3.dir().join("secret");
     fs::create_dir(&secret).unwrap();
     fs::write(secret.join("backup.key"), "k".repeat(32)).unwrap();
-    let (url, secret) = (tool.s3.url.clone(), secret.display());
+    let url = tool.s3.url.clone();
+    let secret = secret.display();
     let endpoint = |url: &str| format!("--s3-endpoint={url}");
     for (flag, expected) in [
         (endpoint(&url.replace("http:", "https:")), "store.s3.endpoint with http://"),

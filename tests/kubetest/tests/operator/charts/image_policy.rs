@@ -13,7 +13,8 @@ fn the_operator_may_create_pods_only_with_allowed_images() {
         return;
     };
     let namespace = Ns::new(world, "images");
-    let (n, path) = (&namespace.name, chart("quorate-operator").display().to_string());
+    let n = &namespace.name;
+    let path = chart("quorate-operator").display().to_string();
     let allowed = "--set=imagePolicy.allowedRepositories={r.example/quorate,tools.example/,local}";
     let only = ["--set=crds.install=false", "--set=deletionPolicy.enabled=false"];
     ok(world, &[&["install", "images", &path, "-n", n, allowed][..], &only].concat());

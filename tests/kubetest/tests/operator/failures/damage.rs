@@ -126,7 +126,8 @@ fn database_of(cluster: &Cluster, member: &str) -> PathBuf {
 
 /// kill -9, and waits for the end of the process.
 fn stop(cluster: &Cluster, member: &str) {
-    let (kubelet, n) = (&cluster.world().kubelet, cluster.ns.name.as_str());
+    let kubelet = &cluster.world().kubelet;
+    let n = cluster.ns.name.as_str();
     kubelet.stop(n, member);
     testkit::eventually("the exit of the member", STEP, || {
         let running = kubelet.processes(n);

@@ -50,9 +50,10 @@ impl Runs {
     /// `backoff`: the first one, which doubles.
     pub(super) fn exit(&mut self, status: ExitStatus, message: &str, backoff: Duration) {
         let (started, since) = self.running.take().expect("the container ran");
-        self.backoff = match self.count == 1 || since.elapsed() > BACKOFF_RESET {
-            true => Duration::ZERO,
-            false => (self.backoff * 2).clamp(backoff, BACKOFF_MAX),
+        self.backoff = if self.count == 1 || since.elapsed() > BACKOFF_RESET {
+            Duration::ZERO
+        } else {
+            (self.backoff * 2).clamp(backoff, BACKOFF_MAX)
         };
         self.exited_at = Some(Instant::now());
         self.exits.swap(0, 1);
@@ -83,7 +84,8 @@ impl Runs {
             (None, None) => (waiting("ContainerCreating", ""), last),
             (None, Some(at)) if !restarts || at.elapsed() < shown_for => (last.clone(), before),
             (None, Some(_)) => {
-                let (pause, name) = (self.backoff, &container.name);
+                let pause = self.backoff;
+                let name = &container.name;
                 let message = format!("back-off {pause:?} restarting failed container={name}");
                 (waiting("CrashLoopBackOff", &message), last)
             }

@@ -117,7 +117,9 @@ impl Source {
             }
             Access::Tls => {
                 let files = authority.issue(&Request::default());
-                let (ca, cert, key) = (authority.cert(), files.cert(), files.key());
+                let ca = authority.cert();
+                let cert = files.cert();
+                let key = files.key();
                 for port in ["", "peer-"] {
                     pods.flags.extend([
                         format!("--{port}trusted-ca-file={ca}"),
@@ -150,7 +152,8 @@ impl Source {
         }
         if access == Access::Bitnami {
             pods.etcdctl_flags.push(("--user", format!("root:{PASSWORD}")));
-            let (name, password) = ("root".into(), PASSWORD.into());
+            let name = "root".into();
+            let password = PASSWORD.into();
             let request = pb::AuthenticateRequest { name, password };
             let login: pb::AuthenticateResponse = eventually("a login", PATIENCE, || {
                 dialer.call(
@@ -163,9 +166,12 @@ impl Source {
         }
         create_objects(cluster, replicas, &std::fs::read_to_string(key).unwrap());
 
-        let (pods, is_dropped) = (Arc::new(Mutex::new(pods)), Arc::new(AtomicBool::new(false)));
-        let (world, namespace) = (cluster.world(), cluster.ns.name.clone());
-        let (shared, ends) = (Arc::clone(&pods), Arc::clone(&is_dropped));
+        let pods = Arc::new(Mutex::new(pods));
+        let is_dropped = Arc::new(AtomicBool::new(false));
+        let world = cluster.world();
+        let namespace = cluster.ns.name.clone();
+        let shared = Arc::clone(&pods);
+        let ends = Arc::clone(&is_dropped);
         let controller = std::thread::spawn(move || {
             while !ends.load(Ordering::Relaxed) {
                 control(world, &namespace, &shared);
@@ -194,7 +200,8 @@ impl Source {
     /// Returns an address that, like that of the Service, leads each connection to a selected member.
     pub(crate) fn service_url(&self) -> String {
         let listener = super::runtime().block_on(TcpListener::bind("127.0.0.1:0"));
-        let (listener, selected) = (listener.unwrap(), Arc::clone(&self.pods().selected));
+        let listener = listener.unwrap();
+        let selected = Arc::clone(&self.pods().selected);
         let url = format!("http://{}", listener.local_addr().unwrap());
         super::runtime().spawn(async move {
             for turn in 0.. {
@@ -275,7 +282,8 @@ impl Pods {
 
     /// The start of a container: a member that was removed deletes its data and adds itself as a voter.
     fn restart(&mut self, index: usize, urls: &[String]) {
-        let (member, etcdctl) = (&self.members[index], self.etcdctl_for(urls));
+        let member = &self.members[index];
+        let etcdctl = self.etcdctl_for(urls);
         let list = (!urls.is_empty()).then(|| etcdctl.run(&["member", "list"]));
         let list = list.filter(|output| output.status.success());
         if list.is_none_or(|list| String::from_utf8_lossy(&list.stdout).contains(&member.peer_url))

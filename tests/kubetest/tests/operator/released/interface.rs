@@ -165,7 +165,8 @@ fn add_command(found: &mut Names, command: &str) {
     let output = run(command, &["--help"]);
     assert!(output.status.success(), "{command}: {output:?}");
     found.insert(format!("command {command}"));
-    let (help, mut section) = (String::from_utf8_lossy(&output.stdout).into_owned(), "");
+    let help = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut section = "";
     for line in help.lines() {
         if !line.starts_with(' ') {
             section = line;
@@ -205,8 +206,8 @@ fn add_metrics(found: &mut Names, text: &str) {
 /// The keys in the JSON that commands print.
 fn add_outputs(found: &mut Names, cluster: &Cluster, host: &str) {
     let store = tempfile::tempdir().unwrap();
-    let (endpoints, store) =
-        (format!("--endpoints=http://{host}:2379"), store.path().to_str().unwrap());
+    let endpoints = format!("--endpoints=http://{host}:2379");
+    let store = store.path().to_str().unwrap();
     let mut add = |command: &str, output: Output| {
         let value = serde_json::from_slice(&output.stdout);
         let value = value.unwrap_or_else(|error| panic!("{command}: {error}: {output:?}"));

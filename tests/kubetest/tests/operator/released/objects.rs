@@ -64,7 +64,8 @@ fn take_over(release: Release, more: impl FnOnce(&Cluster)) {
     if release.is_recorded_now() {
         return record(world, release);
     }
-    let (cluster, before) = (namespace(world, release), release.description(FIXTURE));
+    let cluster = namespace(world, release);
+    let before = release.description(FIXTURE);
     let dir = tempfile::tempdir().unwrap();
     release.unpack(FIXTURE, dir.path());
     store_objects(world, &cluster, dir.path());

@@ -99,7 +99,9 @@ fn start(world: &World, cluster: &Cluster, mut wanted: Value) -> Operator {
 }
 
 fn upgrade(world: &World, cluster: &Cluster, old: Operator) {
-    let (pods, members, before) = (pod_uids(cluster), cluster.members(), cluster.status());
+    let pods = pod_uids(cluster);
+    let members = cluster.members();
+    let before = cluster.status();
     let voters = members.len() as u32;
     drop(old);
     let operator = Operator::start(world, &Options::of(&cluster.ns.name));

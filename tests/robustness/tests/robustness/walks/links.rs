@@ -64,7 +64,8 @@ impl Links {
         let listener = runtime()
             .block_on(TcpListener::bind(at))
             .unwrap_or_else(|error| panic!("cannot listen on {at}: {error}"));
-        let (links, to) = (self.clone(), to.to_owned());
+        let links = self.clone();
+        let to = to.to_owned();
         Proxy(runtime().spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -125,7 +126,8 @@ impl Links {
     /// The node that opened the connection from `client` to `server`.
     fn source(&self, client: SocketAddrV4, server: SocketAddrV4) -> Option<usize> {
         let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-        let (client, server) = (hexadecimal(client), hexadecimal(server));
+        let client = hexadecimal(client);
+        let server = hexadecimal(server);
         let inode = table.lines().find_map(|line| {
             let mut words = line.split_whitespace().skip(1);
             let endpoints = (words.next()?, words.next()?);
@@ -188,7 +190,9 @@ impl Connection {
 
     async fn source(&self) -> Option<usize> {
         let find_source = || async {
-            let (links, client, server) = (self.links.clone(), self.client, self.server);
+            let links = self.links.clone();
+            let client = self.client;
+            let server = self.server;
             let found = tokio::task::spawn_blocking(move || links.source(client, server));
             found.await.ok().flatten()
         };

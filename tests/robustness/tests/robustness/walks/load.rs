@@ -87,8 +87,8 @@ async fn write(writer: usize, shared: Arc<Shared>, mut rng: u64) {
             let channel = calls::channel(&endpoint, Duration::from_secs(3));
             (endpoint, channel)
         });
-        let (key, value) =
-            (format!("{PREFIX}{writer}/{count:08}"), format!("{:x}", crate::next(&mut rng)));
+        let key = format!("{PREFIX}{writer}/{count:08}");
+        let value = format!("{:x}", crate::next(&mut rng));
         match calls::put_over(&channel, key.clone(), value.clone()).await {
             Ok(_) => {
                 let acknowledged = shared.acknowledged.lock();

@@ -85,7 +85,8 @@ impl Timeline {
 /// Whether the state has been `expected` for so long before `at` that it must have been detected.
 /// At first no member runs and no link is cut.
 fn throughout(history: &[(Duration, bool)], expected: bool, at: Duration) -> bool {
-    let (mut state, mut since) = (false, Duration::ZERO);
+    let mut state = false;
+    let mut since = Duration::ZERO;
     for (when, next) in history.iter().filter(|(when, _)| *when <= at) {
         if *next != state {
             (state, since) = (*next, *when);

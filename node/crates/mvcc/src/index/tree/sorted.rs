@@ -60,7 +60,8 @@ impl Builder {
         let mut leaf = take(&mut self.leaf);
         leaf.keys.shrink();
         leaf.entries.shrink_to_fit();
-        let (live, node) = (live(&leaf.entries), Node::Leaf(leaf));
+        let live = live(&leaf.entries);
+        let node = Node::Leaf(leaf);
         self.leaves.push((take(&mut self.separator), Child { live, node }));
     }
 }

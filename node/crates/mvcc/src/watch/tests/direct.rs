@@ -187,7 +187,8 @@ fn write(store: &mut Fixture, rng: &mut Rng) {
 
 #[test]
 fn the_parts_of_a_response_are_its_protobuf_encoding() {
-    let (mut store, mut rng) = (Fixture::new(), Rng::new(1));
+    let mut store = Fixture::new();
+    let mut rng = Rng::new(1);
     let (stream, _) = stream(&store);
     let create = |watch_id, start| {
         stream.create(&request("a", "z", start));
@@ -257,7 +258,8 @@ fn a_compacted_previous_pair_is_left_out() {
 fn refusals_change_neither_the_messages_nor_their_order() {
     let mut direct = 0;
     for seed in 0..40 {
-        let (mut store, mut rng) = (Fixture::new(), Rng::new(seed));
+        let mut store = Fixture::new();
+        let mut rng = Rng::new(seed);
         let mut client = Client::new(&store, [0, 2, 3, 7][seed as usize % 4], &[]);
         let (model, _) = stream(&store);
         let mut expected = Vec::new();
@@ -295,9 +297,11 @@ fn refusals_change_neither_the_messages_nor_their_order() {
 #[test]
 fn the_applier_and_a_task_on_another_thread_keep_the_order() {
     const LAST: i64 = 3000;
-    let (mut store, mut rng) = (Fixture::new(), Rng::new(7));
+    let mut store = Fixture::new();
+    let mut rng = Rng::new(7);
     let mut client = Client::new(&store, 5, &[with_prior("a", "", 0)]);
-    let (socket, mvcc) = (client.socket.clone(), store.mvcc.clone());
+    let socket = client.socket.clone();
+    let mvcc = store.mvcc.clone();
     let is_written = AtomicBool::new(false);
     let mut next = 2;
     std::thread::scope(|scope| {

@@ -28,7 +28,8 @@ pub(crate) async fn role_grant_permission(
     request: pb::AuthRoleGrantPermissionRequest,
 ) -> Result<pb::AuthRoleGrantPermissionResponse, Status> {
     check::check_auth_name(&request.name)?;
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     raft_client.linearizable_read().await?;
     member.require_root(raft_client, &credentials).await?;
     let role = request.name;
@@ -51,7 +52,8 @@ pub(crate) async fn user_grant_role(
     credentials: Credentials,
     request: pb::AuthUserGrantRoleRequest,
 ) -> Result<pb::AuthUserGrantRoleResponse, Status> {
-    let (member, raft_client) = (&context.member, &context.raft_client);
+    let member = &context.member;
+    let raft_client = &context.raft_client;
     let auth = member.state.get().auth.clone();
     if auth.check_room_for_role(&request.user, &request.role).is_err() {
         // This member may be behind, and only an administrator gets the size of a user.

@@ -59,7 +59,7 @@ impl Share {
     /// Records a write, unless a later one is recorded.
     pub(super) fn claim(&self, new: Claim) {
         if let Some(calls) = CLAIMS.lock().keys.get_mut(&self.0)
-            && (calls.claim.as_ref()).is_none_or(|claim| claim.modified < new.modified)
+            && calls.claim.as_ref().is_none_or(|claim| claim.modified < new.modified)
         {
             calls.claim = Some(new);
         }
@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_last_abandoned_call_deletes_the_key_and_a_later_one_must_write_it() {
-        let (first, second) = (Share::of("a".into()), Share::of("a".into()));
+        let first = Share::of("a".into());
+        let second = Share::of("a".into());
         first.claim(created(10));
         assert!(second.is_safe(&kv(10, 10)) && !second.is_safe(&kv(10, 11)));
         assert_eq!(first.leave(), None);
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_key_that_was_returned_is_not_deleted_and_needs_no_write() {
-        let (first, second) = (Share::of("b".into()), Share::of("b".into()));
+        let first = Share::of("b".into());
+        let second = Share::of("b".into());
         first.claim(created(20));
         second.grant(20, || true);
         first.rewritten(20, 21);

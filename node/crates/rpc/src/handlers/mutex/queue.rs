@@ -130,9 +130,10 @@ impl<W> Queue<W> {
         let mut affected = BTreeSet::new();
         for change in changes.filter(|change| change.kv.mod_revision > included) {
             self.keys.revision = change.kv.mod_revision;
-            affected.extend(match change.tombstone {
-                true => self.keys.remove(&change.kv.key),
-                false => self.keys.insert(&change.kv),
+            affected.extend(if change.tombstone {
+                self.keys.remove(&change.kv.key)
+            } else {
+                self.keys.insert(&change.kv)
             });
         }
         affected.extend(self.keys.oldest());
@@ -161,10 +162,13 @@ impl<W> Queue<W> {
     fn take_decided(&mut self, created: RangeInclusive<i64>) -> impl Iterator<Item = (W, Turn)> {
         let ticket = |created, id| Ticket { created, id };
         let tickets = ticket(*created.start(), 0)..=ticket(*created.end(), u64::MAX);
-        let decided: Vec<(Ticket, Turn)> = (self.waiters.range(tickets))
+        let decided: Vec<(Ticket, Turn)> = self
+            .waiters
+            .range(tickets)
             .filter_map(|(ticket, (key, _))| Some((*ticket, self.keys.turn(key, ticket.created)?)))
             .collect();
-        (decided.into_iter())
+        decided
+            .into_iter()
             .filter_map(|(ticket, turn)| Some((self.waiters.remove(&ticket)?.1, turn)))
     }
 }

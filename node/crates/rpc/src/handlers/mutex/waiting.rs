@@ -146,8 +146,5 @@ fn update(
 /// Returns the queue, so that its keys are freed without the lock.
 fn remove_if_empty(prefix: &Prefix) -> Option<Followed> {
     let mut queues = QUEUES.lock();
-    match queues.get(&prefix.key)?.queue.is_empty() {
-        true => queues.remove(&prefix.key),
-        false => None,
-    }
+    if queues.get(&prefix.key)?.queue.is_empty() { queues.remove(&prefix.key) } else { None }
 }

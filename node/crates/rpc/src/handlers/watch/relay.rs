@@ -20,7 +20,8 @@ thread_local! {
 
 /// Returns a function that notifies a task of the current runtime from any thread.
 pub(super) fn wake(stream: Arc<Notify>) -> Wake {
-    let (due, runtime) = (DUE.with(Arc::clone), Handle::current());
+    let due = DUE.with(Arc::clone);
+    let runtime = Handle::current();
     Box::new(move || {
         let mut streams = due.lock();
         streams.push(stream.clone());

@@ -78,8 +78,10 @@ fn adopt(
     let running = Membership::of_remote(cluster.0, members.to_vec());
     let is_own = |member: &MemberInfo| same_urls(&member.peer_urls, own_urls).unwrap_or(false);
     let Some(listed) = members.iter().find(|member| is_own(member)) else {
-        let (name, urls) = (&config.name, own_urls.join(","));
-        let (members, endpoints) = (list(members), endpoints(members));
+        let name = &config.name;
+        let urls = own_urls.join(",");
+        let endpoints = endpoints(members);
+        let members = list(members);
         return Err(Error::Other(format!(
             "error validating peerURLs: cluster {cluster} has no member with the peer URLs {urls}; it has {members}. Add this one first: `etcdctl{endpoints} member add {name} --peer-urls={urls}`"
         )));
@@ -100,7 +102,8 @@ fn adopt(
             )));
         }
         Err(membership::Error::NoMatch { id, urls, reason }) => {
-            let (urls, right) = (urls.join(","), right());
+            let urls = urls.join(",");
+            let right = right();
             let reason = match reason.as_str() {
                 "<nil>" => String::new(),
                 reason => format!(", {reason}"),

@@ -32,7 +32,9 @@ pub(super) fn bootstrapped(
     own_urls: &[String],
 ) -> Error {
     let others: Vec<MemberInfo> = members.iter().filter(|m| m.id != id).cloned().collect();
-    let (name, endpoints, urls) = (&config.name, endpoints(&others), own_urls.join(","));
+    let name = &config.name;
+    let endpoints = endpoints(&others);
+    let urls = own_urls.join(",");
     Error::Bootstrapped(format!(
         "member {id} ({name}) has already been bootstrapped: {url} lists it as started, but this data directory is empty. It must not vote twice: restore its directory, or replace it: `etcdctl{endpoints} member remove {id}`, `etcdctl{endpoints} member add {name} --peer-urls={urls}`, then start it with --initial-cluster-state=existing"
     ))
@@ -50,7 +52,8 @@ pub(super) fn check_name(
     else {
         return Ok(());
     };
-    let (id, theirs) = (member.id, member.peer_urls.join(","));
+    let id = member.id;
+    let theirs = member.peer_urls.join(",");
     Err(Error::Other(format!(
         "the name {name} is already used by member {id} at {theirs}, according to {source}: use another --name for this member, also in --initial-cluster"
     )))
@@ -105,7 +108,8 @@ pub(super) fn same_urls(a: &[String], b: &[String]) -> Result<bool, Error> {
     if a.len() != b.len() {
         return Ok(false);
     }
-    let (mut a, mut b) = (a.to_vec(), b.to_vec());
+    let mut a = a.to_vec();
+    let mut b = b.to_vec();
     a.sort();
     b.sort();
     // The path of a unix socket is not a name to resolve.

@@ -101,7 +101,8 @@ fn seed(
             .map(|url| format!("{name}={url}"))
             .collect();
         if !missing.is_empty() {
-            let (missing, advertised) = (missing.join(","), advertised.join(","));
+            let missing = missing.join(",");
+            let advertised = advertised.join(",");
             return Err(Error::Other(format!(
                 "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised}: make both the same; if these URLs belong to two members, give each its own --name"
             )));

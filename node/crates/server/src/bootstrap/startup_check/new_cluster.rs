@@ -41,8 +41,10 @@ pub(super) fn decide_new(
         {
             return Err(bootstrapped(config, member.id, url, members, &own_urls));
         }
-        let (name, token) = (&config.name, &config.initial_cluster_token);
-        let (endpoints, urls) = (endpoints(members), own_urls.join(","));
+        let name = &config.name;
+        let token = &config.initial_cluster_token;
+        let endpoints = endpoints(members);
+        let urls = own_urls.join(",");
         if *theirs == ours {
             check_name(config, id, url, members)?;
             if same_id.is_none() {

@@ -33,7 +33,8 @@ pub(super) async fn check_peers(
 ) -> Result<(), Error> {
     let mut requests = JoinSet::new();
     for url in urls {
-        let (url, peer_client) = (url.clone(), peer_client.clone());
+        let url = url.clone();
+        let peer_client = peer_client.clone();
         requests.spawn(async move {
             match peer_client.version(std::slice::from_ref(&url)).await {
                 Ok(versions) => check_peer_version(&url, &versions.server),

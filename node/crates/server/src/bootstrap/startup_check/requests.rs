@@ -48,7 +48,8 @@ pub(super) async fn request_members(
 ) -> Vec<ClusterReport> {
     let mut requests = JoinSet::new();
     for (at, (_, url)) in urls.iter().enumerate() {
-        let (peer_client, url) = (peer_client.within(time_limit), url.clone());
+        let peer_client = peer_client.within(time_limit);
+        let url = url.clone();
         requests.spawn(async move {
             let result = match peer_client.members(&url).await {
                 Err(error) => Err(error.to_string()),

@@ -21,7 +21,8 @@ pub async fn check_restart(config: &Config, bootstrapped: &Bootstrapped) -> Resu
     if config.cluster.force_new_cluster {
         return Ok(());
     }
-    let (id, disk) = (bootstrapped.id, ClusterId(bootstrapped.cluster_id));
+    let id = bootstrapped.id;
+    let disk = ClusterId(bootstrapped.cluster_id);
     let members = bootstrapped.applier.cluster().get();
     // etcd does not start then. But the flag may have changed on all members, and the quorum needs
     // them.
@@ -89,7 +90,8 @@ pub async fn check_other_process(
     config: &Config,
     bootstrapped: &Bootstrapped,
 ) -> Result<(), Error> {
-    let (id, cluster) = (bootstrapped.id, ClusterId(bootstrapped.cluster_id));
+    let id = bootstrapped.id;
+    let cluster = ClusterId(bootstrapped.cluster_id);
     let peer_client = peer_client(config).within(TIME_LIMIT);
     let members = bootstrapped.applier.cluster().get();
     let listed = members.member(id).map(|member| member.peer_urls.clone());
@@ -107,10 +109,8 @@ pub async fn check_other_process(
     }
     while let Some(response) = requests.join_next().await {
         if let Ok((url, true)) = response {
-            let (endpoints, urls) = (
-                config.cluster.advertise_client_urls.join(","),
-                config.cluster.advertise_peer_urls.join(","),
-            );
+            let endpoints = config.cluster.advertise_client_urls.join(",");
+            let urls = config.cluster.advertise_peer_urls.join(",");
             return Err(Error::Other(format!(
                 "member {id} is already running at {url}: this data directory is a copy of its directory. Two processes of one member could vote twice. To run the copy as a cluster of its own, start it with --force-new-cluster and give it its own URL: `etcdctl --endpoints={endpoints} member update {id} --peer-urls={urls}`; to run an additional member, add it (`etcdctl member add`) and start it with an empty directory"
             )));
@@ -149,7 +149,8 @@ fn is_own_data(
 /// Whether this is the cluster that an explicit `--initial-cluster-token` and `--initial-cluster`
 /// create.
 fn is_of_given_token(config: &config::Cluster, cluster: ClusterId) -> bool {
-    let (by_name, token) = (config.peer_urls_by_name(), &config.initial_cluster_token);
+    let by_name = config.peer_urls_by_name();
+    let token = &config.initial_cluster_token;
     config.initial_cluster_token_given
         && Membership::seed(&by_name, token, config.max_learners)
             .is_ok_and(|given| given.cluster_id() == cluster.0)

@@ -108,8 +108,8 @@ impl<'a> Defragmentation<'a> {
 
     fn replace(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let previous = std::mem::replace(&mut self.requests, requests);
-        (self.control.defragmenting).send_replace(self.is(Cause::Requested));
-        (self.control.reclaiming).store(self.is(Cause::Automatic), Ordering::Relaxed);
+        self.control.defragmenting.send_replace(self.is(Cause::Requested));
+        self.control.reclaiming.store(self.is(Cause::Automatic), Ordering::Relaxed);
         previous
     }
 }
@@ -118,6 +118,6 @@ impl Drop for Defragmentation<'_> {
     /// The committer of a received database serves the clients that still wait.
     fn drop(&mut self) {
         let requests = self.replace(Vec::new()).into_iter();
-        (self.control.defragment).extend(requests.filter(|it| it.cause == Cause::Requested));
+        self.control.defragment.extend(requests.filter(|it| it.cause == Cause::Requested));
     }
 }

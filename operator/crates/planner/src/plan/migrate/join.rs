@@ -7,17 +7,20 @@ use crate::{Action, Backup, ClusterMember, Migration, Role, Side, Stage};
 impl<'a> Planner<'a> {
     /// `None` when the new side has joined as far as it may.
     pub(super) fn join_new_side(&mut self, migration: &'a Migration) -> Ready<Option<Move<'a>>> {
-        let (new, old) = (migration.to, migration.to.other());
+        let new = migration.to;
+        let old = migration.to.other();
         let learner = |side| {
             let mut members = self.facts.side(side).into_iter();
             members.find(|member| member.role == Role::Learner)
         };
-        let (new_learner, old_learner) = (learner(new), learner(old));
+        let new_learner = learner(new);
+        let old_learner = learner(old);
         if let Some(learner) = old_learner {
             if old == Side::Own || migration.stage != Some(Stage::Reversible) {
                 return Ok(Some(Move::Remove(learner)));
             }
-            let (name, id) = (self.facts.member_name(learner), learner.id);
+            let name = self.facts.member_name(learner);
+            let id = learner.id;
             return Err(self.blocked(format!(
                 "the etcd member {name} is a learner, and there is room for only one; run `etcdctl \
                  member promote {id}` or `etcdctl member remove {id}`"
@@ -26,10 +29,7 @@ impl<'a> Planner<'a> {
         let voters = self.facts.side_voters(new).len();
         let is_complete = voters >= self.facts.voters_wanted(migration);
         let Some(learner) = new_learner else {
-            return match is_complete {
-                true => Ok(None),
-                false => self.add(migration),
-            };
+            return if is_complete { Ok(None) } else { self.add(migration) };
         };
         if is_complete {
             return Ok(Some(Move::Remove(learner)));

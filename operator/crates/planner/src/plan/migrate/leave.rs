@@ -14,7 +14,8 @@ use crate::{
 
 impl<'a> Planner<'a> {
     pub(super) fn roll_back(&mut self, migration: &'a Migration) -> Ready<Move<'a>> {
-        let (new, old) = (migration.to, migration.to.other());
+        let new = migration.to;
+        let old = migration.to.other();
         // The stage `services` routes them back as soon as it can.
         let mut services = migration.services.iter();
         if let Some(service) = services.find(|service| service.side == Ok(new)) {
@@ -89,7 +90,8 @@ impl<'a> Planner<'a> {
 
     /// All voters are healthy, and the new side is complete.
     pub(super) fn remove_old_side(&mut self, migration: &'a Migration) -> Ready<Move<'a>> {
-        let (new, old) = (migration.to, migration.to.other());
+        let new = migration.to;
+        let old = migration.to.other();
         let member = self.next_to_leave(old);
         if member.is_some() || migration.stage == Some(Stage::Reversible) {
             self.compared(migration)?;

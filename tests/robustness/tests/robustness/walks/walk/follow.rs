@@ -40,7 +40,8 @@ impl Walk {
             let text = one.member.log_text();
             let last = text.lines().last().unwrap_or_default().to_owned();
             let was_removed = text.contains("removed from the cluster");
-            let (removed, ready) = (one.removed, one.ready);
+            let removed = one.removed;
+            let ready = one.ready;
             self.timeline.has_ended(node, now());
             self.record(format!("m{node} exited with {status}: {last}"));
             let expected = removed || was_removed || !ready;
@@ -190,10 +191,8 @@ impl Walk {
     /// one.
     pub(super) fn adopt_member_list(&mut self, members: &[pb::Member]) {
         self.record_ids(members);
-        let role = |member: &pb::Member| match member.is_learner {
-            true => Role::Learner,
-            false => Role::Voter,
-        };
+        let role =
+            |member: &pb::Member| if member.is_learner { Role::Learner } else { Role::Voter };
         let nodes = members.iter().map(|member| Some((self.node_of(member)?, role(member))));
         let config: Option<Config> = nodes.collect();
         if let Some(config) = config.filter(|config| config.values().any(|r| *r == Role::Voter)) {
@@ -210,10 +209,7 @@ impl Walk {
             let Some(node) = self.node_of(member) else {
                 return Err(format!("this member was never proposed: {member:?}"));
             };
-            let role = match member.is_learner {
-                true => Role::Learner,
-                false => Role::Voter,
-            };
+            let role = if member.is_learner { Role::Learner } else { Role::Voter };
             config.insert(node, role);
             if let [url] = &member.peer_urls[..] {
                 url.clone_into(&mut self.nodes[node].member.peer_url);
