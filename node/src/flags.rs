@@ -673,7 +673,7 @@ mod tests {
         assert_eq!(given.text("name"), "a");
         assert_eq!(given.int("max-wals"), 7);
         assert!(
-            matches!(&warnings[..], [one] if one.contains("ETCD_NAME is ignored") && one.contains("--name")),
+            matches!(&warnings[..], [warning] if warning.contains("ETCD_NAME is ignored") && warning.contains("--name")),
             "{warnings:?}"
         );
     }

@@ -100,7 +100,9 @@ mod tests {
              --peer-cert-file=/pki/peer.crt --peer-key-file /pki/peer.key --snapshot-count 10000",
         );
         assert_eq!(flags.errors, [""; 0]);
-        assert!(matches!(&flags.warnings[..], [one] if one.contains("InitialCorruptCheck=true")));
+        assert!(
+            matches!(&flags.warnings[..], [warning] if warning.contains("InitialCorruptCheck=true"))
+        );
         assert_eq!(
             format!("{:?}", flags.settings),
             r#"{"client-cert-auth": "true", "feature-gates": "InitialCorruptCheck=true", "snapshot-count": "10000"}"#

@@ -29,7 +29,8 @@ pub(crate) struct Starting {
 impl Starting {
     pub(crate) fn answer(ports: &[(Serves, Listener)]) -> io::Result<Starting> {
         let metrics = ports.iter().filter(|(serves, _)| matches!(serves, Serves::Metrics));
-        let listeners = metrics.map(|(_, it)| it.try_clone()).collect::<io::Result<Vec<_>>>()?;
+        let listeners =
+            metrics.map(|(_, listener)| listener.try_clone()).collect::<io::Result<Vec<_>>>()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (running, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().spawn(move || {

@@ -118,8 +118,8 @@ impl Scope<'_> {
     /// The client for the members, with the operator's certificate and login if the cluster needs them.
     pub(crate) fn members(&self) -> Members {
         self.with_cache(|cache| {
-            let credentials = cache.certificates.as_ref().map(|it| it.credentials.clone());
-            let login = cache.login.as_ref().map(|it| Arc::clone(&it.login));
+            let credentials = cache.certificates.as_ref().map(|cached| cached.credentials.clone());
+            let login = cache.login.as_ref().map(|cached| Arc::clone(&cached.login));
             self.context.members.with(credentials, login)
         })
     }

@@ -386,8 +386,11 @@ impl Fixture {
     pub(crate) fn conditions(&self) -> Vec<String> {
         let conditions = self.objects.cluster.status.iter();
         let conditions = conditions.flat_map(|status| &status.conditions);
-        let text = |one: &crd::Condition| {
-            format!("{}={} {} {}", one.type_, one.status, one.reason, one.message)
+        let text = |condition: &crd::Condition| {
+            format!(
+                "{}={} {} {}",
+                condition.type_, condition.status, condition.reason, condition.message
+            )
         };
         conditions.map(text).collect()
     }

@@ -154,8 +154,8 @@ impl Isolation {
 
     fn loops_in(&self, namespace: &str) -> usize {
         let mut loops = self.loops.lock();
-        loops.retain(|(_, one)| one.runs());
-        loops.iter().filter(|(one, _)| one == namespace).count()
+        loops.retain(|(_, running)| running.runs());
+        loops.iter().filter(|(owner, _)| owner == namespace).count()
     }
 }
 

@@ -160,12 +160,12 @@ impl Metrics {
         let mut since = Vec::new();
         let mut until = Vec::new();
         for ((namespace, name), gauges) in clusters.iter() {
-            for one in &gauges.certificates {
-                let secret = escaped(&one.secret);
+            for certificate in &gauges.certificates {
+                let secret = escaped(&certificate.secret);
                 let labels =
                     format!("namespace=\"{namespace}\",cluster=\"{name}\",secret=\"{secret}\"");
-                since.push((labels.clone(), one.since_s));
-                until.push((labels, one.until_s));
+                since.push((labels.clone(), certificate.since_s));
+                until.push((labels, certificate.until_s));
             }
         }
         text.labelled(
@@ -217,7 +217,7 @@ mod tests {
             "quorate_operator_cluster_healthy_voters{namespace=\"shop\",cluster=\"orders\"} 2",
             "quorate_operator_cluster_blocked{namespace=\"shop\",cluster=\"orders\",reason=\"QuorumUnsafe\"} 1",
         ] {
-            assert!(text.lines().any(|one| one == line), "{line} is not in\n{text}");
+            assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
         }
         let odd = ClusterGauges { blocked: Some("a\"\n\\".to_owned()), ..ClusterGauges::default() };
         metrics.stall("shop", "odd", odd, Reason::InternalError);

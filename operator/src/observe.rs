@@ -88,8 +88,9 @@ pub(crate) fn observed(
     let membership = membership(objects, responses, template, recorded.member_number_next);
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
     let available = crd::ConditionType::Available.as_str();
-    let available = conditions.filter(|one| one.type_ == available && one.status == "True");
-    let quorum_since_ms = available.map(|one| ms(&one.last_transition_time)).next();
+    let available =
+        conditions.filter(|condition| condition.type_ == available && condition.status == "True");
+    let quorum_since_ms = available.map(|condition| ms(&condition.last_transition_time)).next();
     Ok(Observed {
         now_ms,
         desired: desired_state(cluster, goal.transport)?,
@@ -190,6 +191,6 @@ mod tests {
         assert_eq!(current.observed.members[0].volume, planner::Volume::Unknown);
         assert_eq!(current.plan.action, None);
         let mut waiting = current.plan.waiting.iter();
-        assert!(waiting.any(|one| one.reason() == "Unreadable"));
+        assert!(waiting.any(|wait| wait.reason() == "Unreadable"));
     }
 }

@@ -239,7 +239,7 @@ mod tests {
         let next = report_and_execute(&scope, &current, Some(error)).await;
         assert!(next.is_err(), "no action follows without Services");
         let written = requests.take();
-        assert!(written.iter().all(|one| one.line() != "POST pods"));
+        assert!(written.iter().all(|request| request.line() != "POST pods"));
         fixture.store(&written);
         fixture.conditions()
     }
@@ -264,7 +264,7 @@ mod tests {
         }
         // This condition is present only while it is true.
         let mut conditions = conditions.iter();
-        assert!(!conditions.any(|one| one.starts_with("Reconciling=")));
+        assert!(!conditions.any(|condition| condition.starts_with("Reconciling=")));
     }
 
     #[tokio::test]
@@ -310,11 +310,14 @@ mod tests {
         for condition in ["Ready=False", "Progressing=True", "Reconciling=True"] {
             let expected = format!("{condition} Refused {message}");
             let mut conditions = conditions.iter();
-            assert!(conditions.any(|one| one.starts_with(&expected)), "{conditions:#?}");
+            assert!(
+                conditions.any(|condition| condition.starts_with(&expected)),
+                "{conditions:#?}"
+            );
         }
         // The operator reaches every voter, so the cluster does not count as degraded.
         let degraded = "Degraded=False AllHealthy 3/3 voters healthy, 2 needed, 1 may be lost";
-        assert!(conditions.iter().any(|one| one == degraded), "{conditions:#?}");
+        assert!(conditions.iter().any(|condition| condition == degraded), "{conditions:#?}");
     }
 
     #[tokio::test]
@@ -336,14 +339,14 @@ mod tests {
                 .expect("a plan");
             report_and_execute(&scope, &current, None).await.expect("no error");
             let written = requests.take();
-            let creates = written.iter().filter(|one| one.line() == "POST pods");
+            let creates = written.iter().filter(|request| request.line() == "POST pods");
             attempts += creates.count();
             fixture.store(&written);
         }
         assert_eq!(attempts, 1);
         let status = fixture.objects.cluster.status.clone().expect("a status");
         let mut waiting = status.waiting.iter();
-        let rejected = waiting.find(|one| one.reason == "PodRejected");
+        let rejected = waiting.find(|wait| wait.reason == "PodRejected");
         let message = &rejected.expect("the reason").message;
         assert!(message.contains("no PriorityClass"), "{message}");
         assert!(message.contains("spec.podTemplate"), "{message}");

@@ -142,7 +142,7 @@ async fn manage(
 async fn check_kinds(client: &Client) -> anyhow::Result<()> {
     let group = format!("{}/{}", crd::GROUP, crd::VERSION);
     let found = match client.list_api_group_resources(&group).await {
-        Ok(found) => found.resources.into_iter().map(|one| one.name).collect(),
+        Ok(found) => found.resources.into_iter().map(|resource| resource.name).collect(),
         Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
         Err(error) => {
             return Err(error).context("cannot list the kinds of the API server");
@@ -150,7 +150,7 @@ async fn check_kinds(client: &Client) -> anyhow::Result<()> {
     };
     for kind in ["quorateclusters", "quoratemembers"] {
         anyhow::ensure!(
-            found.iter().any(|one| one == kind),
+            found.iter().any(|name| name == kind),
             "the API server has no kind {kind}.{}; install it with `kubectl apply --server-side -f crds/`, or with the chart",
             crd::GROUP
         );

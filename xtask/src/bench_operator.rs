@@ -43,7 +43,7 @@ pub(crate) fn command(arguments: &[String]) -> Result<()> {
     } else {
         print!("{}", table(&figures, &targets));
     }
-    match targets.iter().filter(|one| !one.is_met()).count() {
+    match targets.iter().filter(|target| !target.is_met()).count() {
         0 => Ok(()),
         missed => Err(format!("{missed} of {} targets are missed", targets.len())),
     }
@@ -168,8 +168,8 @@ fn targets(figures: &Value) -> Vec<Target> {
     let mut add = |name: String, value: Option<f64>| {
         targets.extend(value.map(|value| Target { name, value, max: REQUESTS_AT_REST_MAX }));
     };
-    let one = &figures["rest"];
-    add("API requests per minute for one idle cluster".to_owned(), per_minute(one, &["others"]));
+    let single = &figures["rest"];
+    add("API requests per minute for one idle cluster".to_owned(), per_minute(single, &["others"]));
     let many = &figures["many"];
     let clusters = many["clusters"].as_f64().unwrap_or(1.0);
     add(
@@ -364,9 +364,9 @@ mod tests {
     #[test]
     fn targets_apply_per_minute_and_cluster() {
         let rest = |others: u32| json!({"seconds": 30.0, "requests": {"watches": 3, "leases": 6, "others": others}});
-        let figures = |one: u32, many: u32| {
+        let figures = |single: u32, many: u32| {
             json!({
-                "rest": {"clusters": 1, "rest": rest(one)},
+                "rest": {"clusters": 1, "rest": rest(single)},
                 "many": {"clusters": 20, "rest": rest(many)},
             })
         };

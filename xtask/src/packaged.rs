@@ -206,7 +206,7 @@ fn h2spec(name: &str) -> Result<PathBuf> {
 /// The root directory below which nginx, HAProxy and h2load are, unless they are on `PATH`.
 fn http2_programs(name: &str) -> Result<PathBuf> {
     let programs = ["nginx", "haproxy", "h2load"];
-    if programs.into_iter().all(|one| install::on_path(one).is_some()) {
+    if programs.into_iter().all(|program| install::on_path(program).is_some()) {
         return Ok(PathBuf::from("/"));
     }
     let packages = ["nginx", "haproxy", "nghttp2-client"];

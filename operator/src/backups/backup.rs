@@ -116,7 +116,7 @@ fn is_older_than_its_object(backup: &QuorateBackup) -> bool {
 }
 
 pub(super) fn has_finalizer(backup: &QuorateBackup) -> bool {
-    backup.finalizers().iter().any(|one| one == BACKUP_FINALIZER)
+    backup.finalizers().iter().any(|finalizer| finalizer == BACKUP_FINALIZER)
 }
 
 /// Records the source when the cluster has a quorum.
@@ -542,7 +542,9 @@ mod tests {
         let changes = async |since| {
             delete(&shared, &backup, since).await.expect("no error");
             let mut changes = requests.take();
-            changes.retain(|one| one.method != http::Method::GET && one.line() != "POST events");
+            changes.retain(|request| {
+                request.method != http::Method::GET && request.line() != "POST events"
+            });
             changes
         };
         assert!(changes(Timestamp::now()).await.is_empty());

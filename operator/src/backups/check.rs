@@ -45,7 +45,7 @@ pub(super) async fn start(
         generation: schedule.metadata.generation.unwrap_or_default(),
         error: None,
     };
-    let snapshots: Vec<_> = backups.iter().filter_map(|one| one.snapshot()).collect();
+    let snapshots: Vec<_> = backups.iter().filter_map(|backup| backup.snapshot()).collect();
     let build = |settings: &_| {
         let mut pod = check_pod(schedule, &schedule.backup_spec(), source, &snapshots, settings);
         let check = serde_json::json!(check).to_string();

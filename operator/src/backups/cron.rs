@@ -112,7 +112,8 @@ impl Cron {
         }
         // `cronexpr` never matches `L` in December. These Januaries begin with each of the weekdays.
         let mut januaries = (2001..=2010).map(|year| jiff::civil::date(year, 1, date.day()));
-        let alike = januaries.find(|one| date.month() == 12 && one.weekday() == date.weekday());
+        let alike =
+            januaries.find(|january| date.month() == 12 && january.weekday() == date.weekday());
         matches(&self.days, alike.unwrap_or(date).into())
     }
 }

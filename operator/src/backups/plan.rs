@@ -89,7 +89,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
     observed
         .backups
         .sort_by_cached_key(|backup| std::cmp::Reverse((taken(backup, now), backup.name_any())));
-    let last_success = observed.completed().find(|one| !observed.is_lost(one));
+    let last_success = observed.completed().find(|backup| !observed.is_lost(backup));
     let idle = |state| Plan {
         creates: false,
         expired: Vec::new(),
@@ -126,7 +126,7 @@ pub(super) fn plan(mut observed: Observed<'_>) -> Plan<'_> {
         creates,
         expired,
         checks: if creates && !has_overrun { Vec::new() } else { observed.checks(needs_check) },
-        lost: observed.completed().filter(|one| observed.is_missed(one)).collect(),
+        lost: observed.completed().filter(|backup| observed.is_missed(backup)).collect(),
         next: Some(next),
         resumed: observed.resumed(),
         last_success,
@@ -185,9 +185,9 @@ impl<'a> Observed<'a> {
 
     /// When the schedule was last suspended, or its cluster hibernated.
     fn resumed(&self) -> Option<Timestamp> {
-        let mut conditions = self.schedule.status.iter().flat_map(|one| &one.conditions);
+        let mut conditions = self.schedule.status.iter().flat_map(|status| &status.conditions);
         let idle = [Reason::Suspended, Reason::Hibernated].map(Reason::as_str);
-        if conditions.any(|one| idle.contains(&one.reason.as_str())) {
+        if conditions.any(|condition| idle.contains(&condition.reason.as_str())) {
             Some(self.now)
         } else {
             self.recorded_resume()

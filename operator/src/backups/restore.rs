@@ -99,11 +99,12 @@ fn check_point(
     point: RestorePoint,
     requested: Timestamp,
 ) -> Result<(), String> {
-    let Some(one) = all.iter().find(|one| one.backup.name_any() == name) else {
+    let Some(restorable) = all.iter().find(|restorable| restorable.backup.name_any() == name)
+    else {
         return Ok(());
     };
-    let why = match one.reach(point, requested) {
-        _ if point.is_before(one.snapshot) => format!("is before the snapshot of {name}"),
+    let why = match restorable.reach(point, requested) {
+        _ if point.is_before(restorable.snapshot) => format!("is before the snapshot of {name}"),
         _ if point.is_future(requested) => IN_FUTURE.to_owned(),
         Reach::Future => IN_FUTURE.to_owned(),
         Reach::Pending => return Err(format!("waiting until the archive has {point}")),

@@ -25,20 +25,20 @@ pub(super) fn expired<'a>(
     let mut next_good = None::<&QuorateBackup>;
     let mut newer = 0;
     let mut successor = now;
-    for one in backups {
+    for candidate in backups {
         // A cluster that is created again, perhaps empty, must not displace the last backup of the old one.
         // Neither must a recovered one: the writes that it has lost may be in the old archive.
-        let is_replaced = next_good.is_some_and(|next| continues(next, one.backup));
+        let is_replaced = next_good.is_some_and(|next| continues(next, candidate.backup));
         // With an archive, a backup is needed for all times until the next one.
-        let covers_until = if has_archive { successor } else { one.taken };
+        let covers_until = if has_archive { successor } else { candidate.taken };
         let mut ages = retention.max_age.iter();
         let is_old = ages.any(|age| has_passed(age, covers_until, now));
         if is_replaced && (is_old || retention.count.is_some_and(|count| newer >= count)) {
-            expired.push(one.backup);
+            expired.push(candidate.backup);
         }
-        if !one.is_lost {
-            next_good = Some(one.backup);
-            (newer, successor) = (newer + 1, one.taken);
+        if !candidate.is_lost {
+            next_good = Some(candidate.backup);
+            (newer, successor) = (newer + 1, candidate.taken);
         }
     }
     expired

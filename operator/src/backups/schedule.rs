@@ -167,7 +167,7 @@ async fn run_archiver(
 /// retention deletes data.
 async fn expire(shared: &Backups, backup: &QuorateBackup) -> kube::Result<()> {
     let mut finalizers = backup.finalizers().to_vec();
-    finalizers.retain(|one| one != BACKUP_FINALIZER);
+    finalizers.retain(|finalizer| finalizer != BACKUP_FINALIZER);
     finalizers.push(BACKUP_FINALIZER.to_owned());
     let patch = json!({
         "metadata": {"resourceVersion": backup.resource_version(), "finalizers": finalizers},

@@ -22,7 +22,7 @@ pub(super) async fn own_pod(
     task: Task,
 ) -> kube::Result<Option<Pod>> {
     let pod = shared.api::<Pod>(owner).get_opt(&task.pod_name(owner)).await?;
-    Ok(pod.filter(|pod| controller(pod).map(|one| &one.uid) == owner.meta().uid.as_ref()))
+    Ok(pod.filter(|pod| controller(pod).map(|owner| &owner.uid) == owner.meta().uid.as_ref()))
 }
 
 pub(super) async fn create_pod(

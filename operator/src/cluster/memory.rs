@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn an_action_that_is_repeated_without_end_is_a_failure() {
         let volume = |name: &str| Action::EnsureVolume { name: name.to_owned() };
-        let failures = |memory: &Memory| memory.failed.iter().map(|one| one.failures).sum::<u32>();
+        let failures =
+            |memory: &Memory| memory.failed.iter().map(|failed| failed.failures).sum::<u32>();
         let mut memory = Memory::default();
         let mut meets = |name: &str| {
             memory.conflict(&volume(name), "it is there".to_owned(), 1);

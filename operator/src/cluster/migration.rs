@@ -143,7 +143,7 @@ impl ClusterObjects {
     /// The objects were restored without their statuses. The cluster is then adopted like any other,
     /// and members of etcd count as unknown.
     pub(crate) fn has_lost_migration(&self) -> bool {
-        let has_id = self.cluster.status.iter().any(|it| it.cluster_id.is_some());
+        let has_id = self.cluster.status.iter().any(|status| status.cluster_id.is_some());
         self.cluster.migration_source().is_some()
             && self.cluster.migration_record().is_none()
             && (has_id || !self.members.is_empty())

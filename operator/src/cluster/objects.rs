@@ -54,7 +54,7 @@ impl ClusterObjects {
         fn all<'a, K: Resource<DynamicType = ()> + 'a>(
             objects: impl IntoIterator<Item = &'a Arc<K>>,
         ) -> Result<(), Unreadable> {
-            objects.into_iter().try_for_each(|one| unreadable::check(one.as_ref()))
+            objects.into_iter().try_for_each(|object| unreadable::check(object.as_ref()))
         }
         all([&self.cluster])?;
         all(&self.members)?;

@@ -69,7 +69,7 @@ pub(crate) fn recorded(status: &QuorateClusterStatus) -> Result<Recorded, Error>
         replacements_ms: status
             .replacements
             .iter()
-            .filter_map(|one| one.at.as_ref())
+            .filter_map(|replacement| replacement.at.as_ref())
             .map(ms)
             .collect(),
         recovery_done: status.recovery.as_ref().and_then(|recovery| recovery.order.clone()),
@@ -217,8 +217,8 @@ pub(crate) fn write(
             status.next_operation =
                 status.next_operation.max(stored(operation.id).saturating_add(1));
             status.next_member = status.next_member.max(stored(*member_number_next));
-            status.replacements.retain(|one| {
-                one.at.as_ref().is_some_and(|at| ms(at) + REPLACEMENTS_KEPT_MS > now_ms)
+            status.replacements.retain(|replacement| {
+                replacement.at.as_ref().is_some_and(|at| ms(at) + REPLACEMENTS_KEPT_MS > now_ms)
             });
             let leaving = operation.kind.leaving();
             if let (true, Some(member)) = (*counts_as_replacement, leaving) {
@@ -230,7 +230,8 @@ pub(crate) fn write(
         }
         Action::FinishOperation { recovery_done, outcome, .. } => {
             if let Some(order) = recovery_done {
-                let survivor = status.operation.as_ref().and_then(|one| one.member.clone());
+                let survivor =
+                    status.operation.as_ref().and_then(|operation| operation.member.clone());
                 let recovery = status.recovery.get_or_insert_default();
                 recovery.order = Some(order.clone());
                 if *outcome == Outcome::Done {

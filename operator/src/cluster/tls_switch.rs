@@ -85,7 +85,7 @@ impl ClusterObjects {
         let value = pod.annotations().get(TRANSPORT_ANNOTATION);
         Transport::ALL
             .into_iter()
-            .find(|one| value.is_some_and(|value| value == one.as_str()))
+            .find(|transport| value.is_some_and(|value| value == transport.as_str()))
             .unwrap_or_default()
     }
 
@@ -168,7 +168,7 @@ pub(crate) fn with_scheme(url: &str, tls: bool) -> String {
 pub(crate) fn current_url(url: &str, member_list: Option<&MemberList>) -> String {
     let is_listed = |url: &String| {
         let members = member_list.iter().flat_map(|list| &list.members);
-        members.flat_map(|member| &member.peer_urls).any(|one| one == url)
+        members.flat_map(|member| &member.peer_urls).any(|peer_url| peer_url == url)
     };
     let other = with_scheme(url, !is_tls(url));
     if !is_listed(&url.to_owned()) && is_listed(&other) { other } else { url.to_owned() }
@@ -199,7 +199,7 @@ mod tests {
         let mut restarts = 0;
         for _ in 0..100 {
             let goal = goal(wanted, members);
-            let outdated = members.iter_mut().find(|one| one.runs != goal.transport);
+            let outdated = members.iter_mut().find(|member| member.runs != goal.transport);
             if let Some(member) = outdated {
                 // The object is changed first, then the Pod.
                 if member.next == goal.transport {
@@ -209,11 +209,11 @@ mod tests {
                     member.next = goal.transport;
                 }
             } else if let Some(tls) = goal.tls_urls
-                && let Some(member) = members.iter_mut().find(|one| one.has_tls_url != tls)
+                && let Some(member) = members.iter_mut().find(|member| member.has_tls_url != tls)
             {
                 member.has_tls_url = tls;
             } else {
-                assert!(members.iter().all(|one| one.runs == wanted));
+                assert!(members.iter().all(|member| member.runs == wanted));
                 return restarts;
             }
             assert!(all_connected(members), "{members:?}");
@@ -242,9 +242,11 @@ mod tests {
             let mut members = [PLAIN; 3];
             for _ in 0..steps {
                 let goal = goal(Transport::Tls, &members);
-                if let Some(member) = members.iter_mut().find(|one| one.runs != goal.transport) {
+                if let Some(member) =
+                    members.iter_mut().find(|member| member.runs != goal.transport)
+                {
                     (member.next, member.runs) = (goal.transport, goal.transport);
-                } else if let Some(member) = members.iter_mut().find(|one| !one.has_tls_url) {
+                } else if let Some(member) = members.iter_mut().find(|member| !member.has_tls_url) {
                     member.has_tls_url = true;
                 }
             }

@@ -59,9 +59,9 @@ pub(crate) fn limit(pod: &Pod) -> Option<u64> {
 
 fn growth(claim: &PersistentVolumeClaim, pod: Option<&Pod>) -> Growth {
     let mut conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let Some(pending) =
-        conditions.find(|one| one.type_ == "FileSystemResizePending" && one.status == "True")
-    else {
+    let Some(pending) = conditions.find(|condition| {
+        condition.type_ == "FileSystemResizePending" && condition.status == "True"
+    }) else {
         return Growth::Device;
     };
     let since_ms = pending.last_transition_time.as_ref().map_or(0, ms);

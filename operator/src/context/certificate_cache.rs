@@ -60,14 +60,15 @@ impl Certificates {
     /// Whether it is time to read the Secrets again.
     pub(crate) fn is_due(&self, cluster: &QuorateCluster) -> bool {
         let tls = &cluster.spec.tls;
-        let conditions = cluster.status.as_ref().map_or(&[][..], |it| &it.conditions);
+        let conditions = cluster.status.as_ref().map_or(&[][..], |status| &status.conditions);
         // A member may wait for a Secret that was deleted.
         let may_wait = cluster.spec.replicas > 0 && !crd::is_true(conditions, ConditionType::Ready);
         let is_given = tls.issuer_ref.is_some() || tls.server_secret_name.is_some();
         let count = if is_given || may_wait { self.validities.len() } else { 0 };
         // A certificate may be from a time with a shorter `duration`.
         let lifetimes = self.validities.iter();
-        let lifetimes = lifetimes.map(|one| one.until_s.saturating_sub(one.since_s).max(60));
+        let lifetimes =
+            lifetimes.map(|lifetime| lifetime.until_s.saturating_sub(lifetime.since_s).max(60));
         let intervals = lifetimes.map(|lifetime_s| Duration::from_secs(lifetime_s / 20));
         self.read_at.elapsed() >= intervals.fold(read_interval(cluster, count), Duration::min)
     }

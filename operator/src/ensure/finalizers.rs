@@ -19,7 +19,7 @@ pub(crate) async fn ensure_finalizers(
         return Ok(Some(Action::await_change()));
     }
     let cluster = &objects.cluster;
-    if cluster.finalizers().iter().any(|one| one == CLUSTER_FINALIZER) {
+    if cluster.finalizers().iter().any(|finalizer| finalizer == CLUSTER_FINALIZER) {
         return Ok(None);
     }
     if cluster.metadata.deletion_timestamp.is_some() {

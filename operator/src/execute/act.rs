@@ -85,7 +85,7 @@ impl Act<'_> {
             _ => "",
         };
         let template = template_of(self.objects, revision);
-        let is_bare = template.is_some_and(|one| one.pod_template.resources.is_none());
+        let is_bare = template.is_some_and(|template| template.pod_template.resources.is_none());
         Error::Rejected {
             act: self.action.to_string(),
             why: format!("{}; {}", message(status), advice(status, is_bare)),

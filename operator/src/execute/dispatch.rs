@@ -163,14 +163,14 @@ async fn update_budget(act: &Act<'_>, min_available: Option<u32>) -> Result<Done
 /// Whether the Pod is a ready voter's, so that the Service routes clients to it.
 fn serves_clients(act: &Act<'_>, name: &str) -> bool {
     let mut members = act.observed.members.iter();
-    let ready = members.any(|one| {
-        one.name == name
-            && matches!(&one.pod, planner::Pod::Present(pod)
+    let ready = members.any(|member| {
+        member.name == name
+            && matches!(&member.pod, planner::Pod::Present(pod)
                 if pod.phase == PodPhase::Running { ready: true } && !pod.node_silent)
     });
     let votes = act.observed.membership.as_ref().is_some_and(|membership| {
         let mut members = membership.members.iter();
-        members.any(|one| one.role == Role::Voter && name_of(act, one) == name)
+        members.any(|member| member.role == Role::Voter && name_of(act, member) == name)
     });
     ready && votes
 }

@@ -107,7 +107,7 @@ pub(super) fn explained(error: &member_client::Error, observed: &Observed) -> St
     let Some(membership) = &observed.membership else {
         return text;
     };
-    for member in membership.members.iter().filter(|one| !one.name.is_empty()) {
+    for member in membership.members.iter().filter(|member| !member.name.is_empty()) {
         let id = member.id.to_string();
         // A short one could be part of another word.
         if id.len() >= 8 {
@@ -122,10 +122,12 @@ pub(super) fn explained(error: &member_client::Error, observed: &Observed) -> St
         })
     };
     let members = || membership.members.iter();
-    let mut voters = members().filter(|one| one.role == Role::Voter);
-    let leader = members().find(|one| one.id == membership.leader);
+    let mut voters = members().filter(|member| member.role == Role::Voter);
+    let leader = members().find(|member| member.id == membership.leader);
     match leader {
-        Some(leader) if error.is(&api::Error::Unhealthy) && voters.all(|one| serves(one.id)) => {
+        Some(leader)
+            if error.is(&api::Error::Unhealthy) && voters.all(|member| serves(member.id)) =>
+        {
             format!(
                 "the leader {} does not reach every voter, although all of them answer the operator ({text}); if \
                  this lasts, move the leadership to another voter with `etcdctl move-leader`",

@@ -31,7 +31,7 @@ pub(super) async fn delete_check(act: &Act<'_>) -> Result<Done, Error> {
 
 pub(super) async fn start_backup(act: &Act<'_>) -> Result<Done, Error> {
     let cluster = &act.objects.cluster;
-    let store = cluster.spec.migration.as_ref().and_then(|it| it.backup.as_ref());
+    let store = cluster.spec.migration.as_ref().and_then(|migration| migration.backup.as_ref());
     let (Some(name), Some(store)) = (backup_name(cluster), store) else {
         return Err(act.missing("the migration has no store"));
     };
@@ -40,7 +40,7 @@ pub(super) async fn start_backup(act: &Act<'_>) -> Result<Done, Error> {
 
 /// Compares the voters at the lowest revision that they have reported.
 pub(super) async fn compare_members(act: &Act<'_>, digest: &str) -> Result<Done, Error> {
-    let members = act.observed.membership.iter().flat_map(|it| &it.members);
+    let members = act.observed.membership.iter().flat_map(|membership| &membership.members);
     let mut voters = Vec::new();
     let mut revision = i64::MAX;
     for member in members.filter(|member| member.role == Role::Voter) {

@@ -41,12 +41,12 @@ pub(super) async fn ensure_pod(
         Some(membership) => membership
             .members
             .iter()
-            .any(|one| one.role == Role::Voter && name_of(act, one) == name),
+            .any(|member| member.role == Role::Voter && name_of(act, member) == name),
         None => act
             .observed
             .members
             .iter()
-            .any(|one| one.name == name && one.last_role == Some(Role::Voter)),
+            .any(|member| member.name == name && member.last_role == Some(Role::Voter)),
     };
     let settings = pod_settings(act).await?;
     let mut pod = manifests::pod(cluster, member, &settings, &begin, voter);

@@ -200,7 +200,9 @@ where
     let changes = events.flat_map(move |event| {
         event.iter().for_each(|event| index.update(event));
         futures::stream::iter(match event {
-            Ok(watcher::Event::Apply(one) | watcher::Event::Delete(one)) => vec![Arc::new(one)],
+            Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => {
+                vec![Arc::new(object)]
+            }
             Ok(watcher::Event::InitDone) => index.store.state(),
             Ok(_) => Vec::new(),
             Err(error) => {

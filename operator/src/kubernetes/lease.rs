@@ -81,7 +81,7 @@ impl OwnOperators {
         let spec = lease.as_ref().and_then(|lease| lease.spec.as_ref());
         let holder = spec.and_then(|spec| spec.holder_identity.as_deref());
         let (Some(lease), Some(spec), Some(_)) =
-            (&lease, spec, holder.filter(|one| !one.is_empty()))
+            (&lease, spec, holder.filter(|holder| !holder.is_empty()))
         else {
             seen.remove(namespace);
             return false;

@@ -46,17 +46,18 @@ impl Terminating {
         let affected = events(client.clone(), namespace).flat_map(move |event| {
             let mut affected = Vec::new();
             match event {
-                WatchEvent::Added(one) | WatchEvent::Modified(one)
-                    if one.metadata.deletion_timestamp.is_some() =>
+                WatchEvent::Added(namespace) | WatchEvent::Modified(namespace)
+                    if namespace.metadata.deletion_timestamp.is_some() =>
                 {
-                    names.lock().insert(one.name_any());
+                    names.lock().insert(namespace.name_any());
                     let inside = matching(&clusters, |cluster| {
-                        cluster.metadata.namespace == one.metadata.name
+                        cluster.metadata.namespace == namespace.metadata.name
                     });
-                    affected.extend(inside.iter().map(|one| ObjectRef::from_obj(one.as_ref())));
+                    affected
+                        .extend(inside.iter().map(|object| ObjectRef::from_obj(object.as_ref())));
                 }
-                WatchEvent::Deleted(one) => {
-                    names.lock().remove(&one.name_any());
+                WatchEvent::Deleted(namespace) => {
+                    names.lock().remove(&namespace.name_any());
                 }
                 _ => {}
             }
@@ -77,7 +78,8 @@ impl Terminating {
             return Ok(false);
         }
         let namespace = Api::<Namespace>::all(client.clone()).get_opt(name).await?;
-        let is_terminating = namespace.is_none_or(|one| one.metadata.deletion_timestamp.is_some());
+        let is_terminating =
+            namespace.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some());
         if !is_terminating {
             self.0.lock().remove(name);
         }

@@ -40,8 +40,8 @@ pub(crate) enum Ownership {
 /// Decided by the controlling owner, whatever the labels are. Without an owner, as after an
 /// orphaning deletion, the label decides.
 pub(crate) fn ownership<K: Resource<DynamicType = ()>>(there: &K, ours: &K) -> Ownership {
-    let cluster = |one: &K| {
-        let labels = one.meta().labels.as_ref()?;
+    let cluster = |object: &K| {
+        let labels = object.meta().labels.as_ref()?;
         labels.get(manifests::CLUSTER_LABEL).cloned()
     };
     let (is_ours, former) = match (controller(there), controller(ours)) {

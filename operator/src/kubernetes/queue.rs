@@ -206,7 +206,8 @@ mod tests {
             let start = Instant::now();
             let mut all: Vec<Polls> = (0..count).map(|_| Polls::default()).collect();
             let last_wait = |all: &mut [Polls], action, at_s| {
-                let wait = |one: &mut Polls| one.wait(action, &all_stuck, start + seconds(at_s));
+                let wait =
+                    |polls: &mut Polls| polls.wait(action, &all_stuck, start + seconds(at_s));
                 all.iter_mut().map(wait).fold(Duration::ZERO, |_, last| last)
             };
             assert_eq!(last_wait(&mut all, poll, 0), seconds(1));

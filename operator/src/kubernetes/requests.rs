@@ -78,7 +78,7 @@ where
 }
 
 fn others<K: Resource>(object: &K, finalizer: &str) -> Vec<String> {
-    object.meta().finalizers.iter().flatten().filter(|one| *one != finalizer).cloned().collect()
+    object.meta().finalizers.iter().flatten().filter(|name| *name != finalizer).cloned().collect()
 }
 
 /// The API server's message, or why there is none.

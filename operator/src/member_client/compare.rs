@@ -46,9 +46,10 @@ impl Members {
         let request = bounded(pb::HashKvRequest { revision }, LONG_CALL);
         let hash = answer("hash", LONG_CALL, self.maintenance(url)?.hash_kv(request)).await?;
         let inactive = self.unreached_peers(url).await;
-        let unreached = list.members.iter().find(|it| inactive.contains(&it.id));
+        let unreached = list.members.iter().find(|member| inactive.contains(&member.id));
         Ok(Reported {
-            unreached: unreached.map(|it| format!("{} at {}", it.name, it.peer_urls.join(", "))),
+            unreached: unreached
+                .map(|member| format!("{} at {}", member.name, member.peer_urls.join(", "))),
             id: hash.header.as_ref().map_or(0, |header| header.member_id),
             digest: digest(&list.members),
             hash,

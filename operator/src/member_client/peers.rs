@@ -26,7 +26,7 @@ impl Members {
             }
         };
         let page = tokio::time::timeout(CALL, page).await.ok().flatten();
-        page.iter().flat_map(|it| it.lines()).filter_map(inactive_peer).collect()
+        page.iter().flat_map(|text| text.lines()).filter_map(inactive_peer).collect()
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn member_object(
     let volume = match (&objects.claims, objects.claim(&name)) {
         _ if storage.kind.is_ephemeral() => {
             let has_started = match member_list {
-                Some(list) => list.members.iter().any(|one| one.name == name),
+                Some(list) => list.members.iter().any(|member| member.name == name),
                 None => status.is_some_and(|status| status.member_id.is_some()),
             };
             let bytes = objects.pod(&name).and_then(|pod| volume_size::limit(pod));

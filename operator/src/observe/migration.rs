@@ -96,7 +96,9 @@ fn stateful_set(objects: &ClusterObjects, etcd: &[EtcdMember]) -> Option<Statefu
     let name = source.stateful_set_name.clone()?;
     let mut members = etcd.iter();
     let replicas = match objects.migration.stateful_set.clone()? {
-        _ if !members.all(|it| obstacles::is_pod(objects, &name, &it.name, &it.peer_url)) => {
+        _ if !members
+            .all(|member| obstacles::is_pod(objects, &name, &member.name, &member.peer_url)) =>
+        {
             Err(obstacles::other_stateful_set(&name))
         }
         found => found.map(|scale| scale.map_or(0, |scale| scale.replicas)),
@@ -151,7 +153,8 @@ fn services(objects: &ClusterObjects) -> Vec<Service> {
 
 fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
     let Some(pod) = objects.current_check_pod() else {
-        let is_rolled_back = objects.cluster.spec.migration.iter().any(|it| it.rollback);
+        let is_rolled_back =
+            objects.cluster.spec.migration.iter().any(|migration| migration.rollback);
         return match (&objects.pods, objects.check_pod()) {
             (None, _) => Check::Running("its Pod could not be read".to_owned()),
             (_, None) => Check::Absent,
@@ -189,7 +192,7 @@ fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
             first.unwrap_or(report.verdict)
         ));
     }
-    let was_checked = |id| report.member_ids.iter().any(|it| it.number() == Ok(id));
+    let was_checked = |id| report.member_ids.iter().any(|checked| checked.number() == Ok(id));
     let mut listed = responses.member_list.iter().flat_map(|list| &list.members);
     if objects.awaits_source() && !listed.all(|member| was_checked(member.id)) {
         Check::Outdated
@@ -199,7 +202,8 @@ fn check(objects: &ClusterObjects, responses: &MemberResponses) -> Check {
 }
 
 fn backup(objects: &ClusterObjects) -> Backup {
-    let has_store = objects.cluster.spec.migration.iter().any(|it| it.backup.is_some());
+    let has_store =
+        objects.cluster.spec.migration.iter().any(|migration| migration.backup.is_some());
     let backup = match &objects.migration.backup {
         _ if !has_store => return Backup::Done,
         None | Some(Ok(None)) => return Backup::Absent,

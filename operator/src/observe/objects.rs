@@ -210,7 +210,7 @@ fn has_data_of(
 ) -> bool {
     let known = member.status.as_ref().and_then(|status| status.volume_uid.as_ref());
     let made_for = claim.annotations().get(manifests::CLUSTER_UID_ANNOTATION);
-    let is = |one: Option<&String>, other: Option<&String>| one.is_some() && one == other;
+    let is = |left: Option<&String>, other: Option<&String>| left.is_some() && left == other;
     is(known, claim.metadata.uid.as_ref()) || is(made_for, cluster.metadata.uid.as_ref())
 }
 

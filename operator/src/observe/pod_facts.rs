@@ -57,7 +57,7 @@ pub(crate) fn pod_facts(pod: &Pod, warning: Option<&String>, now_ms: u64) -> Pod
 fn is_starting(pod: &Pod, now_ms: u64) -> bool {
     let mut own = statuses(pod).filter(|status| status.name == manifests::CONTAINER);
     own.any(|status| {
-        let running = status.state.as_ref().and_then(|one| one.running.as_ref());
+        let running = status.state.as_ref().and_then(|state| state.running.as_ref());
         let started = running.and_then(|running| running.started_at.as_ref());
         let has_exited = status.state.iter().any(|state| state.terminated.is_some());
         // If it exits repeatedly, the Pod's phase shows that.
@@ -73,7 +73,7 @@ fn is_starting(pod: &Pod, now_ms: u64) -> bool {
 fn unready_sidecar(pod: &Pod, now_ms: u64) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     let is_ready = |status: &ContainerStatus| {
-        let running = status.state.as_ref().and_then(|one| one.running.as_ref());
+        let running = status.state.as_ref().and_then(|state| state.running.as_ref());
         let started = running.and_then(|running| running.started_at.as_ref());
         let is_stable = started.is_some_and(|at| ms(at) + STABLE_AFTER_MS <= now_ms);
         status.ready && (status.restart_count == 0 || is_stable)
@@ -101,7 +101,8 @@ fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 /// reported for its grace period.
 pub(crate) fn is_given_up_by_its_node(pod: &Pod) -> bool {
     let condition = |kind: &str| {
-        let mut conditions = pod.status.iter().flat_map(|one| one.conditions.iter().flatten());
+        let mut conditions =
+            pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.find(|condition| condition.type_ == kind)
     };
     let gated = |ready: &PodCondition| ready.reason.as_deref() == Some("ReadinessGatesNotReady");
@@ -120,8 +121,9 @@ pub(crate) fn pod_phase(pod: &Pod, now_ms: u64) -> PodPhase {
         return PodPhase::Ended;
     }
     // The failure of a sidecar is no evidence against a member that runs, or against its data.
-    let runs = statuses(pod).any(|one| {
-        one.name == manifests::CONTAINER && one.state.iter().any(|state| state.running.is_some())
+    let runs = statuses(pod).any(|container| {
+        container.name == manifests::CONTAINER
+            && container.state.iter().any(|state| state.running.is_some())
     });
     for container in statuses(pod).filter(|_| !runs) {
         let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());

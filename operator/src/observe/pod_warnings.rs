@@ -53,7 +53,7 @@ pub(crate) async fn read_pod_warnings(scope: &Scope<'_>, objects: &mut ClusterOb
             }
             _ if is_starting(pod) => {
                 let progress = backup_pods::progress(pod).await;
-                (progress.map(|it| in_short(&it.message)), Instant::now())
+                (progress.map(|event| in_short(&event.message)), Instant::now())
             }
             _ => (warning(&scope.context.client, pod).await, Instant::now()),
         };
@@ -81,10 +81,11 @@ fn in_question(objects: &ClusterObjects, now_ms: u64) -> impl Iterator<Item = &P
 
 /// Whether the member has run for a while, and has not passed its startup probe.
 fn is_starting(pod: &Pod) -> bool {
-    let statuses = pod.status.iter().flat_map(|it| &it.container_statuses).flatten();
-    let mut statuses =
-        statuses.filter(|it| it.name == manifests::CONTAINER && it.started == Some(false));
-    let since = statuses.find_map(|it| it.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    let statuses = pod.status.iter().flat_map(|status| &status.container_statuses).flatten();
+    let mut statuses = statuses
+        .filter(|status| status.name == manifests::CONTAINER && status.started == Some(false));
+    let since =
+        statuses.find_map(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref());
     since.is_some_and(|since| {
         u128::from(now_ms().saturating_sub(ms(since))) > CREATED_WITHIN.as_millis()
     })
@@ -149,7 +150,7 @@ pub(crate) fn awaits_restart(pod: &Pod, container: &ContainerStatus) -> bool {
         let reason = waiting(container).and_then(|waiting| waiting.reason.as_deref());
         return reason == Some("CrashLoopBackOff");
     };
-    if init_statuses(pod).iter().any(|one| one.name == container.name) {
+    if init_statuses(pod).iter().any(|status| status.name == container.name) {
         return ended.exit_code != 0;
     }
     let [started, finished] =
@@ -189,7 +190,8 @@ fn status_message(pod: &Pod) -> Option<String> {
     };
     let unplaced = || {
         let mut conditions = status.conditions.iter().flatten();
-        let unplaced = conditions.find(|one| one.type_ == "PodScheduled" && one.status == "False");
+        let unplaced = conditions
+            .find(|condition| condition.type_ == "PodScheduled" && condition.status == "False");
         unplaced?.message.as_deref().map(in_short)
     };
     let text = containers.find_map(of_container).or_else(unplaced);

@@ -107,8 +107,8 @@ async fn look(client: &Client, claim: &PersistentVolumeClaim) -> Result<Nodes, k
         let Some((labels, fields)) = selectors(term) else {
             continue;
         };
-        let one = ListParams::default().labels(&labels).fields(&fields).limit(1);
-        if !nodes.list_metadata(&one).await?.items.is_empty() {
+        let first_match = ListParams::default().labels(&labels).fields(&fields).limit(1);
+        if !nodes.list_metadata(&first_match).await?.items.is_empty() {
             return Ok(Nodes::Some);
         }
     }

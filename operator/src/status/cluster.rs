@@ -78,9 +78,9 @@ pub(crate) fn cluster_status(
     new.migration = migration_status(current, refused);
     let failing = |member: &str| failing_since(observed, member);
     new.waiting = waiting(Some((plan, observed)), refused, &old, failing, observed.now_ms);
-    let blocked = refused.map(|one| (REFUSED, one.message.clone())).or_else(|| {
-        let one = plan.waiting.iter().find(|one| one.is_blocked())?;
-        Some((one.reason(), one.message(observed)))
+    let blocked = refused.map(|refusal| (REFUSED, refusal.message.clone())).or_else(|| {
+        let wait = plan.waiting.iter().find(|wait| wait.is_blocked())?;
+        Some((wait.reason(), wait.message(observed)))
     });
     new.blocked = blocked.map(|(reason, message)| {
         let old = old.blocked.as_ref().filter(|old| old.reason == reason);
@@ -99,7 +99,7 @@ pub(crate) fn cluster_status(
     }
     for mut condition in conditions(current, refused) {
         if condition.type_ == planner::ConditionKind::Ready.name() && waits_only_for_auth(current) {
-            let message = refused.map_or("spec.auth is being applied", |one| &one.message);
+            let message = refused.map_or("spec.auth is being applied", |refusal| &refusal.message);
             condition = crd::condition(
                 ConditionType::Ready,
                 ConditionStatus::False,
@@ -130,10 +130,10 @@ pub(crate) fn stopped(
     let generation = cluster.metadata.generation;
     new.observed_generation = generation;
     new.waiting = waiting(None, Some(refused), &old, |_| None, now_ms);
-    new.blocked = new.waiting.first().map(|one| Blocked {
-        reason: one.reason.clone(),
-        message: one.message.clone(),
-        since: one.since.clone(),
+    new.blocked = new.waiting.first().map(|wait| Blocked {
+        reason: wait.reason.clone(),
+        message: wait.message.clone(),
+        since: wait.since.clone(),
     });
     let now = time(now_ms);
     for (kind, holds) in [
@@ -189,7 +189,7 @@ fn endpoints(
         .members
         .iter()
         .filter(|member| member.role == Some(planner::Role::Voter))
-        .filter(|member| observed.members.iter().any(|one| one.name == member.name))
+        .filter(|member| observed.members.iter().any(|object| object.name == member.name))
         .map(|member| client_url(template, objects, &member.name));
     std::iter::once(first).chain(voters).collect()
 }
@@ -200,34 +200,36 @@ fn conditions(current: &Reconciliation, refused: Option<&Refused>) -> Vec<Condit
     use planner::ConditionKind as Kind;
     let summary = &current.plan.summary;
     let mut planned = summary.conditions.iter();
-    let is_ready = planned.any(|one| one.kind == Kind::Ready && one.status == Truth::True);
+    let is_ready =
+        planned.any(|condition| condition.kind == Kind::Ready && condition.status == Truth::True);
     let refused = refused.filter(|refused| refused.stalls || !is_ready);
-    let convert = |one: &planner::Condition| {
-        let refused = refused.filter(|refused| match one.kind {
+    let convert = |condition: &planner::Condition| {
+        let refused = refused.filter(|refused| match condition.kind {
             Kind::Ready | Kind::Progressing | Kind::Reconciling => true,
-            Kind::Stalled => refused.stalls && one.status != Truth::True,
+            Kind::Stalled => refused.stalls && condition.status != Truth::True,
             _ => false,
         });
-        let message = refused.map_or(&one.message, |refused| &refused.message);
-        let message = match (one.kind, one.reason, &current.responses.largest_prefixes) {
+        let message = refused.map_or(&condition.message, |refused| &refused.message);
+        let message = match (condition.kind, condition.reason, &current.responses.largest_prefixes)
+        {
             (Kind::AlarmRaised, "NoSpace", Some(largest)) => format!("{message}; {largest}"),
             _ => message.clone(),
         };
         let status = match refused {
             Some(refused) if refused.needs_user || refused.stalls => {
-                Truth::from(one.kind == Kind::Stalled)
+                Truth::from(condition.kind == Kind::Stalled)
             }
-            _ => one.status,
+            _ => condition.status,
         };
         Condition {
-            type_: one.kind.name().to_owned(),
+            type_: condition.kind.name().to_owned(),
             status: match status {
                 Truth::True => "True",
                 Truth::False => "False",
                 Truth::Unknown => "Unknown",
             }
             .to_owned(),
-            reason: refused.map_or(one.reason, |_| REFUSED).to_owned(),
+            reason: refused.map_or(condition.reason, |_| REFUSED).to_owned(),
             message: bounded(message),
             observed_generation: current.objects.cluster.metadata.generation,
             last_transition_time: time(current.observed.now_ms),
@@ -317,7 +319,7 @@ mod tests {
             fixture.pod_is(pod);
             let (status, _) = fixture.reconcile(answers, second * 1000);
             let mut waiting = status.waiting.iter();
-            let about = waiting.find(|one| one.member.as_deref() == Some("a-0"));
+            let about = waiting.find(|wait| wait.member.as_deref() == Some("a-0"));
             if let Some(about) = about {
                 assert_eq!(about.since, Some(time(10_000)), "{about:?} after {second}s");
                 reasons.insert(about.reason.clone());

@@ -34,26 +34,26 @@ pub(crate) fn new_events(
     plan: Option<&Plan>,
 ) -> Vec<ClusterEvent> {
     let known: BTreeSet<(&str, Option<&str>)> =
-        old.waiting.iter().map(|one| (one.reason.as_str(), one.member.as_deref())).collect();
+        old.waiting.iter().map(|wait| (wait.reason.as_str(), wait.member.as_deref())).collect();
     let serious: BTreeSet<&str> = plan
         .iter()
         .flat_map(|plan| &plan.waiting)
-        .filter(|one| one.warns())
+        .filter(|wait| wait.warns())
         .map(WaitingOn::reason)
         .chain([REFUSED])
         .collect();
     let mut events: Vec<ClusterEvent> = new
         .waiting
         .iter()
-        .filter(|one| !known.contains(&(one.reason.as_str(), one.member.as_deref())))
-        .map(|one| ClusterEvent {
-            kind: if serious.contains(one.reason.as_str()) {
+        .filter(|wait| !known.contains(&(wait.reason.as_str(), wait.member.as_deref())))
+        .map(|wait| ClusterEvent {
+            kind: if serious.contains(wait.reason.as_str()) {
                 EventType::Warning
             } else {
                 EventType::Normal
             },
-            reason: one.reason.clone(),
-            note: one.message.clone(),
+            reason: wait.reason.clone(),
+            note: wait.message.clone(),
             action: "Wait".to_owned(),
         })
         .collect();
@@ -98,8 +98,8 @@ pub(crate) fn new_events(
             note: new
                 .conditions
                 .iter()
-                .find(|one| one.type_ == ConditionType::Ready.as_str())
-                .map(|one| one.message.clone())
+                .find(|condition| condition.type_ == ConditionType::Ready.as_str())
+                .map(|condition| condition.message.clone())
                 .unwrap_or_default(),
             action: "Reconcile".to_owned(),
         });

@@ -195,7 +195,7 @@ fn held_members(
 ) -> Vec<std::sync::Arc<QuorateMember>> {
     let key = ObjectRef::new(cluster).within(namespace);
     let mut members = context.caches.members.of(&key);
-    members.retain(|member| member.finalizers().iter().any(|one| is_ours(one)));
+    members.retain(|member| member.finalizers().iter().any(|finalizer| is_ours(finalizer)));
     members
 }
 
@@ -205,7 +205,7 @@ fn is_ours(finalizer: &str) -> bool {
 
 /// Returns whether the object had one of the operator's finalizers.
 async fn remove_finalizers(context: &Context, object: &impl Kind) -> kube::Result<bool> {
-    let others = object.finalizers().iter().filter(|one| !is_ours(one));
+    let others = object.finalizers().iter().filter(|finalizer| !is_ours(finalizer));
     let others: Vec<&String> = others.collect();
     if others.len() == object.finalizers().len() {
         return Ok(false);
@@ -248,7 +248,7 @@ async fn write_conditions(
 /// The status with the conditions of a fault. The next successful reconcile replaces them.
 fn status_with(old: &Value, fault: &Fault, generation: Option<i64>) -> Value {
     let mut conditions = old["conditions"].as_array().cloned().unwrap_or_default();
-    conditions.retain(|one| one["type"] != ConditionType::Reconciling.as_str());
+    conditions.retain(|condition| condition["type"] != ConditionType::Reconciling.as_str());
     // `Ready` of a backup that has ended is the only record of its result.
     let has_ended = old["phase"] == "Completed" || old["phase"] == "Failed";
     let ready = (!has_ended).then_some((ConditionType::Ready, ConditionStatus::Unknown));
@@ -257,7 +257,7 @@ fn status_with(old: &Value, fault: &Fault, generation: Option<i64>) -> Value {
     let now = Time(Timestamp::now());
     for (kind, holds) in ready.into_iter().chain([stalled]) {
         let mut new = crd::condition(kind, holds, fault.reason(), &message, generation, &now);
-        match conditions.iter_mut().find(|one| one["type"] == new.type_) {
+        match conditions.iter_mut().find(|condition| condition["type"] == new.type_) {
             Some(old) => {
                 let since = serde_json::from_value(old["lastTransitionTime"].clone()).ok();
                 if let Some(since) = since.filter(|_| old["status"] == new.status) {

@@ -23,14 +23,14 @@ pub(crate) fn gauges(status: &QuorateClusterStatus) -> ClusterGauges {
     let number = |stored: i32| usize::try_from(stored).unwrap_or_default();
     // This condition is present only while it is true.
     let mut conditions = status.conditions.iter();
-    let stalled = conditions.find(|one| one.type_ == ConditionType::Stalled.as_str());
+    let stalled = conditions.find(|condition| condition.type_ == ConditionType::Stalled.as_str());
     ClusterGauges {
         voters: quorum.map_or(0, |quorum| number(quorum.voters)),
         healthy_voters: quorum.map_or(0, |quorum| number(quorum.healthy_voters)),
         ready: crd::is_true(&status.conditions, ConditionType::Ready),
         available: crd::is_true(&status.conditions, ConditionType::Available),
-        blocked: status.blocked.as_ref().map(|one| one.reason.clone()),
-        stalled: stalled.map(|one| one.reason.clone()),
+        blocked: status.blocked.as_ref().map(|blocked| blocked.reason.clone()),
+        stalled: stalled.map(|condition| condition.reason.clone()),
         certificates: Vec::new(),
     }
 }

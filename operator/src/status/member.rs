@@ -25,8 +25,8 @@ pub(crate) fn member_status(
     let old = member.status.clone().unwrap_or_default();
     let mut new = old.clone();
     let known = observed.membership.is_some();
-    let object = observed.members.iter().find(|one| one.name == name);
-    let summary = plan.summary.members.iter().find(|one| one.name == name);
+    let object = observed.members.iter().find(|object| object.name == name);
+    let summary = plan.summary.members.iter().find(|member| member.name == name);
     let joined = summary.and_then(|summary| summary.id);
     let times = memory.times.get(&name).copied().unwrap_or_default();
     new.observed_generation = member.metadata.generation;
@@ -40,14 +40,14 @@ pub(crate) fn member_status(
         new.revision.clone_from(&summary.revision);
         new.lag = summary.lag.map(coarse);
         new.data_intact = summary.data_intact;
-        new.waiting = summary.waiting.first().map(|one| {
-            let same = old.waiting.as_ref().filter(|old| old.reason == one.reason());
-            let message = bounded(one.message(observed));
+        new.waiting = summary.waiting.first().map(|wait| {
+            let same = old.waiting.as_ref().filter(|old| old.reason == wait.reason());
+            let message = bounded(wait.message(observed));
             // The cluster's status has the newer number.
             let known =
                 same.filter(|old| without_numbers(&old.message) == without_numbers(&message));
             Waiting {
-                reason: one.reason().to_owned(),
+                reason: wait.reason().to_owned(),
                 member: None,
                 message: known.map_or(message, |old| old.message.clone()),
                 since: same
@@ -109,7 +109,7 @@ pub(super) fn member_summary(
     observed: &Observed,
     old: Option<&MemberSummary>,
 ) -> MemberSummary {
-    let object = observed.members.iter().find(|one| one.name == member.name);
+    let object = observed.members.iter().find(|object| object.name == member.name);
     let known = observed.membership.is_some();
     let mut new = MemberSummary {
         name: member.name.clone(),

@@ -31,10 +31,10 @@ pub(crate) fn same_but_durations(old: &QuorateClusterStatus, new: &QuorateCluste
 
 fn with_messages(status: &QuorateClusterStatus, edit: fn(&str) -> String) -> QuorateClusterStatus {
     let mut status = status.clone();
-    let waiting = status.waiting.iter_mut().map(|one| &mut one.message);
-    let blocked = status.blocked.iter_mut().map(|one| &mut one.message);
-    let conditions = status.conditions.iter_mut().map(|one| &mut one.message);
-    let migration = status.migration.iter_mut().flat_map(|one| &mut one.waiting_for);
+    let waiting = status.waiting.iter_mut().map(|wait| &mut wait.message);
+    let blocked = status.blocked.iter_mut().map(|blocked| &mut blocked.message);
+    let conditions = status.conditions.iter_mut().map(|condition| &mut condition.message);
+    let migration = status.migration.iter_mut().flat_map(|migration| &mut migration.waiting_for);
     for message in waiting.chain(blocked).chain(conditions).chain(migration) {
         *message = edit(message);
     }

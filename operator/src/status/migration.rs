@@ -30,7 +30,7 @@ pub(super) fn migration_status(
     // The members show the hold if the status was lost.
     let mut templates = objects.members.iter().map(|member| &member.spec.template);
     new.held_version =
-        new.held_version.or_else(|| templates.find_map(|it| it.held_version.clone()));
+        new.held_version.or_else(|| templates.find_map(|template| template.held_version.clone()));
     let Some(progress) = &plan.summary.migration else {
         return Some(new);
     };
@@ -39,7 +39,7 @@ pub(super) fn migration_status(
     new.lag = progress.lag.map(|lag| if lag < LAG_MIN { 0 } else { stored(lag) });
     new.steps = progress.steps.iter().cloned().map(bounded).collect();
     new.backup_name = backup_name(&objects.cluster);
-    let obstacles = current.observed.migration.iter().flat_map(|it| &it.obstacles);
+    let obstacles = current.observed.migration.iter().flat_map(|migration| &migration.obstacles);
     let obstacles = obstacles.map(|obstacle| format!("blocker: {obstacle}"));
     let findings = objects.check_report().map(|report| report.findings);
     if objects.awaits_source() || objects.cluster.migration_source().is_none() {
@@ -103,7 +103,7 @@ pub(crate) fn record(
         return false;
     };
     let to_etcd = cluster.migration_source().is_none();
-    let etcd = list.members.iter().filter(|it| current.responses.etcd_ids.contains(&it.id));
+    let etcd = list.members.iter().filter(|member| current.responses.etcd_ids.contains(&member.id));
     let some = |urls: &[String]| urls.iter().take(URLS_MAX).cloned().map(bounded).collect();
     let etcd = etcd.map(|member| RecordedEtcdMember {
         name: bounded(member.name.clone()),

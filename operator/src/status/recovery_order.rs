@@ -80,7 +80,7 @@ fn corrected_order(
     let order = order_of(objects)?;
     let refused = |wanted: fn(&RecoveryRefused) -> bool| {
         let mut waiting = plan.waiting.iter();
-        waiting.any(|one| matches!(one, WaitingOn::RecoveryRefused(why) if wanted(why)))
+        waiting.any(|wait| matches!(wait, WaitingOn::RecoveryRefused(why) if wanted(why)))
     };
     if refused(|why| matches!(why, RecoveryRefused::UnderWay { .. })) {
         let operation = status.operation.as_ref()?;
@@ -124,10 +124,10 @@ mod tests {
         done.expect("no error");
         let written = requests.take();
         fixture.store(&written);
-        let annotations = written.iter().filter_map(|one| {
-            let metadata = &one.body["metadata"];
+        let annotations = written.iter().filter_map(|request| {
+            let metadata = &request.body["metadata"];
             let annotation = metadata["annotations"].get(RECOVER_FROM_ANNOTATION)?;
-            if one.line() != "PATCH quorateclusters/a" {
+            if request.line() != "PATCH quorateclusters/a" {
                 return None;
             }
             // A request that was made in the meantime stays.

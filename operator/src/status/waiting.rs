@@ -57,13 +57,13 @@ pub(super) fn waiting(
 ) -> Vec<Waiting> {
     let planned = plan.iter().flat_map(|(plan, observed)| {
         let reasons = plan.waiting.iter();
-        reasons.map(|one| (one.reason(), one.about(), one.message(observed)))
+        reasons.map(|wait| (wait.reason(), wait.about(), wait.message(observed)))
     });
-    let all = planned.chain(refused.map(|one| (REFUSED, None, one.message.clone())));
+    let all = planned.chain(refused.map(|refusal| (REFUSED, None, refusal.message.clone())));
     let mut waiting: Vec<Waiting> = Vec::new();
     for (reason, member, message) in all {
-        let is_it = |one: &&Waiting| one.reason == reason && one.member == member;
-        if waiting.len() == WAITING_MAX || waiting.iter().any(|one| is_it(&one)) {
+        let is_it = |wait: &&Waiting| wait.reason == reason && wait.member == member;
+        if waiting.len() == WAITING_MAX || waiting.iter().any(|wait| is_it(&wait)) {
             continue;
         }
         let same = || old.waiting.iter().find(is_it)?.since.clone();
@@ -81,7 +81,7 @@ pub(super) fn waiting(
 /// The time since when a member has not been healthy, in whole seconds, as the API server stores
 /// times.
 pub(super) fn failing_since(observed: &Observed, member: &str) -> Option<u64> {
-    let object = observed.members.iter().find(|one| one.name == member)?;
+    let object = observed.members.iter().find(|object| object.name == member)?;
     let since = match &object.probe {
         planner::Probe::Silent { failed_since_ms, .. } => Some(*failed_since_ms),
         planner::Probe::Answered(answer) => answer.bad_since_ms,
@@ -129,7 +129,7 @@ mod tests {
         };
         let events: Vec<_> = new_events(&old, &new, Some(&plan))
             .into_iter()
-            .map(|one| (one.reason, one.kind))
+            .map(|event| (event.reason, event.kind))
             .collect();
         let warning = |reason: &str| (reason.to_owned(), EventType::Warning);
         assert_eq!(

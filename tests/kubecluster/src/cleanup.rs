@@ -43,7 +43,7 @@ pub(crate) fn command(words: &[&str]) -> Result<()> {
     // First prove that the search finds the resources of a running cluster.
     for kind in ["directory", "process", "mount", "control group"] {
         ensure!(
-            running.iter().any(|one| one.starts_with(kind)),
+            running.iter().any(|container| container.starts_with(kind)),
             "found no {kind} of the running cluster"
         );
     }

@@ -68,7 +68,7 @@ fn running_cluster() -> Result<PathBuf> {
         }
     }
     match found.as_slice() {
-        [one] => Ok(one.clone()),
+        [only] => Ok(only.clone()),
         [] => bail!("no cluster runs; `kube-cluster up` starts one"),
         several => bail!("several clusters run; set QUORATE_KUBE_DIR to one of {several:?}"),
     }

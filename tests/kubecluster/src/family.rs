@@ -68,6 +68,6 @@ impl Family {
 
 /// One value for each family, separated by commas, as the flags of Kubernetes take them.
 pub(crate) fn each<T: ToString>(families: &[Family], value: impl Fn(Family) -> T) -> String {
-    let values: Vec<String> = families.iter().map(|one| value(*one).to_string()).collect();
+    let values: Vec<String> = families.iter().map(|family| value(*family).to_string()).collect();
     values.join(",")
 }

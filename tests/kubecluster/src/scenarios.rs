@@ -139,8 +139,10 @@ pub(crate) const ALL: &[Scenario] = &[
 
 /// Runs the chosen scenarios, or all if none is chosen. Stops at the first failure.
 pub(crate) fn run(kube: Kube, secure: bool, chosen: &[String]) -> Result<()> {
-    if let Some(unknown) = chosen.iter().find(|name| ALL.iter().all(|one| one.name != **name)) {
-        let names: Vec<&str> = ALL.iter().map(|one| one.name).collect();
+    if let Some(unknown) =
+        chosen.iter().find(|name| ALL.iter().all(|scenario| scenario.name != **name))
+    {
+        let names: Vec<&str> = ALL.iter().map(|scenario| scenario.name).collect();
         bail!("unknown scenario {unknown:?}, expected {}", names.join(", "));
     }
     let test = TestCluster { kube, secure };

@@ -117,7 +117,9 @@ impl<'a> Page<'a> {
             let default = match field.get("default") {
                 // The fields of an object have their own defaults.
                 Some(value) if !field["properties"].is_mapping() => code(&flow(value)),
-                None if items(&object["required"]).any(|one| one == name) => "required".to_owned(),
+                None if items(&object["required"]).any(|field| field == name) => {
+                    "required".to_owned()
+                }
                 _ => String::new(),
             };
             let field_type = self.field_type(kind, &path, field)?;

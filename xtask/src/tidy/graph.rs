@@ -100,6 +100,6 @@ mod tests {
         });
         let graph = Graph::from_json(&root);
         assert_eq!(graph.edges["wal"], BTreeSet::from(["platform".to_owned()]));
-        assert!(graph.packages.iter().all(|one| !one.may_be_published));
+        assert!(graph.packages.iter().all(|package| !package.may_be_published));
     }
 }

@@ -373,7 +373,7 @@ impl Copy {
     fn evict(&mut self) {
         let pages = &self.tree.pages;
         let end = self.kept().start;
-        if let Some(evicted) = self.evicted_bytes.as_mut().filter(|it| **it < end) {
+        if let Some(evicted) = self.evicted_bytes.as_mut().filter(|evicted| **evicted < end) {
             pages.mapping.evict(*evicted..*evicted + EVICT_BYTES);
             *evicted += EVICT_BYTES;
         }

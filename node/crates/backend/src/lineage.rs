@@ -91,7 +91,7 @@ impl Backend {
     pub fn lineage_in(&self, file: Arc<dyn DiskFile>) -> Option<Lineage> {
         let [id, free_pages, fingerprints @ ..] = read_words(file.as_ref())?;
         let own = fingerprint(&self.shared.layers().tree);
-        let belongs = fingerprints.chunks(own.len()).any(|one| one == own);
+        let belongs = fingerprints.chunks(own.len()).any(|fingerprint| fingerprint == own);
         belongs.then_some(Lineage { id, file, free_pages })
     }
 }

@@ -60,7 +60,7 @@ impl Page {
             head,
             body: String::new(),
         };
-        let length = page.header("Content-Length").and_then(|it| it.parse().ok());
+        let length = page.header("Content-Length").and_then(|text| text.parse().ok());
         let mut rest = response.take(length.unwrap_or(u64::MAX).min(body_bytes_max));
         let mut body = Vec::new();
         rest.read_to_end(&mut body).await?;

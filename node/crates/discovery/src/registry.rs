@@ -147,13 +147,14 @@ impl Registry {
 
     /// The registered value of a member's key.
     pub(crate) fn value(&self, key: &str) -> Option<&str> {
-        let registration = self.registrations.iter().find(|one| one.key == key)?;
+        let registration =
+            self.registrations.iter().find(|registration| registration.key == key)?;
         Some(&registration.value)
     }
 
     /// Checks that the member with this key belongs to the cluster, or can still register.
     pub(crate) fn check_place(&self, key: &str) -> Result<(), Error> {
-        if !self.is_complete() || self.chosen().any(|one| one.key == key) {
+        if !self.is_complete() || self.chosen().any(|registration| registration.key == key) {
             return Ok(());
         }
         Err(Error::service(
@@ -218,7 +219,8 @@ impl Registry {
 
     /// The registered members in the form of `--initial-cluster`.
     pub(crate) fn list(&self) -> String {
-        let values: Vec<&str> = self.chosen().map(|one| one.value.as_str()).collect();
+        let values: Vec<&str> =
+            self.chosen().map(|registration| registration.value.as_str()).collect();
         values.join(",")
     }
 }

@@ -175,10 +175,10 @@ fn set_all(body: &str) -> Result<(), String> {
 /// Parses `NAME=TERMS;NAME=TERMS`.
 fn parse_list(text: &str) -> Result<Vec<(&str, &str)>, String> {
     text.split(';')
-        .filter(|one| !one.is_empty())
-        .map(|one| match one.split_once('=') {
+        .filter(|setting| !setting.is_empty())
+        .map(|setting| match setting.split_once('=') {
             Some((name, terms)) if !terms.contains('=') => Ok((name, terms)),
-            _ => Err(format!("bad failpoint {one:?}")),
+            _ => Err(format!("bad failpoint {setting:?}")),
         })
         .collect()
 }

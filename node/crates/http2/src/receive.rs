@@ -299,7 +299,8 @@ impl Reader {
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.partial.capacity() + self.continued.as_ref().map_or(0, |it| it.block.capacity())
+        self.partial.capacity()
+            + self.continued.as_ref().map_or(0, |headers| headers.block.capacity())
     }
 }
 

@@ -171,8 +171,8 @@ impl Streams {
     #[cfg(test)]
     pub(crate) fn memory_bytes(&self) -> usize {
         let queued: usize = self.slots.iter().map(|state| state.queue.capacity()).sum();
-        let lists =
-            [&self.ready, &self.drained].map(|it| 4 * it.order.capacity() + it.contains.capacity());
+        let lists = [&self.ready, &self.drained]
+            .map(|queue| 4 * queue.order.capacity() + queue.contains.capacity());
         self.slots.capacity() * size_of::<State>()
             + queued * size_of::<Queued>()
             + 4 * self.free.capacity()

@@ -47,12 +47,12 @@ impl Cluster {
         // Any other endpoint can be a load balancer, whose pages come from several members.
         let is_own = |url: &String| {
             let owners = list.members.iter();
-            owners.filter(|one| one.client_urls.contains(url)).count() == 1
+            owners.filter(|member| member.client_urls.contains(url)).count() == 1
         };
         let members = list.members.iter().map(|listed| {
             let answers = observed.endpoints.iter();
             let status = answers
-                .filter_map(|one| Some((&one.url, one.answer.as_ref().ok()?)))
+                .filter_map(|endpoint| Some((&endpoint.url, endpoint.answer.as_ref().ok()?)))
                 .filter(|(_, status)| (status.cluster, status.member) == (id, listed.id))
                 .min_by_key(|(url, _)| !is_own(url));
             let peers = observed.peers.iter();

@@ -192,8 +192,8 @@ impl Findings {
         }
         let message = message.into();
         let next_step = next_step.into();
-        let is_equal = |one: &&mut Finding| {
-            one.code == code && one.message == message && one.next_step == next_step
+        let is_equal = |finding: &&mut Finding| {
+            finding.code == code && finding.message == message && finding.next_step == next_step
         };
         match self.found.iter_mut().find(is_equal) {
             Some(equal) => {
@@ -210,11 +210,11 @@ impl Findings {
     }
 
     pub(crate) fn has(&self, code: Code) -> bool {
-        self.found.iter().any(|one| one.code == code)
+        self.found.iter().any(|finding| finding.code == code)
     }
 
     pub(crate) fn sorted(mut self) -> Vec<Finding> {
-        self.found.sort_by_key(|one| (one.code.severity(), one.code));
+        self.found.sort_by_key(|finding| (finding.code.severity(), finding.code));
         self.found
     }
 }

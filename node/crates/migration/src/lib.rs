@@ -98,7 +98,7 @@ pub fn assess(observed: &Observed, wanted: Option<Method>) -> Report {
     let methods = wanted.map_or(vec![Method::InPlace, Method::Join], |method| vec![method]);
     let methods: Vec<(Method, bool)> = methods
         .into_iter()
-        .map(|method| (method, !findings.iter().any(|one| one.blocks(method))))
+        .map(|method| (method, !findings.iter().any(|finding| finding.blocks(method))))
         .collect();
     let verdict = verdict(&cluster, &methods, &findings);
     let procedure = match verdict {
@@ -109,7 +109,7 @@ pub fn assess(observed: &Observed, wanted: Option<Method>) -> Report {
 }
 
 fn verdict(cluster: &Cluster, methods: &[(Method, bool)], findings: &[Finding]) -> Verdict {
-    if findings.iter().any(|one| one.code == Code::VersionTooOld) {
+    if findings.iter().any(|finding| finding.code == Code::VersionTooOld) {
         return Verdict::SnapshotOnly;
     }
     // An exchange needs no new machines, but it must not cost the quorum if a join is possible.

@@ -12,9 +12,9 @@ pub(crate) fn steps(method: Method, cluster: &Cluster) -> Vec<String> {
     old.retain(|member| !member.runs_quorate());
     // The leader is the last one, so that the leadership moves only once.
     old.sort_by_key(|member| Some(member.listed.id) == cluster.leader);
-    let names: Vec<String> = old.iter().map(|it| cluster.name(it.listed.id)).collect();
+    let names: Vec<String> = old.iter().map(|member| cluster.name(member.listed.id)).collect();
     let names = names.join(", then ");
-    let mut flags = cluster.old_statuses().filter_map(|it| it.flags.as_ref());
+    let mut flags = cluster.old_statuses().filter_map(|status| status.flags.as_ref());
     let settings = if flags.any(|flags| !flags.errors.is_empty()) {
         "settings (without the rejected flags)"
     } else {

@@ -19,9 +19,11 @@ pub(crate) fn identify(observed: &Observed, findings: &mut Findings) -> Option<C
         auth::credentials(&observed.access, findings);
         return None;
     }
-    let given = || observed.endpoints.iter().filter(|one| one.is_given);
+    let given = || observed.endpoints.iter().filter(|endpoint| endpoint.is_given);
     let ids: Vec<(&str, u64)> = given()
-        .filter_map(|one| Some((one.url.as_str(), one.answer.as_ref().ok()?.cluster)))
+        .filter_map(|endpoint| {
+            Some((endpoint.url.as_str(), endpoint.answer.as_ref().ok()?.cluster))
+        })
         .collect();
     if let Some((url, id)) = ids.first() {
         if let Some((other_url, other)) = ids.iter().find(|(_, other)| other != id) {

@@ -65,7 +65,8 @@ impl Listing {
         for revision in &self.records {
             let record = settled.get(Bucket::Key, &revision.to_bytes()).ok();
             let record = record.and_then(|record| record.or_else(|| pending.next()));
-            let Some(record) = record.filter(|it| field::encoded_len(KVS, it) <= left) else {
+            let Some(record) = record.filter(|record| field::encoded_len(KVS, record) <= left)
+            else {
                 break;
             };
             left -= field::encoded_len(KVS, &record);

@@ -168,7 +168,7 @@ impl DiskFile for RealFile {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.file.metadata().is_ok_and(|it| it.nlink() == 0)
+        self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
     }
 
     fn may_be_open_elsewhere(&self) -> bool {

@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn address_families_alternate() {
         let parse = |list: &[&str]| -> Vec<SocketAddr> {
-            let all = list.iter().map(|one| one.parse().expect("an address"));
+            let all = list.iter().map(|address| address.parse().expect("an address"));
             all.collect()
         };
         let given = parse(&["[::1]:1", "[::2]:1", "[::3]:1", "1.1.1.1:1", "2.2.2.2:1"]);

@@ -206,8 +206,8 @@ mod tests {
     fn a_restarted_member_is_not_suspicious() {
         // A start, a restart, a late request of the first process, and another restart.
         let dials = [(1, 0), (1, 0), (2, 900), (1, 1310), (2, 1400), (3, 2000), (2, 2020)];
-        for one in found(&dials) {
-            assert_eq!(one, Found::Single);
+        for outcome in found(&dials) {
+            assert_eq!(outcome, Found::Single);
         }
     }
 

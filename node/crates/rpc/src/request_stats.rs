@@ -115,7 +115,7 @@ fn count_of_range(mut response: &[u8]) -> i64 {
         && response.len() > HEAD_BYTES
     {
         // The other bytes of a varint have their top bit set, and its tag has not.
-        response = &response[before_last.iter().rposition(|it| *it < 0x80).unwrap_or(0)..];
+        response = &response[before_last.iter().rposition(|byte| *byte < 0x80).unwrap_or(0)..];
     }
     decode(response).map_or(0, |figures: RangeFigures| figures.count)
 }

@@ -213,7 +213,7 @@ async fn serve_http1(
         .title_case_headers(true)
         .serve_connection(socket, service)
         .with_upgrades();
-    match drive(connection, |it| it.graceful_shutdown(), open, stop, grace).await {
+    match drive(connection, |connection| connection.graceful_shutdown(), open, stop, grace).await {
         Some(Err(error)) => {
             tracing::debug!(%error, peer = %client.remote, "client connection ended")
         }

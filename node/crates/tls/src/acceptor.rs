@@ -106,7 +106,7 @@ impl Acceptor {
             certified_key(files)?;
         }
         let certificate = settings.certificate.iter();
-        let mut paths: Vec<_> = certificate.flat_map(|it| [&it.cert, &it.key]).collect();
+        let mut paths: Vec<_> = certificate.flat_map(|files| [&files.cert, &files.key]).collect();
         paths.extend(&settings.trusted_ca_file);
         paths.extend(&settings.crl_file);
         let paths = paths.into_iter().cloned().collect();

@@ -44,8 +44,9 @@ impl Identity {
     /// Parses the content of the two files.
     pub(crate) fn parse(cert: &[u8], key: &[u8]) -> Result<Identity, Error> {
         let cert = Pem::parse(cert);
-        let blocks = cert.blocks.iter().filter(|it| it.label == "CERTIFICATE");
-        let chain: Vec<CertificateDer<'static>> = blocks.map(|it| it.der.clone().into()).collect();
+        let blocks = cert.blocks.iter().filter(|block| block.label == "CERTIFICATE");
+        let chain: Vec<CertificateDer<'static>> =
+            blocks.map(|block| block.der.clone().into()).collect();
         let leaf = chain.first().ok_or_else(|| {
             let is_swapped = cert.blocks.iter().any(|block| block.is_private_key());
             not_found("certificate", &cert, is_swapped)

@@ -48,7 +48,8 @@ pub(crate) struct ClientVerifier {
 impl ClientVerifier {
     pub(crate) fn new(trusted: Trusted, allowed: AllowedNames, revoked: Option<Revoked>) -> Self {
         let certificates = trusted.certificates().iter();
-        let subjects = certificates.map(|it| DistinguishedName::from(it.subject().to_vec()));
+        let subjects =
+            certificates.map(|certificate| DistinguishedName::from(certificate.subject().to_vec()));
         ClientVerifier { subjects: subjects.collect(), trusted, allowed, revoked }
     }
 }

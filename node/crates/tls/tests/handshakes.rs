@@ -433,7 +433,8 @@ fn an_authority_with_the_same_name_or_without_the_right_to_sign_is_rejected() {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "root");
         let certificate = params.signed_by(&key, issuer).expect("a certificate");
-        let [cert, trusted_file] = ["forged.pem", "trusted.pem"].map(|it| all.dir.path().join(it));
+        let [cert, trusted_file] =
+            ["forged.pem", "trusted.pem"].map(|name| all.dir.path().join(name));
         let both =
             pem("CERTIFICATE", certificate.der()) + &pem("PRIVATE KEY", key.serialized_der());
         std::fs::write(&cert, both).expect("a file");
@@ -447,12 +448,12 @@ fn an_authority_with_the_same_name_or_without_the_right_to_sign_is_rejected() {
     assert!(is_accepted(&genuine, genuine.der()));
     assert!(!is_accepted(&authority(|_| {}), genuine.der()));
     let changes: [(&str, Change); 5] = [
-        ("CA:FALSE", |it| it.is_ca = IsCa::ExplicitNoCa),
-        ("no basic constraints", |it| it.is_ca = IsCa::NoCa),
-        ("expired", |it| it.not_after = rcgen::date_time_ymd(2020, 1, 1)),
-        ("no keyCertSign", |it| it.key_usages = vec![KeyUsagePurpose::CrlSign]),
-        ("only for servers", |it| {
-            it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        ("CA:FALSE", |params| params.is_ca = IsCa::ExplicitNoCa),
+        ("no basic constraints", |params| params.is_ca = IsCa::NoCa),
+        ("expired", |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1)),
+        ("no keyCertSign", |params| params.key_usages = vec![KeyUsagePurpose::CrlSign]),
+        ("only for servers", |params| {
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         }),
     ];
     for (name, change) in changes {
@@ -558,7 +559,7 @@ fn the_error_for_a_pem_file_names_the_cause() {
             assert!(!error.contains(secret), "{error}");
         }
     }
-    let [cert, key, ca] = [&all.server.cert, &all.server.key, &all.ca.cert].map(|it| read(it));
+    let [cert, key, ca] = [&all.server.cert, &all.server.key, &all.ca.cert].map(|path| read(path));
     let encrypted = |label: &str, headers: &str| {
         format!("-----BEGIN {label}-----\n{headers}AAAA\n-----END {label}-----\n")
     };

@@ -81,8 +81,8 @@ impl Scan {
         Space {
             revision,
             prefixes,
-            largest_keys: largest.rev().map(|(bytes, it)| key(it, *bytes)).collect(),
-            most_revisions: revised.map(|(it, sum)| key(it, sum.count)).collect(),
+            largest_keys: largest.rev().map(|(bytes, name)| key(name, *bytes)).collect(),
+            most_revisions: revised.map(|(name, sum)| key(name, sum.count)).collect(),
             has_history,
             age_seconds: 0,
         }

@@ -39,7 +39,8 @@ pub fn unescape(text: &str) -> Vec<u8> {
     let mut rest = text.as_bytes();
     while let Some(&first) = rest.first() {
         let digits = rest.strip_prefix(b"\\x").and_then(|rest| rest.get(..2));
-        let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        let byte =
+            digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok());
         bytes.push(byte.unwrap_or(first));
         rest = &rest[if byte.is_some() { 4 } else { 1 }..];
     }

@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(load.clients[0].name, OTHER);
         assert_eq!(load.flows[1].name, "10.0.255.7 Put /app/hot/");
         assert_eq!(rates(&load.clients[1]), (250.0, 2500.0));
-        let all: f64 = load.methods.iter().map(|it| it.requests_per_second).sum();
+        let all: f64 = load.methods.iter().map(|method| method.requests_per_second).sum();
         assert!((all - 1000.0).abs() < 0.001, "{all}");
         assert_eq!(load.keys[0].name, "/app/hot/k");
         assert!((225.0..275.0).contains(&load.keys[0].requests_per_second));

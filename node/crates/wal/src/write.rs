@@ -337,7 +337,7 @@ impl Wal {
     /// run or is running.
     pub fn should_preallocate(&self) -> bool {
         self.written >= self.segment_bytes / 2
-            && self.spare.try_lock().is_some_and(|it| it.is_missing())
+            && self.spare.try_lock().is_some_and(|spare| spare.is_missing())
     }
 
     /// Syncs and closes the log. Dropping it without this call loses records that were not synced.

@@ -192,7 +192,7 @@ impl<'a> Search<'a> {
             let Some(constraints) = &authority.extensions.constraints else {
                 continue;
             };
-            for names in chain[..position].iter().map(|it| &it.extensions.names) {
+            for names in chain[..position].iter().map(|certificate| &certificate.extensions.names) {
                 let comparisons = names.count().saturating_mul(constraints.count().max(1));
                 self.comparisons = self.comparisons.saturating_add(comparisons);
                 if self.comparisons > COMPARISONS_MAX {
@@ -215,7 +215,7 @@ impl<'a> Search<'a> {
 fn distinct(certificates: &[Certificate]) -> impl Iterator<Item = &Certificate> {
     let mut seen = BTreeSet::new();
     let certificates = certificates.iter();
-    certificates.filter(move |it| seen.insert(it.der.as_slice()))
+    certificates.filter(move |certificate| seen.insert(certificate.der.as_slice()))
 }
 
 /// The certificates with the name of the issuer. Key identifiers decide only their order.
@@ -290,7 +290,7 @@ fn check_purpose(chain: &[&Certificate], purpose: Purpose) -> Result<(), Rejecte
     for certificate in chain {
         let purposes = &certificate.extensions.purposes;
         let mut ids = purposes.iter().map(Vec::as_slice);
-        if !purposes.is_empty() && !ids.any(|one| one == id || one == ANY_PURPOSE) {
+        if !purposes.is_empty() && !ids.any(|purpose| purpose == id || purpose == ANY_PURPOSE) {
             return Err(Rejected::Other(format!(
                 "x509: certificate specifies an incompatible key usage: {:?} lacks the extended key usage {name}",
                 certificate.common_name

@@ -143,7 +143,8 @@ impl Subtrees {
     }
 
     fn has(&self, name: &Name, matches: fn(&str, &str) -> bool) -> bool {
-        let any = |domains: &[String], name: &str| domains.iter().any(|one| matches(name, one));
+        let any =
+            |domains: &[String], name: &str| domains.iter().any(|domain| matches(name, domain));
         match name {
             Name::Dns(name) => any(&self.dns, name),
             Name::Uri(host) => any(&self.uri_domains, host),
@@ -154,8 +155,9 @@ impl Subtrees {
                 // Go looks only at the nearest network. This matters if the address of a network has
                 // bits outside of its mask.
                 let networks = self.networks.iter();
-                let mut family = networks.filter(|it| it.address.is_ipv4() == address.is_ipv4());
-                let below = family.clone().rfind(|it| it.address <= *address);
+                let mut family =
+                    networks.filter(|network| network.address.is_ipv4() == address.is_ipv4());
+                let below = family.clone().rfind(|network| network.address <= *address);
                 let nearest = below.or_else(|| family.next());
                 nearest.is_some_and(|network| network.contains(*address))
             }

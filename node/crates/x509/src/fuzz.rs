@@ -121,7 +121,7 @@ fn a_changed_private_key_is_rejected_or_signs_for_its_public_key() {
         let Ok(key) = PrivateKey::parse(&changed(rng, der)) else {
             return false;
         };
-        for algorithm in ALGORITHMS.into_iter().filter(|it| key.supports(*it)) {
+        for algorithm in ALGORITHMS.into_iter().filter(|algorithm| key.supports(*algorithm)) {
             let signature = key.sign(algorithm, b"a").expect("a signature");
             assert!(key.public_key().verify(algorithm, b"a", &signature));
             assert!(!key.public_key().verify(algorithm, b"b", &signature));

@@ -55,7 +55,7 @@ impl Names {
 
     /// Whether one of the names is for this IP address or host name.
     pub(crate) fn include(&self, host: &str) -> bool {
-        let bracketed = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if let Ok(address) = bracketed.unwrap_or(host).parse::<IpAddr>() {
             let mut addresses = self.addresses.iter();
             return addresses.any(|own| own.to_canonical() == address.to_canonical());

@@ -89,7 +89,8 @@ impl Pem {
     /// Describes the file for an error: its problem, or the labels of its blocks.
     pub fn description(&self) -> String {
         self.problem.clone().unwrap_or_else(|| {
-            let mut labels: Vec<&str> = self.blocks.iter().map(|it| it.label.as_str()).collect();
+            let mut labels: Vec<&str> =
+                self.blocks.iter().map(|block| block.label.as_str()).collect();
             labels.dedup();
             format!("the file has only PEM blocks of the types {labels:?}")
         })

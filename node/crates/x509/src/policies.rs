@@ -33,7 +33,8 @@ pub(crate) fn are_valid(chain: &[&Certificate]) -> bool {
     for certificate in intermediates.iter().rev() {
         let policies = &certificate.extensions.policies;
         let is_self_issued = certificate.issuer == certificate.subject;
-        expected = expected.and_then(|it| valid(&it, policies, any > 0 || is_self_issued));
+        expected =
+            expected.and_then(|expected| valid(&expected, policies, any > 0 || is_self_issued));
         if let Some(valid) = &mut expected
             && !map(valid, policies, mapping > 0)
         {

@@ -101,7 +101,7 @@ impl Mailbox {
         if !is_quoted && local.split(|byte| *byte == b'.').any(<[u8]>::is_empty) {
             return None;
         }
-        let domain: String = bytes.map(|it| char::from(it.to_ascii_lowercase())).collect();
+        let domain: String = bytes.map(|byte| char::from(byte.to_ascii_lowercase())).collect();
         is_domain(&domain).then_some(Mailbox { local, domain })
     }
 }

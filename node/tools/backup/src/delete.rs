@@ -84,7 +84,8 @@ fn unneeded_revisions(
     let segments = directory.segments(store)?.into_iter();
     // A snapshot of an unknown revision may need all segments.
     let snapshots = directory.manifests(store)?.into_iter();
-    let oldest = snapshots.map(|one| one.map_or(0, |(manifest, _)| manifest.revision)).min();
+    let oldest =
+        snapshots.map(|snapshot| snapshot.map_or(0, |(manifest, _)| manifest.revision)).min();
     Ok(match oldest {
         Some(oldest) => segments
             .filter(|(revisions, _)| *revisions.end() <= oldest)

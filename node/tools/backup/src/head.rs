@@ -65,8 +65,9 @@ pub(crate) fn recover(store: &Store, directory: &Directory, empty: Head) -> Resu
 /// Without a usable segment the head stays. The archiver then writes these revisions again, and a
 /// restore that needs them fails.
 fn advance(store: &Store, head: &mut Head, key: &str, last: i64) {
-    let ends_there =
-        |segment: &Segment| segment.transactions.last().map(|one| one.revision) == Some(last);
+    let ends_there = |segment: &Segment| {
+        segment.transactions.last().map(|transaction| transaction.revision) == Some(last)
+    };
     match Segment::read(store, key) {
         Ok(segment) if segment.cluster_id == head.cluster_id && ends_there(&segment) => {
             head.end_with(&store.codec, &segment);

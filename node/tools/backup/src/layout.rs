@@ -324,7 +324,7 @@ impl Segment {
 
     /// Whether it has format 2.
     pub(crate) fn has_states(&self) -> bool {
-        self.transactions.first().is_some_and(|one| one.state.is_some())
+        self.transactions.first().is_some_and(|transaction| transaction.state.is_some())
     }
 
     /// The TTL of a lease, if the archiver could query it. Format 1 does not record that.

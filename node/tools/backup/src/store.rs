@@ -196,7 +196,7 @@ impl Store {
         let mut objects: Vec<ObjectMeta> =
             wait(objects.try_collect()).map_err(self.failed("list", directory))?;
         objects.sort_by_key(|object| std::cmp::Reverse(object.last_modified));
-        Ok(objects.into_iter().map(|one| one.location.into()).collect())
+        Ok(objects.into_iter().map(|object| object.location.into()).collect())
     }
 
     /// The names of the directories in a directory.

@@ -237,7 +237,7 @@ impl Settings {
     /// applies only after that.
     fn is_whole(&self) -> bool {
         let mut needed = ROWS.iter().filter(|row| row.mode == Mode::Plain);
-        !self.quick && needed.all(|row| self.rows.iter().any(|it| it.name == row.name))
+        !self.quick && needed.all(|row| self.rows.iter().any(|measured| measured.name == row.name))
     }
 
     fn program(&self, side: Side) -> &Path {
@@ -320,7 +320,8 @@ impl Run<'_> {
         }
         let endpoints = cluster.endpoints();
         let security = &setup.access.target.security;
-        let endpoints: Vec<String> = endpoints.iter().map(|it| security.endpoint(it)).collect();
+        let endpoints: Vec<String> =
+            endpoints.iter().map(|endpoint| security.endpoint(endpoint)).collect();
         lead_from_first(&endpoints, &setup.access, start)?;
         setup.enable_auth(&endpoints)?;
         for (index, row) in &rows {

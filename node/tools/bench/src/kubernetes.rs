@@ -201,7 +201,7 @@ impl Run {
             let objects = (0..about.objects(nodes)).map(|number| Object { resource, number });
             let mut revisions = Vec::new();
             for batch in objects.collect::<Vec<_>>().chunks(CREATE_BATCH) {
-                let puts = batch.iter().map(|it| requests::put(*it, !it.number));
+                let puts = batch.iter().map(|object| requests::put(*object, !object.number));
                 let request = TxnRequest { success: puts.collect(), ..Default::default() };
                 let call = self.call(batch[0], TXN, &request, 0);
                 let response: TxnResponse = in_time("the creation of the objects", call).await?;
@@ -249,9 +249,9 @@ impl Run {
         let mut complete = Vec::new();
         let mut in_flight = FuturesUnordered::new();
         let mut unsent = self.schedule.len();
-        let last = self.schedule.last().map_or(Duration::ZERO, |it| it.at);
+        let last = self.schedule.last().map_or(Duration::ZERO, |arrival| arrival.at);
         let mut deadline = std::pin::pin!(tokio::time::sleep(last + TIMEOUT));
-        let mut due = pace(self.schedule.iter().map(|it| it.at).collect())?;
+        let mut due = pace(self.schedule.iter().map(|arrival| arrival.at).collect())?;
         while unsent > 0 || !in_flight.is_empty() || !watchers.is_empty() {
             tokio::select! {
                 biased;
@@ -308,7 +308,7 @@ impl Run {
         let written = written.map_or(1, |revision| *revision);
         let request = requests::get(object);
         let response: RangeResponse = self.call(object, RANGE, &request, number).await?;
-        let read = response.kvs.first().map_or(0, |it| it.mod_revision);
+        let read = response.kvs.first().map_or(0, |pair| pair.mod_revision);
         ensure!(
             read >= written,
             "a linearizable read returned {:?} at revision {read}, expected at least {written}",
@@ -335,7 +335,7 @@ impl Run {
     async fn watch(&self, index: usize, mut stream: Exchange) -> Result<Exchange> {
         let resource = index / API_SERVERS;
         let prefix = RESOURCES[resource].prefix;
-        let is_write = |it: &&Arrival| matches!(it.action, Action::Update(object) if object.resource == resource);
+        let is_write = |arrival: &&Arrival| matches!(arrival.action, Action::Update(object) if object.resource == resource);
         let expected = self.schedule.iter().filter(is_write).count();
         let mut received = 0;
         while received < expected {
@@ -359,7 +359,8 @@ impl Run {
                     "the watcher of {prefix} received revision {} after {before}",
                     pair.mod_revision
                 );
-                let sent = requests::number_of(&pair.value).and_then(|it| self.sent.get(it)?.get());
+                let sent = requests::number_of(&pair.value)
+                    .and_then(|number| self.sent.get(number)?.get());
                 let sent = sent.with_context(|| {
                     format!("{:?} has a value that this command did not send; run only one load at a time", pair.key)
                 })?;

@@ -118,8 +118,8 @@ pub(crate) fn main(flags: &Flags) -> Result<()> {
     }
     writeln!(text, "\n{:48}{:>9}{:>9}{:>8}  goal", "", "quorate", "etcd", "ratio")?;
     for figure in &own {
-        let theirs = theirs.iter().find(|it| it.name == figure.name);
-        writeln!(text, "{}", figure.row(theirs.map(|it| it.value)).trim_end())?;
+        let theirs = theirs.iter().find(|other| other.name == figure.name);
+        writeln!(text, "{}", figure.row(theirs.map(|other| other.value)).trim_end())?;
     }
     Ok(io::stdout().write_all(text.as_bytes())?)
 }
@@ -154,7 +154,7 @@ impl Figure {
 
     fn row(&self, theirs: Option<f64>) -> String {
         let cell = |value: f64| if value.is_nan() { "failed".to_owned() } else { short(value) };
-        let ratio = theirs.map(|it| self.value / it).filter(|it| it.is_finite());
+        let ratio = theirs.map(|theirs| self.value / theirs).filter(|ratio| ratio.is_finite());
         let verdict = |is_met| if is_met { "met" } else { "MISSED" };
         let goal = match (self.goal, ratio) {
             (Goal::Ratio(goal), Some(ratio)) => format!("{goal}x, {}", verdict(ratio <= goal)),

@@ -120,7 +120,9 @@ async fn poll(session: Session, sampled: Arc<Mutex<Sampled>>) {
         let point = Point {
             unix_seconds: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64(),
             totals,
-            database_bytes: members.filter_map(|it| it["answer"]["database_bytes"].as_u64()).max(),
+            database_bytes: members
+                .filter_map(|member| member["answer"]["database_bytes"].as_u64())
+                .max(),
         };
         let mut sampled = sampled.lock();
         sampled.report = report;

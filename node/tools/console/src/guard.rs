@@ -18,7 +18,7 @@ pub(crate) fn new_token() -> String {
 /// Rejects a page that has pointed its own name at loopback, and a page of another origin. The port is
 /// not checked, since a tunnel changes it.
 pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), &'static str> {
-    let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
+    let host = headers.get(header::HOST).and_then(|value| value.to_str().ok());
     let host = host.unwrap_or_default();
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
     if !matches!(name, "127.0.0.1" | "localhost") {

@@ -131,7 +131,7 @@ pub(crate) async fn changes(session: &Session, prefix: &[u8], after: Option<i64>
             }))
         })
         .collect();
-    let revision = match changes.first().and_then(|it| it["revision"].as_i64()) {
+    let revision = match changes.first().and_then(|change| change["revision"].as_i64()) {
         Some(last) if response.fragment => last.max(now),
         last => last.unwrap_or(now),
     };

@@ -41,7 +41,9 @@ pub(crate) fn describe(pair: &KeyValue, reveal: bool) -> Value {
 fn kubernetes(value: &[u8], parsed: Option<&Value>) -> Value {
     let [kind, name, namespace] = match (value.strip_prefix(b"k8s\0"), parsed) {
         // `runtime.Unknown` has the type and the object, whose first field is its metadata.
-        (Some(unknown), _) => [&[1, 2][..], &[2, 1, 1], &[2, 1, 3]].map(|it| field(unknown, it)),
+        (Some(unknown), _) => {
+            [&[1, 2][..], &[2, 1, 1], &[2, 1, 3]].map(|bytes| field(unknown, bytes))
+        }
         (None, Some(object)) if object["apiVersion"].is_string() => {
             ["/kind", "/metadata/name", "/metadata/namespace"]
                 .map(|path| Some(object.pointer(path)?.as_str()?.as_bytes()))

@@ -19,7 +19,8 @@ pub(crate) fn with_links(report: &Report) -> Value {
     let mut value = of_report(report);
     for (at, cluster) in report.clusters.iter().enumerate() {
         for (index, member) in cluster.members.iter().enumerate() {
-            if let Some(peers) = member.answer.as_ref().and_then(|it| it.connected.as_ref()) {
+            if let Some(peers) = member.answer.as_ref().and_then(|answer| answer.connected.as_ref())
+            {
                 let linked = peers.iter().filter(|(_, is_up)| **is_up);
                 value["clusters"][at]["members"][index]["answer"]["connected"] =
                     linked.map(|(peer, _)| id(*peer)).collect();
@@ -43,8 +44,8 @@ fn of_report(report: &Report) -> Value {
     })
 }
 
-fn list<'a, T: 'a>(items: impl IntoIterator<Item = &'a T>, one: impl Fn(&T) -> Value) -> Value {
-    items.into_iter().map(one).collect()
+fn list<'a, T: 'a>(items: impl IntoIterator<Item = &'a T>, to_json: impl Fn(&T) -> Value) -> Value {
+    items.into_iter().map(to_json).collect()
 }
 
 fn id(id: u64) -> Value {

@@ -56,10 +56,10 @@ pub(crate) async fn all(
         .filter(|answer| !answer.members.is_empty())
         .map(|answer| answer.cluster)
         .collect();
-    for one in &mut polled {
-        if matches!(&one.answer, Ok(answer) if !listed.contains(&answer.cluster)) {
+    for endpoint in &mut polled {
+        if matches!(&endpoint.answer, Ok(answer) if !listed.contains(&answer.cluster)) {
             let text = "it is a learner or is still joining, and returns no member list; add the endpoint of a voter";
-            one.answer = Err(text.to_owned());
+            endpoint.answer = Err(text.to_owned());
         }
     }
     crate::storage::test_all(&mut polled, target).await;

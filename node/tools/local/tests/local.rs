@@ -51,7 +51,7 @@ impl Local {
     fn ports(&mut self) -> Vec<u16> {
         let endpoints = self.lines.next().unwrap().unwrap();
         let ports = endpoints.split(',');
-        ports.map(|one| one.strip_prefix("127.0.0.1:").unwrap().parse().unwrap()).collect()
+        ports.map(|address| address.strip_prefix("127.0.0.1:").unwrap().parse().unwrap()).collect()
     }
 
     /// Standard error so far.

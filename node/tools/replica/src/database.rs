@@ -53,7 +53,8 @@ impl Database {
             let free = check.run_after(&arrived.leaves, &read_bytes);
             committer.add_free(free.context(INVALID)?);
         }
-        let version = membership::store::schema_version(&backend.view())?.map(|it| it.to_string());
+        let version =
+            membership::store::schema_version(&backend.view())?.map(|version| version.to_string());
         membership::store::check_schema(&backend.view()).with_context(|| {
             let version = version.as_deref().unwrap_or_default();
             format!("the snapshot has the storage version {version}; use a version of Quorate that supports it")

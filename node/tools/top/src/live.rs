@@ -43,7 +43,7 @@ impl Drop for Screen {
 /// Whether the output is a terminal that this process may control. A background job would be stopped.
 pub(crate) fn has_terminal() -> bool {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields: Vec<_> = stat.rsplit(") ").take(1).flat_map(|it| it.split(' ')).collect();
+    let fields: Vec<_> = stat.rsplit(") ").take(1).flat_map(|rest| rest.split(' ')).collect();
     let own_group = fields.get(2);
     let foreground_group = fields.get(5);
     io::stdout().is_terminal() && own_group == foreground_group

@@ -102,7 +102,7 @@ async fn loads(session: &Session, window_seconds: u32) -> Result<Vec<(String, Lo
             "no answer {LATER_MAX:?} after another member's; `quorate explain` shows its state"
         ))
     };
-    let mut loads: Vec<_> = endpoints.into_iter().map(|it| (it, Err(late()))).collect();
+    let mut loads: Vec<_> = endpoints.into_iter().map(|endpoint| (endpoint, Err(late()))).collect();
     let mut deadline = None;
     while let Some(call) = match deadline {
         Some(deadline) => timeout_at(deadline, calls.next()).await.ok().flatten(),

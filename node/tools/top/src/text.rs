@@ -39,7 +39,7 @@ pub(crate) fn render(observed: &Observed, rows: usize, is_live: bool) -> String 
     }
     let watchers = report.watchers.iter().take(rows).map(|row| {
         let [all, lagging, behind] =
-            [row.watchers, row.lagging, row.revisions_behind].map(|it| it.to_string());
+            [row.watchers, row.lagging, row.revisions_behind].map(|count| count.to_string());
         [all, lagging, behind, row.client.clone()]
     });
     let head = ["WATCHERS", "LAGGING", "BEHIND", "CLIENT"];

@@ -62,7 +62,7 @@ pub fn new_authority(name: &str, period: Period) -> Result<KeyPair, Error> {
 /// The valid cross certificates of an authority, the newest first.
 pub(crate) fn cross_certificates(authority: &KeyPair, now_s: u64) -> Vec<Vec<u8>> {
     let all = certificates(&authority.certificate).unwrap_or_default();
-    let is_valid = |der: &Vec<u8>| Parsed::read(der).is_ok_and(|one| one.is_valid(now_s));
+    let is_valid = |der: &Vec<u8>| Parsed::read(der).is_ok_and(|parsed| parsed.is_valid(now_s));
     let valid = all.into_iter().skip(1).filter(is_valid);
     valid.take(CROSS_CERTIFICATES_MAX).collect()
 }

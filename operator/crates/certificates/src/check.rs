@@ -91,7 +91,7 @@ pub(crate) fn roots<'a>(
 ) -> Vec<Vec<u8>> {
     let parts = parse(chain);
     let may_be_root = |der: &&Vec<u8>| match Parsed::read(der) {
-        Ok(one) => one.is_valid(now_s) && parts.iter().any(|part| part.is_issued_by(&one)),
+        Ok(issuer) => issuer.is_valid(now_s) && parts.iter().any(|part| part.is_issued_by(&issuer)),
         Err(_) => true,
     };
     let candidates = authorities.into_iter().filter(may_be_root);
@@ -108,7 +108,7 @@ pub(crate) fn parse(text: &str) -> Vec<Parsed> {
 /// The authorities that a part of a chain names as its issuer.
 fn issuers(parts: &[Parsed], authorities: &str) -> Vec<Parsed> {
     let mut issuers = parse(authorities);
-    issuers.retain(|one| parts.iter().any(|part| part.is_issued_by(one)));
+    issuers.retain(|issuer| parts.iter().any(|part| part.is_issued_by(issuer)));
     issuers.truncate(ISSUERS_MAX);
     issuers
 }
@@ -119,9 +119,9 @@ fn out_of_date(chain: &str, authorities: &str, now_s: u64) -> Option<Error> {
     let issuers = issuers(&parts, authorities);
     let kinds = std::iter::once("certificate").chain(std::iter::repeat("intermediate certificate"));
     let all = parts.iter().zip(kinds);
-    let mut all = all.chain(issuers.iter().map(|one| (one, "authority")));
-    let (one, kind) = all.find(|(one, _)| !one.is_valid(now_s))?;
-    Some(one.invalid(kind))
+    let mut all = all.chain(issuers.iter().map(|issuer| (issuer, "authority")));
+    let (certificate, kind) = all.find(|(certificate, _)| !certificate.is_valid(now_s))?;
+    Some(certificate.invalid(kind))
 }
 
 #[cfg(test)]

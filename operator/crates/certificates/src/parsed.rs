@@ -18,7 +18,7 @@ const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.
 /// The certificates in a PEM text, in DER.
 pub(crate) fn certificates(text: &str) -> Result<Vec<Vec<u8>>, Error> {
     let parts = pem::parse_many(text).map_err(|error| Error::Malformed(error.to_string()))?;
-    let certificates = parts.into_iter().filter(|one| one.tag() == "CERTIFICATE");
+    let certificates = parts.into_iter().filter(|part| part.tag() == "CERTIFICATE");
     Ok(certificates.map(pem::Pem::into_contents).collect())
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn to_pem<'a>(certificates: impl IntoIterator<Item = &'a Vec<u8>>) ->
 /// The private key in a PEM text.
 pub(crate) fn key_der(text: &str) -> Result<Vec<u8>, Error> {
     let parts = pem::parse_many(text).map_err(|_| Error::NoKey)?;
-    let mut keys = parts.into_iter().filter(|one| one.tag().ends_with("PRIVATE KEY"));
+    let mut keys = parts.into_iter().filter(|part| part.tag().ends_with("PRIVATE KEY"));
     keys.next().map(pem::Pem::into_contents).ok_or(Error::NoKey)
 }
 
@@ -53,8 +53,8 @@ impl Parsed {
     pub(crate) fn common_name(&self) -> String {
         let names = self.0.tbs_certificate.subject.0.iter();
         let mut attributes = names.flat_map(|name| name.0.iter());
-        let name = attributes.find(|one| one.oid == COMMON_NAME);
-        let bytes = name.map(|one| one.value.value()).unwrap_or_default();
+        let name = attributes.find(|attribute| attribute.oid == COMMON_NAME);
+        let bytes = name.map(|attribute| attribute.value.value()).unwrap_or_default();
         String::from_utf8_lossy(bytes).into_owned()
     }
 
@@ -85,7 +85,7 @@ impl Parsed {
     /// Whether this authority may sign another one.
     pub(crate) fn permits_intermediates(&self) -> bool {
         let constraints = self.0.tbs_certificate.get::<BasicConstraints>();
-        matches!(constraints, Ok(Some((_, one))) if one.ca && one.path_len_constraint.is_none())
+        matches!(constraints, Ok(Some((_, basic))) if basic.ca && basic.path_len_constraint.is_none())
     }
 
     /// Whether two thirds of its lifetime are over.

@@ -154,15 +154,15 @@ pub fn next_content(
             let in_use = in_use.chain([next.pair.certificate.as_str()]);
             let in_use = in_use.filter(|chain| !leads_to(chain, &wanted_pem, now_s));
             let needed: Vec<_> = in_use.flat_map(|chain| roots(chain, &old, now_s)).collect();
-            if old.iter().any(|one| !needed.contains(one)) {
-                old.retain(|one| needed.contains(one));
+            if old.iter().any(|authority| !needed.contains(authority)) {
+                old.retain(|authority| needed.contains(authority));
                 next.authorities = to_pem(wanted.iter().chain(&old));
             }
         }
     }
 
     let former = former.iter();
-    let former = former.filter(|one| has_old_clients && !wanted.contains(one));
+    let former = former.filter(|authority| has_old_clients && !wanted.contains(authority));
     next.former_authorities = to_pem(&roots(&next.pair.certificate, former, now_s));
     let restart_by_s = kept_until_s.or_else(|| former_until_s(&next, now_s));
     let trusted_until_s = (!old.is_empty()).then(|| {
@@ -224,10 +224,10 @@ fn extend(
     let mut trusted = certificates(&content.authorities).unwrap_or_default();
     let is_damaged = check_authorities(&content.authorities).is_err();
     if is_damaged {
-        trusted.retain(|one| check_authorities(&to_pem([one])).is_ok());
+        trusted.retain(|authority| check_authorities(&to_pem([authority])).is_ok());
     }
-    let is_extended = wanted.iter().any(|one| !trusted.contains(one));
-    trusted.retain(|one| !wanted.contains(one));
+    let is_extended = wanted.iter().any(|authority| !trusted.contains(authority));
+    trusted.retain(|authority| !wanted.contains(authority));
     if is_extended || is_damaged {
         content.authorities = to_pem(wanted.iter().chain(&trusted));
     }
@@ -235,7 +235,8 @@ fn extend(
     if is_extended || content.extended_s > now_s + source.spread_s() {
         content.extended_s = now_s;
         let in_use = source.client_certificates.iter();
-        let in_use = in_use.flat_map(|chain| Parsed::first(chain).map(|one| one.until_s()));
+        let in_use =
+            in_use.flat_map(|chain| Parsed::first(chain).map(|certificate| certificate.until_s()));
         let issued_s = source.spread_until_s(content).saturating_add(source.lifetime_s);
         content.trusted_until_s = in_use.fold(issued_s.max(content.trusted_until_s), u64::max);
     }
@@ -255,14 +256,14 @@ fn former_until_s(content: &Content, now_s: u64) -> Option<u64> {
     let former = parse(&content.former_authorities);
     let until_s = former.iter().map(Parsed::until_s).min()?;
     let chain = parse(&content.pair.certificate);
-    let intermediates = chain.iter().skip(1).filter(|one| one.is_valid(now_s));
+    let intermediates = chain.iter().skip(1).filter(|certificate| certificate.is_valid(now_s));
     Some(intermediates.map(Parsed::until_s).fold(until_s, u64::min))
 }
 
 /// Each given certificate comes with its authority.
 fn distinct(mut authorities: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let mut seen = BTreeSet::new();
-    authorities.retain(|one| seen.insert(one.clone()));
+    authorities.retain(|authority| seen.insert(authority.clone()));
     authorities
 }
 

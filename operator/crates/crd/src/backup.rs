@@ -247,7 +247,7 @@ impl QuorateBackup {
     /// The condition `Ready`.
     pub fn ready(&self) -> Option<&Condition> {
         let mut conditions = self.status.iter().flat_map(|status| &status.conditions);
-        conditions.find(|one| one.type_ == crate::ConditionType::Ready.as_str())
+        conditions.find(|condition| condition.type_ == crate::ConditionType::Ready.as_str())
     }
 
     /// The progress, the result or the error.

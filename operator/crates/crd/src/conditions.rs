@@ -332,9 +332,9 @@ pub fn set_condition(conditions: &mut Vec<Condition>, mut new: Condition) -> boo
 
 /// Whether the condition of this type is present and true.
 pub fn is_true(conditions: &[Condition], kind: ConditionType) -> bool {
-    conditions
-        .iter()
-        .any(|one| one.type_ == kind.as_str() && one.status == ConditionStatus::True.as_str())
+    conditions.iter().any(|condition| {
+        condition.type_ == kind.as_str() && condition.status == ConditionStatus::True.as_str()
+    })
 }
 
 #[cfg(test)]
@@ -418,8 +418,8 @@ mod tests {
 
     #[test]
     fn names_are_valid_in_the_api() {
-        let types = ConditionType::ALL.iter().map(|one| one.as_str());
-        for word in types.chain(Reason::ALL.iter().map(|one| one.as_str())) {
+        let types = ConditionType::ALL.iter().map(|kind| kind.as_str());
+        for word in types.chain(Reason::ALL.iter().map(|reason| reason.as_str())) {
             assert!(word.len() <= 64 && word.starts_with(|c: char| c.is_ascii_uppercase()));
             assert!(word.bytes().all(|byte| byte.is_ascii_alphanumeric()), "{word}");
         }

@@ -204,8 +204,10 @@ mod tests {
     fn committed_definitions_match_the_types() {
         for folder_name in FOLDERS {
             let folder = workspace().join(folder_name);
-            let mut expected: Vec<(String, String)> =
-                definitions().iter().map(|one| (file_name(one), yaml(one))).collect();
+            let mut expected: Vec<(String, String)> = definitions()
+                .iter()
+                .map(|definition| (file_name(definition), yaml(definition)))
+                .collect();
             expected.sort();
             if std::env::var("QUORATE_BLESS").is_ok_and(|value| value == "1") {
                 fs::create_dir_all(&folder).expect("the workspace can be written");

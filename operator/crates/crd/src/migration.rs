@@ -270,7 +270,7 @@ impl QuorateCluster {
             return Vec::new();
         };
         let Some(to) = &migration.to else {
-            let members = self.migration_record().into_iter().flat_map(|it| &it.members);
+            let members = self.migration_record().into_iter().flat_map(|record| &record.members);
             let urls = members.flat_map(|member| &member.peer_urls);
             return urls.map(String::as_str).collect();
         };
@@ -283,7 +283,7 @@ impl QuorateCluster {
     /// no certificate of a user: without TLS, and until the users of a source were extended.
     pub fn root_login(&self) -> Option<(&str, &str)> {
         let auth = &self.spec.auth;
-        let has_users = self.auth_status().is_some_and(|it| it.observed_generation.is_some());
+        let has_users = self.auth_status().is_some_and(|auth| auth.observed_generation.is_some());
         let logs_in = auth.allow_without_tls || self.migration_source().is_some() && !has_users;
         let name = auth.root_password_secret_name.as_deref();
         Some((name.filter(|_| logs_in)?, auth.root_password_key()))

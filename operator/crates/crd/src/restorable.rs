@@ -81,18 +81,19 @@ impl<'a> Restorable<'a> {
             let reported = status.and_then(|status| status.archive.as_ref());
             let archived = status.and_then(|status| status.archive_directory.as_deref());
             // An older operator has not recorded the directory.
-            let last = completed.iter().find(|(one, _)| {
-                one.schedule() == backup.schedule() && (archived.is_none() || archived == base(one))
+            let last = completed.iter().find(|(other, _)| {
+                other.schedule() == backup.schedule()
+                    && (archived.is_none() || archived == base(other))
             });
             let is_last = last.is_some_and(|(last, _)| directory(last) == directory(backup));
             let archive = reported.filter(|_| is_last);
             let is_ready = status.is_some_and(|status| {
                 let mut conditions = status.conditions.iter();
-                conditions.any(|one| one.reason == Reason::BackupCompleted.as_str())
+                conditions.any(|condition| condition.reason == Reason::BackupCompleted.as_str())
             });
             let lag_max = if is_ready { IDLE_LAG } else { STATUS_LAG };
             let mut all = completed.iter();
-            let newest = all.find(|(one, _)| directory(one) == directory(backup));
+            let newest = all.find(|(other, _)| directory(other) == directory(backup));
             Self {
                 backup,
                 snapshot,
@@ -100,7 +101,7 @@ impl<'a> Restorable<'a> {
                     && (schedule.is_none() || reported.is_some()),
                 archive,
                 is_live: schedule.is_some_and(QuorateBackupSchedule::archives)
-                    && archive.is_some_and(|one| now.duration_since(one.time.0) < lag_max),
+                    && archive.is_some_and(|end| now.duration_since(end.time.0) < lag_max),
                 newest: newest.map_or(snapshot, |(_, newest)| newest),
             }
         };
@@ -109,7 +110,7 @@ impl<'a> Restorable<'a> {
 
     /// The latest time at which the schedule is known to have written to this directory's archive.
     pub fn end(&self) -> Timestamp {
-        self.archive.map_or(self.newest.time.0, |one| one.time.0)
+        self.archive.map_or(self.newest.time.0, |end| end.time.0)
     }
 
     /// Whether the archive has ended before a snapshot of the same history.
@@ -156,11 +157,12 @@ impl<'a> Restorable<'a> {
     /// What these backups, newest first, can restore; for the end of an error message.
     pub fn describe(all: &[Self]) -> String {
         let mut directories: Vec<(&Self, &Self)> = Vec::new();
-        for one in all.iter().filter(|one| !one.backup.is_lost()) {
+        for restorable in all.iter().filter(|restorable| !restorable.backup.is_lost()) {
             let mut known = directories.iter_mut();
-            match known.find(|(newest, _)| directory(newest.backup) == directory(one.backup)) {
-                Some((_, oldest)) => *oldest = one,
-                None => directories.push((one, one)),
+            match known.find(|(newest, _)| directory(newest.backup) == directory(restorable.backup))
+            {
+                Some((_, oldest)) => *oldest = restorable,
+                None => directories.push((restorable, restorable)),
             }
         }
         let ranges = directories.iter().take(DESCRIBED_MAX);
@@ -174,9 +176,9 @@ impl<'a> Restorable<'a> {
 
     fn range(&self, newest: &Self) -> String {
         let point = |time: Timestamp, revision: i64| format!("{time:.0} (revision {revision})");
-        let [first, last] = [self, newest].map(|one| {
-            let snapshot = one.snapshot;
-            let name = one.backup.name_any();
+        let [first, last] = [self, newest].map(|restorable| {
+            let snapshot = restorable.snapshot;
+            let name = restorable.backup.name_any();
             format!("{name} at {}", point(snapshot.time.0, snapshot.revision))
         });
         match self.archive {

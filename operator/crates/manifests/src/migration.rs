@@ -53,7 +53,7 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let first = crate::member_name(&cluster_name, 0);
     let host =
         settings.member_host.host(&namespace.unwrap_or_default(), &cluster_name, &first, domain);
-    let endpoints = cluster.migration_source().map(|it| it.endpoints.join(","));
+    let endpoints = cluster.migration_source().map(|source| source.endpoints.join(","));
     let mut arguments = vec![
         "migrate".to_owned(),
         "check".to_owned(),
@@ -137,8 +137,8 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
     let selector = selector(service);
     let is_taken = has_voters(service, cluster);
     // Such as NAME, NAME.NAMESPACE.svc and POD.NAME.NAMESPACE.svc.
-    let names_it = |url: &&str| crd::url_host(url).split('.').take(2).any(|it| it == name);
-    let is_headless = service.spec.iter().any(|it| it.cluster_ip.as_deref() == Some("None"));
+    let names_it = |url: &&str| crd::url_host(url).split('.').take(2).any(|label| label == name);
+    let is_headless = service.spec.iter().any(|spec| spec.cluster_ip.as_deref() == Some("None"));
     let is_used_by_peers = |url: &&str| {
         let host = crd::url_host(url);
         host.split('.').next() == Some(&name) || is_headless && names_it(url)
@@ -162,7 +162,7 @@ pub fn selects_members(service: &Service, cluster: &QuorateCluster) -> Result<bo
 fn has_voters(service: &Service, cluster: &QuorateCluster) -> bool {
     let selector = selector(service);
     let voters = voters(&cluster.name_any());
-    voters.iter().all(|(key, it)| selector.get(key) == Some(it))
+    voters.iter().all(|(key, value)| selector.get(key) == Some(value))
 }
 
 /// Whether the former selector was merged into that of the voters, as Helm and `kubectl apply` do.
@@ -173,7 +173,7 @@ pub fn is_torn(service: &Service, cluster: &QuorateCluster) -> bool {
 /// The selector of a Service from before the migration.
 pub fn former_selector(service: &Service) -> BTreeMap<String, String> {
     let former = former_spec(service).map(|mut spec| spec["selector"].take());
-    let former = former.and_then(|it| serde_json::from_value(it).ok());
+    let former = former.and_then(|json| serde_json::from_value(json).ok());
     former.unwrap_or_else(|| selector(service))
 }
 

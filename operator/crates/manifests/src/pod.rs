@@ -513,8 +513,8 @@ fn options(options: &Options) -> Vec<String> {
     let compaction = options.auto_compaction.as_ref();
     let typed = [
         ("quota-backend-bytes", bytes(&options.quota_backend_bytes)),
-        ("auto-compaction-mode", compaction.map(|one| one.mode.as_flag().to_owned())),
-        ("auto-compaction-retention", compaction.map(|one| one.retention.0.clone())),
+        ("auto-compaction-mode", compaction.map(|compaction| compaction.mode.as_flag().to_owned())),
+        ("auto-compaction-retention", compaction.map(|compaction| compaction.retention.0.clone())),
         // Only the value that is not the default, because older images lack the flag.
         ("auto-defrag", (options.auto_defrag == Some(false)).then(|| "false".to_owned())),
         ("snapshot-count", number(options.snapshot_count)),

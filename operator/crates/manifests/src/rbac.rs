@@ -242,7 +242,8 @@ mod tests {
             for word in words {
                 assert!(!word.contains('*'), "{grant:?}");
             }
-            let has = |name: &str| grant.resources.iter().any(|one| one.starts_with(name));
+            let has =
+                |name: &str| grant.resources.iter().any(|resource| resource.starts_with(name));
             let lists = grant.verbs.iter().any(|verb| ["list", "watch"].contains(verb));
             assert!(!has("pods/exec"), "{grant:?}");
             assert!(!has("secrets") || !lists, "{grant:?}");

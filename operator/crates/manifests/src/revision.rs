@@ -37,7 +37,7 @@ pub fn template(cluster: &QuorateCluster, transport: Transport) -> MemberTemplat
         },
         transport,
         jwt: spec.auth.jwt.clone(),
-        held_version: cluster.migration_status().and_then(|it| it.held_version.clone()),
+        held_version: cluster.migration_status().and_then(|status| status.held_version.clone()),
         etcd_peer_hosts: etcd_peers.into_iter().map(str::to_owned).collect(),
     }
 }
@@ -178,7 +178,7 @@ mod tests {
         seen.sort();
         seen.dedup();
         assert_eq!(seen.len(), all);
-        assert!(seen.iter().all(|one| one.len() == DIGITS));
+        assert!(seen.iter().all(|revision| revision.len() == DIGITS));
     }
 
     #[test]

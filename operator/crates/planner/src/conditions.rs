@@ -205,7 +205,8 @@ fn available(facts: &Facts<'_>, summary: &Summary, state: Phase) -> (Truth, &'st
     // be healthy. After a restart of the operator none is for some seconds. If that changed the status,
     // the time after which a failed member is replaced would start again.
     let migration = facts.observed.migration.as_ref();
-    let is_source = migration.is_some_and(|it| it.to == Side::Own && !it.has_begun());
+    let is_source =
+        migration.is_some_and(|migration| migration.to == Side::Own && !migration.has_begun());
     if summary.quorum.is_some() && !is_source {
         return (Truth::True, "QuorumAvailable");
     }
@@ -263,9 +264,9 @@ fn degraded(
 
 /// The message that replaces the numbers of the quorum while there is none.
 fn without_quorum(facts: &Facts<'_>, state: Phase, waiting: &[WaitingOn]) -> String {
-    let count = |number: usize, one: &str| match number {
-        1 => format!("1 {one}"),
-        many => format!("{many} {one}s"),
+    let count = |number: usize, noun: &str| match number {
+        1 => format!("1 {noun}"),
+        many => format!("{many} {noun}s"),
     };
     if matches!(state, Phase::Hibernated | Phase::Hibernating) {
         let objects = facts.objects.iter();
@@ -308,7 +309,7 @@ fn membership_stable(summary: &Summary, waiting: &[WaitingOn]) -> Condition {
         return condition(kind, false, unknown.reason(), unknown.to_string());
     }
     let operation = summary.operation.as_ref().map(|operation| &operation.kind);
-    let changes = operation.filter(|one| !one.joining().is_empty() || one.leaving().is_some());
+    let changes = operation.filter(|kind| !kind.joining().is_empty() || kind.leaving().is_some());
     match changes {
         Some(operation) => condition(kind, false, "Joining", operation.to_string()),
         None => condition(kind, true, "Stable", "no member is being added or removed"),
@@ -319,7 +320,7 @@ fn version_current(observed: &Observed, summary: &Summary) -> Condition {
     let kind = ConditionKind::VersionCurrent;
     let desired = &observed.desired.revision;
     let is_outdated = |has: &&String| *has != desired;
-    let revisions = summary.members.iter().flat_map(|one| &one.revision);
+    let revisions = summary.members.iter().flat_map(|member| &member.revision);
     let outdated = revisions.filter(is_outdated).count();
     if outdated == 0 {
         if !observed.members.iter().any(may_run) {
@@ -351,9 +352,9 @@ fn while_waiting(
     waiting: &[WaitingOn],
     which: fn(&WaitingOn) -> Option<&'static str>,
 ) -> Condition {
-    let mut found = waiting.iter().filter_map(|one| Some((which(one)?, one)));
+    let mut found = waiting.iter().filter_map(|wait| Some((which(wait)?, wait)));
     match found.next() {
-        Some((reason, one)) => condition(kind, true, reason, one.to_string()),
+        Some((reason, wait)) => condition(kind, true, reason, wait.to_string()),
         None => condition(kind, false, "Idle", ""),
     }
 }

@@ -17,7 +17,7 @@ const LONG_MS: u64 = 60_000;
 impl WaitingOn {
     /// The message for status and Events.
     pub fn message(&self, observed: &Observed) -> String {
-        let found = |name: &str| observed.members.iter().find(|one| one.name == name);
+        let found = |name: &str| observed.members.iter().find(|object| object.name == name);
         let sentence = match self {
             WaitingOn::MemberStarting { member, .. } => found(member)
                 .and_then(|object| no_node(object).or_else(|| starting(object, observed))),
@@ -161,7 +161,7 @@ fn starting(object: &MemberObject, observed: &Observed) -> Option<String> {
 fn others_may_decide(members: &[String], observed: &Observed) -> Option<String> {
     let mut nodes: Vec<&str> = Vec::new();
     for member in members {
-        let object = observed.members.iter().find(|one| one.name == *member)?;
+        let object = observed.members.iter().find(|object| object.name == *member)?;
         let node = node(object)?;
         if !nodes.contains(&node) {
             nodes.push(node);

@@ -40,7 +40,7 @@ pub struct EtcdSummary {
 
 impl Progress {
     pub(crate) fn of(facts: &Facts<'_>, migration: &Migration) -> Progress {
-        let members = facts.membership.into_iter().flat_map(|it| &it.members);
+        let members = facts.membership.into_iter().flat_map(|membership| &membership.members);
         let etcd = members.filter(|member| facts.side_of(member) != Some(Side::Own));
         let etcd = etcd.map(|member| EtcdSummary {
             name: facts.member_name(member),
@@ -101,12 +101,14 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
         let services = migration.services.iter();
         let others = services.filter(move |service| service.side != Ok(side));
         let to = if side == migration.to { "new" } else { "old" };
-        others.map(move |it| format!("route the Service {} to the {to} members", it.name))
+        others.map(move |service| format!("route the Service {} to the {to} members", service.name))
     };
     let removals = |members: &[&ClusterMember]| {
-        let mut names: Vec<String> = members.iter().map(|it| facts.member_name(it)).collect();
+        let mut names: Vec<String> =
+            members.iter().map(|member| facts.member_name(member)).collect();
         names.sort_by(|a, b| (b.len(), b).cmp(&(a.len(), a)));
-        let stops = |name: &str| migration.stateful_set.iter().any(|it| it.ordinal(name).is_some());
+        let stops =
+            |name: &str| migration.stateful_set.iter().any(|set| set.ordinal(name).is_some());
         let steps = names.into_iter().map(|name| {
             if stops(&name) { format!("stop and remove {name}") } else { format!("remove {name}") }
         });
@@ -125,14 +127,16 @@ fn steps(facts: &Facts<'_>, migration: &Migration) -> (Vec<String>, bool) {
     if needs_backup(facts, migration) {
         before.push("save and verify a backup".to_owned());
     }
-    let mut voters = new.iter().filter(|it| it.role == Role::Voter).count();
+    let mut voters = new.iter().filter(|member| member.role == Role::Voter).count();
     let mut serves_early = voters > 0;
     let is_replaced = migration.stage == Some(Stage::Replaced);
     for (name, learner) in joining(facts, migration, &new).filter(|_| !is_replaced) {
         let steps = if after.is_empty() { &mut before } else { &mut after };
         match learner {
             None => steps.push(format!("add {name} as a learner")),
-            Some(it) if !facts.is_healthy(it) => steps.push(format!("let {name} catch up")),
+            Some(learner) if !facts.is_healthy(learner) => {
+                steps.push(format!("let {name} catch up"))
+            }
             Some(_) => {}
         }
         voters += 1;
@@ -162,7 +166,8 @@ fn joining<'a>(
     new: &[&'a ClusterMember],
 ) -> impl Iterator<Item = (String, Option<&'a ClusterMember>)> + use<'a> {
     let learners = new.iter().filter(|member| member.role == Role::Learner);
-    let mut all: Vec<_> = learners.map(|it| (facts.member_name(it), Some(*it))).collect();
+    let mut all: Vec<_> =
+        learners.map(|member| (facts.member_name(member), Some(*member))).collect();
     let wanted = facts.voters_wanted(migration);
     let missing = wanted.saturating_sub(new.len() - all.len());
     let others: Vec<String> = match migration.to {
@@ -173,8 +178,8 @@ fn joining<'a>(
         }
         Side::Etcd => {
             let is_member = |url| new.iter().any(|member| member.peer_urls.contains(url));
-            let listed = migration.etcd.iter().filter(|it| !is_member(&it.peer_url));
-            listed.map(|it| it.name.clone()).collect()
+            let listed = migration.etcd.iter().filter(|member| !is_member(&member.peer_url));
+            listed.map(|member| member.name.clone()).collect()
         }
     };
     all.extend(others.into_iter().map(|name| (name, None)));

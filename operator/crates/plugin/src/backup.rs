@@ -54,7 +54,8 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             "found no QuorateBackupSchedule of {cluster} that names a store; create one, which may be suspended, or create a QuorateBackup"
         ),
         several => {
-            let names: Vec<&str> = several.iter().map(|one| name_of(&one.metadata)).collect();
+            let names: Vec<&str> =
+                several.iter().map(|schedule| name_of(&schedule.metadata)).collect();
             bail!("{cluster} has the schedules {}; select one with --schedule", names.join(", "))
         }
     };
@@ -132,20 +133,26 @@ impl Overview {
             metadata.namespace.as_ref() == Some(&cluster.metadata.namespace)
                 && name == cluster.metadata.name
         };
-        let schedules =
-            self.schedules.iter().filter(|one| is_own(&one.metadata, &one.spec.cluster_name));
-        let backups =
-            self.backups.iter().filter(|one| is_own(&one.metadata, &one.spec.cluster_name));
+        let schedules = self
+            .schedules
+            .iter()
+            .filter(|schedule| is_own(&schedule.metadata, &schedule.spec.cluster_name));
+        let backups = self
+            .backups
+            .iter()
+            .filter(|backup| is_own(&backup.metadata, &backup.spec.cluster_name));
         Self { schedules: schedules.cloned().collect(), backups: backups.cloned().collect() }
     }
 
     pub(crate) fn add_to(&self, mut cluster: Value) -> Value {
         let schedules = self.schedules.iter();
         let backups = self.backups.iter();
-        cluster["backupSchedules"] =
-            schedules.map(|one| json!({"name": one.metadata.name, "status": one.status})).collect();
-        cluster["backups"] =
-            backups.map(|one| json!({"name": one.metadata.name, "status": one.status})).collect();
+        cluster["backupSchedules"] = schedules
+            .map(|schedule| json!({"name": schedule.metadata.name, "status": schedule.status}))
+            .collect();
+        cluster["backups"] = backups
+            .map(|backup| json!({"name": backup.metadata.name, "status": backup.status}))
+            .collect();
         cluster
     }
 
@@ -153,8 +160,10 @@ impl Overview {
         let mut text = String::new();
         for schedule in &self.schedules {
             let status = schedule.status.clone().unwrap_or_default();
-            let ready =
-                status.conditions.iter().find(|one| one.type_ == ConditionType::Ready.as_str());
+            let ready = status
+                .conditions
+                .iter()
+                .find(|condition| condition.type_ == ConditionType::Ready.as_str());
             let state = or_dash(ready.map(|ready| format!("{}: {}", ready.reason, ready.message)));
             text += &format!("\n  schedule {}: {state}\n", name_of(&schedule.metadata));
             if let Some(next) = &status.next_schedule_time {
@@ -167,7 +176,9 @@ impl Overview {
                 );
             }
             let archive = status.archive.iter();
-            for gap in archive.flat_map(|one| one.older_gaps.iter().chain(&one.last_gap)) {
+            for gap in
+                archive.flat_map(|archive| archive.older_gaps.iter().chain(&archive.last_gap))
+            {
                 text += &format!(
                     "    the revisions {} to {} are missing\n",
                     gap.first_revision, gap.last_revision

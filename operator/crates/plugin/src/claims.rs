@@ -90,24 +90,24 @@ fn unused(claim: &PersistentVolumeClaim, clusters: &[Value], members: &[Value]) 
     let is = |object: &Value, name: &str| {
         object["metadata"]["namespace"] == namespace && object["metadata"]["name"] == name
     };
-    if meta.deletion_timestamp.is_some() || members.iter().any(|one| is(one, member)) {
+    if meta.deletion_timestamp.is_some() || members.iter().any(|object| is(object, member)) {
         return None;
     }
     let annotations = meta.annotations.as_ref();
     let cluster_uid = annotations.and_then(|all| all.get(CLUSTER_UID_ANNOTATION).cloned());
     // The operator creates a missing member again, and a new cluster may still adopt the claim.
-    let may_use = |one: &Value| {
-        one["status"]["clusterID"].is_null()
-            || cluster_uid.iter().all(|uid| one["metadata"]["uid"] == *uid)
+    let may_use = |object: &Value| {
+        object["status"]["clusterID"].is_null()
+            || cluster_uid.iter().all(|uid| object["metadata"]["uid"] == *uid)
     };
     let reason = if label(RELEASED_LABEL).is_some_and(|value| value == "true") {
         Reason::MemberRemoved
-    } else if clusters.iter().any(|one| is(one, &cluster) && may_use(one)) {
+    } else if clusters.iter().any(|object| is(object, &cluster) && may_use(object)) {
         return None;
     } else {
         Reason::ClusterDeleted
     };
-    let capacity = claim.status.as_ref().and_then(|one| one.capacity.as_ref());
+    let capacity = claim.status.as_ref().and_then(|status| status.capacity.as_ref());
     Some(Unused {
         size: capacity.and_then(|all| Some(all.get("storage")?.0.clone())),
         created: meta.creation_timestamp.clone(),
@@ -122,15 +122,15 @@ fn unused(claim: &PersistentVolumeClaim, clusters: &[Value], members: &[Value]) 
 fn table(unused: Vec<Unused>, now: Timestamp) -> String {
     let titles = ["NAMESPACE", "CLAIM", "CLUSTER", "CLUSTER UID", "SIZE", "AGE", "REASON"];
     let mut rows = vec![titles.map(str::to_owned)];
-    rows.extend(unused.into_iter().map(|one| {
+    rows.extend(unused.into_iter().map(|claim| {
         [
-            one.namespace,
-            one.name,
-            one.cluster,
-            or_dash(one.cluster_uid.map(|uid| format!("{uid:.8}"))),
-            or_dash(one.size),
-            or_dash(one.created.map(|created| age(&created, now))),
-            format!("{:?}", one.reason),
+            claim.namespace,
+            claim.name,
+            claim.cluster,
+            or_dash(claim.cluster_uid.map(|uid| format!("{uid:.8}"))),
+            or_dash(claim.size),
+            or_dash(claim.created.map(|created| age(&created, now))),
+            format!("{:?}", claim.reason),
         ]
     }));
     columns(&rows, "")
@@ -162,7 +162,7 @@ mod tests {
                 "annotations": {CLUSTER_UID_ANNOTATION: uid},
             }});
             let claim = serde_json::from_value(claim).expect("a claim");
-            let reason = unused(&claim, &clusters, &members).map(|one| one.reason);
+            let reason = unused(&claim, &clusters, &members).map(|claim| claim.reason);
             assert_eq!(reason, expected, "{member}");
         }
     }

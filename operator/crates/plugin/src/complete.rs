@@ -42,8 +42,11 @@ pub(crate) fn candidates(words: &[String]) -> Result<()> {
         None => ("", words),
     };
     let (all, directive) = complete(current, before);
-    let mut text: String =
-        all.iter().filter(|one| one.starts_with(current)).map(|one| format!("{one}\n")).collect();
+    let mut text: String = all
+        .iter()
+        .filter(|candidate| candidate.starts_with(current))
+        .map(|candidate| format!("{candidate}\n"))
+        .collect();
     text.push_str(&format!(":{directive}\n"));
     print(&text)
 }
@@ -65,9 +68,9 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
     }
     let about = |text: Option<&clap::builder::StyledStr>| text.map(ToString::to_string);
     let Some((command, words)) = words.split_first() else {
-        let commands = plugin.get_subcommands().map(|one| {
-            let about = about(one.get_about()).unwrap_or_default();
-            format!("{}\t{about}", one.get_name())
+        let commands = plugin.get_subcommands().map(|command| {
+            let about = about(command.get_about()).unwrap_or_default();
+            format!("{}\t{about}", command.get_name())
         });
         return (commands.collect(), NO_FILES);
     };
@@ -75,9 +78,9 @@ fn complete(current: &str, before: &[String]) -> (Vec<String>, u8) {
         return (Vec::new(), NO_FILES);
     };
     if current.starts_with('-') {
-        let flags = command.get_arguments().filter_map(|one| {
-            let about = about(one.get_help()).unwrap_or_default();
-            Some(format!("--{}\t{about}", one.get_long()?))
+        let flags = command.get_arguments().filter_map(|flag| {
+            let about = about(flag.get_help()).unwrap_or_default();
+            Some(format!("--{}\t{about}", flag.get_long()?))
         });
         return (flags.collect(), NO_FILES);
     }
@@ -120,16 +123,18 @@ fn value_of(flag: &str, kubectl: &Kubectl, words: &[&str]) -> (Vec<String>, u8) 
 
 fn clusters(kubectl: &Kubectl) -> Vec<String> {
     let clusters = kubectl.clusters(false).unwrap_or_default();
-    clusters.into_iter().map(|one| one.metadata.name).collect()
+    clusters.into_iter().map(|cluster| cluster.metadata.name).collect()
 }
 
 fn members(kubectl: &Kubectl, cluster: &str, wanted: impl Fn(Role) -> bool) -> Vec<String> {
     let members = kubectl.members(false).unwrap_or_default();
     members
         .into_iter()
-        .filter(|one| one.spec.cluster_name == cluster)
-        .filter(|one| wanted(one.status.as_ref().map(|status| status.role).unwrap_or_default()))
-        .map(|one| one.metadata.name)
+        .filter(|member| member.spec.cluster_name == cluster)
+        .filter(|member| {
+            wanted(member.status.as_ref().map(|status| status.role).unwrap_or_default())
+        })
+        .map(|member| member.metadata.name)
         .collect()
 }
 
@@ -192,8 +197,8 @@ mod tests {
         let (current, before) = words.split_last().expect("a word");
         let (all, _) = complete(current, before);
         all.iter()
-            .filter(|one| one.starts_with(current.as_str()))
-            .map(|one| one.split('\t').next().unwrap_or_default().to_owned())
+            .filter(|candidate| candidate.starts_with(current.as_str()))
+            .map(|candidate| candidate.split('\t').next().unwrap_or_default().to_owned())
             .collect()
     }
 

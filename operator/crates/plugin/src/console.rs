@@ -67,7 +67,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
     // The channel closes when kubectl exits.
     std::thread::spawn(move || {
         let lines = BufReader::new(output.take(ADDRESS_BYTES_MAX)).lines();
-        lines.map_while(Result::ok).try_for_each(|it| sender.send(it))
+        lines.map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
     let line = lines.recv_timeout(query::EXEC_TIMEOUT).unwrap_or_default();
     let (port, token) = parse(&line).with_context(|| {

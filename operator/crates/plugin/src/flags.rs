@@ -216,6 +216,6 @@ impl KubectlFlags {
     pub(crate) fn contain(flag: &str) -> bool {
         let all = Self::augment_args(clap::Command::new("kubectl"));
         let name = flag.trim_start_matches('-').split('=').next();
-        all.get_arguments().any(|one| one.get_long() == name)
+        all.get_arguments().any(|flag| flag.get_long() == name)
     }
 }

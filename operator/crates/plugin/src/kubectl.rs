@@ -350,7 +350,7 @@ impl Cluster {
     /// Returns the condition of this type.
     pub(crate) fn condition(&self, kind: crd::ConditionType) -> Option<&crd::Condition> {
         let conditions = &self.status.as_ref()?.conditions;
-        conditions.iter().find(|one| one.type_ == kind.as_str())
+        conditions.iter().find(|condition| condition.type_ == kind.as_str())
     }
 
     /// Returns the recovery request in the annotation.

@@ -123,14 +123,14 @@ fn change(step: Step, cluster: &Cluster) -> Result<Value> {
 }
 
 fn is_current(cluster: &Cluster) -> bool {
-    let observed = cluster.status.as_ref().and_then(|it| it.observed_generation);
+    let observed = cluster.status.as_ref().and_then(|status| status.observed_generation);
     observed == Some(cluster.metadata.generation)
 }
 
 /// Whether the next step is the owner's. A problem may pass by itself, so it is only printed.
 fn is_at_rest(cluster: &Cluster) -> bool {
     let mut waiting = cluster.status.iter().flat_map(|status| &status.waiting);
-    let needs_owner = waiting.any(|one| matches!(&*one.reason, "AwaitingApproval" | "Paused"));
+    let needs_owner = waiting.any(|wait| matches!(&*wait.reason, "AwaitingApproval" | "Paused"));
     let phase = migration(cluster).map_or("", |status| &status.phase);
     let has_ended = matches!(phase, "Checked" | "Replaced" | "RolledBack");
     cluster.spec.migration.is_none() || is_current(cluster) && (needs_owner || has_ended)
@@ -165,8 +165,12 @@ fn render(cluster: &Cluster, status: &QuorateClusterStatus) -> String {
     let facts =
         facts.into_iter().filter_map(|(label, value)| Some([label.to_owned(), printable(&value?)]));
     let mut text = columns(&facts.collect::<Vec<_>>(), "");
-    let etcd = migration.etcd_members.iter().map(|it| (&it.name, "etcd", it.role, it.health));
-    let own = status.members.iter().map(|it| (&it.name, "operator", it.role, it.health));
+    let etcd = migration
+        .etcd_members
+        .iter()
+        .map(|member| (&member.name, "etcd", member.role, member.health));
+    let own =
+        status.members.iter().map(|member| (&member.name, "operator", member.role, member.health));
     let rows = etcd.chain(own).map(|(name, runs, role, health)| {
         [name, runs, words::role(role), words::health(health)].map(printable)
     });

@@ -61,15 +61,17 @@ pub(crate) fn correct(cluster: &mut Cluster, pods: &[Pod]) {
 fn is_known_as_unready(status: &QuorateClusterStatus, member: &MemberSummary) -> bool {
     let reasons = [Reason::PodNotReady, Reason::SidecarNotReady].map(Reason::as_str);
     let mut waiting = status.waiting.iter();
-    waiting.any(|one| {
-        one.member.as_ref() == Some(&member.name) && reasons.contains(&one.reason.as_str())
+    waiting.any(|wait| {
+        wait.member.as_ref() == Some(&member.name) && reasons.contains(&wait.reason.as_str())
     })
 }
 
 /// The Pod of a member that has just started is not ready until its first probe.
 fn has_become_unready(pod: &Pod, member: &MemberSummary) -> bool {
-    let mut conditions = pod.status.iter().flat_map(|one| one.conditions.iter().flatten());
-    conditions.any(|one| {
-        one.type_ == "Ready" && one.status != "True" && one.last_transition_time >= member.since
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| {
+        condition.type_ == "Ready"
+            && condition.status != "True"
+            && condition.last_transition_time >= member.since
     })
 }

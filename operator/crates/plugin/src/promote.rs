@@ -144,7 +144,7 @@ async fn promote(
         link.unary("/etcdserverpb.Cluster/MemberPromote", &request),
     )
     .await?;
-    let learners = promoted.members.iter().filter(|one| one.is_learner).count();
+    let learners = promoted.members.iter().filter(|member| member.is_learner).count();
     let voters = promoted.members.len() - learners;
     Ok(format!(
         "{wanted} ({id:x}) is promoted: {} has {voters} voters, {learners} learners\n",
@@ -197,13 +197,17 @@ fn learner(cluster: &Cluster, list: &pb::MemberListResponse, wanted: &str) -> Re
     );
     // A member that has not started has no name in the member list.
     let known = status
-        .and_then(|status| status.members.iter().find(|one| one.name == wanted))
-        .and_then(|one| one.member_id.as_ref()?.number().ok());
+        .and_then(|status| status.members.iter().find(|member| member.name == wanted))
+        .and_then(|member| member.member_id.as_ref()?.number().ok());
     let by_id = known.or(u64::from_str_radix(wanted, 16).ok());
-    let member = list.members.iter().find(|one| one.name == wanted || Some(one.id) == by_id);
+    let member =
+        list.members.iter().find(|member| member.name == wanted || Some(member.id) == by_id);
     let Some(member) = member else {
-        let all: Vec<String> =
-            list.members.iter().map(|one| format!("{} ({:x})", one.name, one.id)).collect();
+        let all: Vec<String> = list
+            .members
+            .iter()
+            .map(|member| format!("{} ({:x})", member.name, member.id))
+            .collect();
         bail!(
             "{name} has no member {wanted:?}, expected one of {}; nothing was changed",
             all.join(", ")

@@ -199,5 +199,5 @@ pub(crate) fn cluster_report(
     Ok(report
         .clusters
         .into_iter()
-        .find(|one| u64::from_str_radix(&one.cluster_id, 16).ok() == recorded))
+        .find(|cluster| u64::from_str_radix(&cluster.cluster_id, 16).ok() == recorded))
 }

@@ -105,8 +105,9 @@ pub(crate) fn check_quorum_is_lost(cluster: &Cluster, survivor: Option<&str>) ->
     let available = cluster.condition(ConditionType::Available);
     // While no Pod can use a disk, it is unknown whether the disk exists. The operator accepts a request in both cases.
     let reasons = [Reason::QuorumLost, Reason::QuorumNotRunning];
-    let lost = available.is_some_and(|one| {
-        one.status == "False" && reasons.iter().any(|reason| one.reason == reason.as_str())
+    let lost = available.is_some_and(|condition| {
+        condition.status == "False"
+            && reasons.iter().any(|reason| condition.reason == reason.as_str())
     });
     let in_progress = cluster
         .status
@@ -126,10 +127,10 @@ pub(crate) fn check_quorum_is_lost(cluster: &Cluster, survivor: Option<&str>) ->
         lost,
         "the quorum of {name} is not reported as lost; nothing was changed. {}",
         match available {
-            Some(one) => format!(
+            Some(condition) => format!(
                 "Expected the condition Available=False with the reason QuorumLost or QuorumNotRunning, got \
                  Available={} with the reason {}: {}",
-                one.status, one.reason, one.message
+                condition.status, condition.reason, condition.message
             ),
             None => "The status has no condition Available; check that the operator is running"
                 .to_owned(),
@@ -144,8 +145,8 @@ pub(crate) fn check_members_have_no_quorum(name: &str, report: &ClusterReport) -
         !report.can_commit,
         "the members of {name} have a leader and accept writes, so the quorum is not lost; nothing was changed"
     );
-    let voters = report.members.iter().filter(|one| one.role == "voter");
-    let answering = voters.clone().filter(|one| one.answer.is_some()).count();
+    let voters = report.members.iter().filter(|member| member.role == "voter");
+    let answering = voters.clone().filter(|member| member.answer.is_some()).count();
     let needed = voters.count() / 2 + 1;
     ensure!(
         answering < needed,
@@ -175,7 +176,7 @@ pub(crate) fn overview(
     let name = &cluster.metadata.name;
     let mut text =
         format!("{name}, namespace {}: the quorum is lost\n", cluster.metadata.namespace);
-    if let Some(id) = cluster.status.as_ref().and_then(|one| one.cluster_id.as_ref()) {
+    if let Some(id) = cluster.status.as_ref().and_then(|status| status.cluster_id.as_ref()) {
         text.push_str(&format!("  cluster    {id}\n"));
     }
     if let Some(available) = cluster.condition(ConditionType::Available) {
@@ -202,20 +203,20 @@ pub(crate) fn overview(
 /// The message of `QuorumLost` in `status.waiting`, which names the members that respond, or `short`.
 fn quorum_message(cluster: &Cluster, short: &str) -> String {
     let waiting = cluster.status.iter().flat_map(|status| &status.waiting);
-    let mut lost = waiting.filter(|one| one.reason == Reason::QuorumLost.as_str());
-    lost.next().map_or_else(|| short.to_owned(), |one| one.message.clone())
+    let mut lost = waiting.filter(|wait| wait.reason == Reason::QuorumLost.as_str());
+    lost.next().map_or_else(|| short.to_owned(), |wait| wait.message.clone())
 }
 
 fn answer_of<'a>(report: Option<&'a ClusterReport>, name: &str) -> Option<&'a Answer> {
     let mut members = report?.members.iter();
-    members.find(|one| one.name == name)?.answer.as_ref()
+    members.find(|member| member.name == name)?.answer.as_ref()
 }
 
 /// The voter with the highest term, and of those the one with the longest log.
 fn most_recent(report: Option<&ClusterReport>) -> Option<(&str, &Answer)> {
-    let voters = report?.members.iter().filter(|one| one.role == "voter");
+    let voters = report?.members.iter().filter(|member| member.role == "voter");
     voters
-        .filter_map(|one| Some((one.name.as_str(), one.answer.as_ref()?)))
+        .filter_map(|voter| Some((voter.name.as_str(), voter.answer.as_ref()?)))
         .max_by_key(|(name, answer)| (answer.term, answer.committed, std::cmp::Reverse(*name)))
 }
 
@@ -269,13 +270,13 @@ fn table(cluster: &Cluster, members: &[Member], report: Option<&ClusterReport>) 
     for member in members {
         let name = &member.metadata.name;
         let summaries = cluster.status.iter().flat_map(|status| &status.members);
-        let summary = summaries.clone().find(|one| one.name == *name);
+        let summary = summaries.clone().find(|member| member.name == *name);
         let answer = answer_of(report, name);
         let number = |of: fn(&Answer) -> u64| or_dash(answer.map(|answer| of(answer).to_string()));
         rows.push([
             name.clone(),
-            summary.map_or("unknown", |one| role(one.role)).to_owned(),
-            summary.map_or("unknown", |one| health(one.health)).to_owned(),
+            summary.map_or("unknown", |member| role(member.role)).to_owned(),
+            summary.map_or("unknown", |member| health(member.health)).to_owned(),
             number(|answer| answer.term),
             number(|answer| answer.committed),
             number(|answer| answer.applied),
@@ -354,13 +355,14 @@ pub(crate) fn progress(before: &Cluster, now: &Cluster, request: &str) -> Progre
         return Progress::Running("waiting for the operator".to_owned());
     };
     let operation = status.operation.as_ref();
-    let ours = operation.filter(|one| {
-        one.kind == OperationKind::RecoverQuorum && one.order.as_deref() == Some(request)
+    let ours = operation.filter(|operation| {
+        operation.kind == OperationKind::RecoverQuorum
+            && operation.order.as_deref() == Some(request)
     });
     if let Some(operation) = ours {
         let survivor = operation.member.as_deref().unwrap_or("the survivor");
         let waits =
-            status.waiting.iter().find(|one| one.reason == Reason::OthersMayDecide.as_str());
+            status.waiting.iter().find(|wait| wait.reason == Reason::OthersMayDecide.as_str());
         return Progress::Running(match (operation.recovered, waits) {
             (true, _) => {
                 format!("{survivor} is a cluster of one now, and restarts as a regular member")
@@ -375,12 +377,13 @@ pub(crate) fn progress(before: &Cluster, now: &Cluster, request: &str) -> Progre
         });
     }
     if count(now) > count(before) {
-        let ready = now.condition(ConditionType::Ready).is_some_and(|one| one.status == "True");
+        let ready =
+            now.condition(ConditionType::Ready).is_some_and(|condition| condition.status == "True");
         let numbers = status.quorum.as_ref().map(quorum).unwrap_or_default();
         if ready && operation.is_none() {
             return Progress::Done(numbers);
         }
-        let joining = operation.map(|one| one.joining.join(", "));
+        let joining = operation.map(|operation| operation.joining.join(", "));
         return Progress::Running(match joining.filter(|names| !names.is_empty()) {
             Some(names) => format!("recovered; adding {names}; {numbers}"),
             None => format!("recovered; {numbers}"),
@@ -399,8 +402,8 @@ pub(crate) fn progress(before: &Cluster, now: &Cluster, request: &str) -> Progre
 /// Returns why the operator rejects a recovery request.
 fn rejection(cluster: &Cluster) -> Option<&str> {
     let mut waiting = cluster.status.as_ref()?.waiting.iter();
-    let rejected = waiting.find(|one| one.reason == Reason::RecoveryRefused.as_str());
-    rejected.map(|one| one.message.as_str())
+    let rejected = waiting.find(|wait| wait.reason == Reason::RecoveryRefused.as_str());
+    rejected.map(|wait| wait.message.as_str())
 }
 
 fn wait(kubectl: &Kubectl, before: &Cluster, request: &str, timeout: Duration) -> Result<()> {

@@ -101,7 +101,7 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             }
             return Ok(ControlFlow::Break(format!("{restored}{name} is ready: {numbers}")));
         }
-        let messages: Vec<&str> = status.waiting.iter().map(|one| one.message.as_str()).collect();
+        let messages: Vec<&str> = status.waiting.iter().map(|wait| wait.message.as_str()).collect();
         let state = messages.join("; ");
         // The archiver of an idle cluster may extend its archive only after minutes.
         if state.contains(ARCHIVE_ENDS) && !state.contains("idle time") {
@@ -145,7 +145,7 @@ fn find_backup(kubectl: &Kubectl, flags: &Flags) -> Result<QuorateBackup> {
             (_, Reach::Pending) if since.elapsed() < ARCHIVE_DELAY_MAX => {
                 std::thread::sleep(ARCHIVE_POLL)
             }
-            (one, _) => return Ok(one.backup.clone()),
+            (selected, _) => return Ok(selected.backup.clone()),
         }
     }
 }

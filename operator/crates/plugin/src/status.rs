@@ -35,7 +35,7 @@ pub(crate) fn command(flags: &Status) -> Result<()> {
     };
     let members = kubectl.members(all_namespaces)?;
     match kubectl.select("pods", manifests::MEMBER_LABEL, all_namespaces) {
-        Ok(pods) => clusters.iter_mut().for_each(|one| outdated::correct(one, &pods)),
+        Ok(pods) => clusters.iter_mut().for_each(|cluster| outdated::correct(cluster, &pods)),
         Err(error) => eprintln!(
             "warning: cannot check against the Pods that the status is current: {}",
             error.to_string().trim()
@@ -151,7 +151,10 @@ pub(crate) fn as_text(cluster: &Cluster, members: &[Member], now: Timestamp) -> 
     line("leader", status.leader.as_deref().unwrap_or("none"));
     line(
         "operation",
-        &status.operation.as_ref().map_or_else(|| "none".to_owned(), |one| operation(one, now)),
+        &status
+            .operation
+            .as_ref()
+            .map_or_else(|| "none".to_owned(), |running| operation(running, now)),
     );
     line("alarms", &alarms(&rows));
     if let Some(request) = cluster.recovery_request() {
@@ -315,7 +318,7 @@ fn reasons(status: &QuorateClusterStatus, rows: &[Row], now: Timestamp) -> Strin
     let is_listed = |row: &&Row| {
         let mut all = status.waiting.iter();
         row.waiting().is_some_and(|own| {
-            all.any(|one| one.reason == own.reason && one.member.as_deref() == Some(row.name))
+            all.any(|wait| wait.reason == own.reason && wait.member.as_deref() == Some(row.name))
         })
     };
     let of_members = rows.iter().filter(|row| !is_listed(row));

@@ -86,7 +86,7 @@ fn json_contains_everything_that_the_text_contains() {
         .as_array()
         .into_iter()
         .flatten()
-        .filter(|one| one["health"] != "Healthy")
+        .filter(|member| member["health"] != "Healthy")
         .collect();
     assert_eq!(down.len(), 1, "{output:#}");
     assert!(down[0]["memberID"].is_string());

@@ -143,7 +143,7 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
             let near = center + MINUTE * (random.below(180) as i32 - 75);
             let near = zone.to_offset(center - MINUTE).to_datetime(near);
             let fields = [0, 1, 2, 3, 4].map(|at| field(random, at, near));
-            let expression = fields.each_ref().map(|one| one.0.as_str()).join(" ");
+            let expression = fields.each_ref().map(|field| field.0.as_str()).join(" ");
             let cron = Cron::parse(&expression, Some(name.as_str())).unwrap();
 
             let mut after = start + SignedDuration::from_millis(random.below(2) as i64 * 59_999);
@@ -152,9 +152,9 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
             for now in (1..=900).map(|minutes| start + MINUTE * minutes) {
                 let before = std::mem::replace(&mut shown, zone.to_datetime(now));
                 let passed =
-                    std::iter::successors(Some(before + MINUTE), |one| Some(*one + MINUTE));
-                let mut skipped = passed.take_while(|one| *one < shown);
-                let has_skipped = skipped.any(|one| model_matches(&fields, one));
+                    std::iter::successors(Some(before + MINUTE), |time| Some(*time + MINUTE));
+                let mut skipped = passed.take_while(|time| *time < shown);
+                let has_skipped = skipped.any(|time| model_matches(&fields, time));
                 due_at_jumps += i32::from(has_skipped);
                 let is_due = has_skipped || model_matches(&fields, shown);
                 assert!(

@@ -53,8 +53,8 @@ fn plan_of(
     archiver: Value,
     now: &str,
 ) -> String {
-    let completed = backups.iter().filter(|one| one.snapshot().is_some());
-    let newest = completed.map(|one| one.name_any()).max().unwrap_or_default();
+    let completed = backups.iter().filter(|backup| backup.snapshot().is_some());
+    let newest = completed.map(|backup| backup.name_any()).max().unwrap_or_default();
     let checked = json!({"lastCheck": {"time": at(now), "backup": newest, "generation": 1}});
     let schedule = match schedule.status {
         Some(_) => schedule.clone(),
@@ -74,7 +74,7 @@ fn plan_of(
     let mut words = vec![plan.state.reason.as_str().to_owned()];
     words.extend(plan.creates.then(|| "create".to_owned()));
     words.extend((!plan.checks.is_empty()).then(|| "check".to_owned()));
-    words.extend(plan.expired.iter().map(|one| format!("-{}", one.name_any())));
+    words.extend(plan.expired.iter().map(|backup| format!("-{}", backup.name_any())));
     words.join(" ")
 }
 

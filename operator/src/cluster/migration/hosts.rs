@@ -22,17 +22,17 @@ pub(crate) fn for_operator(url: &str, namespace: &str, allowed: &[String]) -> Op
     }
     let is_address = host.parse::<IpAddr>().is_ok() || host == "localhost";
     let is_allowed = allowed.iter().any(|pattern| match pattern.split_once('*') {
-        Some((start, end)) => host.strip_prefix(start).is_some_and(|it| it.ends_with(end)),
+        Some((start, end)) => host.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
         None => pattern == host,
     });
     let labels: Vec<&str> = host.trim_end_matches('.').split('.').collect();
     let suffix = match labels[..] {
         _ if is_address => return is_allowed.then(|| url.to_owned()),
         [_] => format!(".{namespace}.svc"),
-        [.., _, it, "svc"] | [.., _, it, "svc", "cluster", "local"] if it == namespace => {
+        [.., _, label, "svc"] | [.., _, label, "svc", "cluster", "local"] if label == namespace => {
             String::new()
         }
-        [.., it] if it == namespace => ".svc".to_owned(),
+        [.., label] if label == namespace => ".svc".to_owned(),
         _ if is_allowed => String::new(),
         [_, _] => format!(".{namespace}.svc"),
         _ => return None,

@@ -66,16 +66,16 @@ pub(super) fn remove_certificate_accounts(desired: &mut Accounts, spec: &Auth) {
 /// One permission for each range, because a second one would replace the first.
 fn permissions(listed: &[Permission]) -> Permissions {
     let mut merged = BTreeMap::new();
-    for one in listed {
-        let range = match &one.prefix {
+    for permission in listed {
+        let range = match &permission.prefix {
             Some(text) => prefix(text),
             None => Range {
-                key: one.key.clone().unwrap_or_default().into_bytes(),
-                end: one.range_end.clone().unwrap_or_default().into_bytes(),
+                key: permission.key.clone().unwrap_or_default().into_bytes(),
+                end: permission.range_end.clone().unwrap_or_default().into_bytes(),
             },
         };
-        let access = merged.entry(range).or_insert(one.access);
-        if *access != one.access {
+        let access = merged.entry(range).or_insert(permission.access);
+        if *access != permission.access {
             *access = Access::ReadWrite;
         }
     }
@@ -97,7 +97,7 @@ pub(super) fn keep_foreign_client(desired: &mut Accounts, actual: &Accounts, spe
     for (user, roles) in &mut desired.users {
         let is_listed = spec.users.iter().any(|listed| listed.name == *user);
         let present = actual.users.get(user);
-        let foreign = present.filter(|it| !it.is_empty() && !it.contains(CLIENT_ROLE));
+        let foreign = present.filter(|roles| !roles.is_empty() && !roles.contains(CLIENT_ROLE));
         if let Some(foreign) = foreign.filter(|_| !is_listed && roles.contains(CLIENT_ROLE)) {
             roles.clone_from(foreign);
         }
@@ -362,7 +362,7 @@ mod tests {
         let mut wanted = desired(&spec(users), "app");
         let actual = desired(&spec(json!({"roles": [{"name": "foreign"}]})), "app");
         let problems = remove_unknown_roles(&mut wanted, &actual, &AuthStatus::default());
-        assert!(matches!(&problems[..], [one] if one.contains("the role misspelt")));
+        assert!(matches!(&problems[..], [problem] if problem.contains("the role misspelt")));
         assert_eq!(Vec::from_iter(&wanted.users["u"]), ["foreign", "root"]);
     }
 }

@@ -99,9 +99,9 @@ async fn delete_if_owned<K>(api: &Api<K>, name: &str, cluster: &QuorateCluster) 
 where
     K: kube::Resource + Clone + std::fmt::Debug + serde::de::DeserializeOwned,
 {
-    let is_owned = |one: &K| {
-        let annotated = one.annotations().get(manifests::CLUSTER_UID_ANNOTATION);
-        annotated.or(controller(one).map(|owner| &owner.uid)) == cluster.metadata.uid.as_ref()
+    let is_owned = |object: &K| {
+        let annotated = object.annotations().get(manifests::CLUSTER_UID_ANNOTATION);
+        annotated.or(controller(object).map(|owner| &owner.uid)) == cluster.metadata.uid.as_ref()
     };
     if let Some(object) = api.get_opt(name).await?.filter(is_owned) {
         let params = DeleteParams::default()

@@ -19,7 +19,7 @@ pub(super) struct DesiredSecret {
 pub(super) fn desired_secrets(cluster: &QuorateCluster) -> (DesiredSecret, Vec<DesiredSecret>) {
     let name = cluster.name_any();
     let tls = &cluster.spec.tls;
-    let one = |secret: &str, common_name: &str, given: Option<&String>| DesiredSecret {
+    let desired_secret = |secret: &str, common_name: &str, given: Option<&String>| DesiredSecret {
         name: secret.to_owned(),
         subject: Subject { common_name: common_name.to_owned(), names: Vec::new() },
         origin: match tls.issuer_ref {
@@ -29,18 +29,19 @@ pub(super) fn desired_secrets(cluster: &QuorateCluster) -> (DesiredSecret, Vec<D
     };
     let server = server_secret_name(&name);
     let client = client_secret_name(&name);
-    let mut server = one(&server, &server, tls.server_secret_name.as_ref());
+    let mut server = desired_secret(&server, &server, tls.server_secret_name.as_ref());
     let (required, others) = manifests::server_names(cluster);
     server.subject.names = [required, others].concat();
     let given_client = tls.client_secret_name.as_ref();
     let given_operator = tls.operator_secret_name.as_ref().or(given_client);
     let mut clients = vec![
-        one(&operator_secret_name(&name), OPERATOR_USER, given_operator),
-        one(&client, &client, given_client),
+        desired_secret(&operator_secret_name(&name), OPERATOR_USER, given_operator),
+        desired_secret(&client, &client, given_client),
     ];
     if tls.server_secret_name.is_none() {
         let users = cluster.spec.auth.users.iter().map(|user| &user.name);
-        clients.extend(users.map(|user| one(&user_secret_name(&name, user), user, None)));
+        clients
+            .extend(users.map(|user| desired_secret(&user_secret_name(&name, user), user, None)));
     }
     (server, clients)
 }

@@ -283,11 +283,11 @@ async fn certificates_are_requested_from_cert_manager() {
     assert!(error.contains("has not issued the certificate a-server yet"), "{error}");
     let applied = || {
         let mut all = requests.take();
-        all.retain(|one| one.line().starts_with("PATCH certificates/"));
+        all.retain(|request| request.line().starts_with("PATCH certificates/"));
         all
     };
     let first = applied();
-    let names = first.iter().map(|one| &one.body["metadata"]["name"]);
+    let names = first.iter().map(|request| &request.body["metadata"]["name"]);
     assert_eq!(names.collect::<Vec<_>>(), ["a-server", "a-operator", "a-client"]);
     let spec = &first[0].body["spec"];
     assert_eq!(spec["issuerRef"]["kind"], "Issuer");

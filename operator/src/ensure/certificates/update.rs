@@ -81,8 +81,9 @@ pub(super) async fn update_secrets(
 
     let (required_names, _) = manifests::server_names(cluster);
     let in_use = clients.iter().flat_map(|(_, stored)| &stored.content);
-    let in_use: Vec<&str> = in_use.map(|one| one.pair.certificate.as_str()).collect();
-    let is_unread = |one: &DesiredSecret| one.origin.is_some() && !given.contains_key(&one.name);
+    let in_use: Vec<&str> = in_use.map(|issued| issued.pair.certificate.as_str()).collect();
+    let is_unread =
+        |secret: &DesiredSecret| secret.origin.is_some() && !given.contains_key(&secret.name);
     let is_partial = of_clients.iter().any(is_unread);
     let mut sources = BTreeMap::new();
     for wanted in std::iter::once(&of_members).chain(&of_clients) {
@@ -110,7 +111,7 @@ pub(super) async fn update_secrets(
             let next = next_content(current.as_ref(), source, now_s);
             let next = next.map_err(invalid(origin))?;
             store(scope, cluster, &of_members.name, &server, &next.content, None).await?;
-            updated.status = next.rollover.map(|one| rollover_status(cluster, &one));
+            updated.status = next.rollover.map(|rollover| rollover_status(cluster, &rollover));
             next.content
         }
         (None, Some(current)) => current.clone(),

@@ -31,7 +31,7 @@ pub(crate) async fn read_migration(
         Some(scale.map(|scale| {
             let scale = scale?;
             let replicas = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0);
-            let selector = scale.status.and_then(|it| it.selector).unwrap_or_default();
+            let selector = scale.status.and_then(|status| status.selector).unwrap_or_default();
             let labels = selector.split(',').filter_map(|term| term.split_once('='));
             Some(Scale {
                 replicas: u32::try_from(replicas).unwrap_or(0),
@@ -89,7 +89,7 @@ fn has_rival(scope: &Scope<'_>, objects: &ClusterObjects) -> bool {
             return false;
         };
         let joins = other.is_mixed() && (!own.is_mixed() || age(other) < age(own));
-        let has_id = status.cluster_id.iter().any(|it| it.number() == Ok(id));
+        let has_id = status.cluster_id.iter().any(|recorded| recorded.number() == Ok(id));
         has_id && (joins || !status.members.is_empty())
     })
 }

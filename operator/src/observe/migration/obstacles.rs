@@ -31,7 +31,8 @@ pub(super) fn of_source(
     };
     add(members.iter().any(is_of_an_operator), RIVAL);
 
-    let sets_token = spec.options.extra_args.iter().any(|it| it.0.starts_with("--auth-token=jwt"));
+    let sets_token =
+        spec.options.extra_args.iter().any(|argument| argument.0.starts_with("--auth-token=jwt"));
     let has_jwt = spec.auth.jwt.is_some() || sets_token;
     add(
         report.has_auth && !spec.auth.enabled,
@@ -52,7 +53,7 @@ pub(super) fn of_source(
     );
 
     let quota = spec.options.quota_backend_bytes.as_ref();
-    let quota = quota.and_then(|it| it.as_bytes().ok()).unwrap_or(QUOTA_BYTES_DEFAULT);
+    let quota = quota.and_then(|quota| quota.as_bytes().ok()).unwrap_or(QUOTA_BYTES_DEFAULT);
     let size = report.database_bytes.unwrap_or(0);
     let needed = report.quota_bytes.unwrap_or(0);
     add(
@@ -69,14 +70,14 @@ pub(super) fn of_source(
         &format!("the database and the log need {needed} bytes; raise spec.storage.size"),
     );
 
-    let set = cluster.migration_source().and_then(|it| it.stateful_set_name.as_ref());
+    let set = cluster.migration_source().and_then(|source| source.stateful_set_name.as_ref());
     match (set, &objects.migration.stateful_set) {
         (_, Some(Err(why))) => add(true, why),
         (Some(set), Some(Ok(scale))) => {
-            let is_its_pod = |it: &pb::Member| {
-                it.peer_urls.iter().all(|url| is_pod(objects, set, &it.name, url))
+            let is_its_pod = |member: &pb::Member| {
+                member.peer_urls.iter().all(|url| is_pod(objects, set, &member.name, url))
             };
-            let has_all = scale.iter().any(|it| it.replicas as usize == members.len());
+            let has_all = scale.iter().any(|scale| scale.replicas as usize == members.len());
             add(!has_all || !members.iter().all(is_its_pod), &other_stateful_set(set));
         }
         _ => {}
@@ -127,7 +128,7 @@ pub(super) fn of_service(objects: &ClusterObjects, service: &Service) -> Result<
     };
     let selector = manifests::migration::former_selector(service);
     let shared = selector.iter().filter(|(key, _)| set.labels.contains_key(*key));
-    let agreement: Vec<bool> = shared.map(|(key, it)| set.labels[key] == *it).collect();
+    let agreement: Vec<bool> = shared.map(|(key, value)| set.labels[key] == *value).collect();
     if !agreement.contains(&false) {
         return Ok(());
     }
@@ -163,10 +164,10 @@ pub(super) fn of_destination(objects: &ClusterObjects, migration: &Migration) ->
     let members: Vec<_> = migration.to.iter().flat_map(|to| &to.members).collect();
     let urls = members.iter().map(|member| &member.peer_url);
     let mut found = of_hosts(objects, urls.clone());
-    found.extend(of_members(cluster, members.iter().map(|it| &it.name), urls));
-    let repeats = members.iter().enumerate().any(|(at, one)| {
+    found.extend(of_members(cluster, members.iter().map(|member| &member.name), urls));
+    let repeats = members.iter().enumerate().any(|(at, member)| {
         let mut earlier = members[..at].iter();
-        earlier.any(|other| other.name == one.name || other.peer_url == one.peer_url)
+        earlier.any(|other| other.name == member.name || other.peer_url == member.peer_url)
     });
     found.extend(repeats.then(|| {
         "two members in spec.migration.to have the same name or peer URL; correct one".to_owned()

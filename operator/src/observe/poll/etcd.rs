@@ -53,7 +53,7 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
         let ids = record.iter().flat_map(|record| &record.members);
         return Etcd {
             cluster_id,
-            ids: ids.filter_map(|it| it.member_id.as_ref()?.number().ok()).collect(),
+            ids: ids.filter_map(|member| member.member_id.as_ref()?.number().ok()).collect(),
             urls: known,
         };
     };
@@ -61,9 +61,9 @@ pub(super) async fn find(scope: &Scope<'_>, objects: &ClusterObjects, own: &[Str
     let rest = |url: &str| url.split_once("://").map(|(_, rest)| rest.to_owned());
     let own_peers = objects.members.iter();
     let own_peers: Vec<_> =
-        own_peers.map(|it| rest(&peer_url(template, cluster, it, None))).collect();
+        own_peers.map(|name| rest(&peer_url(template, cluster, name, None))).collect();
     listed.retain(|member| !member.peer_urls.iter().any(|url| own_peers.contains(&rest(url))));
-    let client_urls: Vec<&[String]> = listed.iter().map(|it| &it.client_urls[..]).collect();
+    let client_urls: Vec<&[String]> = listed.iter().map(|member| &member.client_urls[..]).collect();
     Etcd {
         cluster_id,
         ids: listed.iter().map(|member| member.id).collect(),
@@ -79,7 +79,8 @@ async fn first_list(
 ) -> Option<Vec<pb::Member>> {
     let mut lists: FuturesUnordered<_> = urls.iter().map(|url| members.members(url)).collect();
     while let Some(list) = lists.next().await {
-        if let Some(list) = list.filter(|it| it.header.iter().any(|it| it.cluster_id == cluster_id))
+        if let Some(list) =
+            list.filter(|list| list.header.iter().any(|header| header.cluster_id == cluster_id))
         {
             return Some(list.members);
         }
@@ -91,13 +92,14 @@ async fn first_list(
 fn urls(of_members: &[&[String]], endpoints: &[String]) -> Vec<String> {
     let is_tls = |url: &String| url.starts_with("https:");
     let needs_tls = !endpoints.is_empty() && endpoints.iter().all(is_tls);
-    let is_own = |url: &&String| of_members.iter().filter(|it| it.contains(url)).count() == 1;
+    let is_own = |url: &&String| of_members.iter().filter(|urls| urls.contains(url)).count() == 1;
     let own = of_members.iter().flat_map(|urls| {
         let usable = urls.iter().filter(is_own).filter(|url| is_tls(url) || !needs_tls);
         usable.take(URLS_OF_MEMBER_MAX)
     });
     let mut urls: Vec<String> = own.cloned().collect();
-    let others: Vec<String> = endpoints.iter().filter(|it| !urls.contains(it)).cloned().collect();
+    let others: Vec<String> =
+        endpoints.iter().filter(|endpoint| !urls.contains(endpoint)).cloned().collect();
     urls.extend(others);
     urls
 }
@@ -109,7 +111,7 @@ mod tests {
     #[test]
     fn a_shared_url_is_polled_only_as_an_endpoint_and_tls_is_kept() {
         let list =
-            |urls: &[&str]| -> Vec<String> { urls.iter().map(|it| (*it).to_owned()).collect() };
+            |urls: &[&str]| -> Vec<String> { urls.iter().map(|url| (*url).to_owned()).collect() };
         let a = list(&["https://a:1", "https://service:1", "http://a:2"]);
         let b = list(&["https://service:1", "https://b:1"]);
         let found = |endpoints| urls(&[&a, &b], &list(endpoints));

@@ -68,7 +68,8 @@ impl Suite {
         );
 
         let functions: Vec<Verdict> = reports.iter().map(Report::verdict).collect();
-        let cases: Vec<Verdict> = reports.iter().flat_map(|one| one.verdicts.clone()).collect();
+        let cases: Vec<Verdict> =
+            reports.iter().flat_map(|report| report.verdicts.clone()).collect();
         publish(&format!(
             "{name}: {} functions in {:.0} s: {}\n{name}: {} cases: {}",
             functions.len(),
@@ -83,7 +84,8 @@ impl Suite {
             let reason = "some cases need a build with failpoints; run `make more SUITES=etcd-e2e`";
             report_skipped_test(&test, reason);
         }
-        let problems: Vec<String> = reports.into_iter().flat_map(|one| one.problems).collect();
+        let problems: Vec<String> =
+            reports.into_iter().flat_map(|report| report.problems).collect();
         assert!(problems.is_empty(), "{}", problems.join("\n"));
     }
 

@@ -78,7 +78,7 @@ fn every_failpoint_runs() {
     eventually("the last failpoint", Duration::from_secs(30), || {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         for (name, address) in
-            names.iter().flat_map(|name| addresses.iter().map(move |one| (name, one)))
+            names.iter().flat_map(|name| addresses.iter().map(move |address| (name, address)))
         {
             let count = get(address, &format!("{name}/count")).parse::<u64>();
             *counts.entry(name).or_default() +=

@@ -106,8 +106,8 @@ pub(crate) fn assert_same_hash(cluster: &Cluster, flags: &[&str]) {
             .as_array()
             .into_iter()
             .flatten()
-            .map(|one| {
-                let hash = &one["HashKV"];
+            .map(|endpoint| {
+                let hash = &endpoint["HashKV"];
                 (
                     hash["hash"].as_u64().unwrap_or_default(),
                     hash["header"]["revision"].as_i64().unwrap_or_default(),

@@ -68,8 +68,8 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
         return report_skipped_test("explain", MISSING);
     };
     // One endpoint is enough, because its member list contains the others.
-    let one = cluster.members[0].endpoint();
-    let report = until(&["--endpoints", &one], &[]);
+    let first_endpoint = cluster.members[0].endpoint();
+    let report = until(&["--endpoints", &first_endpoint], &[]);
     let seen = &report["clusters"][0];
     assert_eq!(seen["failures_tolerated"], 1);
     assert_eq!(seen["can_commit"], true);
@@ -81,7 +81,7 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
         .collect();
     assert_eq!(programs, ["quorate", "quorate", "etcd"]);
     assert_eq!(step(&report, "add_voter", &Value::Null)["answer"], "warn");
-    let text = run(&["--endpoints", &one]);
+    let text = run(&["--endpoints", &first_endpoint]);
     assert!(
         text.contains("3 voters, 3 healthy, 2 needed: tolerates 1 failure")
             && text.ends_with("nothing looks wrong\n"),
@@ -93,7 +93,7 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
         let member = &report["clusters"][0]["members"][index];
         u64::from_str_radix(member["id"].as_str().expect("an ID"), 16).expect("hexadecimal")
     };
-    raise_no_space(&one, id(1));
+    raise_no_space(&first_endpoint, id(1));
     let etcdctl = cluster.members[0].etcdctl();
     // The leader requires that members have been connected for five seconds, which cannot be
     // observed from outside.
@@ -107,7 +107,7 @@ fn findings_from_a_healthy_cluster_to_the_loss_of_its_quorum() {
             Err(String::from_utf8_lossy(&added.stderr).into_owned())
         }
     });
-    let endpoints = format!("127.0.0.1:2,{one}");
+    let endpoints = format!("127.0.0.1:2,{first_endpoint}");
     let report = until(
         &["--endpoints", &endpoints],
         &["alarm_nospace", "member_not_started", "endpoint_unreachable"],

@@ -93,7 +93,7 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
             target_union: Some(pb::compare::TargetUnion::ModRevision(1)),
             range_end: "c".into(),
         }],
-        success: requests.into_iter().map(|one| pb::RequestOp { request: Some(one) }).collect(),
+        success: requests.into_iter().map(|inner| pb::RequestOp { request: Some(inner) }).collect(),
         failure: Vec::new(),
     };
     let inner = txn(vec![RequestRange(range.clone()), RequestDeleteRange(delete.clone())]);

@@ -77,7 +77,7 @@ fn metrics_after_snapshot(kind: Kind) -> Option<Vec<String>> {
     let etcdctl = cluster.members[behind].etcdctl();
     etcdctl.ok(&["get", "k", "--prefix", "--limit=1"]);
     let texts = eventually("the metrics of the snapshot", Duration::from_secs(20), || {
-        let texts: Vec<String> = cluster.endpoints().iter().map(|one| of(one)).collect();
+        let texts: Vec<String> = cluster.endpoints().iter().map(|endpoint| of(endpoint)).collect();
         let sum = |name: &str| texts.iter().map(|text| total(text, name)).sum::<f64>();
         let missing: Vec<&str> = [
             "etcd_network_snapshot_send_success",

@@ -227,7 +227,7 @@ fn the_index_cache_is_used_only_if_nothing_else_has_touched_the_directory() {
     ] {
         member.terminate();
         fs::remove_file(cache(member, "index")).expect("the stop has written it");
-        content.inspect(|it| fs::write(cache(member, "index"), it).expect("a file"));
+        content.inspect(|bytes| fs::write(cache(member, "index"), bytes).expect("a file"));
         assert_starts(member, words, "k2\nc\n");
     }
 
@@ -404,7 +404,14 @@ fn a_large_list_equals_that_of_etcd() {
                 ..Default::default()
             };
             let list = runtime().block_on(client.range(range)).map(tonic::Response::into_inner);
-            let list = list.map(|it| (it.header.map(|it| it.revision), it.count, it.more, it.kvs));
+            let list = list.map(|response| {
+                (
+                    response.header.map(|header| header.revision),
+                    response.count,
+                    response.more,
+                    response.kvs,
+                )
+            });
             lists.push(list.map_err(|status| status.message().to_owned()));
         }
         Some(lists)
@@ -435,7 +442,7 @@ fn the_benchmark_measures_every_figure() {
         .output()
         .expect("quorate starts");
     let [text, progress] =
-        [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     assert!(output.status.success() && !text.contains("failed"), "{text}{progress}");
     assert_eq!(text.matches(": slowest").count(), 12, "{text}");
     assert!(text.contains("start after kill -9"), "{text}");

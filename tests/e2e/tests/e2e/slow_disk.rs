@@ -87,10 +87,10 @@ fn a_leader_with_a_slow_log_disk_knows_the_leases_that_a_follower_has_acknowledg
     cluster.start_all();
     move_leader(&cluster, 0);
     delay.set(Duration::from_millis(500));
-    let one = cluster.members[1].etcdctl();
+    let etcdctl = cluster.members[1].etcdctl();
     let other = cluster.members[2].etcdctl();
     let grant = || {
-        let granted = one.json(&["lease", "grant", "300"]);
+        let granted = etcdctl.json(&["lease", "grant", "300"]);
         format!("{:016x}", granted["ID"].as_i64().expect("an ID"))
     };
     let id = grant();
@@ -99,7 +99,7 @@ fn a_leader_with_a_slow_log_disk_knows_the_leases_that_a_follower_has_acknowledg
     let id = grant();
     let lease = other.json(&["lease", "timetolive", &id]);
     assert_eq!(lease["granted-ttl"].as_i64(), Some(300), "{lease}");
-    one.ok(&["lease", "revoke", &id]);
+    etcdctl.ok(&["lease", "revoke", &id]);
     let lease = other.json(&["lease", "timetolive", &id]);
     assert_eq!(lease["ttl"].as_i64(), Some(-1), "{lease}");
 }

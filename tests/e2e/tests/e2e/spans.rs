@@ -306,7 +306,7 @@ impl Collector {
 
 fn attributes(attributes: &[KeyValue]) -> String {
     let value = |attribute: &KeyValue| attribute.value.clone()?.value;
-    let pairs = attributes.iter().map(|one| (&one.key, value(one)));
+    let pairs = attributes.iter().map(|attribute| (&attribute.key, value(attribute)));
     format!("{:?}", pairs.collect::<BTreeMap<_, _>>())
 }
 

@@ -419,7 +419,7 @@ fn the_console_answers_only_its_own_page_and_reads_quorate_and_etcd() {
             put(&endpoint, b"/other", b"");
             let last = cluster["points"].as_array().and_then(|points| points.last());
             let fields = ["requests", "latency", "sync", "database"];
-            last.is_some_and(|last| fields.iter().all(|it| last[it].as_f64() > Some(0.0)))
+            last.is_some_and(|last| fields.iter().all(|field| last[field].as_f64() > Some(0.0)))
         });
     }
 }

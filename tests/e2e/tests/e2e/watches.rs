@@ -179,8 +179,8 @@ fn grant(endpoints: &[String], count: usize) -> Vec<i64> {
     let granted: Vec<_> = granted.collect();
     runtime().block_on(async {
         let mut ids = Vec::new();
-        for one in granted {
-            ids.push(one.await.expect("the task does not panic"));
+        for grant in granted {
+            ids.push(grant.await.expect("the task does not panic"));
         }
         ids
     })

@@ -118,12 +118,12 @@ fn table(cache: Cache, runs: &[(&str, &Figures)]) -> String {
         };
         for kind in kinds.keys() {
             let cell = |run: &Figures| {
-                let one = &of(run)["requests"][kind];
+                let requests = &of(run)["requests"][kind];
                 format!(
                     "{:.1} {:.1} {}",
-                    number(&one["p50_ms"]),
-                    number(&one["p99_ms"]),
-                    one["count"]
+                    number(&requests["p50_ms"]),
+                    number(&requests["p99_ms"]),
+                    requests["count"]
                 )
             };
             line(&format!("{step}: {kind}, p50 p99 ms, count"), each(&cell));

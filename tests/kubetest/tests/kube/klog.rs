@@ -87,7 +87,7 @@ fn a_log_line_has_a_level_a_time_and_a_subject() {
                W1123 00:00:00.250000 1 a.go:1] a deprecated thing\n\
                goroutine 1 [running]:\nE1123\n\
                {\"level\":\"warn\",\"ts\":\"2026-11-23T20:28:02.5Z\",\"logger\":\"etcd-client\"}\n";
-    let seconds: Vec<f64> = storage_warnings(log).iter().map(|one| one.second).collect();
+    let seconds: Vec<f64> = storage_warnings(log).iter().map(|warning| warning.second).collect();
     assert_eq!(seconds, [73_681.5, 73_682.5]);
     assert!(between(73_681.5, 73_681_000, 73_682_000));
     assert!(!between(73_681.5, 73_682_000, 73_683_000));

@@ -230,6 +230,6 @@ fn check_health(node: &Node) {
     etcdctl.ok(&["get", "foo"]);
     let health = etcdctl.json(&["endpoint", "health", "--cluster"]);
     let healthy = health.as_array().expect("a list").iter();
-    let healthy = healthy.filter(|one| one["health"] == true).count();
+    let healthy = healthy.filter(|endpoint| endpoint["health"] == true).count();
     assert_eq!(healthy, 3, "{}: {health}", node.name);
 }

@@ -168,12 +168,12 @@ fn assert_quiet(cluster: &Cluster, log: &str, failover: &Failover) -> usize {
     let warnings = klog::storage_warnings(log);
     let unexpected: Vec<&str> = warnings
         .iter()
-        .filter(|one| !klog::between(one.second, failover.killed_at_ms, until))
+        .filter(|warning| !klog::between(warning.second, failover.killed_at_ms, until))
         // While a member is down, connections to it are refused, which is expected.
-        .filter(|one| {
-            !(one.line.contains(&failover.lost) && one.line.contains("connection refused"))
+        .filter(|warning| {
+            !(warning.line.contains(&failover.lost) && warning.line.contains("connection refused"))
         })
-        .map(|one| one.line)
+        .map(|warning| warning.line)
         .collect();
     assert!(
         unexpected.is_empty(),
@@ -193,9 +193,12 @@ fn assert_same_everywhere(cluster: &Cluster) {
             .as_array()
             .expect("the response is a list")
             .iter()
-            .map(|one| {
-                let one = &one["HashKV"];
-                format!("{} {} {}", one["hash"], one["compact_revision"], one["header"]["revision"])
+            .map(|endpoint| {
+                let endpoint = &endpoint["HashKV"];
+                format!(
+                    "{} {} {}",
+                    endpoint["hash"], endpoint["compact_revision"], endpoint["header"]["revision"]
+                )
             })
             .collect();
         if hashes.iter().all(|hash| *hash == hashes[0]) { Ok(()) } else { Err(hashes.join(", ")) }

@@ -195,7 +195,7 @@ impl Probes {
                 panic!("{:?} is not the name of a port", request.port);
             };
             let mut ports = container.ports.iter().flatten();
-            let port = ports.find(|one| one.name.as_ref() == Some(port));
+            let port = ports.find(|declared| declared.name.as_ref() == Some(port));
             let port = port.expect("the container has the port").container_port;
             let host = request.host.as_ref().expect("the Pod uses the host's network");
             Probe {

@@ -69,8 +69,8 @@ pub(crate) fn run() {
     for row in prefixes {
         let prefix = row["prefix"].as_str().expect("a name");
         if prefix.starts_with("/registry/") {
-            let below = pairs.iter().filter(|it| it.key.starts_with(prefix.as_bytes()));
-            let sizes: Vec<_> = below.map(|it| it.key.len() + it.value.len()).collect();
+            let below = pairs.iter().filter(|pair| pair.key.starts_with(prefix.as_bytes()));
+            let sizes: Vec<_> = below.map(|pair| pair.key.len() + pair.value.len()).collect();
             assert_eq!(row["keys"], sizes.len(), "{prefix}");
             assert_eq!(row["live_bytes"], sizes.iter().sum::<usize>(), "{prefix}");
             counted += sizes.len();

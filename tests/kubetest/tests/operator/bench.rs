@@ -197,7 +197,7 @@ impl Outages {
         writer.until_more_writes(WRITES);
         let (written, _) = writer.check(self.world, cluster);
         eprintln!("outages: {operation}: {:?} in {took:?}", written.longest_gap);
-        if !self.order.iter().any(|one| one == operation) {
+        if !self.order.iter().any(|known| known == operation) {
             self.order.push(operation.to_owned());
         }
         let (gaps, spans) = self.rows.entry(operation.to_owned()).or_default();
@@ -262,22 +262,22 @@ fn find_leader(cluster: &Cluster) -> Result<(String, u64), String> {
         serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
     let reported: Vec<(u64, u64)> = all
         .iter()
-        .map(|one| {
-            let number = |name: &str| one["Status"][name].as_u64().unwrap_or_default();
+        .map(|endpoint| {
+            let number = |name: &str| endpoint["Status"][name].as_u64().unwrap_or_default();
             (number("leader"), number("raftTerm"))
         })
         .collect();
     let voters = cluster.list("pods").len();
     if reported.len() != voters
-        || reported.iter().any(|one| *one != reported[0])
+        || reported.iter().any(|report| *report != reported[0])
         || reported[0].0 == 0
     {
         return Err(format!("{voters} Pods, leader and term: {reported:?}"));
     }
     let address = all
         .iter()
-        .find(|one| one["Status"]["header"]["member_id"].as_u64() == Some(reported[0].0))
-        .and_then(|one| one["Endpoint"].as_str()?.split(':').next().map(str::to_owned))
+        .find(|endpoint| endpoint["Status"]["header"]["member_id"].as_u64() == Some(reported[0].0))
+        .and_then(|endpoint| endpoint["Endpoint"].as_str()?.split(':').next().map(str::to_owned))
         .ok_or("no member reports itself as the leader")?;
     let pod = cluster
         .list("pods")
@@ -361,14 +361,14 @@ pub(crate) struct RequestCounts {
 impl RequestCounts {
     pub(crate) fn of(seen: &[ProxiedRequest]) -> Self {
         let mut counted = Self::default();
-        for one in seen.iter().filter(|one| one.is_to_the_api_server()) {
-            if one.is_watch {
+        for request in seen.iter().filter(|request| request.is_to_the_api_server()) {
+            if request.is_watch {
                 counted.watches += 1;
-            } else if one.path.contains("/leases") {
+            } else if request.path.contains("/leases") {
                 counted.leases += 1;
             } else {
                 counted.others += 1;
-                let kind = format!("{} {}", one.method, resource(&one.path));
+                let kind = format!("{} {}", request.method, resource(&request.path));
                 *counted.kinds.entry(kind).or_default() += 1;
             }
         }
@@ -465,7 +465,7 @@ fn many(world: &'static World, clusters: usize, span: Duration) -> Value {
     eventually("readiness of all clusters", within, || {
         let list = get(world, &uri);
         let items = list["items"].as_array().expect("the value is a list");
-        let ready = items.iter().filter(|one| is_ready(one)).count();
+        let ready = items.iter().filter(|item| is_ready(item)).count();
         if ready == clusters {
             return Ok(());
         }

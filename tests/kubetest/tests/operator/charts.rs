@@ -149,7 +149,7 @@ fn charts_render_with_all_values() {
     let path = path.to_str().expect("the path is valid UTF-8");
     world.kubectl(&["create", "namespace", "shop"]);
     for (switches, is_applied) in RENDERED_VALUES {
-        let set: Vec<String> = switches.iter().map(|one| format!("--set={one}")).collect();
+        let set: Vec<String> = switches.iter().map(|switch| format!("--set={switch}")).collect();
         let mut words = vec!["template", "q", path, "-n", n];
         words.extend(set.iter().map(String::as_str));
         let rendered = ok(world, &words);

@@ -133,7 +133,7 @@ impl Cluster {
     pub(crate) fn object(&self) -> Value {
         self.list("quorateclusters")
             .into_iter()
-            .find(|one| one["metadata"]["name"] == self.name)
+            .find(|object| object["metadata"]["name"] == self.name)
             .unwrap_or_default()
     }
 
@@ -163,13 +163,13 @@ impl Cluster {
         let names = |kind: &str| -> Vec<String> {
             self.list(kind)
                 .iter()
-                .map(|one| {
-                    let deleted = if one["metadata"]["deletionTimestamp"].is_null() {
+                .map(|object| {
+                    let deleted = if object["metadata"]["deletionTimestamp"].is_null() {
                         ""
                     } else {
                         " (deleted)"
                     };
-                    format!("{}{deleted}", one["metadata"]["name"].as_str().unwrap_or_default())
+                    format!("{}{deleted}", object["metadata"]["name"].as_str().unwrap_or_default())
                 })
                 .collect()
         };
@@ -184,7 +184,10 @@ impl Cluster {
                 .as_array()
                 .map(|all| all
                     .iter()
-                    .map(|one| format!("{} {} {}", one["name"], one["role"], one["health"]))
+                    .map(|member| format!(
+                        "{} {} {}",
+                        member["name"], member["role"], member["health"]
+                    ))
                     .collect::<Vec<_>>()
                     .join(", "))
                 .unwrap_or_default(),
@@ -210,7 +213,7 @@ impl Cluster {
     /// Waits until `status.waiting` has this reason.
     pub(crate) fn until_waiting(&self, reason: &str, within: Duration) -> Value {
         self.until(&format!("reason {reason}"), within, |object| {
-            reasons(object).iter().any(|one| one == reason)
+            reasons(object).iter().any(|found| found == reason)
         })
     }
 
@@ -282,10 +285,10 @@ impl Cluster {
             let reasons: Vec<String> = self
                 .list("events")
                 .iter()
-                .filter(|one| one["regarding"]["kind"] == "QuorateCluster")
-                .filter_map(|one| one["reason"].as_str().map(str::to_owned))
+                .filter(|event| event["regarding"]["kind"] == "QuorateCluster")
+                .filter_map(|event| event["reason"].as_str().map(str::to_owned))
                 .collect();
-            if reasons.iter().any(|one| one == reason) {
+            if reasons.iter().any(|found| found == reason) {
                 Ok(())
             } else {
                 Err(format!("{reasons:?}"))
@@ -303,8 +306,8 @@ impl Cluster {
             let claims: Vec<String> = self
                 .list("persistentvolumeclaims")
                 .iter()
-                .filter(|one| one["metadata"]["labels"]["quorate.dev/released"] != "true")
-                .filter_map(|one| one["metadata"]["name"].as_str())
+                .filter(|claim| claim["metadata"]["labels"]["quorate.dev/released"] != "true")
+                .filter_map(|claim| claim["metadata"]["name"].as_str())
                 .filter_map(|name| name.strip_prefix("data-").map(str::to_owned))
                 .collect();
             let claims = sorted(claims);
@@ -322,7 +325,10 @@ impl Cluster {
 }
 
 pub(crate) fn names(objects: &[Value]) -> Vec<String> {
-    objects.iter().filter_map(|one| one["metadata"]["name"].as_str().map(str::to_owned)).collect()
+    objects
+        .iter()
+        .filter_map(|object| object["metadata"]["name"].as_str().map(str::to_owned))
+        .collect()
 }
 
 fn sorted(mut words: Vec<String>) -> Vec<String> {
@@ -336,8 +342,8 @@ pub(crate) fn condition(object: &Value, kind: &str) -> String {
         .as_array()
         .into_iter()
         .flatten()
-        .find(|one| one["type"] == kind)
-        .and_then(|one| one["status"].as_str())
+        .find(|condition| condition["type"] == kind)
+        .and_then(|condition| condition["status"].as_str())
         .unwrap_or_default()
         .to_owned()
 }
@@ -348,7 +354,7 @@ pub(crate) fn reasons(object: &Value) -> Vec<String> {
         .as_array()
         .into_iter()
         .flatten()
-        .filter_map(|one| one["reason"].as_str().map(str::to_owned))
+        .filter_map(|wait| wait["reason"].as_str().map(str::to_owned))
         .collect()
 }
 

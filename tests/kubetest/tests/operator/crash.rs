@@ -144,7 +144,8 @@ impl Scenario {
         let status = &object["status"];
         let is_changing = |kind: &str| {
             let objects = self.cluster.list(kind);
-            let deleted = objects.iter().any(|one| !one["metadata"]["deletionTimestamp"].is_null());
+            let deleted =
+                objects.iter().any(|object| !object["metadata"]["deletionTimestamp"].is_null());
             deleted || names(&objects).len() != self.voters as usize
         };
         let has_volumes = |class: &str| {

@@ -735,7 +735,10 @@ fn kubectl_explains_every_field() {
                         "metadata",
                     ]
                     .contains(&name.as_str());
-                if own_struct && path.len() < 4 && !path.iter().any(|one| one == "podTemplate") {
+                if own_struct
+                    && path.len() < 4
+                    && !path.iter().any(|segment| segment == "podTemplate")
+                {
                     levels.push(([path.clone(), vec![name.clone()]].concat(), inner));
                 }
             }

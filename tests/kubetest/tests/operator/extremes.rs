@@ -135,7 +135,7 @@ fn plural(kind: &str) -> String {
 
 fn stalled(object: &Value) -> Option<&Value> {
     let conditions = object["status"]["conditions"].as_array()?;
-    conditions.iter().find(|one| one["type"] == "Stalled")
+    conditions.iter().find(|condition| condition["type"] == "Stalled")
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn an_unreadable_object_is_reported_and_stops_no_other() {
     ] {
         tenants.until_none(expected, kind, |object| {
             object["metadata"]["name"] == name
-                && !stalled(object).is_some_and(|one| one.to_string().contains(expected))
+                && !stalled(object).is_some_and(|message| message.to_string().contains(expected))
         });
     }
     tenants.neighbor.until_event("Unreadable");

@@ -120,8 +120,8 @@ fn assert_same_data(cluster: &Cluster) {
             .as_array()
             .into_iter()
             .flatten()
-            .map(|one| {
-                let hash = &one["HashKV"];
+            .map(|endpoint| {
+                let hash = &endpoint["HashKV"];
                 format!("{} at {}", hash["hash"], hash["hash_revision"])
             })
             .collect();
@@ -272,7 +272,7 @@ fn without_a_quorum_the_operator_changes_nothing() {
         let mut all: Vec<String> = cluster
             .list("quoratemembers")
             .iter()
-            .filter_map(|one| one["metadata"]["uid"].as_str().map(str::to_owned))
+            .filter_map(|member| member["metadata"]["uid"].as_str().map(str::to_owned))
             .collect();
         all.sort();
         all
@@ -349,8 +349,8 @@ fn an_unknown_member_is_reported_and_never_removed() {
     let voter = add(urls[1], &[]);
     let reported = |object: &Value| {
         let mut waiting = object["status"]["waiting"].as_array().cloned().unwrap_or_default();
-        waiting.retain(|one| one["reason"] == "UnknownMember");
-        urls.map(|url| waiting.iter().any(|one| one["message"].to_string().contains(url)))
+        waiting.retain(|wait| wait["reason"] == "UnknownMember");
+        urls.map(|url| waiting.iter().any(|wait| wait["message"].to_string().contains(url)))
     };
     cluster.until("the report of both unknown members", STEP, |object| {
         reported(object) == [true, true]

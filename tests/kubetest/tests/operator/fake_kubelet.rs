@@ -277,8 +277,8 @@ impl Kubelet {
             state
                 .running
                 .values()
-                .filter(|one| one.name.0 == namespace && one.ready)
-                .map(|one| one.address.clone())
+                .filter(|pod| pod.name.0 == namespace && pod.ready)
+                .map(|pod| pod.address.clone())
                 .collect()
         })
     }
@@ -288,7 +288,7 @@ impl Kubelet {
         self.with(|state| {
             let running = state.running.iter();
             running
-                .filter(|(_, one)| one.name.0 == namespace && one.child.is_some())
+                .filter(|(_, pod)| pod.name.0 == namespace && pod.child.is_some())
                 .map(|(uid, _)| secret_dir(&state.dir, uid))
                 .collect()
         })
@@ -300,8 +300,8 @@ impl Kubelet {
             state
                 .running
                 .values()
-                .filter(|one| one.name.0 == namespace)
-                .filter_map(|one| Some((one.name.1.clone(), one.child.as_ref()?.id())))
+                .filter(|pod| pod.name.0 == namespace)
+                .filter_map(|pod| Some((pod.name.1.clone(), pod.child.as_ref()?.id())))
                 .collect()
         })
     }
@@ -462,7 +462,7 @@ impl Kubelet {
         }
         self.ensure_running(pod, &uid, node, &program, claims);
         self.probe(&uid).await;
-        self.with(|state| state.running.get(&uid).map(|one| one.report(pod, report)));
+        self.with(|state| state.running.get(&uid).map(|running| running.report(pod, report)));
         Ok(())
     }
 
@@ -475,7 +475,8 @@ impl Kubelet {
     ) -> Result<bool, kube::Error> {
         let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let secret = |volume: &Volume| volume.secret.as_ref()?.secret_name.clone();
-        let (jwt, others): (Vec<_>, Vec<_>) = volumes.partition(|it| it.name == "quorate-jwt");
+        let (jwt, others): (Vec<_>, Vec<_>) =
+            volumes.partition(|volume| volume.name == "quorate-jwt");
         for (volumes, key) in [(jwt, format!("{uid}-jwt")), (others, uid.to_owned())] {
             if let Some(name) = volumes.into_iter().find_map(secret)
                 && !self.mount_one_secret(client, pod, &name, &key).await?
@@ -558,7 +559,7 @@ impl Kubelet {
                 state
                     .running
                     .values()
-                    .filter(|one| one.node == node && one.name.0 == namespace)
+                    .filter(|pod| pod.node == node && pod.name.0 == namespace)
                     .count()
             };
             NODES
@@ -603,7 +604,7 @@ impl Kubelet {
         report: &mut Report,
     ) -> Option<bool> {
         let mut all = pod.spec.as_ref()?.init_containers.as_ref()?.iter();
-        let init = all.find(|one| one.name != manifests::backup::PROGRAM)?;
+        let init = all.find(|container| container.name != manifests::backup::PROGRAM)?;
         let namespace = pod.namespace()?;
         let name = pod.name_any();
         let uid = pod.uid()?;

@@ -482,14 +482,16 @@ fn objects_of_an_earlier_version_cause_no_restart() {
         let mut events: Vec<String> = cluster
             .list("events")
             .iter()
-            .map(|one| format!("{} {} {}", one["reason"], one["note"], one["series"]["count"]))
+            .map(|event| {
+                format!("{} {} {}", event["reason"], event["note"], event["series"]["count"])
+            })
             .collect();
         events.sort();
         events
     };
     let before = uids();
     let quorum_lost = |events: &[String]| {
-        let quorum_lost = events.iter().filter(|one| one.contains("QuorumLost"));
+        let quorum_lost = events.iter().filter(|event| event.contains("QuorumLost"));
         quorum_lost.count()
     };
 
@@ -503,7 +505,7 @@ fn objects_of_an_earlier_version_cause_no_restart() {
         operator.until_reconciles(2);
         cluster.until_ready(3, STEP);
         let now = events();
-        let early = now.iter().find(|one| one.contains("of 0 voters"));
+        let early = now.iter().find(|event| event.contains("of 0 voters"));
         assert!(
             early.is_none(),
             "the operator reconciled before its caches were filled: {early:?}"

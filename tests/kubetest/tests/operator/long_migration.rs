@@ -74,7 +74,8 @@ fn issue(cluster: &Cluster, source: &Source, valid_for: Duration) {
     let names =
         [format!("{name}.{namespace}.svc"), format!("*.{peers}"), peers, "127.0.0.1".into()];
     let names = names.iter().map(String::as_str);
-    let hosts: Vec<&str> = names.chain(addresses.map(|it| it.as_str().unwrap())).collect();
+    let hosts: Vec<&str> =
+        names.chain(addresses.map(|address| address.as_str().unwrap())).collect();
     for (file, common_name) in
         [("members", "members"), ("clients", "app"), ("operator", crd::OPERATOR_USER)]
     {
@@ -147,7 +148,8 @@ fn in_back_and_in_again(test: &str, program: &str, access: Access) {
     let Some((mut cluster, source)) = prepare(test, program, access) else {
         return;
     };
-    let megabytes = std::env::var("QUORATE_MIGRATION_MB").map_or(1000, |it| it.parse().unwrap());
+    let megabytes =
+        std::env::var("QUORATE_MIGRATION_MB").map_or(1000, |text| text.parse().unwrap());
     source.dialer.fill(&source.endpoint(), megabytes * 20, 50_000);
     let clients = source.start_clients(LOAD);
     let operator = Operator::start(cluster.world(), &Options::of(&cluster.ns.name));
@@ -161,7 +163,8 @@ fn in_back_and_in_again(test: &str, program: &str, access: Access) {
 
     source.pods().is_manual = true;
     let pods = source.pods();
-    let members = pods.members.iter().map(|it| json!({"name": it.name, "peerURL": it.peer_url}));
+    let members =
+        pods.members.iter().map(|member| json!({"name": member.name, "peerURL": member.peer_url}));
     let to =
         json!({"from": null, "to": {"members": members.collect::<Value>()}, "until": "Joined"});
     drop(pods);
@@ -232,7 +235,7 @@ fn an_api_server_on_the_source_keeps_serving() {
     std::io::stderr().write_all(figure.as_bytes()).unwrap();
     // The cache of a resource lists again if its watch cannot continue.
     let log = api.api_log();
-    let relists = log.lines().filter(|it| it.contains("reinitializing"));
+    let relists = log.lines().filter(|line| line.contains("reinitializing"));
     assert_eq!(relists.collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -263,7 +266,8 @@ fn kill_in_every_step(test: &str, hits_new: bool) {
         seen.push(object["status"]["migration"]["steps"][0].clone());
         let own = cluster.world().kubelet.processes(&cluster.ns.name);
         let mut pods = source.pods();
-        let mut old: Vec<_> = pods.members.iter_mut().filter(|it| it.is_running()).collect();
+        let mut old: Vec<_> =
+            pods.members.iter_mut().filter(|member| member.is_running()).collect();
         let turn = seen.len();
         match (own.len(), old.len()) {
             (count @ 1.., old) if old == 0 || hits_new => {
@@ -281,8 +285,9 @@ fn kill_in_every_step(test: &str, hits_new: bool) {
 fn achieved(cluster: &Cluster) -> Value {
     let objects = ["pods", "persistentvolumeclaims", "quoratemembers", "services"];
     let objects = objects.into_iter().flat_map(|kind| cluster.list(kind));
-    let objects =
-        objects.map(|it| json!([it["metadata"]["labels"], it["metadata"]["name"], it["spec"]]));
+    let objects = objects.map(|object| {
+        json!([object["metadata"]["labels"], object["metadata"]["name"], object["spec"]])
+    });
     let status = cluster.status();
     let migration = &status["migration"];
     json!([
@@ -318,8 +323,8 @@ fn the_operator_is_killed_again_and_again() {
             let cut = Some(Cut::After(change));
             let operator =
                 Operator::start(cluster.world(), &Options { cut, ..Options::of(&cluster.ns.name) });
-            cluster.until("the last change", PATIENCE, |it| {
-                operator.proxy.changes() >= change || is_in(it, phase)
+            cluster.until("the last change", PATIENCE, |object| {
+                operator.proxy.changes() >= change || is_in(object, phase)
             });
         }
     };
@@ -511,9 +516,9 @@ fn a_second_migration_and_a_new_member_of_the_source_are_reported() {
     }
     let first = eventually("one of the two", PATIENCE, || {
         let clusters = cluster.list("quorateclusters");
-        let first = clusters.iter().position(|it| is_in(it, "Joined"));
+        let first = clusters.iter().position(|cluster| is_in(cluster, "Joined"));
         let second = first.map(|first| clusters[1 - first]["status"]["waiting"].to_string());
-        let is_told = second.is_some_and(|it| it.contains("another"));
+        let is_told = second.is_some_and(|message| message.contains("another"));
         first
             .filter(|_| is_told)
             .map(|first| names(&clusters)[first].clone())

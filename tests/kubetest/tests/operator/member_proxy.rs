@@ -148,9 +148,9 @@ impl MemberProxy {
     pub(crate) fn assert_voters_change_one_by_one(&self) -> Vec<Membership> {
         let calls = self.membership_calls();
         let after: Vec<Membership> = calls.into_iter().filter_map(|call| call.after).collect();
-        for one in &after {
-            let learners_max = if one.voters == 1 { 2 } else { 1 };
-            assert!(one.learners <= learners_max, "{one:?} of {after:?}");
+        for sample in &after {
+            let learners_max = if sample.voters == 1 { 2 } else { 1 };
+            assert!(sample.learners <= learners_max, "{sample:?} of {after:?}");
         }
         for pair in after.windows(2) {
             assert!(pair[0].voters.abs_diff(pair[1].voters) <= 1, "{pair:?} of {after:?}");
@@ -171,12 +171,12 @@ impl MemberProxy {
             );
         }
         let after = self.assert_voters_change_one_by_one();
-        for one in &after {
-            let needed = one.voters / 2 + 1;
-            assert!(one.healthy >= needed, "{one:?} of {after:?}");
-            if one.voters > 2 {
-                let protected = one.min_available.and_then(|min| usize::try_from(min).ok());
-                assert!(protected >= Some(needed), "{one:?} of {after:?}");
+        for sample in &after {
+            let needed = sample.voters / 2 + 1;
+            assert!(sample.healthy >= needed, "{sample:?} of {after:?}");
+            if sample.voters > 2 {
+                let protected = sample.min_available.and_then(|min| usize::try_from(min).ok());
+                assert!(protected >= Some(needed), "{sample:?} of {after:?}");
             }
         }
     }
@@ -321,7 +321,7 @@ impl Shared {
         let budgets = budgets.list(&ListParams::default()).await.ok()?.items;
         let min_available =
             budgets.first().and_then(|budget| budget.spec.as_ref()?.min_available.clone());
-        let voters: Vec<&pb::Member> = members.iter().filter(|one| !one.is_learner).collect();
+        let voters: Vec<&pb::Member> = members.iter().filter(|member| !member.is_learner).collect();
         let checks = voters.iter().map(|voter| is_healthy(voter));
         let healthy = futures::future::join_all(checks).await;
         Some(Membership {
@@ -414,6 +414,6 @@ fn has_open(process: u32, socket: &str) -> bool {
     };
     descriptors
         .flatten()
-        .filter_map(|one| std::fs::read_link(one.path()).ok())
+        .filter_map(|entry| std::fs::read_link(entry.path()).ok())
         .any(|link| link.as_os_str() == socket)
 }

@@ -41,10 +41,11 @@ fn healthy_operations_cause_no_warning() {
         cluster.until_ready(voters, STEP * 4);
     }
     let events = cluster.list("events").into_iter();
-    let warnings = events
-        .filter(|one| one["type"] == "Warning" && one["regarding"]["kind"] == "QuorateCluster");
+    let warnings = events.filter(|event| {
+        event["type"] == "Warning" && event["regarding"]["kind"] == "QuorateCluster"
+    });
     let warnings: Vec<String> =
-        warnings.map(|one| format!("{} {}", one["reason"], one["note"])).collect();
+        warnings.map(|event| format!("{} {}", event["reason"], event["note"])).collect();
     assert_eq!(warnings, [""; 0]);
 }
 

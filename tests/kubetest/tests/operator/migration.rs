@@ -34,7 +34,7 @@ fn runtime() -> &'static tokio::runtime::Runtime {
 
 pub(crate) fn service(cluster: &Cluster) -> Value {
     let mut services = cluster.list("services").into_iter();
-    services.find(|it| it["metadata"]["name"] == "etcd").unwrap()
+    services.find(|service| service["metadata"]["name"] == "etcd").unwrap()
 }
 
 /// Starts each member of etcd with the flags that the status has for it, until the hand-over waits
@@ -46,8 +46,10 @@ pub(crate) fn start_requested_members(cluster: &Cluster, source: &Source) {
         let flags = message.split(' ').filter(|word| word.starts_with("--"));
         let flags: Vec<String> = flags.map(str::to_owned).collect();
         let mut pods = source.pods();
-        let is_named = |it: &testkit::Member| flags.contains(&format!("--name={}", it.name));
-        let requested = pods.members.iter().position(|it| is_named(it) && !it.is_running());
+        let is_named =
+            |member: &testkit::Member| flags.contains(&format!("--name={}", member.name));
+        let requested =
+            pods.members.iter().position(|member| is_named(member) && !member.is_running());
         if let Some(index) = requested.filter(|_| message.starts_with("start etcd")) {
             let _ = std::fs::remove_dir_all(&pods.members[index].data_dir);
             pods.spawn(index, &flags);

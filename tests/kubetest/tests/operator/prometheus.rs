@@ -54,7 +54,7 @@ impl<'a> Prometheus<'a> {
         );
         let objects = rendered(world, "quorate-operator", &[&values]);
         let spec = |kind: &str, number: usize| {
-            let mut of_kind = objects.iter().filter(|one| one["kind"] == kind);
+            let mut of_kind = objects.iter().filter(|object| object["kind"] == kind);
             of_kind.nth(number).expect("the chart has the object")["spec"].clone()
         };
         let endpoint = &spec("ServiceMonitor", 0)["endpoints"][0];

@@ -139,7 +139,7 @@ fn fields(rng: &mut Rng, schema: &Value, path: &str) -> Map<String, Value> {
     let required = schema["required"].as_array().cloned().unwrap_or_default();
     let mut fields = Map::new();
     for (name, field) in properties {
-        let needed = required.iter().any(|one| one == name.as_str());
+        let needed = required.iter().any(|field| field == name.as_str());
         if !needed && rng.one_in(3) {
             continue;
         }

@@ -12,12 +12,12 @@ use crate::world::{whole, world};
 
 /// Asserts that there were deletions, each with the UID of its object.
 fn assert_deletions_name_their_object(seen: &[ProxiedRequest]) {
-    let deletions = seen.iter().filter(|one| one.method == http::Method::DELETE);
+    let deletions = seen.iter().filter(|request| request.method == http::Method::DELETE);
     let deletions: Vec<_> = deletions.collect();
     assert!(!deletions.is_empty(), "nothing was deleted");
-    for one in deletions {
-        let body: Value = serde_json::from_slice(&one.body).unwrap_or_default();
-        assert!(body["preconditions"]["uid"].is_string(), "{one:?}");
+    for deletion in deletions {
+        let body: Value = serde_json::from_slice(&deletion.body).unwrap_or_default();
+        assert!(body["preconditions"]["uid"].is_string(), "{deletion:?}");
     }
 }
 
@@ -67,7 +67,7 @@ fn stale_reads_cause_no_wrong_action() {
     cluster.assert_only_objects_of(3);
     assert_eq!(cluster.status()["nextMember"], 5, "a member was created again");
     let mut seen = operator.proxy.seen();
-    seen.retain(|one| one.at > since);
+    seen.retain(|request| request.at > since);
     assert_deletions_name_their_object(&seen);
 }
 

@@ -69,7 +69,7 @@ pub(crate) fn end_state(cluster: &Cluster) -> Value {
     }
     for pod in &pods {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-        let index = members.iter().position(|one| one == name);
+        let index = members.iter().position(|member| member == name);
         if let (Some(index), Some(address)) = (index, pod["status"]["podIP"].as_str()) {
             replacements.push((address.to_owned(), format!("ADDRESS{index}")));
         }
@@ -90,7 +90,9 @@ fn number(member: &str) -> u64 {
 }
 
 fn comparable_objects(mut all: Vec<Value>) -> Value {
-    all.sort_by_key(|one| names(std::slice::from_ref(one)).pop().map(|name| (number(&name), name)));
+    all.sort_by_key(|object| {
+        names(std::slice::from_ref(object)).pop().map(|name| (number(&name), name))
+    });
     Value::Array(all.into_iter().map(comparable).collect())
 }
 
@@ -102,7 +104,7 @@ fn comparable(object: Value) -> Value {
         "annotations": object["metadata"]["annotations"],
         "finalizers": object["metadata"]["finalizers"],
         "owners": object["metadata"]["ownerReferences"].as_array().map(|all| {
-            all.iter().map(|one| json!([one["kind"], one["name"]])).collect::<Vec<_>>()
+            all.iter().map(|owner| json!([owner["kind"], owner["name"]])).collect::<Vec<_>>()
         }),
         "spec": object["spec"],
     });
@@ -129,7 +131,7 @@ fn comparable(object: Value) -> Value {
             .flatten()
             .filter(|word| {
                 let word = word.as_str().unwrap_or_default();
-                !START_FLAGS.iter().any(|one| word.starts_with(one))
+                !START_FLAGS.iter().any(|flag| word.starts_with(flag))
             })
             .cloned()
             .collect();
@@ -143,16 +145,16 @@ fn status(status: &Value) -> Value {
         .as_array()
         .into_iter()
         .flatten()
-        .map(|one| {
-            let kind = one["type"].as_str().unwrap_or_default().to_owned();
-            (kind, json!([one["status"], one["reason"]]))
+        .map(|condition| {
+            let kind = condition["type"].as_str().unwrap_or_default().to_owned();
+            (kind, json!([condition["status"], condition["reason"]]))
         })
         .collect();
     let mut roles: Vec<String> = status["members"]
         .as_array()
         .into_iter()
         .flatten()
-        .map(|one| format!("{} {} {}", one["role"], one["health"], one["version"]))
+        .map(|member| format!("{} {} {}", member["role"], member["health"], member["version"]))
         .collect();
     roles.sort();
     let target = &status["target"];

@@ -17,7 +17,8 @@ const CLAIMS: &str = "persistentvolumeclaims";
 fn resize(cluster: &Cluster, size: &str, offline: bool) {
     let growing = || {
         let mut claims = cluster.list(CLAIMS);
-        claims.retain(|one| one["spec"]["resources"]["requests"] != one["status"]["capacity"]);
+        claims
+            .retain(|claim| claim["spec"]["resources"]["requests"] != claim["status"]["capacity"]);
         assert!(claims.len() <= 1, "{:?} grow together", names(&claims));
         names(&claims).pop().ok_or("no claim grows".to_owned())
     };
@@ -41,7 +42,7 @@ fn resize(cluster: &Cluster, size: &str, offline: bool) {
 /// One step of a driver that grows only volumes without a Pod. It does not wait.
 pub(crate) fn resize_offline(cluster: &Cluster, size: &str) {
     let mut claims = cluster.list(CLAIMS);
-    claims.retain(|one| one["spec"]["resources"]["requests"] != one["status"]["capacity"]);
+    claims.retain(|claim| claim["spec"]["resources"]["requests"] != claim["status"]["capacity"]);
     assert!(claims.len() <= 1, "{:?} grow together", names(&claims));
     let pods = names(&cluster.list("pods"));
     assert!(pods.len() + 1 >= cluster.members().len(), "only {pods:?} run");

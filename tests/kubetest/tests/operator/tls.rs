@@ -371,7 +371,7 @@ pub(crate) fn secret_files(cluster: &Cluster, name: &str) -> [String; 3] {
 pub(crate) fn etcdctl(cluster: &Cluster, name: &str) -> testkit::Etcdctl {
     let [ca, cert, key] = secret_files(cluster, name);
     let endpoints = cluster.until_endpoints().into_iter();
-    let endpoints: Vec<String> = endpoints.map(|one| format!("https://{one}")).collect();
+    let endpoints: Vec<String> = endpoints.map(|endpoint| format!("https://{endpoint}")).collect();
     let etcdctl = testkit::Etcdctl::new(&endpoints).expect("etcdctl was found before");
     etcdctl.flag("--cacert", &ca).flag("--cert", &cert).flag("--key", &key)
 }
@@ -383,7 +383,8 @@ fn give_certificates(cluster: &Cluster, authority: &str) {
     let authority = testkit::pki::Authority::new(dir.path(), authority);
     let addresses = &tls_of(cluster, &json!({}))["extraNames"];
     let names = ["q", "q-peers", "*.q-peers"].map(|name| format!("{name}.{namespace}.svc"));
-    let addresses = addresses.as_array().expect("a list").iter().filter_map(|one| one.as_str());
+    let addresses =
+        addresses.as_array().expect("a list").iter().filter_map(|address| address.as_str());
     let of_members: Vec<&str> = addresses.chain(names.iter().map(String::as_str)).collect();
     for (name, hosts) in [("server", &of_members[..]), ("shop", &[]), ("quorate-operator", &[])] {
         let files = authority.issue(&testkit::pki::Request {

@@ -39,7 +39,7 @@ fn a_full_cluster_names_its_largest_prefix_and_has_a_console() {
     crate::auth::set_password(&cluster, "root", "secret");
     let auth = json!({"enabled": true, "allowWithoutTLS": true, "rootPasswordSecretName": "root"});
     cluster.patch(&json!({ "auth": auth }));
-    cluster.until("auth", STEP, |it| it["status"]["auth"]["enabled"] == true);
+    cluster.until("auth", STEP, |object| object["status"]["auth"]["enabled"] == true);
     let output = User::of(world, &cluster.ns.name).shell("sh", OPEN, "");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains(r#"{"key":"/full/0"}"#), "{output:?}");

@@ -132,7 +132,7 @@ fn start() -> World {
     });
     let dir = cluster.dir().to_owned();
     let store_client = cluster.etcdctl();
-    let store: Vec<u32> = cluster.members.iter().filter_map(|one| one.pid()).collect();
+    let store: Vec<u32> = cluster.members.iter().filter_map(|member| member.pid()).collect();
     clean_up_at_exit(&dir, &store);
     // The store runs until the tests exit.
     std::mem::forget(cluster);

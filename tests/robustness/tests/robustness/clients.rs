@@ -86,15 +86,16 @@ impl Clients {
         let began = Instant::now();
         let tasks = (0..count)
             .map(|client| {
-                let channels: Vec<Channel> = endpoints.iter().map(|one| channel(one)).collect();
-                let one = Client {
+                let channels: Vec<Channel> =
+                    endpoints.iter().map(|endpoint| channel(endpoint)).collect();
+                let running = Client {
                     number: client,
                     channels,
                     began,
                     rng: seed.wrapping_mul(1000) + client as u64,
                     history: history.clone(),
                 };
-                runtime().spawn(one.run(stop.clone()))
+                runtime().spawn(running.run(stop.clone()))
             })
             .collect();
         Self { began, stop, history, tasks }

@@ -223,8 +223,8 @@ async fn read_all(
     if !response.succeeded {
         return Err("a comparison that holds was answered with false".into());
     }
-    let values = response.responses.iter().enumerate().map(|(key, one)| {
-        let Some(pb::response_op::Response::ResponseRange(range)) = &one.response else {
+    let values = response.responses.iter().enumerate().map(|(key, result)| {
+        let Some(pb::response_op::Response::ResponseRange(range)) = &result.response else {
             return Err(format!("key {key} has no range in the response"));
         };
         let value = range.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned());

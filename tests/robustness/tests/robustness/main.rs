@@ -116,9 +116,9 @@ fn pause_leader(cluster: &Cluster) {
 /// later, in ascending order.
 fn leaderless(history: &[Operation], times: &[i64]) -> Vec<Duration> {
     let after = |time: &i64| {
-        let writes = history.iter().filter(|one| one.known && one.wrote());
-        let later = writes.filter(|one| one.call > *time);
-        let first = later.map(|one| one.end).min().unwrap_or(i64::MAX);
+        let writes = history.iter().filter(|operation| operation.known && operation.wrote());
+        let later = writes.filter(|operation| operation.call > *time);
+        let first = later.map(|operation| operation.end).min().unwrap_or(i64::MAX);
         Duration::from_nanos((first - time).unsigned_abs())
     };
     let mut all: Vec<Duration> = times.iter().map(after).collect();
@@ -192,7 +192,7 @@ fn check_watch(events: &Watched, history: &[Operation]) -> Result<(), String> {
         .iter()
         .map(|event| ((event.key.as_str(), event.revision), event.value.as_str()))
         .collect();
-    let acknowledged = history.iter().filter(|one| one.known && one.wrote());
+    let acknowledged = history.iter().filter(|operation| operation.known && operation.wrote());
     for operation in acknowledged {
         let found = written.get(&(operation.key.as_str(), operation.revision));
         if found.copied() != Some(operation.value.as_str()) {

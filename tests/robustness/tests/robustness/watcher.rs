@@ -36,7 +36,7 @@ impl Watcher {
     pub(crate) fn start(endpoints: &[String]) -> Self {
         let events: Arc<Mutex<Vec<Event>>> = Arc::default();
         let until = Arc::new(AtomicI64::new(i64::MAX));
-        let channels: Vec<Channel> = endpoints.iter().map(|one| channel(one)).collect();
+        let channels: Vec<Channel> = endpoints.iter().map(|endpoint| channel(endpoint)).collect();
         let task = runtime().spawn(watch_until(channels, events.clone(), until.clone()));
         Self { events, until, task }
     }
@@ -66,8 +66,8 @@ impl Watcher {
         let during = std::mem::take(&mut *self.events.lock().expect("not poisoned"));
 
         let again: Arc<Mutex<Vec<Event>>> = Arc::default();
-        let one = vec![channel(&endpoints[endpoints.len() - 1])];
-        runtime().block_on(watch_until(one, again.clone(), Arc::new(AtomicI64::new(last))));
+        let last_member = vec![channel(&endpoints[endpoints.len() - 1])];
+        runtime().block_on(watch_until(last_member, again.clone(), Arc::new(AtomicI64::new(last))));
         let after = std::mem::take(&mut *again.lock().expect("not poisoned"));
         Watched { during, after }
     }

@@ -26,7 +26,7 @@ fn read(file: &[u8], arrived: &Arc<Leaves>, taken: &Taken) -> Option<((u64, Vec<
             ControlFlow::Continue(())
         });
         let is_used = scanned.ok()?;
-        for (_, key, value) in taken.iter().filter(|it| is_used.get(it.0) == Some(&true)) {
+        for (_, key, value) in taken.iter().filter(|record| is_used.get(record.0) == Some(&true)) {
             all.push((0, key.clone(), value.clone()));
             saved += 1;
         }

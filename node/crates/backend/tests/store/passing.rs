@@ -61,7 +61,7 @@ impl Cold {
 
     fn cached(&self, bytes: Range<u64>) -> u64 {
         let missing = self.mapping().missing(bytes.clone());
-        bytes.end - bytes.start - missing.iter().map(|it| it.end - it.start).sum::<u64>()
+        bytes.end - bytes.start - missing.iter().map(|range| range.end - range.start).sum::<u64>()
     }
 
     fn cached_percent(&self) -> u64 {
@@ -201,7 +201,7 @@ fn a_copy_that_the_kernel_has_evicted_is_read_before_it_is_used() {
         let mapping = copy.map(32 * MIB).unwrap();
         mapping.evict(0..32 * MIB);
         let missing = mapping.missing(0..32 * MIB);
-        assert!(missing.iter().map(|it| it.end - it.start).sum::<u64>() > 16 * MIB);
+        assert!(missing.iter().map(|range| range.end - range.start).sum::<u64>() > 16 * MIB);
 
         cold.committer.defragment().unwrap();
         assert!(cold.cached_percent() > 90, "{}", cold.cached_percent());

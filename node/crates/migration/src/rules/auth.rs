@@ -58,7 +58,7 @@ pub(super) fn credentials(access: &Access, findings: &mut Findings) {
 }
 
 fn tokens(login: &Login, cluster: &Cluster, findings: &mut Findings) {
-    let mut flags = cluster.statuses().filter_map(|it| it.flags.as_ref());
+    let mut flags = cluster.statuses().filter_map(|status| status.flags.as_ref());
     let by_flag = flags.find_map(|flags| match flags.settings.get("auth-token")?.as_str() {
         "simple" => Some(Token::Simple),
         "jwt" => Some(Token::Jwt { rsa_bits: None }),

@@ -70,14 +70,14 @@ pub(super) fn check(cluster: &Cluster, findings: &mut Findings) {
         }
         to_copy(status, findings);
     }
-    let seen = cluster.old_statuses().filter_map(|it| visible(it).ok());
+    let seen = cluster.old_statuses().filter_map(|status| visible(status).ok());
     for name in EQUAL {
         let values = seen.clone().map(|flags| flags.settings.get(name));
-        let values = values.map(|value| value.map_or("not set".to_owned(), |it| quoted(it)));
+        let values = values.map(|value| value.map_or("not set".to_owned(), |text| quoted(text)));
         differing(name, &values.collect(), findings);
     }
     let quotas = cluster.statuses().map(|status| status.quota_bytes);
-    let quotas = quotas.filter(|quota| *quota != 0).map(|it| it.to_string());
+    let quotas = quotas.filter(|quota| *quota != 0).map(|quota| quota.to_string());
     differing(QUOTA, &quotas.collect(), findings);
 }
 
@@ -125,7 +125,7 @@ fn to_copy(status: &Status, findings: &mut Findings) {
     let settings = visible(status).map(|flags| flags.settings.clone());
     let mut settings: BTreeMap<&str, String> = settings.unwrap_or_default();
     // The type alone is not a valid value; the rules for tokens cover this flag.
-    let has_jwt = settings.remove("auth-token").is_some_and(|it| it == "jwt");
+    let has_jwt = settings.remove("auth-token").is_some_and(|token| token == "jwt");
     // The member reports its quota, wherever it is set.
     if ![0, QUOTA_BYTES_DEFAULT].contains(&status.quota_bytes) {
         settings.insert(QUOTA, status.quota_bytes.to_string());

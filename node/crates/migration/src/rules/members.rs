@@ -92,7 +92,9 @@ fn of_running(member: &Member, status: &Status, cluster: &Cluster, findings: &mu
     };
     let of_leader = cluster.statuses().find(|status| status.member == leader);
     let behind = of_leader.map_or(0, |leader| leader.applied.saturating_sub(status.applied));
-    if status.leader != Some(leader) || of_leader.is_some_and(|it| it.disconnected.contains(&id)) {
+    if status.leader != Some(leader)
+        || of_leader.is_some_and(|leading| leading.disconnected.contains(&id))
+    {
         findings.add(
             Code::MemberDisconnected,
             Some(id),
@@ -150,12 +152,14 @@ fn of_alarm(alarm: &Alarm, findings: &mut Findings) {
 
 /// Compares the list of each member that has answered, also of one that the cluster does not list.
 fn lists(observed: &Observed, cluster: &Cluster, findings: &mut Findings) {
-    let expected: Vec<&Listed> = cluster.members.iter().map(|one| &one.listed).collect();
+    let expected: Vec<&Listed> = cluster.members.iter().map(|member| &member.listed).collect();
     let answers = observed.endpoints.iter();
     let answers = answers.filter_map(|endpoint| endpoint.answer.as_ref().ok());
-    for status in answers.filter(|it| it.cluster == cluster.id && !it.members.is_empty()) {
+    for status in
+        answers.filter(|status| status.cluster == cluster.id && !status.members.is_empty())
+    {
         let found: Vec<&Listed> = status.members.iter().collect();
-        let differs = |one: &&&Listed| entry(&found, one.id) != entry(&expected, one.id);
+        let differs = |listed: &&&Listed| entry(&found, listed.id) != entry(&expected, listed.id);
         let Some(other) = expected.iter().chain(&found).find(differs) else {
             continue;
         };

@@ -144,7 +144,7 @@ fn peer_tls(peer: &Peer, id: MemberId, observed: &Observed, findings: &mut Findi
 }
 
 fn round_trip(member: &Member, findings: &mut Findings) {
-    let flags = member.status.as_ref().and_then(|it| it.flags.as_ref());
+    let flags = member.status.as_ref().and_then(|status| status.flags.as_ref());
     let election_ms = flags.and_then(|flags| flags.settings.get("election-timeout")?.parse().ok());
     let election_ms = election_ms.unwrap_or(ELECTION_MS_DEFAULT);
     let round_trip_ms = member.round_trip_us.unwrap_or(0) / 1000;

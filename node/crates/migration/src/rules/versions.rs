@@ -32,7 +32,7 @@ pub(super) fn check(observed: &Observed, cluster: &Cluster, findings: &mut Findi
     let versions = versions.filter_map(|status| Version::parse(&status.version));
     let series: BTreeSet<Version> = versions.map(Version::series).collect();
     if series.len() > 1 {
-        let series: Vec<String> = series.iter().map(|one| one.major_minor()).collect();
+        let series: Vec<String> = series.iter().map(|version| version.major_minor()).collect();
         findings.add(
             Code::VersionsDiffer,
             None,

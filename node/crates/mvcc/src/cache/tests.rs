@@ -292,7 +292,7 @@ fn an_arriving_file_gives_the_index_of_its_tree_and_not_of_its_free_pages() {
         let used = arrived.leaves.scan(&backend.view(), Bucket::Key, &mut |_, _| {
             panic!("seed {seed}: a leaf is read again")
         });
-        let used = used.unwrap().into_iter().filter(|it| *it).count();
+        let used = used.unwrap().into_iter().filter(|is_used| *is_used).count();
         assert!(used < arrived.leaves.count(), "seed {seed}: no free leaves");
         let indexed = arrived.index(backend, &AtomicU64::new(0)).unwrap();
         indexed.state.index.check();

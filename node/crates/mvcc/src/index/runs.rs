@@ -308,7 +308,7 @@ mod tests {
             let key = key(main);
             let head = RecordHead { key: key.as_bytes(), ..RecordHead::default() };
             runs.push(at, &head, main as usize);
-            let bytes: usize = runs.sorted.iter().flatten().map(|it| it.len()).sum();
+            let bytes: usize = runs.sorted.iter().flatten().map(|run| run.len()).sum();
             assert_eq!(runs.bytes(), bytes);
             assert!(bytes < 3 * 200_000 + 50 * main as usize, "{bytes} at {main}");
         }
@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(last, KEYS * 50);
         for main in 1..=last {
             let found = index.get(key(main).as_bytes(), main);
-            assert_eq!(found.is_some_and(|it| it.modified.main == main), main % 7 != 0);
+            assert_eq!(found.is_some_and(|entry| entry.modified.main == main), main % 7 != 0);
         }
     }
 }

@@ -67,7 +67,7 @@ fn the_deletions_of_a_revoke_reach_every_kind_of_watcher() {
         store.writer.end_local();
         (!is_early).then(create);
         sync(&store);
-        let events = messages(&stream).into_iter().flat_map(|it| it.events);
+        let events = messages(&stream).into_iter().flat_map(|message| message.events);
         let deletions: Vec<_> = events
             .filter(|event| event.r#type() == EventType::Delete)
             .map(|event| (event.kv.unwrap().mod_revision, event.prev_kv.unwrap().value))

@@ -77,7 +77,7 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
         if let Some(versions) = &versions {
             log_holders(versions, &mut holders);
         }
-        let lowest = versions.and_then(|all| all.into_iter().map(|one| one.version).min());
+        let lowest = versions.and_then(|all| all.into_iter().map(|member| member.version).min());
         if lowest.as_ref().is_some_and(|lowest| *lowest < PEER_VERSION_MIN) {
             continue;
         }
@@ -112,8 +112,8 @@ pub(super) async fn decide(member: Arc<Member>, raft_client: Arc<RaftClient>) {
 /// Logs the members that hold the cluster version, unless they are those in `logged`. The owner
 /// thus finds a member on which the flag was forgotten.
 fn log_holders(versions: &[Announced], logged: &mut Vec<String>) {
-    let holders = versions.iter().filter(|one| one.is_held);
-    let mut holders: Vec<String> = holders.map(|one| one.name.clone()).collect();
+    let holders = versions.iter().filter(|member| member.is_held);
+    let mut holders: Vec<String> = holders.map(|member| member.name.clone()).collect();
     holders.sort();
     if holders != *logged && !holders.is_empty() {
         tracing::info!(
@@ -246,7 +246,7 @@ async fn end_downgrade(
     let Ok(target) = target.parse::<Version>() else {
         return;
     };
-    if versions.is_empty() || versions.iter().any(|one| one.version != target.to_minor()) {
+    if versions.is_empty() || versions.iter().any(|member| member.version != target.to_minor()) {
         return;
     }
     tracing::info!(cluster_version = %target, "the cluster has been downgraded");

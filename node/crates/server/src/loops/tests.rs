@@ -799,7 +799,7 @@ fn an_own_snapshot_is_not_recorded_after_a_newer_one() {
     let mut jobs = vec![received, own(68), own(200)];
     writer.turn(&mut jobs, |index| compacted.push(index)).expect("a write");
     let records = wal::valid_snapshots(&*parts.disk, &parts.config.storage.wal_dir());
-    let indexes: Vec<_> = records.expect("a log").iter().map(|it| it.index).collect();
+    let indexes: Vec<_> = records.expect("a log").iter().map(|record| record.index).collect();
     assert_eq!((indexes, compacted), (vec![0, 200, 200], vec![200]));
 }
 

@@ -214,7 +214,7 @@ impl Member {
             let identity = self.state.get().auth.token_user(token, self.clock.now())?;
             Some(identity.user.into())
         });
-        user.or_else(|| credentials.common_name.clone().filter(|it| !it.is_empty()))
+        user.or_else(|| credentials.common_name.clone().filter(|name| !name.is_empty()))
     }
 
     /// Checks that the client has logged in, if authentication is enabled.

@@ -96,7 +96,8 @@ impl Usage {
     /// The times of processes are rounded to ticks, which is too coarse for idle members. Those of
     /// threads are exact, but lack the threads that have ended.
     fn cpu_until(&self, after: &Self) -> Duration {
-        let of_threads = |usage: &Self| usage.threads.values().map(|it| it.cpu).sum::<Duration>();
+        let of_threads =
+            |usage: &Self| usage.threads.values().map(|thread| thread.cpu).sum::<Duration>();
         let rounded = after.cpu.saturating_sub(self.cpu);
         let exact = of_threads(after).saturating_sub(of_threads(self));
         let complete = exact.abs_diff(rounded) <= proc::CPU_ERROR_MAX * self.members;

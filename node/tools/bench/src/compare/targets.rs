@@ -104,7 +104,7 @@ mod tests {
             unused.extend(names.map(|name| (row.name, name)));
         }
         for target in TARGETS {
-            let found = unused.iter().position(|it| *it == (target.row, target.figure));
+            let found = unused.iter().position(|pair| *pair == (target.row, target.figure));
             unused.remove(found.unwrap_or_else(|| panic!("unknown or repeated: {target:?}")));
         }
     }

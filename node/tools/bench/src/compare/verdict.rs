@@ -77,7 +77,8 @@ pub(crate) fn evaluate(
     for (index, row) in rows.iter().enumerate() {
         let rounds = etcd.full[index].len();
         let mut add = |(name, value): Figure, samples: [&[Sample]; 2]| {
-            let [etcd, quorate] = samples.map(|it| Spread::of(it.iter().map(value).collect()));
+            let [etcd, quorate] =
+                samples.map(|samples| Spread::of(samples.iter().map(value).collect()));
             let doubt = inconclusive(etcd, rounds).filter(|_| !STEADY.contains(&name));
             lines.push(line(targets, row.name, name, etcd, quorate, doubt));
         };
@@ -105,8 +106,9 @@ pub(crate) fn evaluate(
         return lines;
     }
     let mut add = |name, bytes: fn(&Memory) -> f64| {
-        let [etcd, quorate] = [etcd, quorate]
-            .map(|rounds| Spread::of(rounds.memory.iter().map(|it| bytes(it) / 1e6).collect()));
+        let [etcd, quorate] = [etcd, quorate].map(|rounds| {
+            Spread::of(rounds.memory.iter().map(|memory| bytes(memory) / 1e6).collect())
+        });
         let doubt = (!whole).then(|| "only part of the load ran".to_owned());
         lines.push(line(targets, "memory", name, etcd, quorate, doubt));
     };
@@ -126,7 +128,7 @@ fn line(
 ) -> Line {
     // Avoids 0 / 0.
     let ratio = if quorate.median == etcd.median { 1.0 } else { quorate.median / etcd.median };
-    let target = targets.iter().find(|it| (it.row, it.figure) == (row, figure));
+    let target = targets.iter().find(|target| (target.row, target.figure) == (row, figure));
     let holds = |bound: Bound| bound.holds(ratio, quorate.median);
     let verdict = match (target, doubt) {
         (None, _) => Verdict::None,

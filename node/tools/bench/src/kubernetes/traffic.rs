@@ -79,7 +79,7 @@ const LAST_COMPACTION: f64 = 0.9;
 
 /// Writes per second that one node causes.
 pub(crate) fn writes_per_node() -> f64 {
-    RESOURCES.iter().map(|it| it.period_s.recip()).sum()
+    RESOURCES.iter().map(|resource| resource.period_s.recip()).sum()
 }
 
 impl Resource {
@@ -171,7 +171,7 @@ mod tests {
 
         // In a Poisson process, 63 % of the gaps are shorter than the mean.
         let mean = Duration::from_secs_f64(seconds / schedule.len() as f64);
-        let short = schedule.windows(2).filter(|it| it[1].at - it[0].at < mean);
+        let short = schedule.windows(2).filter(|pair| pair[1].at - pair[0].at < mean);
         let part = short.count() as f64 / schedule.len() as f64;
         assert!((0.61..0.65).contains(&part), "{part}");
     }

@@ -40,7 +40,7 @@ pub(super) fn starts(store: &mut Store, flags: &Flags) -> Result<[Figure; 4]> {
     let ((), memory) = store.with_memory(|| ());
     store.announce("start after kill -9");
     update(store, flags)?;
-    store.cluster.members.iter_mut().for_each(|it| it.kill());
+    store.cluster.members.iter_mut().for_each(|member| member.kill());
     let killed = store.start()?.as_secs_f64();
     store.announce("a learner of an idle cluster");
     let began = Instant::now();

@@ -34,7 +34,8 @@ fn watchers(store: &Store, many: u64) -> Result<[Figure; 3]> {
             let mut connections =
                 load::connect(&endpoints, &Access::default(), CONNECTIONS).await?;
             let opening = (0..streams).zip(connections.iter().cycle());
-            let opening = stream::iter(opening).map(|(number, it)| watch(it.clone(), number));
+            let opening =
+                stream::iter(opening).map(|(number, client)| watch(client.clone(), number));
             let mut open: Vec<Exchange> = opening.buffered(8).try_collect().await?;
             for (number, stream) in (0..).zip(&mut open) {
                 let put = store::put(number * WATCHERS_PER_STREAM, &Bytes::new(), 0);
@@ -48,7 +49,7 @@ fn watchers(store: &Store, many: u64) -> Result<[Figure; 3]> {
             let endpoint = store.endpoint();
             let security = client::Security::default();
             let metrics = store.runtime.block_on(client::metrics(&endpoint, &security))?;
-            Ok(metrics.body.lines().any(|it| it == "etcd_debugging_mvcc_watcher_total 0"))
+            Ok(metrics.body.lines().any(|line| line == "etcd_debugging_mvcc_watcher_total 0"))
         })
     })
 }

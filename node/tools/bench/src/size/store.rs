@@ -47,7 +47,8 @@ impl Store {
         let name = format!("size-{}-{}", side.name(), std::process::id());
         let dir = TemporaryDir(dir.join(&name));
         let members = flags.members;
-        let logs = flags.wal_dir.as_ref().map(|it| TemporaryDir(it.join(name + "-wal")));
+        let logs =
+            flags.wal_dir.as_ref().map(|directory| TemporaryDir(directory.join(name + "-wal")));
         let options = Options {
             program: program.to_owned(),
             members,
@@ -154,7 +155,8 @@ impl Store {
         let parent = parent.unwrap_or(&self.options.dir);
         let dir = TemporaryDir(parent.join(format!("learner-{}", std::process::id())));
         let name = |member: u16| format!("m{}", member + 1);
-        let all: Vec<_> = (0..=new).map(|it| format!("{}={}", name(it), peer(it))).collect();
+        let all: Vec<_> =
+            (0..=new).map(|index| format!("{}={}", name(index), peer(index))).collect();
         let mut flags = vec![
             format!("--name={}", name(new)),
             format!("--data-dir={}", dir.0.display()),
@@ -181,7 +183,8 @@ impl Store {
         let limit = Duration::from_secs(60 + bytes / LEARNER_BYTES_PER_SECOND_MIN);
         let began = Instant::now();
         learner.member.start()?;
-        let applied = |endpoint: &str| self.status_of(endpoint).map(|it| it.raft_applied_index);
+        let applied =
+            |endpoint: &str| self.status_of(endpoint).map(|status| status.raft_applied_index);
         self.wait("the learner has caught up", || {
             ensure!(
                 began.elapsed() < limit,
@@ -204,7 +207,7 @@ impl Store {
             let sampler = scope.spawn(move || {
                 let mut most = 0;
                 loop {
-                    let samples = pids.iter().filter_map(|it| proc::memory(&it.to_string()).ok());
+                    let samples = pids.iter().filter_map(|pid| proc::memory(&pid.to_string()).ok());
                     most = samples.fold(most, |most, (anonymous, _)| most.max(anonymous));
                     if ended.recv_timeout(4 * POLL) != Err(RecvTimeoutError::Timeout) {
                         return most as f64 / 1e6;

@@ -58,7 +58,8 @@ impl Clients {
     async fn fetch(&self, endpoint: &str, path: &str) -> Fetched {
         let fetch = async {
             let socket = self.cluster.security.connect_http1(endpoint).await.ok()?;
-            let not_after_s = socket.peer_certificate().and_then(|it| it.expiry());
+            let not_after_s =
+                socket.peer_certificate().and_then(|certificate| certificate.expiry());
             let page = Page::get(socket, endpoint, path).await.ok()?;
             Some(Fetched {
                 status: page.status,

@@ -55,19 +55,19 @@ pub(super) async fn all(target: Target) -> Result<Observed> {
     let answers = observed.endpoints.iter();
     let answers = answers.filter_map(|endpoint| endpoint.answer.as_ref().ok());
     let listed: Vec<&Listed> = answers.flat_map(|status| &status.members).collect();
-    let client_urls = unknown(listed.iter().flat_map(|it| &it.client_urls), known);
-    let peer_urls = unknown(listed.iter().flat_map(|it| &it.peer_urls), BTreeSet::new());
+    let client_urls = unknown(listed.iter().flat_map(|member| &member.client_urls), known);
+    let peer_urls = unknown(listed.iter().flat_map(|member| &member.peer_urls), BTreeSet::new());
     let dialer = target.new_member.dialer;
     // Once more, so that the indexes of all members are of one moment.
-    let answered = observed.endpoints.iter().filter(|one| one.answer.is_ok());
-    let answered = answered.map(|one| one.url.clone()).collect();
+    let answered = observed.endpoints.iter().filter(|endpoint| endpoint.answer.is_ok());
+    let answered = answered.map(|endpoint| endpoint.url.clone()).collect();
     let (again, endpoints, peers) = tokio::join!(
         each(answered, |url| clients.clone().query(url, true)),
         each(client_urls, |url| clients.clone().query(url, false)),
         each(peer_urls, |url| peers::probe(url, dialer.clone(), timeout))
     );
     let answered = observed.endpoints.iter_mut();
-    for (old, new) in answered.filter(|one| one.answer.is_ok()).zip(again) {
+    for (old, new) in answered.filter(|endpoint| endpoint.answer.is_ok()).zip(again) {
         *old = new;
     }
     observed.endpoints.extend(endpoints);

@@ -104,7 +104,7 @@ async fn get(
             None => PeerReply::Unreachable(text),
         }
     })?;
-    peer.not_after_s = stream.peer_certificate().and_then(|it| it.expiry());
+    peer.not_after_s = stream.peer_certificate().and_then(|certificate| certificate.expiry());
     // With TLS 1.3 the alert arrives after the handshake, and etcd checks the address in a certificate
     // even later and just closes the connection.
     let page = Page::get_start(stream, &peer.url, path, BODY_BYTES_MAX).await;

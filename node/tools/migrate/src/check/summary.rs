@@ -23,7 +23,7 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "verdict": report.verdict.as_str(),
         "clusterID": cluster.map(|cluster| format!("{:016x}", cluster.id)),
         "clusterVersion": cluster.and_then(|cluster| Some(cluster.version?.major_minor())),
-        "memberIDs": members().map(|it| format!("{:016x}", it.listed.id.0)).collect::<Value>(),
+        "memberIDs": members().map(|member| format!("{:016x}", member.listed.id.0)).collect::<Value>(),
         "hasQuorate": members().any(migration::Member::runs_quorate),
         "hasAuth": login.is_some(),
         "hasJWT": token.map(|token| matches!(token, Token::Jwt { .. })),
@@ -31,7 +31,7 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
         "quotaBytes": statuses().map(|status| status.quota_bytes).max(),
     });
     // The operator compares the size with that of its volumes.
-    let findings = report.findings.iter().filter(|it| it.code != Code::DiskUnchecked);
+    let findings = report.findings.iter().filter(|finding| finding.code != Code::DiskUnchecked);
     let mut kept = Vec::new();
     for finding in findings {
         let names = cluster.into_iter().flat_map(|cluster| {

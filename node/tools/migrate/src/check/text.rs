@@ -15,8 +15,8 @@ pub(super) fn render(report: &Report, observed: &Observed) -> String {
     }
     if !report.findings.is_empty() {
         text.push_str("findings\n");
-        for (number, one) in (1..).zip(&report.findings) {
-            finding(number, one, report, &mut text);
+        for (number, found) in (1..).zip(&report.findings) {
+            finding(number, found, report, &mut text);
         }
         text.push('\n');
     }
@@ -131,8 +131,8 @@ fn verdict(report: &Report, text: &mut String) {
 }
 
 fn blockers(report: &Report, method: Method) -> String {
-    let blockers = report.findings.iter().filter(|one| one.blocks(method));
-    let mut codes: Vec<&str> = blockers.map(|one| one.code.as_str()).collect();
+    let blockers = report.findings.iter().filter(|finding| finding.blocks(method));
+    let mut codes: Vec<&str> = blockers.map(|finding| finding.code.as_str()).collect();
     codes.dedup();
     codes.join(", ")
 }

@@ -55,7 +55,9 @@ pub(super) fn auth(member: &Member) -> Result<Auth> {
     let request = pb::AuthStatusRequest {};
     match call::<pb::AuthStatusResponse>(member, path, &request, STREAM_TIMEOUT)? {
         Err(Error::Status { code, .. }) if code == api::Code::Unimplemented as u32 => {}
-        status => return Ok(status.map(|it| Auth::Revision(it.enabled, it.auth_revision))?),
+        status => {
+            return Ok(status.map(|status| Auth::Revision(status.enabled, status.auth_revision))?);
+        }
     }
     let request = pb::AuthUserListRequest {};
     let users: pb::AuthUserListResponse = unary(member, "/etcdserverpb.Auth/UserList", &request)?;

@@ -46,7 +46,7 @@ fn chain(periods: [Period; 3], of_intermediate: Change, of_leaf: Change) -> (Key
 /// The error for the members; empty if there is none.
 fn verdict((pair, authorities): &(KeyPair, String)) -> String {
     let checked = check(pair, authorities, &["a.example".to_owned()], NOW);
-    checked.err().map(|one| one.to_string()).unwrap_or_default()
+    checked.err().map(|error| error.to_string()).unwrap_or_default()
 }
 
 #[test]
@@ -102,12 +102,12 @@ fn the_part_of_a_chain_that_is_not_valid_now_is_named() {
 #[test]
 fn a_chain_that_members_reject_is_rejected() {
     let cases: [(Change, Change); 5] = [
-        (|one| one.is_ca = IsCa::ExplicitNoCa, |_| ()),
-        (|one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], |_| ()),
-        (|one| one.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], |_| ()),
+        (|params| params.is_ca = IsCa::ExplicitNoCa, |_| ()),
+        (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], |_| ()),
+        (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth], |_| ()),
         (
-            |one| {
-                one.name_constraints = Some(rcgen::NameConstraints {
+            |params| {
+                params.name_constraints = Some(rcgen::NameConstraints {
                     permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName("b.test".to_owned())],
                     excluded_subtrees: Vec::new(),
                 });
@@ -116,10 +116,10 @@ fn a_chain_that_members_reject_is_rejected() {
         ),
         (
             |_| (),
-            |one| {
+            |params| {
                 let mut unknown = CustomExtension::from_oid_content(&[2, 5, 29, 99], vec![5, 0]);
                 unknown.set_criticality(true);
-                one.custom_extensions = vec![unknown];
+                params.custom_extensions = vec![unknown];
             },
         ),
     ];

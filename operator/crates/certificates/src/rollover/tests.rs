@@ -210,7 +210,7 @@ fn changed_names_need_a_new_certificate() {
     let mut cluster = Cluster::new(authority("a"));
     cluster.subject.names.push("b.example".to_owned());
     cluster.pass(1);
-    let names = Parsed::first(&cluster.server().pair.certificate).map(|one| one.names());
+    let names = Parsed::first(&cluster.server().pair.certificate).map(|parsed| parsed.names());
     assert!(names.expect("a certificate").contains("b.example"));
 }
 

@@ -14,11 +14,11 @@ pub(super) fn add_volumes(
     mut own: Vec<Volume>,
     template: &PodTemplate,
 ) {
-    let volumes = template.volumes.iter().filter(|one| one.name != "scratch");
+    let volumes = template.volumes.iter().filter(|volume| volume.name != "scratch");
     for (number, volume) in volumes.enumerate() {
         let mut name = volume.name.clone();
         // As in the Pod of the backup, a volume replaces the operator's of the same name.
-        let replaced = own.iter().position(|one| one.name == name);
+        let replaced = own.iter().position(|existing| existing.name == name);
         let replaced = replaced.map(|at| own.remove(at));
         let mounts = template.volume_mounts.iter();
         let mounts: Vec<_> = mounts.filter(|mount| mount.name == volume.name).collect();
@@ -31,7 +31,7 @@ pub(super) fn add_volumes(
         }
         let all = container.volume_mounts.get_or_insert_default();
         for mount in mounts {
-            all.retain(|one| one.mount_path != mount.mount_path);
+            all.retain(|existing| existing.mount_path != mount.mount_path);
             all.push(VolumeMount { name: name.clone(), ..mount.clone() });
         }
         pod.volumes.get_or_insert_default().push(Volume { name, ..volume.clone() });
@@ -89,7 +89,7 @@ mod tests {
         let init = &spec["initContainers"][0];
         let volumes = spec["volumes"].as_array().unwrap();
         let mounted = init["volumeMounts"].as_array().unwrap().iter().map(|mount| {
-            let volume = volumes.iter().find(|one| one["name"] == mount["name"]).unwrap();
+            let volume = volumes.iter().find(|volume| volume["name"] == mount["name"]).unwrap();
             json!([mount["mountPath"], volume["persistentVolumeClaim"]["claimName"]])
         });
         assert_eq!(

@@ -107,7 +107,8 @@ impl SafetyCheck<'_> {
                 )
             }
             Action::MemberRemove { id, .. } if is_reversible => {
-                let members = self.membership.into_iter().flat_map(|it| &it.members);
+                let members =
+                    self.membership.into_iter().flat_map(|membership| &membership.members);
                 let mut old_members = members.filter(|m| self.side_of(m) == old);
                 let leaver = old_members.find(|m| m.id == *id);
                 let may_fail = |m: &ClusterMember| m.role == Role::Learner || !self.serves(m);

@@ -97,7 +97,7 @@ impl<'a> Planner<'a> {
     /// were lost, otherwise the last cluster of this name, whose members have the highest numbers.
     fn previous_cluster(&self) -> String {
         let mut members = self.facts.objects.iter().rev();
-        let of_members = members.find_map(|object| volume(object).map(|one| &one.cluster_uid));
+        let of_members = members.find_map(|object| volume(object).map(|data| &data.cluster_uid));
         let kept = self.facts.kept_volumes().iter();
         let last = kept
             .filter(|volume| !volume.released)

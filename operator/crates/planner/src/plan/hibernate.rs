@@ -33,7 +33,7 @@ impl Planner<'_> {
         let unread = self
             .facts
             .last_voters()
-            .find(|one| one.volume == Volume::Unknown && one.pod != Pod::Absent);
+            .find(|voter| voter.volume == Volume::Unknown && voter.pod != Pod::Absent);
         if let Some(unread) = unread {
             return self.unreadable(&unread.name, Part::Volume);
         }

@@ -133,7 +133,9 @@ impl<'a> Planner<'a> {
     fn may_roll(&self, migration: &Migration) -> bool {
         let leaves = migration.to == Side::Etcd && migration.stage != Some(Stage::Reversible);
         let mut etcd = self.facts.side_voters(Side::Etcd).into_iter();
-        !leaves && !self.facts.rolls_back(migration) && etcd.all(|one| self.facts.is_healthy(one))
+        !leaves
+            && !self.facts.rolls_back(migration)
+            && etcd.all(|member| self.facts.is_healthy(member))
     }
 
     // ---- operations
@@ -162,12 +164,12 @@ impl<'a> Planner<'a> {
         let object = |name: &str| self.facts.object(name);
         if let Some(name) = self.facts.being_added() {
             let cancelled =
-                object(name).and_then(|it| self.cancels_join(it, BlockedChange::Shrink));
+                object(name).and_then(|found| self.cancels_join(found, BlockedChange::Shrink));
             // The object and the volume stay while the addition only waits.
             let is_given_up = self.facts.rolls_back(migration) || has_move && !is_needed;
             return cancelled.or(is_given_up.then_some(Outcome::NotWanted));
         }
-        let is_member = |name| object(name).and_then(|it| self.facts.member_of(it)).is_some();
+        let is_member = |name| object(name).and_then(|found| self.facts.member_of(found)).is_some();
         match current {
             _ if is_needed => None,
             OperationKind::AddMembers { .. } => Some(Outcome::Done),
@@ -227,7 +229,7 @@ impl<'a> Planner<'a> {
     }
 
     fn all_voters_healthy(&mut self) -> Ready {
-        let members = self.facts.membership.into_iter().flat_map(|it| &it.members);
+        let members = self.facts.membership.into_iter().flat_map(|membership| &membership.members);
         let mut ready = Ok(());
         for voter in members.filter(|member| member.role == Role::Voter) {
             ready = ready.and(self.healthy(voter));
@@ -261,7 +263,7 @@ impl<'a> Planner<'a> {
     }
 
     fn no_alarm(&mut self) -> Ready {
-        if self.facts.membership.is_none_or(|it| it.alarms.is_empty()) {
+        if self.facts.membership.is_none_or(|membership| membership.alarms.is_empty()) {
             return Ok(());
         }
         Err(self.blocked(
@@ -272,7 +274,7 @@ impl<'a> Planner<'a> {
 
     /// The voters have the same data and the same list of members.
     fn compared(&self, migration: &Migration) -> Ready {
-        let digest = self.facts.membership.map(|it| it.digest.clone());
+        let digest = self.facts.membership.map(|membership| membership.digest.clone());
         match digest {
             Some(digest) if migration.compared.as_ref() != Some(&digest) => {
                 Err(Next::Act(Action::CompareMembers { digest }))

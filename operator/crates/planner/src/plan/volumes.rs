@@ -80,7 +80,7 @@ impl Planner<'_> {
         if let Some(reason) = self.too_small() {
             return self.wait(reason);
         }
-        if let Some(voter) = voters.iter().find(|one| self.facts.needs_other_volume(one)) {
+        if let Some(voter) = voters.iter().find(|voter| self.facts.needs_other_volume(voter)) {
             return match self.keep_service(voter) {
                 Next::Idle => self.begin_replacement(voter, Replace::OtherVolume),
                 next => next,
@@ -104,7 +104,7 @@ impl Planner<'_> {
 
     /// Continues the operation `GrowOffline`. The stage `start_again` creates the new Pod.
     pub(super) fn grow_offline(&mut self, name: &str) -> Next {
-        let Some(object) = self.facts.object(name).filter(|one| self.is_voter(one)) else {
+        let Some(object) = self.facts.object(name).filter(|object| self.is_voter(object)) else {
             return self.finish(Outcome::NotWanted);
         };
         if self.replaces_first() {

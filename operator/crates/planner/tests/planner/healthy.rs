@@ -68,7 +68,7 @@ fn a_single_member_that_is_starting_has_not_lost_the_quorum() {
         };
         (pod.phase, pod.starting) = (PodPhase::Running { ready }, starting);
         let waiting = plan(&observed, &world.policy).waiting;
-        let warning = waiting.iter().find(|one| one.warns());
+        let warning = waiting.iter().find(|wait| wait.warns());
         assert_eq!(warning.map(WaitingOn::reason), expected, "{waiting:?}");
     }
 }
@@ -85,7 +85,7 @@ fn a_ready_cluster_names_the_claims_of_a_deleted_one() {
     assert_eq!(warnings(&mut world), []);
     let observed = world.observe();
     let waiting = plan(&observed, &world.policy).waiting;
-    let note = waiting.iter().find(|one| one.reason() == "VolumesLeftAlone");
+    let note = waiting.iter().find(|wait| wait.reason() == "VolumesLeftAlone");
     let message = note.unwrap().message(&observed);
     for part in ["claims data-x-3, data-x-4", "data-x-9 and 2 older ones", "spec.bootstrap.adopt"] {
         assert!(message.contains(part), "{message}");

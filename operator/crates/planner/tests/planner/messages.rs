@@ -236,7 +236,8 @@ fn a_paused_cluster_is_available_while_its_members_have_a_quorum() {
         let world = World::healthy(3);
         let summary = plan(observed, &world.policy).summary;
         let mut conditions = summary.conditions.into_iter();
-        let found = conditions.find(|one| one.kind == planner::ConditionKind::Available);
+        let found =
+            conditions.find(|condition| condition.kind == planner::ConditionKind::Available);
         let found = found.expect("it is always there");
         (found.status, found.reason, found.message)
     };

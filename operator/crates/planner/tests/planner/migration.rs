@@ -131,7 +131,8 @@ impl World {
     }
 
     pub(crate) fn update_etcd(&mut self) {
-        let numbers: Vec<u64> = self.moving.iter().flat_map(|it| it.etcd.keys().copied()).collect();
+        let numbers: Vec<u64> =
+            self.moving.iter().flat_map(|moving| moving.etcd.keys().copied()).collect();
         for number in numbers {
             let serves = self.leader.is_some() && self.connected(number);
             let now = self.now;
@@ -229,7 +230,7 @@ impl World {
             | Action::MemberPromote { name, expected, .. }
             | Action::MemberRemove { name, expected, .. } => {
                 let number = number(name);
-                let is_first = self.config.keys().all(|one| side_of(*one) != moving.to);
+                let is_first = self.config.keys().all(|number| side_of(*number) != moving.to);
                 let is_early = moving.stage == Some(Stage::Reversible);
                 if is_first
                     && is_early
@@ -269,8 +270,10 @@ impl World {
 
     /// The next event that needs no decision: a Pod ends its work, or etcd starts or stops.
     pub(crate) fn advance_migration(&mut self) -> bool {
-        let numbers: Vec<u64> = self.config.keys().copied().filter(|it| *it >= ETCD).collect();
-        let stopped = numbers.iter().find(|it| self.is_scaled_away(**it) && self.up(**it));
+        let numbers: Vec<u64> =
+            self.config.keys().copied().filter(|number| *number >= ETCD).collect();
+        let stopped =
+            numbers.iter().find(|number| self.is_scaled_away(**number) && self.up(**number));
         let unstarted = numbers.iter().find(|number| !self.config[number].started);
         let Some(moving) = &mut self.moving else {
             return false;
@@ -293,8 +296,9 @@ impl World {
 
     /// The link is back, a pause ends, and members of etcd that have crashed start again.
     pub(crate) fn end_migration_interruptions(&mut self) {
-        let may_start =
-            |it: &u64| *it >= ETCD && self.config[it].started && !self.is_scaled_away(*it);
+        let may_start = |number: &u64| {
+            *number >= ETCD && self.config[number].started && !self.is_scaled_away(*number)
+        };
         let numbers: Vec<u64> = self.config.keys().copied().filter(may_start).collect();
         let Some(moving) = &mut self.moving else {
             return;
@@ -319,7 +323,7 @@ impl World {
             } else if text.contains("cannot be rolled back") {
                 moving.rollback = false;
             } else if text.contains("has added itself again") {
-                for process in moving.etcd.values_mut().filter(|it| it.is_up) {
+                for process in moving.etcd.values_mut().filter(|process| process.is_up) {
                     (process.is_up, process.is_retired) =
                         (!process.has_returned, process.has_returned);
                 }
@@ -449,7 +453,8 @@ fn run(world: &mut World) -> Vec<String> {
         let observed = world.observe();
         let plan = plan(&observed, &world.policy);
         check(&observed, &world.policy, &plan).unwrap();
-        let stalled = plan.waiting.iter().find(|it| it.warns() && **it != WaitingOn::HandedOver);
+        let stalled =
+            plan.waiting.iter().find(|wait| wait.warns() && **wait != WaitingOn::HandedOver);
         assert_eq!(stalled, None, "after {actions:#?}");
         let Some(action) = plan.action else {
             world.advance(world.policy.min_healthy_ms / 2);

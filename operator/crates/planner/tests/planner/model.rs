@@ -688,7 +688,7 @@ fn no_hand_over_to_etcd_loses_the_quorum() {
 /// Stops the next Pod of a StatefulSet without regard to the Pods that it has stopped before.
 fn ignores_stopping_pods_of_etcd(observed: &Observed, policy: &Policy) -> Plan {
     let mut plan = plan(observed, policy);
-    let set = observed.migration.iter().find_map(|it| it.stateful_set.clone());
+    let set = observed.migration.iter().find_map(|migration| migration.stateful_set.clone());
     if let Some(planner::StatefulSet { name, replicas: Ok(from @ 1..3) }) = set {
         plan.action = Some(Action::ScaleStatefulSet { name, from, to: from - 1 });
     }

@@ -164,8 +164,8 @@ fn the_documentation_explains_the_planners_reasons() {
     let named: BTreeSet<_> = variants(stalled).union(&variants(blocked)).cloned().collect();
     let listed: BTreeSet<_> = requires_attention()
         .iter()
-        .map(|one| {
-            let shown = format!("{one:?}");
+        .map(|wait| {
+            let shown = format!("{wait:?}");
             shown.split(|c: char| !c.is_alphanumeric()).next().map(str::to_owned).unwrap()
         })
         .collect();

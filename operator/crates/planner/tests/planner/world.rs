@@ -445,11 +445,11 @@ impl World {
 
     /// Whether there is no recovery, or the data of its survivor is known to be damaged.
     fn survivor_is_damaged(&self) -> bool {
-        let kind = self.recorded.operation.as_ref().map(|one| &one.kind);
+        let kind = self.recorded.operation.as_ref().map(|operation| &operation.kind);
         let Some(OperationKind::RecoverQuorum { survivor, .. }) = kind else {
             return true;
         };
-        let disk = self.members.get(&number(survivor)).and_then(|one| one.volume);
+        let disk = self.members.get(&number(survivor)).and_then(|member| member.volume);
         disk.is_none_or(|disk| disk.damage_shown)
     }
 
@@ -457,7 +457,7 @@ impl World {
     pub(crate) fn can_have_quorum(&self) -> bool {
         let could = self.voters().filter(|number| {
             let process = self.process(*number);
-            process.is_some_and(|it| !it.is_retired && !self.is_scaled_away(*number))
+            process.is_some_and(|process| !process.is_retired && !self.is_scaled_away(*number))
                 || self.members.get(number).is_some_and(|member| {
                     let disk = member.volume.as_ref();
                     !member.silent
@@ -990,9 +990,9 @@ impl World {
 
     /// Whether the action fails. The failure is an input of the next plan.
     fn fails(&mut self, action: &Action) -> bool {
-        let before = self.failed.iter().find(|one| action.repeats(&one.action));
-        let failures = before.map_or(0, |one| one.failures);
-        self.failed.retain(|one| !action.repeats(&one.action));
+        let before = self.failed.iter().find(|failed| action.repeats(&failed.action));
+        let failures = before.map_or(0, |failed| failed.failures);
+        self.failed.retain(|failed| !action.repeats(&failed.action));
         let rejected = self.rejects(action);
         let fails = rejected || self.refuses(action);
         if fails {

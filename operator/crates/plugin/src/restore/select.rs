@@ -16,8 +16,8 @@ pub(super) struct Request<'a> {
     pub(super) time: Timestamp,
 }
 
-fn name<'a>(one: &Restorable<'a>) -> &'a str {
-    name_of(&one.backup.metadata)
+fn name<'a>(restorable: &Restorable<'a>) -> &'a str {
+    name_of(&restorable.backup.metadata)
 }
 
 /// The newest backup that leads to the point, of a cluster's backups with the newest first.
@@ -29,9 +29,9 @@ pub(super) fn select<'a>(
     all: &[Restorable<'a>],
 ) -> Result<(Restorable<'a>, Reach)> {
     let mut suitable = all.to_vec();
-    suitable.retain(|one| match request.backup {
-        Some(backup) => name(one) == backup,
-        None => !one.backup.is_lost(),
+    suitable.retain(|candidate| match request.backup {
+        Some(backup) => name(candidate) == backup,
+        None => !candidate.backup.is_lost(),
     });
     let Some(newest) = suitable.first().copied() else {
         bail!(
@@ -48,27 +48,27 @@ pub(super) fn select<'a>(
         "{point} is in the future, it is {:.0} now; check its time zone; {ranges}",
         request.time
     );
-    suitable.retain(|one| one.may_have_archive);
+    suitable.retain(|candidate| candidate.may_have_archive);
     let Some(oldest) = suitable.last().map(name) else {
         bail!("{point} needs a backup of a schedule with an archive; {ranges}");
     };
-    suitable.retain(|one| match point {
+    suitable.retain(|candidate| match point {
         // The status has whole seconds.
-        RestorePoint::Time(time) => one.snapshot.time.0.as_second() < time.as_second(),
-        point => !point.is_before(one.snapshot),
+        RestorePoint::Time(time) => candidate.snapshot.time.0.as_second() < time.as_second(),
+        point => !point.is_before(candidate.snapshot),
     });
     let Some(history) = suitable.first().map(|newest| newest.backup.history()) else {
         bail!("{point} is before the backup {oldest}; {ranges}");
     };
     match point {
-        RestorePoint::Time(_) => suitable.retain(|one| one.backup.history() == history),
+        RestorePoint::Time(_) => suitable.retain(|candidate| candidate.backup.history() == history),
         _ => check_one_history(&suitable)?,
     }
     // Of several schedules, one may have been deleted or suspended before that point.
-    let rank = |one: &Restorable<'_>| {
-        let reach = one.reach(point, request.time);
-        let end = (reach != Reach::Yes).then(|| one.end());
-        (reach, end, one.snapshot.time.0, one.snapshot.revision)
+    let rank = |candidate: &Restorable<'_>| {
+        let reach = candidate.reach(point, request.time);
+        let end = (reach != Reach::Yes).then(|| candidate.end());
+        (reach, end, candidate.snapshot.time.0, candidate.snapshot.revision)
     };
     let best = suitable.into_iter().max_by_key(rank).unwrap_or(newest);
     let reach = best.reach(point, request.time);
@@ -100,12 +100,12 @@ pub(super) fn select<'a>(
 /// may have other data at the same revision.
 fn check_one_history(backups: &[Restorable<'_>]) -> Result<()> {
     let mut histories = BTreeMap::new();
-    for one in backups.iter().rev() {
-        let name = name(one);
-        let revision = one.snapshot.revision;
-        let time = one.snapshot.time.0;
+    for restorable in backups.iter().rev() {
+        let name = name(restorable);
+        let revision = restorable.snapshot.revision;
+        let time = restorable.snapshot.time.0;
         let line = format!("\n  {name}: revision {revision} at {time}");
-        histories.insert(one.backup.history(), line);
+        histories.insert(restorable.backup.history(), line);
     }
     ensure!(
         histories.len() <= 1,
@@ -164,7 +164,7 @@ mod tests {
             let point = Some(*point);
             let time = at(12);
             let found = match select(&Request { backup, point, time }, &all) {
-                Ok((one, reach)) => format!("{} {reach:?}", name(&one)),
+                Ok((selected, reach)) => format!("{} {reach:?}", name(&selected)),
                 Err(error) => error.to_string(),
             };
             assert!(found.contains(expected), "{point:?}: {found}");

@@ -29,7 +29,9 @@ impl Mask {
         mask.add_id("cluster", cluster_id);
         for (index, member) in cluster.members.iter().enumerate() {
             let members = list["members"].as_array().expect("members");
-            if let Some(known) = members.iter().find(|one| one["peerURLs"][0] == member.peer_url) {
+            if let Some(known) =
+                members.iter().find(|listed| listed["peerURLs"][0] == member.peer_url)
+            {
                 mask.add_id(&format!("id{index}"), known["ID"].as_u64().expect("a member's ID"));
             }
             mask.add_text(&format!("client{index}"), &member.endpoint());

@@ -93,7 +93,7 @@ impl Generator<'_> {
 
     fn message(&mut self, message: &MessageDescriptor, depth: usize) -> String {
         let alternatives: Vec<_> =
-            message.oneofs().flat_map(|one| one.fields().collect::<Vec<_>>()).collect();
+            message.oneofs().flat_map(|oneof| oneof.fields().collect::<Vec<_>>()).collect();
         // Most requests of a watch stream create a watch.
         let chosen = if message.name() == "WatchRequest" && self.rng.one_in(2) {
             alternatives.first()

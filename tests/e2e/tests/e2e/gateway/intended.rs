@@ -58,7 +58,7 @@ fn the_gateways_differ_in_limits_web_pages_and_unusual_headers() {
     let differs = |request: Request, statuses: [u16; 2], cause: &str| {
         let responses = pair.send(&request);
         let message = responses[1].message();
-        assert_eq!(responses.map(|one| one.status), statuses, "{request}\n{message}");
+        assert_eq!(responses.map(|response| response.status), statuses, "{request}\n{message}");
         assert!(message.contains(cause), "{request}\n{message}");
     };
     let put = |more: &str| Request::post("/v3/kv/put", format!(r#"{{"key":"YQ==","x":{more}}}"#));
@@ -68,7 +68,7 @@ fn the_gateways_differ_in_limits_web_pages_and_unusual_headers() {
     differs(put(&format!("\"{}\"", "x".repeat(7 << 20))), [200, 429], "--max-request-bytes");
     differs(Request::post("/v3/lease/keepalive", r#"{"ID":"x"}"#), [200, 400], "JSON");
     let counts = pair.send(&Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#));
-    assert_eq!(counts.map(|one| one.json()["count"].clone()), [json!("1"), json!(null)]);
+    assert_eq!(counts.map(|response| response.json()["count"].clone()), [json!("1"), json!(null)]);
 
     let range = || Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#);
     differs(range().with("authorization", "é"), [500, 200], "");

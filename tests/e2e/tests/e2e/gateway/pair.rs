@@ -191,7 +191,8 @@ impl Pair {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let without_message = call.responses[0].is_parser_error();
-            let comparable = |one: &Response| one.comparable(call.request.path, without_message);
+            let comparable =
+                |response: &Response| response.comparable(call.request.path, without_message);
             let [etcd, quorate] = call.responses.each_ref().map(comparable);
             let agree = etcd == quorate || is_intended(&call.request, &call.responses);
             let patience = if !agree {
@@ -252,7 +253,9 @@ impl Call {
                 self.receive(TIMEOUT),
                 "a response is incomplete: {}\n{:#?}",
                 self.request,
-                self.responses.each_ref().map(|one| one.comparable("", false).to_string())
+                self.responses
+                    .each_ref()
+                    .map(|response| response.comparable("", false).to_string())
             );
         }
     }

@@ -134,7 +134,7 @@ fn mask(value: &mut Value, path: &str, member: Option<u64>) {
     };
     let is_learner = value["isLearner"] == true;
     let fields = match value {
-        Value::Array(all) => return all.iter_mut().for_each(|one| mask(one, path, member)),
+        Value::Array(all) => return all.iter_mut().for_each(|element| mask(element, path, member)),
         Value::Object(fields) => fields,
         _ => return,
     };

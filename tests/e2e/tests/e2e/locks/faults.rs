@@ -71,7 +71,7 @@ fn a_lock_has_one_holder_in_a_mixed_cluster_whose_leader_is_killed() {
     client.unlock("kept/1").ok();
     waiter.ok();
     let second = next(&mut observer).expect("the stream continues");
-    assert_eq!(second.and_then(|it| it.kv).expect("a leader").value, "second");
+    assert_eq!(second.and_then(|response| response.kv).expect("a leader").value, "second");
 }
 
 /// The mutex and the election of the Go client share a queue with the services.
@@ -185,7 +185,7 @@ fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
     assert_eq!(expired.error(), unknown("election: session is expired"));
     holder.ok();
     let observed = next(&mut observer).expect("the stream continues");
-    assert_eq!(observed.and_then(|it| it.kv).expect("a leader").value, "holder");
+    assert_eq!(observed.and_then(|response| response.kv).expect("a leader").value, "holder");
     let snapshots = "etcd_network_snapshot_receive_success";
     assert!(metrics::total(&metrics::of(&paused.endpoint()), snapshots) >= 1.0);
     assert!(!last.has_ended());

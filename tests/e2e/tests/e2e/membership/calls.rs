@@ -210,8 +210,8 @@ fn thousands_of_rejected_calls_neither_block_the_cluster_nor_fill_the_log() {
     let runtime = tokio::runtime::Runtime::new().expect("the runtime can be created");
     let taken = cluster.members[leader].peer_url.clone();
     runtime.block_on(async {
-        let mut one = client(&cluster, leader).await;
-        let learner = add(&mut one, UNUSED_URL).await.expect("the learner is added").id;
+        let mut leader_client = client(&cluster, leader).await;
+        let learner = add(&mut leader_client, UNUSED_URL).await.expect("the learner is added").id;
         let not_ready = "FailedPrecondition etcdserver: can only promote a learner member which is in sync with leader";
         flood(&cluster, contacted, not_ready, Call::Promote(learner)).await;
         let exists = "FailedPrecondition etcdserver: Peer URLs already exists";

@@ -78,7 +78,7 @@ pub(super) fn run(source: Source, access: Access, procedure: Procedure, form: Fo
                 source.version, gaps.all_writers, gaps.one_writer
             ));
         }
-        let moved = cluster.world.members.iter().filter(|one| one.kind == to);
+        let moved = cluster.world.members.iter().filter(|member| member.kind == to);
         assert_eq!(moved.count(), count);
         if to == Kind::Quorate && source.version != "3.7" {
             cluster.hasten_version_check();
@@ -90,7 +90,7 @@ pub(super) fn run(source: Source, access: Access, procedure: Procedure, form: Fo
     if procedure == Procedure::Join {
         // etcd also starts on a disk that Quorate has filled from a snapshot.
         let mut members = cluster.world.members.iter();
-        let joined = members.find(|one| one.kind == Kind::Quorate);
+        let joined = members.find(|member| member.kind == Kind::Quorate);
         let name = joined.expect("a member of Quorate").name.clone();
         cluster.restart(&name, "start-etcd");
         cluster.compare();
@@ -149,7 +149,7 @@ impl Move {
     fn each_member(&mut self, count: usize, mut step: impl FnMut(&mut Move, &str)) {
         let leader = self.world.leader();
         let mut names: Vec<String> =
-            self.world.members.iter().map(|one| one.name.clone()).collect();
+            self.world.members.iter().map(|member| member.name.clone()).collect();
         names.rotate_left(leader + 1);
         for (done, name) in (1..=count).zip(names) {
             step(self, &name);
@@ -237,13 +237,13 @@ impl Move {
     }
 
     fn index(&self, name: &str) -> usize {
-        let index = self.world.members.iter().position(|one| one.name == name);
+        let index = self.world.members.iter().position(|member| member.name == name);
         index.expect("a member")
     }
 }
 
 fn urls(world: &World) -> Vec<String> {
-    world.members.iter().map(|one| one.client_url.clone()).collect()
+    world.members.iter().map(|member| member.client_url.clone()).collect()
 }
 
 /// Prints a line, and appends it to the file of `QUORATE_FIGURES`, which `make more` prints.

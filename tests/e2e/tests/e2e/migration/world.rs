@@ -176,7 +176,8 @@ impl World {
 
     /// Starts a process with a step of the page, without waiting for it.
     pub(super) fn spawn(&mut self, index: usize, step: Step) {
-        let initial = self.members.iter().map(|one| format!("{}={}", one.name, one.peer_url));
+        let initial =
+            self.members.iter().map(|member| format!("{}={}", member.name, member.peer_url));
         let initial = initial.collect::<Vec<_>>().join(",");
         let member = &mut self.members[index];
         let mut flags = vec![
@@ -256,8 +257,10 @@ impl World {
             let path = "/etcdserverpb.Cluster/MemberList";
             let list: pb::MemberListResponse =
                 world.dialer.call(url, path, &pb::MemberListRequest::default())?;
-            let listed: BTreeSet<_> = list.members.iter().flat_map(|one| &one.peer_urls).collect();
-            let expected: BTreeSet<_> = world.members.iter().map(|one| &one.peer_url).collect();
+            let listed: BTreeSet<_> =
+                list.members.iter().flat_map(|member| &member.peer_urls).collect();
+            let expected: BTreeSet<_> =
+                world.members.iter().map(|member| &member.peer_url).collect();
             (listed == expected).then_some(()).ok_or(format!("{listed:?}"))
         });
     }
@@ -273,7 +276,7 @@ impl World {
                 let versions: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
                 let storage = versions.get("storage");
                 if versions["etcdcluster"] == *expected
-                    && storage.is_none_or(|one| *one == *expected)
+                    && storage.is_none_or(|version| *version == *expected)
                 {
                     Ok(text)
                 } else {
@@ -290,7 +293,7 @@ impl World {
     /// Waits until the leader has asked all members for their versions, and has found the hold on
     /// each. Without the hold, it would have raised the version instead.
     pub(super) fn await_holders(&mut self) {
-        let mut names: Vec<&str> = self.members.iter().map(|one| one.name.as_str()).collect();
+        let mut names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
         let names = format!("\"members\":\"{}\"", names.join(","));
         self.until("the leader's line about the holds", |world| {

@@ -18,7 +18,7 @@ fn the_backups_of_every_release_are_restored_and_expire() {
     if tool("etcdctl").is_none() {
         return report_skipped_test("released backups", "etcdctl is missing; run `make tools`");
     }
-    for release in Release::ALL.into_iter().filter(|one| *one != Release::FIRST) {
+    for release in Release::ALL.into_iter().filter(|release| *release != Release::FIRST) {
         if release.is_recorded_now() {
             record(release);
         }

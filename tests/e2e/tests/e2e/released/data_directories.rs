@@ -63,7 +63,8 @@ fn member(number: usize, size: usize, dir: &Path) -> Member {
     let peer = peer_url(number);
     let client = format!("http://127.0.0.1:{}", ports::free());
     let mut member = Member::new(Kind::Quorate, &name, client.clone(), peer.clone(), dir);
-    let initial: Vec<String> = (0..size).map(|one| format!("m{one}={}", peer_url(one))).collect();
+    let initial: Vec<String> =
+        (0..size).map(|index| format!("m{index}={}", peer_url(index))).collect();
     member.flags = vec![
         format!("--name={name}"),
         format!("--data-dir={}", member.data_dir.display()),
@@ -91,8 +92,9 @@ fn content(etcdctl: &Etcdctl, release: Release, compacted: i64) -> Value {
     let current = keys(etcdctl, 0);
     let list = etcdctl.json(&["member", "list"]);
     let members = list["members"].as_array().unwrap().iter();
-    let members =
-        members.map(|one| json!([one["ID"], one["name"], one["peerURLs"], one["isLearner"]]));
+    let members = members.map(|member| {
+        json!([member["ID"], member["name"], member["peerURLs"], member["isLearner"]])
+    });
     let mut leases: Vec<String> =
         etcdctl.ok(&["lease", "list"]).lines().map(str::to_owned).collect();
     leases.sort();

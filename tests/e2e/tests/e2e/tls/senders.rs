@@ -42,7 +42,7 @@ fn the_certificate_of_one_member_does_not_allow_the_id_of_another() {
     for (index, host) in ["127.0.0.11", "127.0.0.12", "127.0.0.13"].into_iter().enumerate() {
         let old = cluster.members[index].peer_url.clone();
         let address = old.replace("http://127.0.0.1", host);
-        for flag in cluster.members.iter_mut().flat_map(|one| &mut one.flags) {
+        for flag in cluster.members.iter_mut().flat_map(|member| &mut member.flags) {
             *flag = flag.replace(&old, &format!("https://{address}"));
         }
         let files = pki.ca.issue(&Request {

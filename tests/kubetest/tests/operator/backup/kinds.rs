@@ -84,7 +84,7 @@ impl Scene {
 
     fn status(&self, kind: &str, name: &str) -> Value {
         let mut all = self.cluster.list(&format!("{}s", kind.to_lowercase())).into_iter();
-        all.find(|one| one["metadata"]["name"] == name).unwrap_or_default()["status"].clone()
+        all.find(|object| object["metadata"]["name"] == name).unwrap_or_default()["status"].clone()
     }
 
     /// Waits until the status, as JSON, contains a text.
@@ -93,15 +93,17 @@ impl Scene {
     }
 
     fn until_gone(&self, kind: &str, name: &str) {
-        until_contains("false", || names(&self.cluster.list(kind)).iter().any(|one| one == name));
+        until_contains("false", || {
+            names(&self.cluster.list(kind)).iter().any(|listed| listed == name)
+        });
     }
 
     fn until_warning(&self, kind: &str, reason: &str) {
         until_contains(reason, || {
             let events = self.cluster.list("events").into_iter();
-            let events =
-                events.filter(|one| one["regarding"]["kind"] == kind && one["type"] == "Warning");
-            events.map(|one| one["reason"].clone()).collect::<Value>()
+            let events = events
+                .filter(|event| event["regarding"]["kind"] == kind && event["type"] == "Warning");
+            events.map(|event| event["reason"].clone()).collect::<Value>()
         });
     }
 }
@@ -361,8 +363,9 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
                 // perhaps before anything else. These alone must not use up its changes.
                 let seen = operator.proxy.seen();
                 let was_written = |path: &&str| {
-                    seen.iter()
-                        .any(|one| one.method == http::Method::PUT && one.path.ends_with(path))
+                    seen.iter().any(|request| {
+                        request.method == http::Method::PUT && request.path.ends_with(path)
+                    })
                 };
                 let routine = ["/q-0/status", "/s/status"].into_iter().filter(was_written);
                 operator = Operator::start(world, &options(1 + routine.count()));
@@ -382,9 +385,9 @@ fn the_operator_is_killed_after_each_change_of_a_schedule_and_a_restore() {
         );
         crash_until(&|| {
             let backups = scene.cluster.list("quoratebackups");
-            let new = backups.iter().filter(|one| one["spec"]["store"]["prefix"] == prefix);
+            let new = backups.iter().filter(|backup| backup["spec"]["store"]["prefix"] == prefix);
             assert!(new.count() <= 1, "{backups:?}");
-            matches!(&backups[..], [one] if text(&one["status"]["snapshot"]["key"]).starts_with(prefix))
+            matches!(&backups[..], [only] if text(&only["status"]["snapshot"]["key"]).starts_with(prefix))
                 && names(&scene.cluster.list("pods")) == ["q-0", "s-archive"]
         });
         assert_eq!(scene.s3.files("snapshots").len(), 2);

@@ -94,7 +94,7 @@ impl Bucket {
         let method = &request.method;
         let query = request.uri.query().unwrap_or_default();
         let parameter = |name: &str| {
-            let mut pairs = query.split('&').map(|one| one.split_once('=').unwrap_or((one, "")));
+            let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
             pairs.find(|pair| pair.0 == name).map(|pair| pair.1)
         };
         let has_header =

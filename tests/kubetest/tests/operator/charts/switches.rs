@@ -425,7 +425,7 @@ fn documents(text: &str) -> Documents {
 pub(crate) fn rendered(world: &World, name: &str, values: &[&str]) -> Documents {
     let path = chart(name);
     let mut words = vec!["template", "q", path.to_str().expect("the path is valid UTF-8")];
-    let set: Vec<String> = values.iter().map(|one| format!("--set={one}")).collect();
+    let set: Vec<String> = values.iter().map(|value| format!("--set={value}")).collect();
     words.extend(set.iter().map(String::as_str));
     documents(&ok(world, &words))
 }
@@ -433,8 +433,8 @@ pub(crate) fn rendered(world: &World, name: &str, values: &[&str]) -> Documents 
 /// The values of a field in all objects of a kind that have it.
 fn at(documents: &Documents, kind: &str, pointer: &str) -> Value {
     let pointer = pointer.replace("CONTAINER", CONTAINER).replace("POD", POD);
-    let objects = documents.iter().filter(|one| one["kind"] == kind);
-    objects.filter_map(|one| one.pointer(&pointer)).cloned().collect()
+    let objects = documents.iter().filter(|object| object["kind"] == kind);
+    objects.filter_map(|object| object.pointer(&pointer)).cloned().collect()
 }
 
 /// Collects the paths of all values in a file, including empty maps and lists.

@@ -200,7 +200,7 @@ fn every_flag_of_the_member_is_allowed_or_rejected_with_its_reason() {
     let arguments: Vec<String> = serde_json::from_value(arguments).expect("a list of strings");
     for flag in allowed {
         let name = flag.split('=').next();
-        let same = arguments.iter().filter(|one| one.split('=').next() == name);
+        let same = arguments.iter().filter(|argument| argument.split('=').next() == name);
         assert_eq!(same.count(), 1, "{flag} in {arguments:?}");
     }
 }

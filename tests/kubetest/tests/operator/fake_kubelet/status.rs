@@ -161,7 +161,8 @@ impl Report {
         let main = main.unwrap_or_else(|| not_yet(&spec.containers[0]));
         // Containers of users are not run. Init containers succeed if a later container is known.
         let init = init.iter().enumerate().map(|(at, container)| {
-            let is_over = is_initialized || init[at..].iter().any(|one| known(one).is_some());
+            let is_over =
+                is_initialized || init[at..].iter().any(|container| known(container).is_some());
             known(container).unwrap_or_else(|| match container.restart_policy.as_deref() {
                 _ if !is_over => not_yet(container),
                 Some("Always") => like(&main, container),
@@ -171,7 +172,7 @@ impl Report {
                 ),
             })
         });
-        let sidecars = spec.containers[1..].iter().map(|one| like(&main, one));
+        let sidecars = spec.containers[1..].iter().map(|container| like(&main, container));
         let has_run = main["state"]["waiting"].is_null() || !main["lastState"].is_null();
         let phase = match main["state"]["terminated"]["exitCode"].as_i64() {
             Some(0) if spec.restart_policy.as_deref() != Some("Always") => "Succeeded",

@@ -48,8 +48,8 @@ impl Kubelet {
     ) -> Result<bool, kube::Error> {
         let spec = pod.spec.as_ref().expect("a Pod has a spec");
         let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-        let is_task = |one: &&Container| {
-            one.command == Some(vec![PROGRAM.to_owned()]) || one.name == CHECK_CONTAINER
+        let is_task = |container: &&Container| {
+            container.command == Some(vec![PROGRAM.to_owned()]) || container.name == CHECK_CONTAINER
         };
         let Some(container) = containers.find(is_task) else {
             return Ok(true);
@@ -109,7 +109,7 @@ impl Kubelet {
             if let Some(claim) = &volume.persistent_volume_claim {
                 path = self.volume(&claims.get(&claim.claim_name).await?.uid().unwrap_or_default());
             } else if let Some(name) =
-                volume.secret.as_ref().and_then(|one| one.secret_name.as_ref())
+                volume.secret.as_ref().and_then(|source| source.secret_name.as_ref())
             {
                 write_secret(&path, &secrets.get(name).await?);
             }

@@ -140,7 +140,8 @@ impl Source {
             }
         }
         (0..replicas).for_each(|_| pods.add_machine());
-        let initial = pods.members.iter().map(|it| format!("{}={}", it.name, it.peer_url));
+        let initial =
+            pods.members.iter().map(|member| format!("{}={}", member.name, member.peer_url));
         let initial = format!("--initial-cluster={}", initial.collect::<Vec<_>>().join(","));
         (0..replicas).for_each(|index| pods.spawn(index, std::slice::from_ref(&initial)));
         pods.members.iter_mut().for_each(Member::wait_ready);
@@ -225,7 +226,7 @@ impl Source {
         let list = etcdctl.json(&["member", "list"]);
         let names = list["members"].as_array().unwrap().iter();
         let mut names: Vec<String> =
-            names.map(|it| it["name"].as_str().unwrap_or("").to_owned()).collect();
+            names.map(|member| member["name"].as_str().unwrap_or("").to_owned()).collect();
         names.sort();
         names
     }
@@ -292,7 +293,8 @@ impl Pods {
         }
         let added = etcdctl.run(&["member", "add", &member.name, "--peer-urls", &member.peer_url]);
         let output = String::from_utf8_lossy(&added.stdout);
-        let Some(initial) = output.lines().find_map(|it| it.strip_prefix("ETCD_INITIAL_CLUSTER="))
+        let Some(initial) =
+            output.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="))
         else {
             return;
         };

@@ -53,7 +53,7 @@ fn the_public_interface_only_grows() {
     }
     add_metrics(&mut found, &get(&format!("{host}:2381"), "/metrics"));
     add_outputs(&mut found, &cluster, &host);
-    for release in Release::ALL.into_iter().filter(|one| one.is_recorded_now()) {
+    for release in Release::ALL.into_iter().filter(|release| release.is_recorded_now()) {
         add_files(&mut found, &release.tree());
     }
 
@@ -106,7 +106,7 @@ fn add_files(found: &mut Names, tree: &Path) {
             if let Some((word @ ("ENTRYPOINT" | "EXPOSE" | "USER" | "WORKDIR"), rest)) =
                 line.split_once(' ')
             {
-                found.extend(rest.split(' ').map(|one| format!("image {name} {word} {one}")));
+                found.extend(rest.split(' ').map(|value| format!("image {name} {word} {value}")));
             }
         }
         for program in recipe.split("/out/bin/").skip(1).map(first_name) {
@@ -142,8 +142,10 @@ fn add_keys(found: &mut Names, path: &str, value: &Value) {
 /// Conditions and their reasons, the metrics of the operator, most of which it serves only in
 /// certain states, and environment variables that are not flags.
 fn add_source(found: &mut Names) {
-    found.extend(crd::ConditionType::ALL.iter().map(|one| format!("condition {}", one.as_str())));
-    found.extend(crd::Reason::ALL.iter().map(|one| format!("reason {}", one.as_str())));
+    found.extend(
+        crd::ConditionType::ALL.iter().map(|condition| format!("condition {}", condition.as_str())),
+    );
+    found.extend(crd::Reason::ALL.iter().map(|reason| format!("reason {}", reason.as_str())));
     for folder in ["node/src", "operator/src"] {
         for file in walkdir::WalkDir::new(workspace().join(folder)) {
             let source = fs::read_to_string(file.unwrap().path()).unwrap_or_default();

@@ -95,7 +95,7 @@ fn namespace(world: &'static World, release: Release) -> Cluster {
 fn identity(cluster: &Cluster) -> Value {
     let uids = |kind: &str| -> Value {
         let objects = cluster.list(kind).into_iter();
-        objects.map(|one| one["metadata"]["uid"].clone()).collect()
+        objects.map(|object| object["metadata"]["uid"].clone()).collect()
     };
     json!({
         "clusterID": cluster.status()["clusterID"], "members": cluster.member_list(),

@@ -24,7 +24,7 @@ impl GoClient {
         eventually("the mounted Secret", STEP, || {
             fs::metadata(dir.join("tls.key")).map_err(|error| error.to_string())
         });
-        let endpoints = addresses.iter().map(|one| format!("https://{one}:2379"));
+        let endpoints = addresses.iter().map(|address| format!("https://{address}:2379"));
         let output = dir.with_extension("watch");
         let file = |path| File::create(path).expect("the test directory is writable");
         let child = Command::new(program("etcdctl"))

@@ -100,7 +100,7 @@ pub(super) fn violation(
     let mut property = None;
     for view in 0..1u32 << undetermined.len() {
         let healthy = |node: usize| {
-            let at = undetermined.iter().position(|&one| one == node);
+            let at = undetermined.iter().position(|&other| other == node);
             node == leader || at.is_some_and(|at| view >> at & 1 == 1)
         };
         let voters = config.iter().filter(|(_, role)| **role == Role::Voter);

@@ -63,7 +63,8 @@ impl Message for Ranged {
     }
 
     fn encoded_len(&self) -> usize {
-        let rest = self.listing.as_ref().map(|it| it.encoded_len() + end(it).encoded_len());
+        let rest =
+            self.listing.as_ref().map(|listing| listing.encoded_len() + end(listing).encoded_len());
         self.response.encoded_len() + rest.unwrap_or(0)
     }
 

@@ -84,14 +84,14 @@ pub(super) fn own(config: &config::Cluster, membership: &Membership) -> (MemberI
 
 /// Formats members as `ID (name) URLs`, for messages.
 pub(super) fn list(members: &[MemberInfo]) -> String {
-    let one = |member: &MemberInfo| {
+    let describe_member = |member: &MemberInfo| {
         let name = match member.name.as_str() {
             "" => "not started",
             name => name,
         };
         format!("{} ({name}) {}", member.id, member.peer_urls.join(","))
     };
-    members.iter().map(one).collect::<Vec<_>>().join("; ")
+    members.iter().map(describe_member).collect::<Vec<_>>().join("; ")
 }
 
 /// The flag ` --endpoints=…` of etcdctl for these members; empty if none of them has a client URL.

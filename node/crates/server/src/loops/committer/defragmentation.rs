@@ -55,7 +55,8 @@ impl<'a> Defragmentation<'a> {
     /// Begins or continues a defragmentation, if it is time.
     pub(super) fn step(&mut self, committer: &mut Committer) {
         // A client expects the space that was free at its request, which a running copy may contain.
-        let is_unwanted = |it: &Request| it.done.is_closed() || self.control.defragment.any();
+        let is_unwanted =
+            |request: &Request| request.done.is_closed() || self.control.defragment.any();
         if self.is(Cause::Automatic) && self.requests.iter().all(is_unwanted) {
             committer.cancel_defragment();
             self.replace(Vec::new());
@@ -102,7 +103,7 @@ impl<'a> Defragmentation<'a> {
     }
 
     fn is(&self, cause: Cause) -> bool {
-        let is_requested = self.requests.iter().any(|it| it.cause == Cause::Requested);
+        let is_requested = self.requests.iter().any(|request| request.cause == Cause::Requested);
         !self.requests.is_empty() && is_requested == (cause == Cause::Requested)
     }
 
@@ -118,6 +119,8 @@ impl Drop for Defragmentation<'_> {
     /// The committer of a received database serves the clients that still wait.
     fn drop(&mut self) {
         let requests = self.replace(Vec::new()).into_iter();
-        self.control.defragment.extend(requests.filter(|it| it.cause == Cause::Requested));
+        self.control
+            .defragment
+            .extend(requests.filter(|request| request.cause == Cause::Requested));
     }
 }

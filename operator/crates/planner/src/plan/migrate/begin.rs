@@ -47,7 +47,7 @@ impl Planner<'_> {
         if self.facts.moving().is_none() || self.facts.membership.is_none() {
             return;
         }
-        let leaving = self.facts.operation().and_then(|it| it.kind.leaving());
+        let leaving = self.facts.operation().and_then(|operation| operation.kind.leaving());
         for object in self.facts.objects.clone() {
             let is_gone = object.last_role.is_some() && self.facts.member_of(object).is_none();
             if is_gone && leaving != Some(&object.name) {

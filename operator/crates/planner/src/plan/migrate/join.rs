@@ -65,14 +65,15 @@ impl<'a> Planner<'a> {
             return Ok(Some(Move::AddOwn));
         }
         let mut listed = migration.etcd.iter();
-        let next =
-            listed.find(|etcd| joined.iter().all(|it| !it.peer_urls.contains(&etcd.peer_url)));
+        let next = listed
+            .find(|etcd| joined.iter().all(|member| !member.peer_urls.contains(&etcd.peer_url)));
         Ok(next.map(Move::AddEtcd))
     }
 
     fn caught_up(&mut self, learner: &ClusterMember) -> Ready {
         if self.facts.side_of(learner) == Some(Side::Etcd) && learner.name.is_empty() {
-            let members = self.facts.membership.into_iter().flat_map(|it| &it.members);
+            let members =
+                self.facts.membership.into_iter().flat_map(|membership| &membership.members);
             let pairs = members.flat_map(|member| {
                 let name = self.facts.member_name(member);
                 let urls = member.peer_urls.iter();

@@ -65,7 +65,8 @@ impl<'a> Planner<'a> {
         }
         let operation = self.facts.operation();
         // The limit of replacements already counts this one.
-        let has_begun = operation.is_some_and(|it| it.kind.leaving() == Some(&object.name));
+        let has_begun =
+            operation.is_some_and(|operation| operation.kind.leaving() == Some(&object.name));
         // The old side gets no replacement, so its healthy members stay until the approval. So do the
         // last voters of the new side.
         let has_others = migration.to == Side::Own && self.facts.voters() > 2;

@@ -36,7 +36,7 @@ impl Scene {
 
     fn warnings(&self, kind: &str) -> Vec<Value> {
         let mut events = self.cluster.list("events");
-        events.retain(|one| one["regarding"]["kind"] == kind && one["type"] == "Warning");
+        events.retain(|event| event["regarding"]["kind"] == kind && event["type"] == "Warning");
         events
     }
 }

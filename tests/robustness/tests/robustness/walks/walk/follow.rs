@@ -32,16 +32,16 @@ impl Walk {
     /// that could not join yet, may do so.
     pub(super) fn check_exits(&mut self) -> Result<()> {
         for node in 0..self.nodes.len() {
-            let one = &mut self.nodes[node];
-            one.update_ready();
-            let Some(status) = one.member.exited() else {
+            let followed = &mut self.nodes[node];
+            followed.update_ready();
+            let Some(status) = followed.member.exited() else {
                 continue;
             };
-            let text = one.member.log_text();
+            let text = followed.member.log_text();
             let last = text.lines().last().unwrap_or_default().to_owned();
             let was_removed = text.contains("removed from the cluster");
-            let removed = one.removed;
-            let ready = one.ready;
+            let removed = followed.removed;
+            let ready = followed.ready;
             self.timeline.has_ended(node, now());
             self.record(format!("m{node} exited with {status}: {last}"));
             let expected = removed || was_removed || !ready;
