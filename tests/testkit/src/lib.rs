@@ -6,6 +6,7 @@
 //! If a program is missing, a test reports this with [`report_skipped_test`] and returns.
 
 pub mod cluster;
+pub mod member;
 pub mod memory;
 pub mod pki;
 pub mod ports;
@@ -13,7 +14,8 @@ pub mod released;
 pub mod tools;
 pub mod wait;
 
-pub use cluster::{Cluster, Kind, Member, Spec, launch};
+pub use cluster::{Cluster, Spec};
+pub use member::{Kind, Member, launch};
 pub use released::Release;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};
 pub use wait::eventually;
