@@ -3,7 +3,7 @@
 //! The dynamic table is not used. That costs a gRPC response about 30 bytes, and makes a block
 //! independent of the connection and of the order in which streams are sent.
 
-/// The static table (RFC 7541, appendix A). Its first index is 1.
+/// The static table (RFC 7541, appendix A). Its first index is 1 (§2.3.3).
 pub(crate) const STATIC_TABLE: [(&str, &str); 61] = [
     (":authority", ""),
     (":method", "GET"),
@@ -78,6 +78,7 @@ impl Block {
     pub fn status(status: u16) -> Block {
         let status = status.to_string();
         match STATIC_TABLE.iter().position(|entry| *entry == (":status", &status)) {
+            // RFC 7541 §6.1: an indexed field.
             Some(at) => Block(vec![0x80 | (at as u8 + 1)]),
             None => Block::default().with(":status", status),
         }
@@ -88,6 +89,8 @@ impl Block {
     pub fn with(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Block {
         let name = name.as_ref();
         let known = STATIC_TABLE.iter().position(|entry| entry.0.as_bytes() == name);
+        // RFC 7541 §6.2.2: a literal without indexing, which leaves the client's table as it is.
+        // The index 0 means that the name follows.
         put_integer(&mut self.0, 0, 4, known.map_or(0, |at| at + 1));
         if known.is_none() {
             self.put_text(name);
@@ -97,15 +100,18 @@ impl Block {
     }
 
     fn put_text(&mut self, text: &[u8]) {
+        // RFC 7541 §5.2: the highest bit is 0, for text without the Huffman code.
         put_integer(&mut self.0, 0, 7, text.len());
         self.0.extend_from_slice(text);
     }
 }
 
-/// Appends `value`, which starts in the lowest `bits` of a byte whose other bits are `flags`.
+/// Appends `value`, which starts in the lowest `bits` of a byte whose other bits are `flags`
+/// (RFC 7541 §5.1).
 pub(crate) fn put_integer(output: &mut Vec<u8>, flags: u8, bits: u32, value: usize) {
     let mask = (1 << bits) - 1;
     output.push(flags | value.min(mask) as u8);
+    // A prefix of all ones means that more follows, so a value equal to it needs a further 0.
     let Some(mut rest) = value.checked_sub(mask) else {
         return;
     };

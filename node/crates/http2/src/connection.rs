@@ -1,4 +1,25 @@
 //! The state of a connection: its start, its timers, and the end of streams and of itself.
+//!
+//! ```text
+//!        shut_down:                     answer to the PING, or 5 s:
+//!        GOAWAY(2^31-1), PING           GOAWAY(accepted_id)            no stream is left
+//! Open ───────────────────▶ Announced ───────────────────▶ Draining ───────────────────▶ drained
+//!  │                            │                              │
+//!  └────────────────────────────┴───────────────┬──────────────┘
+//!                                               │ violation, limit, keepalive timeout
+//!                                               ▼
+//!                                             Closed
+//! ```
+//!
+//! "Drained" is not stored: [`Connection::closed`] derives it, so no place that ends a stream has to
+//! check for it.
+//!
+//! # Invariants
+//!
+//! - Each stream that the caller has seen is at most `accepted_id`, which is at most `last_id`.
+//! - `accepted_id` does not change from `Draining` on, so no GOAWAY names a higher stream than an
+//!   earlier one (RFC 9113 §6.8). The client may have retried the higher ones elsewhere.
+//! - `lingering` is the number of streams in [`Response::Ended`].
 
 use std::time::Duration;
 
@@ -16,7 +37,9 @@ const GOAWAY_PING_TIME: Duration = Duration::from_secs(5);
 /// The payload of that ping.
 pub(crate) const GOAWAY_PING: &[u8; 8] = b"shutdown";
 
-/// The streams that the server has reset last. Frames for them were under way, and are ignored.
+/// The streams that the server has reset last. Frames for them were under way, and are ignored
+/// (RFC 9113 §5.1, "closed"). The number is fixed, so that resets cost no memory; a frame for an
+/// older one is handled like one for any closed stream.
 const RESETS_KEPT: usize = 16;
 
 /// One connection. It is `Send`. All functions that take a [`Stream`] do nothing if it has ended.
@@ -61,6 +84,8 @@ pub(crate) enum Phase {
 impl Connection {
     /// A connection whose output starts with the server's SETTINGS.
     pub fn new(mut config: Config, now: Duration) -> Connection {
+        // A client may use the default windows until it has read the SETTINGS (RFC 9113 §6.9.2). No
+        // window is smaller here, so nothing has to wait for the acknowledgement.
         for window in [&mut config.stream_window_bytes, &mut config.connection_window_bytes] {
             *window = (*window).clamp(WINDOW_BYTES_DEFAULT, U31_MAX);
         }
@@ -74,7 +99,9 @@ impl Connection {
             settings.extend(value.to_be_bytes());
         }
         let mut output = Output::default();
+        // RFC 9113 §3.4: SETTINGS is the first frame of a server.
         output.frame(kind::SETTINGS, 0, 0, &settings);
+        // RFC 9113 §6.9.2: no setting changes the window of the connection.
         if config.connection_window_bytes > WINDOW_BYTES_DEFAULT {
             output.window_update(0, config.connection_window_bytes - WINDOW_BYTES_DEFAULT);
         }
@@ -106,12 +133,15 @@ impl Connection {
 
     /// The number of streams that are open or have a queue.
     pub fn streams(&self) -> usize {
+        // A stream whose response is complete must not delay a shutdown: its client may never
+        // finish the request.
         self.streams.len() - self.lingering
     }
 
     /// Ends the stream with RST_STREAM and drops its queue. This also works after the caller has
     /// ended the stream, as long as a part of the response is queued.
     pub fn reset(&mut self, stream: Stream, code: Code) {
+        // An error code after a complete response could make the client discard that response.
         if self.streams.get(stream).is_some_and(|state| state.response != Response::Ended) {
             self.reset_id(stream.id, code);
         }
@@ -144,6 +174,7 @@ impl Connection {
             Some(Due::Close) => self.close(Close::KeepaliveTimeout),
             None => {}
         }
+        // A client that does not answer the ping must not keep starting streams.
         if matches!(self.phase, Phase::Announced { deadline } if now >= deadline) {
             self.drain();
         }
@@ -154,6 +185,9 @@ impl Connection {
     pub fn shut_down(&mut self, now: Duration) {
         if self.phase == Phase::Open {
             self.phase = Phase::Announced { deadline: now.saturating_add(GOAWAY_PING_TIME) };
+            // RFC 9113 §6.8: the first GOAWAY stops new streams, and rejects none that is under
+            // way. The answer to the PING follows all streams that the client has started before it
+            // read the GOAWAY.
             self.output.go_away(U31_MAX, Code::NO_ERROR, "graceful_stop");
             self.output.frame(kind::PING, 0, 0, GOAWAY_PING);
         }
@@ -187,25 +221,32 @@ impl Connection {
 
     /// Ends the connection and all of its streams.
     pub(crate) fn close(&mut self, close: Close) {
+        // Each PING gets its answer (RFC 9113 §6.7), and GOAWAY stays the last frame.
         self.answers.release(&mut self.output);
         let reason = match close {
             Close::Violation(code, text) => Some((code, text)),
             // Clients of gRPC compare this text, and then double their interval.
             Close::Limit(Limit::Pings) => Some((Code::ENHANCE_YOUR_CALM, "too_many_pings")),
+            // RFC 9113 §10.5 has this code for a peer that causes too much load.
             Close::Limit(limit) => Some((Code::ENHANCE_YOUR_CALM, limit.name())),
+            // A drained connection has sent its GOAWAY, and a silent client would not read one.
             Close::Drained | Close::KeepaliveTimeout => None,
         };
         if let Some((code, text)) = reason {
+            // RFC 9113 §5.4.1: the last stream shows the client which requests it can retry.
             self.output.go_away(self.accepted_id, code, text);
         }
         if let Close::Limit(limit) = close {
             self.reach(limit);
         }
         self.phase = Phase::Closed(close);
+        // An empty table makes every `Stream` of the caller invalid at once. The output stays,
+        // because the caller still writes it.
         (self.streams, self.lingering, self.reader, self.keepalive) = Default::default();
     }
 
-    /// Sends RST_STREAM, also for a stream that is closed or was never accepted.
+    /// Sends RST_STREAM (RFC 9113 §5.4.2), also for a stream that is closed or was never accepted.
+    /// Returns an event only if the stream was open for the caller.
     pub(crate) fn reset_id(&mut self, id: u32, code: Code) -> Option<Event<'static>> {
         self.output.reset(id, code);
         self.resets.rotate_right(1);

@@ -1,18 +1,20 @@
-//! The layout of frames (RFC 9113, sections 4 and 6).
+//! The layout of frames (RFC 9113 §4.1 and §6).
 
-/// The first bytes that a client sends. [`Connection::receive`](crate::Connection::receive) expects
-/// them too.
+/// The first bytes that a client sends (RFC 9113 §3.4).
+/// [`Connection::receive`](crate::Connection::receive) expects them too.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 pub(crate) const HEADER_BYTES: usize = 9;
 
-/// The largest payload in both directions: the default of the protocol, which every peer accepts.
+/// The largest payload in both directions: the default of the protocol, which every peer accepts
+/// (RFC 9113 §4.2).
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 16_384;
 
-/// The size of each window before SETTINGS and WINDOW_UPDATE.
+/// The size of each window before SETTINGS and WINDOW_UPDATE (RFC 9113 §6.9.2).
 pub(crate) const WINDOW_BYTES_DEFAULT: u32 = 65_535;
 
-/// The largest window and the largest stream identifier; also the mask of both.
+/// The largest window (RFC 9113 §6.9.1) and the largest stream identifier (§5.1.1); also the mask
+/// of both.
 pub(crate) const U31_MAX: u32 = (1 << 31) - 1;
 
 /// The types of frames.
@@ -38,7 +40,7 @@ pub(crate) mod flag {
     pub(crate) const PRIORITY: u8 = 32;
 }
 
-/// The identifiers of settings.
+/// The identifiers of settings (RFC 9113 §6.5.2).
 pub(crate) mod setting {
     pub(crate) const HEADER_TABLE_SIZE: u16 = 1;
     pub(crate) const ENABLE_PUSH: u16 = 2;
@@ -63,6 +65,7 @@ impl Header {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Header> {
         let [a, b, c, kind, flags, id @ ..] = *bytes.first_chunk::<HEADER_BYTES>()?;
         let length = u32::from_be_bytes([0, a, b, c]) as usize;
+        // RFC 9113 §4.1: a receiver ignores the reserved bit before the identifier.
         Some(Header { length, kind, flags, id: u32::from_be_bytes(id) & U31_MAX })
     }
 
@@ -81,6 +84,7 @@ impl Header {
     pub(crate) fn needed_bytes(self) -> usize {
         match self.kind {
             _ if self.length > PAYLOAD_BYTES_MAX => 0,
+            // The length of the padding comes first, and shows where the data ends (RFC 9113 §6.1).
             kind::DATA => usize::from(self.has(flag::PADDED)).min(self.length),
             _ => self.length,
         }

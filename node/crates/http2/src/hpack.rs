@@ -3,16 +3,27 @@
 //! All decoded text is appended to one buffer, and the dynamic table and the fields of a block refer
 //! to it. So an indexed field costs neither a copy nor a check, however long it is, and stays valid
 //! if the same block evicts its entry. The buffer is compacted between blocks.
+//!
+//! # Invariants
+//!
+//! - The dynamic table equals the client's after each block. So a block is decoded to its end, and
+//!   changes the table, also if it is malformed or too large (RFC 9113 §4.3 and §10.5.1).
+//! - There are two kinds of errors. Invalid HPACK (`None`) ends the connection; invalid fields
+//!   ([`Summary::is_malformed`]) end only the stream.
+//! - An entry of the table keeps the results of its checks, so an invalid field is invalid again
+//!   each time that an index names it.
+//! - Within a block, `text` only grows, so each [`Text`] stays valid until the block has been used.
 
 use std::collections::VecDeque;
 
 use crate::block::STATIC_TABLE;
 use crate::huffman;
 
-/// The size of the dynamic table, which is the default of the protocol.
+/// The size of the dynamic table, which is the default of the protocol (RFC 9113 §4.3.1).
 pub(crate) const TABLE_BYTES: usize = 4096;
 
-/// What a field counts in addition to its name and value.
+/// What a field counts in addition to its name and value, both in the table (RFC 7541 §4.1) and in
+/// a header list (RFC 9113 §6.5.2).
 const FIELD_BYTES: usize = 32;
 
 /// More fields, or more text than four tables, are freed as soon as the request has been read.
@@ -86,6 +97,7 @@ impl Decoder {
     pub(crate) fn decode(&mut self, mut block: &[u8], list_bytes_max: usize) -> Option<Summary> {
         self.fields.clear();
         self.text.truncate(self.text_kept);
+        // The table needs at most half of this, so the copy is paid for by the text that it drops.
         if self.text.len() > 2 * TABLE_BYTES {
             self.compact();
         }
@@ -93,15 +105,19 @@ impl Decoder {
         let mut has_regular = false;
         while let Some(first) = block.first() {
             let field = match first {
+                // RFC 7541 §6.1: an indexed field.
                 0x80.. => self.entry(integer(&mut block, 7)?)?,
+                // RFC 7541 §6.2.1: a literal that enters the table.
                 0x40.. => {
                     let field = self.literal(&mut block, 6)?;
                     self.insert(field);
                     field
                 }
+                // RFC 7541 §6.3: a new size of the table, at most that of the settings.
                 0x20.. => {
                     let bytes = integer(&mut block, 5)?;
-                    // Go accepts an update after a field if the table is empty.
+                    // RFC 7541 §4.2 allows an update only at the start of a block. Go accepts one
+                    // after a field if the table is empty.
                     if bytes > TABLE_BYTES || (summary.bytes > 0 && self.table_bytes > 0) {
                         return None;
                     }
@@ -109,17 +125,23 @@ impl Decoder {
                     self.evict();
                     continue;
                 }
+                // RFC 7541 §6.2.2 and §6.2.3: literals that do not enter the table. They differ
+                // only for a proxy that encodes them again.
                 _ => self.literal(&mut block, 4)?,
             };
+            // RFC 9113 §8.2.1 for names and values. §8.3: pseudo-headers come first, each once.
             summary.is_malformed |= !(field.is_name_valid && field.is_value_valid)
                 || (field.pseudo != 0 && (has_regular || summary.pseudo & field.pseudo != 0));
             summary.pseudo |= field.pseudo;
             has_regular |= field.pseudo == 0;
             summary.bytes = summary.bytes.saturating_add(field.bytes());
+            // One byte of input can add a field, so the list needs a limit of its own.
             if summary.bytes <= list_bytes_max {
                 self.fields.push(field);
             }
         }
+        // RFC 9113 §8.3 forbids `:status` in any request. Go rejects it here only next to a
+        // pseudo-header of requests; alone, it leaves a request without a method.
         summary.is_malformed |=
             summary.pseudo & pseudo::STATUS != 0 && summary.pseudo != pseudo::STATUS;
         Some(summary)
@@ -147,6 +169,8 @@ impl Decoder {
     }
 
     fn entry(&self, index: usize) -> Option<Field> {
+        // RFC 7541 §2.3.3: the dynamic table follows the static one. An index beyond both is an
+        // error, and so is 0 (§6.1).
         let at = index.checked_sub(1)?;
         let Some((name, value)) = STATIC_TABLE.get(at) else {
             return self.table.get(at - STATIC_TABLE.len()).copied();
@@ -166,6 +190,8 @@ impl Decoder {
                 let name = self.string(block)?;
                 let bytes = name.of(&self.text);
                 let pseudo = pseudo_bit(bytes);
+                // A colon is not part of a token, so an unknown pseudo-header is invalid
+                // (RFC 9113 §8.3).
                 (name, pseudo, pseudo != 0 || is_token(bytes))
             }
             index => {
@@ -174,14 +200,18 @@ impl Decoder {
             }
         };
         let value = self.string(block)?;
+        // Go's rule. RFC 9113 §8.2.1 requires only the rejection of NUL, CR and LF, but also that
+        // of white space at either end, which Go accepts.
         let is_allowed = |byte: &u8| !byte.is_ascii_control() || *byte == b'\t';
         let is_value_valid = value.of(&self.text).iter().all(is_allowed);
         Some(Field { name, value, pseudo, is_name_valid, is_value_valid })
     }
 
     fn string(&mut self, block: &mut &[u8]) -> Option<Text> {
+        // RFC 7541 §5.2: the length is that of the encoded text.
         let is_huffman = block.first()? & 0x80 != 0;
         let length = integer(block, 7)?;
+        // Before anything is allocated, so that a false length costs no memory.
         let bytes = block.split_off(..length)?;
         let start = u32::try_from(self.text.len()).ok()?;
         if is_huffman {
@@ -194,6 +224,8 @@ impl Decoder {
     }
 
     fn insert(&mut self, field: Field) {
+        // RFC 7541 §4.4 evicts first. The result is the same, also for a field that is larger than
+        // the table: it evicts all others and then itself, which is no error.
         self.table.push_front(field);
         self.table_bytes += field.bytes();
         self.text_kept = self.text.len();
@@ -201,6 +233,7 @@ impl Decoder {
     }
 
     fn evict(&mut self) {
+        // RFC 7541 §4.3 and §4.4. The text stays, because a field of this block may refer to it.
         while self.table_bytes > self.table_bytes_max
             && let Some(oldest) = self.table.pop_back()
         {
@@ -252,8 +285,8 @@ impl Text {
     }
 }
 
-/// Takes an integer that starts in the lowest `bits` of the first byte. As in Go, at most nine bytes
-/// follow.
+/// Takes an integer that starts in the lowest `bits` of the first byte. RFC 7541 §5.1 leaves the
+/// limit to the decoder. As in Go, at most nine bytes follow, so the sum cannot overflow.
 fn integer(block: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1 << bits) - 1;
     let mut value = u64::from(*block.split_off_first()?) & mask;
@@ -282,6 +315,7 @@ fn pseudo_bit(name: &[u8]) -> u8 {
     }
 }
 
+/// Whether this is a token of HTTP without upper case (RFC 9113 §8.2.1).
 fn is_token(name: &[u8]) -> bool {
     let is_allowed =
         |byte: &u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9') || b"-_.!#$%&'*+^`|~".contains(byte);

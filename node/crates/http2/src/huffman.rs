@@ -64,12 +64,14 @@ static TABLES: Tables = {
 
 /// Appends the decoded `input` to `output`. Returns `None` if it is invalid.
 pub(crate) fn decode(input: &[u8], output: &mut Vec<u8>) -> Option<()> {
+    // The shortest code has five bits.
     output.reserve(input.len() * 8 / 5);
     let mut input = input.iter();
     // The next `count` bits are the highest of `bits`.
     let mut bits = 0_u64;
     let mut count = 0;
     loop {
+        // The longest code has 30 bits, so after this a code is incomplete only at the end.
         if count < 32 {
             for byte in input.by_ref().take(4) {
                 bits |= u64::from(*byte) << (56 - count);
@@ -78,6 +80,8 @@ pub(crate) fn decode(input: &[u8], output: &mut Vec<u8>) -> Option<()> {
         }
         let (symbol, length) = match TABLES.short[(bits >> (64 - SHORT_BITS)) as usize] {
             (_, 0) => {
+                // The codes are sorted, so the last one that is not above these bits is their
+                // prefix.
                 let next = (bits >> 32) as u32;
                 let after = TABLES.sorted.partition_point(|(code, _)| *code <= next);
                 let symbol = TABLES.sorted[after - 1].1;
@@ -86,9 +90,12 @@ pub(crate) fn decode(input: &[u8], output: &mut Vec<u8>) -> Option<()> {
             (symbol, length) => (u16::from(symbol), u32::from(length)),
         };
         if length > count {
+            // RFC 7541 §5.2: padding has at most seven bits, and is the start of the code of the
+            // symbol 256, which consists of ones.
             let is_padding = count < 8 && bits.leading_ones() == count;
             return is_padding.then_some(());
         }
+        // RFC 7541 §5.2: the symbol 256 itself is an error.
         output.push(u8::try_from(symbol).ok()?);
         bits <<= length;
         count -= length;

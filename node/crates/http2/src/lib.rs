@@ -15,12 +15,28 @@
 //! Times are durations since any moment that is fixed for the connection.
 //! There is no server push, and priorities are ignored.
 //!
-//! Where RFC 9113 and etcd differ, etcd decides; see [`Config::strict`].
-//! A flood does not close the connection, because real clients send bursts too. No frame leaves
-//! anything behind except its answer, and input waits while answers are unsent.
+//! Where RFC 9113 and etcd differ, etcd decides; see [`Config::strict`]. etcd has two servers,
+//! grpc-go and Go's HTTP/2 server, which parse frames with the same library. "Go" in a comment means
+//! both. Each rule has its section next to it, and each deliberate deviation its reason.
 //!
-//! `connection` has the state and its end, `receive` and `send` the two directions. They use
-//! `streams`, `output`, `ping`, `frame` and the header compression in `hpack`, `huffman` and `block`.
+//! # Invariants
+//!
+//! - The state that both sides share stays equal, whatever happens to a stream: each header block
+//!   is decoded, and each DATA frame counts against the window of the connection (RFC 9113 §5.4.2).
+//!   As in Go, the blocks of two invalid frames are skipped: PUSH_PROMISE, and HEADERS with too much
+//!   padding. Only the client that has sent them is affected.
+//! - A stream error ends one stream with RST_STREAM. A connection error is an `Err(Close)`, and
+//!   ends all streams with GOAWAY (RFC 9113 §5.4).
+//! - A request that has reached the caller is never reported as unprocessed by this crate, so a
+//!   client that retries cannot repeat a write (RFC 9113 §8.7).
+//! - A flood does not close the connection, because real clients send bursts too. No frame leaves
+//!   anything behind except its answer, and input waits while answers are unsent (RFC 9113 §10.5).
+//!
+//! # Modules
+//!
+//! `connection` has the states of the connection, and `streams` those of a stream, each with a
+//! diagram. `receive` and `request` handle the input, and `send` the responses. They use `output`,
+//! `ping`, `frame` and the header compression in `hpack`, `huffman` and `block`.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,16 @@
 //! The frames that wait to be written: one buffer, with large payloads spliced in by reference.
+//!
+//! ```text
+//! buffer   │ written │ frames … header │ frames … header │ frames …
+//!                    ▲ start           ▲                 ▲
+//! shared                               payload           payload
+//! ```
+//!
+//! # Invariants
+//!
+//! - Frames leave in the order in which they were added, and none is removed, not even by a reset of
+//!   its stream: the windows have been charged for it, and a part of it may have been written.
+//! - The offsets in `shared` ascend, and none is below `start`.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -57,9 +69,13 @@ impl Output {
 
     /// Appends HEADERS, and CONTINUATION as needed.
     pub(crate) fn headers(&mut self, id: u32, mut block: &[u8], end: bool) {
+        // RFC 7541 §4.2 and §6.3: 0x20 sets the size to 0, which is within any limit. It is added
+        // here and not in `Block`, because it must start the first block on the wire.
         if std::mem::take(&mut self.owes_table_size) {
             return self.headers(id, &[&[0x20], block].concat(), end);
         }
+        // RFC 9113 §6.2: END_STREAM belongs to HEADERS, and END_HEADERS to the last frame. One call
+        // appends all of them, so no other frame comes in between (§4.3).
         let mut kind = kind::HEADERS;
         let mut flags = end_flag(end);
         while block.len() > PAYLOAD_BYTES_MAX {
@@ -85,6 +101,7 @@ impl Output {
     /// Lets `encode` append data, and returns its length. Either [`keep`](Self::keep) or
     /// [`take_back`](Self::take_back) must follow.
     pub(crate) fn encode(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> usize {
+        // Room for the header, so that data of one frame need not be moved.
         self.buffer.extend_from_slice(&[0; HEADER_BYTES]);
         let before = self.buffer.len();
         encode(&mut self.buffer);
@@ -96,6 +113,7 @@ impl Output {
         let data = self.buffer.len() - length;
         let frames = length.div_ceil(PAYLOAD_BYTES_MAX).max(1);
         self.buffer.resize(self.buffer.len() + (frames - 1) * HEADER_BYTES, 0);
+        // Each part moves towards the end, so the last goes first, or it would be overwritten.
         for frame in (0..frames).rev() {
             let from = data + frame * PAYLOAD_BYTES_MAX;
             let to = from + frame * HEADER_BYTES;
@@ -113,6 +131,7 @@ impl Output {
         let at = self.buffer.len() - length;
         let data = Bytes::copy_from_slice(&self.buffer[at..]);
         self.buffer.truncate(at - HEADER_BYTES);
+        // One large message must not leave its capacity with the connection.
         if self.buffer.capacity() > KEPT_BYTES_MAX.max(4 * self.buffer.len()) {
             self.buffer.shrink_to_fit();
         }
@@ -124,6 +143,7 @@ impl Output {
         let mut from = self.start;
         let mut count = 0;
         let shared = self.shared.iter().map(|(at, data)| (*at, &data[..]));
+        // An empty payload at the end stands for the rest of the buffer.
         for (at, data) in shared.chain([(self.buffer.len(), &[][..])]) {
             for part in [&self.buffer[from..at], data] {
                 if count == slices.len() {

@@ -1,4 +1,15 @@
 //! Keepalive in both directions, with the rules of grpc-go, and the answers to frequent pings.
+//!
+//! RFC 9113 §6.7 only requires that each PING gets an answer with the same payload. The limit on
+//! pings is gRPC's. The RFC also recommends sending answers before other frames; the delay of probes
+//! deviates from that on purpose, to save CPU time.
+//!
+//! ```text
+//!                  PING that is a probe
+//! no answer held ────────────────────────▶ one answer held
+//!                ◀────────────────────────
+//!                  PROBE_DELAY, another PING, queued data, or `Connection::close`
+//! ```
 
 use std::time::Duration;
 
@@ -25,11 +36,13 @@ pub(crate) struct Strikes {
 impl Strikes {
     /// Counts a ping, and returns whether it is one too many.
     pub(crate) fn ping(&mut self, policy: PingPolicy, has_streams: bool, now: Duration) -> bool {
+        // The first ping has no predecessor, and is never too early.
         let last = self.last_ping.replace(now);
         let interval = if has_streams { policy.interval_min } else { INTERVAL_WITHOUT_STREAM };
         if self.has_sent {
             self.count = 0;
         } else if last.is_some_and(|last| now.saturating_sub(last) < interval) {
+            // As in grpc-go, only a response clears the count; a ping in time does not.
             self.count += 1;
         }
         self.count > STRIKES_MAX
@@ -67,6 +80,7 @@ impl Answers {
                 self.held = Some((payload, now + PROBE_DELAY));
             }
             _ => {
+                // The held answer goes first, so that answers keep the order of their pings.
                 self.release(output);
                 output.frame(kind::PING, flag::ACK, 0, payload);
                 self.last = Some(now);
@@ -82,6 +96,7 @@ impl Answers {
     pub(crate) fn tick(&mut self, now: Duration, output: &mut Output) {
         if self.deadline().is_some_and(|due| due <= now) {
             self.release(output);
+            // After `release`, which clears it: the next probe is delayed too.
             self.last = Some(now);
         }
     }
@@ -124,6 +139,7 @@ impl Timer {
 
     pub(crate) fn tick(&mut self, now: Duration) -> Option<Due> {
         let Keepalive { interval, timeout } = self.settings;
+        // Input only records its time, so that the owner need not move a timer for each read.
         self.deadline = self.last_input.saturating_add(interval);
         let (expires, due) = match self.expires {
             None if now < self.deadline => return None,

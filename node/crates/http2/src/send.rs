@@ -8,6 +8,15 @@
 //! A DATA frame never has bytes of two parts, and a part that fits into one frame is split only at
 //! the end of a window. HTTP/2 requires neither, but etcd sends its messages so, and clients such as
 //! Erlang's eetcd decode one message for each frame.
+//!
+//! # Invariants
+//!
+//! - No DATA frame exceeds the window of its stream or of the connection (RFC 9113 §6.9.1). Each
+//!   length comes from `allowed`, and `sent` subtracts it from both.
+//! - A queue that is not empty starts with data that is not empty. Headers and an empty end need no
+//!   window, so they wait only behind data, and leave with its last byte.
+//! - A stream with a queue and a window is in `ready`. Whatever adds data or enlarges the window of
+//!   a stream calls `schedule`, and whatever makes room calls `fill_output`, so no stream stalls.
 
 use std::io::IoSlice;
 
@@ -30,6 +39,8 @@ impl Connection {
         if !self.is_open(stream) {
             return;
         }
+        // Headers need no window (RFC 9113 §6.9), but trailers must follow the data (§8.1). They
+        // can wait in encoded form, because a block does not depend on the blocks before it.
         if !self.streams[stream].queue.is_empty() {
             return self.enqueue(stream, Queued::Headers { block: block.clone(), end });
         }
@@ -44,6 +55,7 @@ impl Connection {
         if length == 0 && !end {
             return;
         }
+        // An empty frame with END_STREAM passes even without a window (RFC 9113 §6.9.1).
         if length <= PAYLOAD_BYTES_MAX && self.can_send(stream, length) {
             self.output.data(stream.id, &mut data, length, end);
             self.sent(stream, length, end);
@@ -59,6 +71,7 @@ impl Connection {
         if !self.is_open(stream) {
             return;
         }
+        // Before `encode`, whose bytes would count as output and reduce the room.
         let room = self.room(stream).unwrap_or(0);
         let length = self.output.encode(encode);
         if (1..=room).contains(&length) {
@@ -89,6 +102,7 @@ impl Connection {
                 continue;
             };
             let state = &mut self.streams[stream];
+            // Since the slot was pushed, it may have got another stream, or the stream more data.
             if state.response == Response::Open
                 && state.queue.is_empty()
                 && std::mem::take(&mut state.is_waiting)
@@ -150,6 +164,8 @@ impl Connection {
 
     /// How many of `bytes` both windows allow.
     fn allowed(&self, state: &State, bytes: usize) -> usize {
+        // The window of a stream is negative if SETTINGS has reduced it by more than was left
+        // (RFC 9113 §6.9.2).
         self.stream_window(state).min(self.send_window).clamp(0, bytes as i64) as usize
     }
 
@@ -159,7 +175,8 @@ impl Connection {
             Queued::Headers { end, .. } => (0, *end),
         };
         if end {
-            // A client may finish its request before it reads the response.
+            // A client may finish its request before it reads the response. The caller is done with
+            // the stream, so without this credit each side would wait for the other.
             self.release(stream, usize::MAX);
             self.streams[stream].response = Response::Ending;
         }
@@ -168,6 +185,7 @@ impl Connection {
         state.queue.push_back(part);
         self.schedule(stream);
         self.fill_output();
+        // `fill_output` may have sent everything, and may have closed the stream.
         if self.queued(stream) > 0 {
             self.streams[stream].is_waiting = true;
             self.answers.release(&mut self.output);
@@ -189,9 +207,12 @@ impl Connection {
                     (0, end)
                 }
                 Some(Queued::Data { data, .. }) if allowed == 0 && !data.is_empty() => {
+                    // To the end of the round, or out of it until its window opens.
                     return self.schedule(stream);
                 }
                 Some(Queued::Data { data, end }) => {
+                    // Taking all of `allowed` ends the turn at the next data, also after a short
+                    // frame.
                     let length = std::mem::take(&mut allowed).min(data.len());
                     let end = *end && length == data.len();
                     self.output.data(stream.id, data, length, end);
@@ -203,6 +224,7 @@ impl Connection {
                 }
             };
             self.sent(stream, length, end);
+            // `sent` may have freed the slot.
             if end {
                 return;
             }
@@ -215,6 +237,8 @@ impl Connection {
         self.send_window -= data_bytes as i64;
         let state = &mut self.streams[stream];
         state.send_window_offset -= data_bytes as i64;
+        // RFC 9113 §5.1: END_STREAM closes a stream that is "half-closed (remote)", and makes an
+        // open one "half-closed (local)".
         if end && state.has_request_ended {
             self.remove(stream);
         } else if end {
@@ -228,6 +252,8 @@ impl Connection {
     /// clients take it for an error, so they can finish what fits into the window that they have.
     pub(crate) fn stop_request(&mut self, stream: Stream) {
         let state = &self.streams[stream];
+        // RFC 9113 §8.1: after a complete response, NO_ERROR stops the request. The window gets no
+        // more credit, so a client with less than a frame left might wait without end.
         if !state.is_http || state.window.open_bytes < PAYLOAD_BYTES_MAX as i64 {
             self.reset_id(stream.id, Code::NO_ERROR);
         }

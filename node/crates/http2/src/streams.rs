@@ -2,6 +2,38 @@
 //!
 //! The caller's [`Stream`] has the slot. A frame has only the identifier; identifiers ascend, so a
 //! sorted list finds the slot without a hash function that a client could attack.
+//!
+//! The states of RFC 9113 §5.1 are pairs of [`Response`] and [`State::has_request_ended`]. There is
+//! no server push, so no stream is ever "reserved".
+//!
+//! ```text
+//!                    the request continues                the request is complete
+//!
+//!        HEADERS    ┌─────────────────────┐  END_STREAM  ┌──────────────────────┐
+//! idle ───────────▶ │ Open                │ ───────────▶ │ Open                 │
+//!                   │  │ end is queued    │   received   │  │ end is queued     │
+//!                   │  ▼                  │              │  ▼                   │
+//!                   │ Ending              │ ───────────▶ │ Ending               │
+//!                   │              "open" │              │ "half-closed remote" │
+//!                   └──┬──────────────────┘              └──┬───────────────────┘
+//!                      │ END_STREAM enters the output       │
+//!                   ┌──▼──────────────────┐                 ▼
+//!                   │ Ended               │ ───────────▶  closed: the slot is free
+//!                   │ "half-closed local" │
+//!                   └─────────────────────┘
+//! ```
+//!
+//! HEADERS with END_STREAM starts in the right column. An end that need not wait skips `Ending`.
+//! RST_STREAM, sent or received, closes a stream in any state. Idle and closed streams have no
+//! state: an odd identifier that is not in the table is idle if it is above `last_id`.
+//!
+//! # Invariants
+//!
+//! - The caller gets events for a stream, and can send on it, only in [`Response::Open`].
+//! - A slot is reused, but an identifier is not (RFC 9113 §5.1.1). Each access by a [`Stream`]
+//!   compares both, so an old one never reaches the next stream in its slot.
+//! - Until the request is complete or the response has `Ended`, the open, the released and the held
+//!   bytes of a stream add up to the configured window. So no credit is lost, and none is created.
 
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
@@ -27,7 +59,8 @@ pub(crate) struct State {
     pub(crate) window: ReceiveWindow,
     /// Received bytes that the caller has not released.
     pub(crate) held_bytes: usize,
-    /// The send window less the client's initial window, which SETTINGS can change.
+    /// The send window less the client's initial window. SETTINGS changes the windows of all
+    /// streams by the same amount (RFC 9113 §6.9.2), which so takes one assignment.
     pub(crate) send_window_offset: i64,
     pub(crate) queue: VecDeque<Queued>,
     pub(crate) queued_bytes: usize,
@@ -70,6 +103,9 @@ impl ReceiveWindow {
     /// sooner if the caller holds most of it.
     pub(crate) fn release(&mut self, bytes: usize) -> Option<u32> {
         self.released_bytes += bytes as i64;
+        // RFC 9113 §6.9.1 advises against small increments, and 0 is an error (§6.9). The
+        // comparison is with what is still open, not with the whole window: a client that has used
+        // its window up gets any credit at once, so it cannot stall.
         if self.released_bytes <= 0 || 3 * self.released_bytes < self.open_bytes {
             return None;
         }
@@ -80,6 +116,7 @@ impl ReceiveWindow {
     /// Returns the increment that lets the client send `bytes`, if it needs one. Later releases pay
     /// it back.
     pub(crate) fn open_for(&mut self, bytes: usize) -> Option<u32> {
+        // RFC 9113 §6.9.1: the client would treat a larger window as an error.
         let increment = bytes.min(U31_MAX as usize) as i64 - self.open_bytes;
         if increment <= 0 {
             return None;
@@ -115,6 +152,7 @@ impl Streams {
 
     /// Adds a stream whose identifier is above all earlier ones.
     pub(crate) fn insert(&mut self, state: State) -> Stream {
+        // Removing each stream when it closes would move the rest of the list each time.
         if self.by_id.len() > 2 * self.len() + 16 {
             self.by_id.retain(|stream| self.slots[stream.slot()].id == stream.id);
         }
@@ -145,14 +183,17 @@ impl Streams {
 
     pub(crate) fn find(&self, id: u32) -> Option<Stream> {
         let stream = match self.by_id.last()? {
+            // DATA usually follows its HEADERS directly.
             last if last.id == id => *last,
             _ => self.by_id[self.by_id.binary_search_by_key(&id, |stream| stream.id).ok()?],
         };
+        // The list also has closed streams.
         self.get(stream).map(|_| stream)
     }
 
     /// Frees the slots after the last one in use, and the queues that are empty.
     pub(crate) fn shrink(&mut self) {
+        // First, because a closed stream in the list may point to a slot that is cut off below.
         self.by_id.retain(|stream| self.slots[stream.slot()].id == stream.id);
         let used = self.by_id.iter().map(|stream| stream.slot + 1).max().unwrap_or(0);
         self.slots.truncate(used as usize);
@@ -162,6 +203,7 @@ impl Streams {
         self.free.shrink_to_fit();
         self.by_id.shrink_to_fit();
         for queue in [&mut self.ready, &mut self.drained] {
+            // A queue may keep slots that are cut off: `at` returns `None` for them.
             if queue.order.is_empty() {
                 *queue = SlotQueue::default();
             }

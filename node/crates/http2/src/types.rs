@@ -90,7 +90,7 @@ pub enum Event<'i> {
     },
 }
 
-/// An error code of RST_STREAM and GOAWAY (RFC 9113, section 7).
+/// An error code of RST_STREAM and GOAWAY (RFC 9113 §7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Code(pub u32);
 
