@@ -1,4 +1,20 @@
 //! The file descriptors for which the threads wait, and the tasks that each of them wakes.
+//!
+//! Descriptors are edge-triggered: the kernel reports each change once, to one thread. A
+//! level-triggered one would wake idle threads again and again until its task has read it. So an
+//! event must be kept until an attempt has shown that it is used up, which [`Readiness`] does:
+//!
+//! ```text
+//!                         an event: `set` wakes the task
+//! events == used_up ──────────────────────────────────────▶ events > used_up
+//! `poll` stores the waker ◀──────────────────────────────── `poll` returns the number of the event
+//!                         `use_up` with the latest number
+//! ```
+//!
+//! **No event is lost.** A task takes the number before its system call, and uses up only that
+//! number. An event that arrives during the call has a higher one, so the task tries again. The
+//! counts and the waker are under one lock, so an event comes either before the test in `poll`, or
+//! finds the waker.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -46,7 +62,9 @@ impl Events {
 
     /// Ends the current or the next [`Events::wait`] of one thread.
     pub(crate) fn signal(&self) {
-        // This fails only when the counter overflows, after centuries.
+        // The counter is never read: with edge triggering, each write is an event whatever its
+        // value. Writes before the next wait merge into one event. This fails only when the counter
+        // overflows, after centuries.
         let _ = (&self.signal).write(&1_u64.to_ne_bytes());
     }
 
@@ -55,13 +73,18 @@ impl Events {
         let mut is_signalled = false;
         for event in self.epoll.wait() {
             is_signalled |= event.token == SIGNAL;
+            // The signal has no source, and neither has a descriptor that was dropped since the
+            // event.
             let Some(source) = self.sources.lock().get(&event.token).cloned() else {
                 continue;
             };
+            // An end or an error wakes both directions; the next system call returns which it is.
             if event.is_readable || event.has_ended {
                 source.input.set(event.has_ended);
             }
             if event.is_writable || event.has_ended {
+                // The end is not kept for writes: a peer that has closed only its own direction can
+                // still leave the socket full, and the writer would then spin.
                 source.output.set(false);
             }
         }
@@ -72,10 +95,13 @@ impl Events {
     pub(crate) fn add(self: &Arc<Self>, fd: BorrowedFd<'_>, writes: bool) -> io::Result<Watched> {
         let watched = Watched {
             events: self.clone(),
+            // Relaxed: the token must only be unique, and the lock publishes the source.
             token: self.next_token.fetch_add(1, Ordering::Relaxed),
             source: Arc::default(),
         };
         let source = watched.source.clone();
+        // Before the registration, which reports at once if the descriptor is ready. Another thread
+        // may take that event, and it does not come again.
         self.sources.lock().insert(watched.token, source);
         self.epoll.add(fd, watched.token, writes)?;
         Ok(watched)
@@ -128,6 +154,7 @@ impl Readiness {
             counts.has_ended |= has_ended;
             counts.waker.take()
         };
+        // Outside the lock, which the task takes as soon as another thread polls it.
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -136,6 +163,7 @@ impl Readiness {
     /// Waits for an event that is not used up, and returns its number.
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<u64> {
         let mut counts = self.0.lock();
+        // The last bytes and the end can arrive as one event, which a short read uses up.
         if counts.events > counts.used_up || counts.has_ended {
             return Poll::Ready(counts.events);
         }

@@ -13,6 +13,9 @@
 //! No task ever waits behind a [`Kind::Blocking`] one: a thread passes all its other tasks to an idle
 //! thread before it runs such a task, and there are more threads than such tasks.
 //!
+//! `pool` has the states of a task and of a thread, and why no wake-up of a task is lost. `events`
+//! has the same for the events of sockets and timers.
+//!
 //! tokio cannot do this, because only one of its threads waits for sockets and has to wake the others.
 //! Tasks may use tokio's sockets and timers all the same, at the price of one more wake-up.
 #![deny(unsafe_code)]

@@ -1,4 +1,53 @@
 //! The threads, their tasks, and the rule for which thread runs a task.
+//!
+//! # The states of a task
+//!
+//! [`Task::state`] has two bits, [`WOKEN`] and [`RUNNING`]:
+//!
+//! ```text
+//!             wake: the waker queues it              a thread takes it from its queue
+//!  idle (0) ───────────────────────────▶ WOKEN ─────────────────────────────────▶ RUNNING
+//!     ▲                                    ▲                                       │  │
+//!     │                                    │ Pending: the thread queues it    wake │  │
+//!     │                                    └────────────── RUNNING | WOKEN ◀───────┘  │
+//!     └───────────────────────────────────────────────────────────────────────────────┘
+//!                                      Pending
+//! ```
+//!
+//! A wake changes nothing if `WOKEN` is set. A task that has ended keeps `RUNNING`, so it is never
+//! queued again.
+//!
+//! **A task never runs on two threads.** It is queued only when its state becomes `WOKEN` alone: by
+//! the waker that finds 0, or by the thread that clears `RUNNING` and finds `WOKEN`. Both are
+//! read-modify-write operations on one atomic, so exactly one thread sees each such change. The task
+//! is therefore in at most one queue, and in none while it runs.
+//!
+//! **No wake is lost.** `WOKEN` is cleared only before a poll. A wake before that moment is followed
+//! by this poll. A later one leaves the bit set, which causes another poll.
+//!
+//! # The states of a thread
+//!
+//! ```text
+//!      ┌──────────────────── no blocking task ◀───────────────────┐
+//!      ▼       event                                              │
+//!    idle ──────────────▶ runs quick tasks ──────▶ keeps one blocking task,
+//! (in epoll)   or signal  (QUICK_POLLS_MAX)        and passes all other tasks on
+//!                                ▲                                │
+//!                                └───── runs the blocking task ◀──┘
+//!                                       (what that wakes is passed on)
+//! ```
+//!
+//! **No queued task is forgotten**, until the pool stops:
+//!
+//! - `QUEUED` is empty when a worker waits for events or starts a blocking task, and when any other
+//!   thread returns from its outermost [`run_here`].
+//! - While `passed_on` is not empty, a signal is about to be sent, is pending, or has woken a thread
+//!   that will take the whole list.
+//! - At most `blocking_max` threads are in blocking tasks, because each task runs on one thread. One
+//!   more thread exists, so some thread returns to the events soon.
+//!
+//! The last point depends on the callers: nothing checks the number of blocking tasks, or that a
+//! quick one does not block.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -76,6 +125,8 @@ impl Workers {
             is_stopped: AtomicBool::new(false),
         });
         let workers = Workers(Arc::new(Owner(pool.clone())));
+        // One thread more than can block. If one cannot be started, dropping `workers` ends the
+        // others.
         for _ in 0..=blocking_max {
             let pool = pool.clone();
             let thread = std::thread::Builder::new().name("worker".to_owned());
@@ -110,6 +161,7 @@ impl Workers {
             state: AtomicU8::new(0),
             future: Mutex::new(Some(Box::pin(future))),
         });
+        // A new task is idle, and gets its first poll like any other.
         task.wake_by_ref();
         task
     }
@@ -121,6 +173,8 @@ impl Workers {
 
 impl Drop for Owner {
     fn drop(&mut self) {
+        // The store comes before the signal, so the thread that the signal wakes sees it. Release
+        // and Acquire would be enough; SeqCst costs nothing that matters here.
         self.0.is_stopped.store(true, Ordering::SeqCst);
         self.0.events.signal();
     }
@@ -131,29 +185,39 @@ impl Pool {
         IS_WORKER.set(true);
         let _inside = self.runtime.enter();
         while !self.is_stopped.load(Ordering::SeqCst) {
+            // `wait` wakes the tasks of the events, and this thread is awake and free to run them.
             KEEPS_TASKS.set(true);
             if self.events.wait() {
+                // All of them: `pass_on` has sent one signal for the whole list. The list may be
+                // empty, if the thread of an earlier signal has taken these tasks too.
                 QUEUED.with_borrow_mut(|queued| queued.append(&mut self.passed_on.lock()));
             }
             loop {
+                // Quick tasks first: they end soon, and passing them on would cost a wake-up.
                 run_quick_tasks();
                 let blocking = take_queued(Kind::Blocking);
+                // Nothing may stay here while this thread blocks or sleeps: no other thread can
+                // take a task from `QUEUED`.
                 pass_on_queued();
                 let Some(task) = blocking else { break };
+                // The task may block after it has woken another one, which must not wait for that.
+                // `run_next` is the exception, and the next round runs what it has kept.
                 KEEPS_TASKS.set(false);
                 task.poll();
                 KEEPS_TASKS.set(true);
             }
         }
-        // For the next thread.
+        // A signal wakes one thread, so each thread that ends wakes the next.
         self.events.signal();
     }
 
     fn pass_on(&self, task: Arc<Task>) {
         let mut passed_on = self.passed_on.lock();
         passed_on.push_back(task);
-        // With earlier tasks, a thread is on its way.
+        // With earlier tasks, a thread is on its way. It takes the list under this lock, so it
+        // either gets this task too, or has left the list empty and this is the first.
         if passed_on.len() == 1 {
+            // The thread that wakes needs the lock at once.
             drop(passed_on);
             self.events.signal();
         }
@@ -168,34 +232,42 @@ fn take_queued(kind: Kind) -> Option<Arc<Task>> {
 }
 
 fn run_quick_tasks() {
+    // One at a time, because a poll adds to `QUEUED`, which must not be borrowed then.
     let tasks = std::iter::from_fn(|| take_queued(Kind::Quick));
     tasks.take(QUICK_POLLS_MAX).for_each(Task::poll);
 }
 
 fn pass_on_queued() {
     while let Some(task) = QUEUED.with_borrow_mut(VecDeque::pop_front) {
+        // `QUEUED` belongs to the thread and not to a pool, so each task goes to its own pool.
         task.pool.clone().pass_on(task);
     }
 }
 
 /// Calls `wake`, and runs the quick tasks that it wakes, and those that they wake, on this thread.
-/// The caller must hold no lock that a task takes.
+/// The caller must hold no lock that a task takes. `wake` must not panic: the thread would keep the
+/// tasks that it wakes from then on, and never run them.
 pub fn run_here(wake: impl FnOnce()) {
+    // On a worker, or within another call, an outer loop is responsible for `QUEUED`. Running tasks
+    // here would nest their polls in that of the caller.
     if IS_WORKER.get() || KEEPS_TASKS.replace(true) {
         return wake();
     }
     wake();
     if let Some(first) = QUEUED.with_borrow(|queued| queued.front().cloned()) {
+        // Tasks expect the runtime of their pool, and the caller may be in another one.
         let _inside = first.pool.runtime.enter();
         run_quick_tasks();
     }
     KEEPS_TASKS.set(false);
+    // Blocking tasks and those beyond the limit: the caller has its own work to return to.
     pass_on_queued();
 }
 
 /// For a blocking task that returns from its poll right away: calls `wake`, and lets this thread run
 /// the tasks that it wakes. Without this, they would get another thread.
 pub fn run_next(wake: impl FnOnce()) {
+    // Only a worker is sure to look at `QUEUED` after the poll.
     let before = KEEPS_TASKS.replace(IS_WORKER.get());
     wake();
     KEEPS_TASKS.set(before);
@@ -208,6 +280,7 @@ pub async fn yield_now() {
         if std::mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
+        // The task is running, so this only sets `WOKEN`; `Task::poll` then queues it last.
         cx.waker().wake_by_ref();
         Poll::Pending
     })
@@ -223,24 +296,36 @@ struct Task {
     pool: Arc<Pool>,
     kind: Kind,
     state: AtomicU8,
-    /// `None` after its end.
+    /// `None` after its end. Polls never compete for the lock; it is for the drop of a [`Spawned`].
     future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
 }
 
 impl Task {
     fn poll(self: Arc<Self>) {
+        // `WOKEN` is cleared before the poll, so that a wake during the poll sets it again.
+        //
+        // A swap and not a store, for its Acquire: a waker that found `WOKEN` set has not touched a
+        // queue, so only this makes its earlier writes visible to the poll. Nothing depends on the
+        // Release.
         self.state.swap(RUNNING, Ordering::AcqRel);
         let waker = Waker::from(self.clone());
         let mut future = self.future.lock();
+        // There is none if its `Spawned` was dropped. `RUNNING` then stays set, as after an end.
         let Some(running) = &mut *future else { return };
         let poll = || running.as_mut().poll(&mut Context::from_waker(&waker));
         // As in tokio, a panic ends its task and not the thread.
         if !matches!(catch_unwind(AssertUnwindSafe(poll)), Ok(Poll::Pending)) {
+            // Wakers may keep the task alive for long, but not what the future owns.
             *future = None;
             return;
         }
+        // Before `RUNNING` is cleared: from then on another thread may poll, and would wait here.
         drop(future);
+        // One operation clears the bit and tests for a wake, or a wake in between would be lost.
+        // Release orders this poll before the next one, which a waker on another thread may queue.
+        // Nothing depends on the Acquire, because the next poll begins with its own.
         if self.state.fetch_and(!RUNNING, Ordering::AcqRel) & WOKEN != 0 {
+            // Whatever `KEEPS_TASKS` is: the poll has ended, and each caller empties `QUEUED`.
             QUEUED.with_borrow_mut(|queued| queued.push_back(self));
         }
     }
@@ -252,6 +337,11 @@ impl Wake for Task {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
+        // This writes even if `WOKEN` is set: its Release publishes what the waker has done to the
+        // swap in `poll`. After a mere load, that poll could miss the work, and no other would
+        // follow. Acquire pairs with the end of the last poll.
+        //
+        // In any state but 0 the task is queued, will be queued by its thread, or has ended.
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) != 0 {
             return;
         }
@@ -280,6 +370,8 @@ impl<T> Future for Spawned<T> {
 
 impl<T> Drop for Spawned<T> {
     fn drop(&mut self) {
+        // The lock waits for a poll that is running, so the future is gone when this returns. Its
+        // destructor runs after the lock is released.
         let future = self.task.future.lock().take();
         drop(future);
     }

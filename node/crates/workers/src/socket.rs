@@ -42,6 +42,8 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let reads = std::mem::take(&mut self.reads_in_a_row);
+        // A peer that keeps sending would never let the poll end. No event is used up, so the task
+        // continues at its next poll.
         if reads >= READS_IN_A_ROW_MAX {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -55,7 +57,8 @@ impl AsyncRead for Socket {
                 }
                 Err(error) => return Poll::Ready(Err(error)),
                 Ok(()) => {
-                    // The socket is empty, and a further read would only confirm that.
+                    // A short read has emptied the socket, and a further read would only confirm
+                    // that. New bytes cause a new event. After a full buffer, more may be left.
                     if (1..room).contains(&buffer.remaining()) {
                         self.watched.input().use_up(event);
                     }
@@ -75,8 +78,11 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         loop {
             let event = ready!(self.watched.output().poll(cx));
+            // MSG_NOSIGNAL: a closed peer is an error of this write, and no SIGPIPE for the
+            // process.
             match self.socket.send_with_flags(bytes, libc::MSG_NOSIGNAL) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    // The kernel reports room again after a write has failed for lack of it.
                     self.watched.output().use_up(event);
                 }
                 result => return Poll::Ready(result),

@@ -28,14 +28,18 @@ impl Timer {
     /// task is woken at the earlier one in vain, unless [`Timer::set`] has moved it.
     pub fn poll_until(&mut self, cx: &Context<'_>, deadline: Instant) -> Poll<()> {
         loop {
+            // Only the clock decides. An event may belong to an earlier setting.
             if Instant::now() >= deadline {
                 return Poll::Ready(());
             }
+            // The task waits only with a timer that expires at the deadline or before it.
             if self.set_to.is_none_or(|set_to| set_to > deadline) {
                 self.set(deadline);
             }
             let event = ready!(self.watched.input().poll(cx));
             self.watched.input().use_up(event);
+            // The timer expires once, so the next round must set it again. If the event was an old
+            // one, that costs only a system call.
             self.set_to = None;
         }
     }
