@@ -9,8 +9,7 @@
 //! ```
 //!
 //! A crash in between is harmless: at start, `scheduledCompactRev` is then above
-//! `finishedCompactRev`, and the compaction starts again. Because of the order, the records left of
-//! a deleted key always end with its tombstone.
+//! `finishedCompactRev`, and the compaction starts again.
 //!
 //! Compactions run one after the other, which [`Queue`] ensures. `finishedCompactRev` therefore only
 //! grows, and no record that a compaction at this revision removes is left.
@@ -19,6 +18,19 @@
 //! applier's work grows with the number of removed records only. Computing the hash still needs
 //! that scan, but runs on another thread. It also finds the stale records, which an earlier
 //! compaction should have deleted and the index does not name, and they are deleted with the others.
+//!
+//! # Invariants
+//!
+//! 1. Reads below the revision fail before anything is removed, so no read sees a partial history.
+//! 2. The hash is complete before anything is removed. It covers the records that the compaction
+//!    deletes, and must be the same on all members.
+//! 3. A record leaves the index before it leaves the backend. The two differ in between, so neither
+//!    the cache nor a comparison uses the index during a compaction.
+//! 4. Records are deleted in the order of their revisions, and a commit may follow any step. If a
+//!    tombstone went before an older put of its key, a start after a crash would find the key live.
+//! 5. `finishedCompactRev` is written after the last deletion, so no commit has it earlier.
+//!
+//! `queue` has the diagram of states.
 
 mod queue;
 
@@ -95,6 +107,7 @@ impl From<Hashing> for Deletion {
             removed: 0,
             stale: 0,
         };
+        // They join the same order as the others, because a stale tombstone may hide a stale put.
         for record in hashing.into_stale() {
             deletion.to_delete.push(record);
             deletion.stale += 1;
@@ -113,8 +126,10 @@ impl Mvcc {
             return Ok(false);
         };
         let epoch = queue.epoch();
+        // The step takes the lock of the state, which comes before that of the queue.
         drop(queue);
-        // Nothing is removed from the index until this hash is put back as complete.
+        // Nothing is removed from the index until this hash is put back as complete. Later
+        // compactions only wait in the queue, so only a snapshot can make the index invalid.
         let valid = |_: &_, _: &_| self.compactions.lock().epoch() == epoch;
         let stage = hashing.step(self, records_max, valid).map(|more| {
             if more == Some(false) {
@@ -124,6 +139,9 @@ impl Mvcc {
             }
         });
         let mut queue = self.compactions.lock();
+        // After a snapshot, the result and its error belong to a database that is gone. Otherwise
+        // an error leaves the stage taken: nothing is deleted without a hash, and the caller stops
+        // the member.
         if queue.epoch() == epoch {
             queue.put_back(stage?);
         }
@@ -143,9 +161,13 @@ impl MvccWriter {
     /// # Errors
     /// `Compacted` or `Future`, both errors of the client; nothing has changed then.
     pub fn compact(&mut self, writer: &mut Writer, revision: i64) -> Result<(), Error> {
+        // Before the lock, because these may read from the disk, and before any change, so that an
+        // error leaves nothing behind.
         let scheduled = writer.get(Bucket::Meta, SCHEDULED_COMPACT)?;
         let finished = writer.get(Bucket::Meta, FINISHED_COMPACT)?;
         let mut state = self.mvcc.state.write();
+        // Compared with the last compaction that was applied, not the last that has finished: the
+        // response must not depend on the speed of this member.
         if revision <= state.compacted {
             return Err(Error::Compacted);
         }
@@ -153,9 +175,12 @@ impl MvccWriter {
             return Err(Error::Future);
         }
         let previous = state.compacted;
+        // In the entry of the request, so a commit has both this and the applied index, or neither.
         writer.put(Bucket::Meta, SCHEDULED_COMPACT, meta_value(revision));
         state.compacted = revision;
         self.mvcc.publish(&state);
+        // Under the lock of the state: a thread that holds it and finds the queue empty can rely on
+        // the compaction at `compacted` having finished (`Mvcc::compare`).
         self.mvcc.compactions.lock().push(Scheduled {
             previous,
             revision,
@@ -200,6 +225,8 @@ impl MvccWriter {
                 deleted: 0,
             });
         };
+        // The lock of the state comes before that of the queue. Unlike the hash, this needs no
+        // epoch: replacing the store takes the same `&mut self`.
         drop(queue);
         failpoint!("compactAfterAcquiredBatchTxLock");
         let mut keys_visited = 0;
@@ -210,6 +237,8 @@ impl MvccWriter {
             && keys_visited < records_max.saturating_mul(KEYS_PER_RECORD)
             && let Some(from) = deletion.next.take()
         {
+            // The lock is held for one leaf, so that reads continue. Writes between two steps have
+            // revisions above the compaction, so they add nothing that it would have to remove.
             let leaf = self.mvcc.state.write().index.compact_leaf(
                 scheduled.revision,
                 &from,
@@ -223,6 +252,9 @@ impl MvccWriter {
         for record in collected {
             deletion.to_delete.push(record);
         }
+        // No deletion before the whole index was visited: it is in the order of keys, so the oldest
+        // record may be in its last leaf. A step that is out of time still deletes a few records,
+        // or a slow machine would never finish.
         let mut deleted = 0;
         while deletion.next.is_none()
             && deleted < records_max
@@ -241,6 +273,8 @@ impl MvccWriter {
             self.mvcc.compactions.lock().put_back(stage);
             return Ok(work(CompactStep::More));
         }
+        // `finishedCompactRev` must only grow, and claims that all earlier compactions are
+        // complete. The member stops rather than store a value for which that is false.
         let (finished, _) = compactions(&writer.view())?;
         assert_eq!(
             finished, scheduled.previous,
@@ -253,6 +287,8 @@ impl MvccWriter {
         if scheduled.stores_hash {
             self.mvcc.store_hash(deletion.hash);
         }
+        // Last, because it lets the hash of the next compaction begin. That hash takes each older
+        // record that the index lacks for stale.
         self.mvcc.compactions.lock().finish();
         Ok(work(CompactStep::Finished {
             hash: deletion.hash,

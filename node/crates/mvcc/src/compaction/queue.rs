@@ -3,6 +3,25 @@
 //! There is one [`Stage`], which belongs to the first compaction; the others are only revisions. So
 //! however many threads ask for work, none can hash or delete for a later compaction before the
 //! first has finished.
+//!
+//! ```text
+//!             take_hashing            put_back: complete             take_deletion
+//! NotBegun ───────────────▶ Taken ───────────────────────▶ Deleting ───────────────▶ Taken
+//!    ▲                       │ ▲                               ▲                      │ │
+//!    │        put_back: more ▼ │ take_hashing                  └─── put_back: more ───┘ │
+//!    │                     Hashing                                                      │
+//!    └───────────────── finish: the next compaction becomes the first ──────────────────┘
+//! ```
+//!
+//! `restart` leads from any stage to `NotBegun`, in a new epoch.
+//!
+//! # Invariants
+//!
+//! - Each compaction's `previous` is the revision of the one before it, and that of the first is
+//!   `finishedCompactRev` until its last step.
+//! - The work is moved out for a step, so the lock is not held during the step and no second thread
+//!   can get the same work. Only the thread that took it ends `Taken`, and only in the same epoch.
+//! - An empty queue has the stage `NotBegun`.
 
 use std::collections::VecDeque;
 
@@ -38,6 +57,7 @@ pub(super) enum Stage {
 
 impl Queue {
     pub(super) fn push(&mut self, next: Scheduled) {
+        // The hash of a compaction starts at `previous`, so a gap would give a wrong hash.
         let last = self.scheduled.back();
         assert!(
             last.is_none_or(|last| last.revision == next.previous),
@@ -100,6 +120,9 @@ impl Queue {
     /// unfinished there, if any.
     pub(crate) fn restart(&mut self, finished: i64, compacted: i64) {
         *self = Self { epoch: self.epoch + 1, ..Self::default() };
+        // The file has only the last scheduled revision, so all unfinished compactions become one;
+        // it removes everything that they would have. Records may be deleted already, so its hash
+        // cannot be compared with that of another member.
         if finished < compacted {
             self.push(Scheduled { previous: finished, revision: compacted, stores_hash: false });
         }

@@ -3,6 +3,21 @@
 //! Applying a compaction only sets its revision and queues it in `mvcc`. For the first one in that
 //! queue, another thread computes the hash of the records, and then the applier deletes them in short
 //! steps between two batches of entries.
+//!
+//! ```text
+//!            entry applied             hash complete              last step
+//! no work ─────────────────▶ hashing ─────────────────▶ deleting ───────────▶ finished: the next
+//!                            (hasher)                   (applier) ◀─▶ pause   one, or no work
+//! ```
+//!
+//! # Invariants
+//!
+//! - The order of compactions is that of the queue in `mvcc`. Nothing here passes a revision to the
+//!   hasher or to a step, so nothing here can change it.
+//! - The hasher does not wake the applier. While a compaction is queued, the applier returns to
+//!   [`Compaction::step`] by its timer (`ApplierLoop::idle`), so no completion can be missed.
+//! - "Finished" means deleted in memory. A request with `physical` waits for that, and then for a
+//!   commit (`Member::wait_compacted`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,16 +55,19 @@ impl Compaction {
     /// Continues with the database of a received snapshot. If that was committed during a compaction,
     /// the next steps continue it.
     pub(super) fn on_installed(&mut self, mvcc: &Arc<Mvcc>) {
+        // The queue was restarted, so the batch and the time belong to a compaction that is gone.
         self.pace.finished();
         self.began = None;
         if !mvcc.is_compacting() {
             // The leader's database does not have the records that a compaction here was deleting.
+            // No step will report that one as finished, and a request may be waiting for it.
             self.state.compaction_finished(mvcc.compact_revision());
         }
     }
 
     /// Starts the hash or deletes the next records, if a compaction is running and not paused.
     pub(super) fn step(&mut self, applier: &mut apply::Applier) -> Result<(), String> {
+        // While the committer is behind, deletions wait, and leave the room to clients' writes.
         if !applier.mvcc().is_compacting() || !applier.backend().has_spare_room() {
             return Ok(());
         }
@@ -63,7 +81,10 @@ impl Compaction {
         let work = mvcc
             .compact_step_while(writer, records, &mut in_time)
             .map_err(|error| format!("compaction failed: {error}"))?;
+        // A commit can begin only between entries. The step has no index in the log: each member
+        // deletes at its own pace.
         writer.end_local();
+        // A step that only waits for the hash would fill the histogram with zeros.
         if work.keys_visited + work.deleted > 0 {
             self.stats.compaction_steps.observe(now.elapsed());
         }
@@ -87,16 +108,22 @@ impl Compaction {
     /// Computes the hash of the records that a compaction deletes on another thread, unless that is
     /// running. The deletion waits for it.
     fn hash(&mut self, mvcc: &Arc<Mvcc>) {
+        // A hasher that is about to return may have missed the compaction. The next step finds it
+        // finished, and starts another.
         if !self.hasher.as_ref().is_none_or(JoinHandle::is_finished) {
             return;
         }
         let mvcc = mvcc.clone();
         let lifecycle = self.lifecycle.clone();
         self.hasher = Some(self.runtime.spawn_blocking(move || {
+            // A panic would leave the hash taken and all compactions waiting, so it stops the
+            // member.
             let _guard = lifecycle.guard("the hash of a compaction");
             loop {
                 match mvcc.compaction_hash_step(HASH_STEP_RECORDS) {
                     Ok(true) => {}
+                    // The hash of the next compaction must wait until this one has deleted its
+                    // records.
                     Ok(false) => return,
                     Err(error) => {
                         lifecycle.fatal(format!("hashing before a compaction failed: {error}"));
