@@ -5,12 +5,34 @@
 //! skips those that it has. It also repeats a later compaction in memory, unless that has removed
 //! records that it would have to replay.
 //!
+//! The caller ensures that the database continues the one of the cache, by the ID of their
+//! [`backend::Lineage`]. `docs/formats.md` specifies the file.
+//!
+//! ```text
+//! revisions  ───────┬──────────────────────┬───────────────┬────────────────┬──────▶
+//!            header.compacted       header.revision     newest         the database
+//! the cache         │◀────── complete ────▶│◀─ some keys ─▶│
+//! the replay                               │◀─────────── all records ──────▶│
+//! ```
+//!
+//! # Invariants
+//!
+//! Reads must have the same results after a start from the cache as after one from the records. A
+//! cache is therefore written and used only if all of this holds:
+//!
+//! 1. All blocks are from one compaction and one lineage, and that compaction had finished. The
+//!    index then names exactly the records that exist. Otherwise: [`CacheError::Changing`].
+//! 2. The database has everything that the cache has. The cache is written from memory, so a crash
+//!    can leave it ahead of the last commit. Otherwise: [`CacheError::Newer`].
+//! 3. No compaction, finished or not, is above `header.revision`. It could have removed a tombstone
+//!    that the replay needs, and the key would stay live. Otherwise: [`CacheError::Compacted`].
+//! 4. The file is whole. Otherwise: [`CacheError::Damaged`].
+//!
+//! # The first format
+//!
 //! The first format has the same layout. The version that wrote it could finish compactions out of
 //! order, and then drop records from the index that it had not deleted. Only its cache shows which
 //! those are: [`compare_old_cache`].
-//!
-//! The caller ensures that the database continues the one of the cache, by the ID of their
-//! [`backend::Lineage`]. `docs/formats.md` specifies the file.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -69,9 +91,12 @@ impl Mvcc {
         lineage: u64,
         file: &mut dyn Write,
     ) -> Result<CacheHeader, CacheError> {
+        // Before the first block, so that every block has all changes up to this revision.
         let revision = self.revision();
         let compacted = self.compact_revision();
-        // The index is ahead of the records while a compaction deletes them.
+        // A running compaction has reached only a part of the index. A start repeats only a
+        // compaction that is later than the header's, so the rest would keep revisions whose
+        // records are deleted.
         if compactions(&self.view())?.0 != compacted {
             return Err(CacheError::Changing);
         }
@@ -79,16 +104,24 @@ impl Mvcc {
         let mut sum = 0;
         write_block(file, &mut sum, header.map(i64::to_le_bytes).as_flattened())?;
         let mut next = Some(Vec::new());
+        // The position is a key and not a place in the tree, which changes between two blocks. A
+        // key that is created below the position has a later revision, so the replay adds it.
         while let Some(from) = next {
             let (mut block, view) = {
                 let state = self.state.read();
+                // Under the lock of each block: a compaction sets `compacted` before it changes the
+                // index, and a snapshot replaces the backend together with the index.
                 if state.compacted != compacted || state.backend.lineage() != Some(lineage) {
                     return Err(CacheError::Changing);
                 }
+                // A view from under the same lock has the records that the block names.
                 (state.index.encode_block(&from), state.backend.view())
             };
+            // Without the lock, because it may read from the disk.
             fill_in_leases(&mut block, &view)?;
+            // A view keeps the pages of its tree from being reused, and the write may take long.
             drop(view);
+            // An empty block marks the end, so a file that was cut between two blocks is not valid.
             if !block.bytes.is_empty() {
                 write_block(file, &mut sum, &block.bytes)?;
             }
@@ -110,13 +143,21 @@ impl Indexed {
         let header = reader.header;
         let (finished, scheduled) = compactions(&backend.view())?;
         if finished < header.compacted {
+            // The end of the compaction was not committed, so the database may have records that
+            // the cache lacks.
             return Err(CacheError::Newer);
         } else if finished.max(scheduled) > header.revision {
+            // A compaction that is only scheduled may have deleted records too.
             return Err(CacheError::Compacted(finished.max(scheduled)));
         }
+        // Only a finished compaction is repeated. The store restarts an unfinished one, which needs
+        // the old revisions in the index to find their records.
         let (index, newest, leases) = reader.decode(finished)?.finish();
+        // From the revision itself and not the next one: its records prove that the database has
+        // reached it, and give the current revision if nothing follows.
         let from = Revision::new(header.revision, 0).to_bytes();
         let indexed = replay(backend, index, leases, &from)?;
+        // Blocks may have revisions above that of the header, and a crash may have lost those too.
         if indexed.state.current < newest.max(header.revision) {
             return Err(CacheError::Newer);
         }
@@ -192,6 +233,7 @@ impl<'a> Reader<'a> {
         let mut sum = 0;
         read_block(file, &mut sum, &mut block)?;
         let numbers = block.as_chunks().0.iter().copied().map(i64::from_le_bytes);
+        // The checksum has passed, so a mismatch is another format. A store starts at revision 1.
         let [format @ (FORMAT | FORMAT_OLD), written_in, revision @ (1..), compacted] =
             numbers.collect::<Vec<_>>()[..]
         else {
@@ -227,6 +269,7 @@ fn replay(
     let mut last = 0;
     let scan = |visit: &mut Visit<'_>| view.scan(Bucket::Key, from, None, visit);
     read_records(scan, &AtomicU64::new(0), |at, head| {
+        // The index skips a record that its block already had.
         if at.tombstone {
             index.restore_tombstone(head.key, at.revision);
         } else {
@@ -235,6 +278,7 @@ fn replay(
             let origin = Origin { created, version };
             index.restore_put(head.key, at.revision, origin, head.lease != 0);
         }
+        // Also for a skipped record: all later ones of its key follow, and the last one decides.
         if !at.tombstone && head.lease != 0 {
             leases.insert(Bytes::copy_from_slice(head.key), head.lease);
         } else {
@@ -249,6 +293,7 @@ fn replay(
 fn fill_in_leases(block: &mut Encoded, view: &View) -> Result<(), CacheError> {
     for (offset, revision) in &block.leases {
         let record_key = revision.to_bytes();
+        // The scan stops at its first record, which is a later one if this one is missing.
         let mut lease = None;
         let scanned = view.scan(Bucket::Key, &record_key, None, &mut |key, record| {
             lease = (key == &record_key[..])
@@ -256,6 +301,7 @@ fn fill_in_leases(block: &mut Encoded, view: &View) -> Result<(), CacheError> {
             ControlFlow::Break(())
         });
         scanned.map_err(Error::from)?;
+        // Without the record the ID is unknown, and a wrong one would change when the key expires.
         let lease = lease.ok_or(CacheError::Changing)??;
         block.bytes[*offset..offset + 8].copy_from_slice(&lease.to_le_bytes());
     }
@@ -279,6 +325,7 @@ fn read_block(file: &mut dyn Read, sum: &mut u32, block: &mut Vec<u8>) -> Result
     }?;
     let [len, expected] = head.map(u32::from_le_bytes);
     block.clear();
+    // The length is not verified yet, so the buffer grows only with the bytes that exist.
     file.take(len.into()).read_to_end(block)?;
     *sum = crc32c::crc32c_append(*sum, block);
     if *sum == expected && block.len() as u64 == u64::from(len) {

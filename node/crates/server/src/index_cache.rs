@@ -2,6 +2,28 @@
 //!
 //! `member/index` has the key index (see `mvcc`), and `member/index.lineage` proves that no other
 //! program has changed the database since (see `backend`). Both can be deleted at any time.
+//!
+//! ```text
+//!            wanted: a new ID                        index.tmp is complete: rename
+//! no files ────────────────────▶ lineage only ─────────────────────────────────▶ lineage and index
+//!                                      ▲                                            │    ▲    │
+//!                                      └────────────────────────────────────────────┘    └────┘
+//!                                  not wanted, a read has missed a record,           not recent:
+//!                                  or outdated and it cannot be replaced             written again
+//! ```
+//!
+//! A failure of the member removes both files. A snapshot replaces the backend by one without a
+//! lineage, so the next update removes them too.
+//!
+//! # Invariants
+//!
+//! - A crash may leave any combination of the files, because the start checks them against the
+//!   database (`bootstrap/index.rs`). So the directory is never synced for them.
+//! - `index` is replaced only by a complete file.
+//! - A backend keeps its lineage file open and cannot get another one. While it has one, only a
+//!   member that stops removes the file.
+//! - `index` contains keys, so it is replaced or removed after a compaction: the name of a deleted
+//!   key must not stay on the disk.
 
 mod files;
 
@@ -73,9 +95,12 @@ impl IndexCache {
     /// Writes the cache if a start would otherwise be much slower, or if it has keys that a
     /// compaction has removed. Removes it if it is wrong or not wanted.
     pub(crate) fn update(&self, state: &State) -> Result<(), CacheError> {
+        // Held to the end: the background task and the stop of the member both call this, and would
+        // write the same `index.tmp`.
         let mut written = self.written.lock();
         let backend = &state.backend;
         let mvcc = &state.mvcc;
+        // An index that contradicts the database must not outlive this process.
         if !is_wanted(&self.files.config, backend) || mvcc.contradiction().is_some() {
             *written = None;
             self.discard(backend);
@@ -87,6 +112,8 @@ impl IndexCache {
         let lineage = match backend.lineage() {
             Some(id) => id,
             None => {
+                // Any files belong to a lineage that this backend does not continue. A random ID
+                // keeps a cache that survives their removal from matching the new lineage.
                 *written = None;
                 self.files.remove_all();
                 let id = RealRng::new().next_u64();
@@ -95,6 +122,7 @@ impl IndexCache {
             }
         };
         let began = Instant::now();
+        // Before the write, like the revision in the header: a start replays what comes later.
         let puts = mvcc.operations().puts;
         let result = self.files.write_index(|file| {
             let header = mvcc.write_cache(lineage, file)?;
@@ -107,6 +135,8 @@ impl IndexCache {
             // The write may fail for good, and deleted keys must not stay in the old file.
             let is_outdated =
                 |last: &mut Position| last.header.compacted != mvcc.compact_revision();
+            // `Changing` ends with the compaction or the snapshot, and a later update replaces the
+            // file.
             if !matches!(error, CacheError::Changing) && written.take_if(is_outdated).is_some() {
                 self.files.remove_index();
             }
@@ -143,6 +173,8 @@ impl Position {
     fn is_recent(&self, state: &State) -> bool {
         let mvcc = &state.mvcc;
         let revisions = mvcc.revision().abs_diff(self.header.revision);
+        // A start replays records. Revisions miss the many puts of one transaction, and puts miss
+        // deletions, so the larger number is the better estimate.
         let lag = revisions.max(mvcc.operations().puts - self.puts);
         let is_near = lag < LAG_MIN || lag < mvcc.keys() as u64 / KEYS_PER_CHANGE;
         // Each start next to a cache in the first format reads all records.

@@ -27,6 +27,7 @@ pub(super) async fn keep_recent(member: Arc<Member>) {
     let mut not_before = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
+        // Before the test of the pause, which may be minutes: the member must stop soon.
         if let Some(error) = member.state.get().mvcc.contradiction() {
             return member.lifecycle.fatal(format!("a read failed: {error}"));
         }
@@ -37,6 +38,8 @@ pub(super) async fn keep_recent(member: Arc<Member>) {
         let member = member.clone();
         let update = move || member.index_cache.update(&member.state.get());
         let pause = match tokio::task::spawn_blocking(update).await {
+            // An interrupted write has cost time too, so frequent compactions cannot keep a core
+            // busy.
             Ok(Ok(()) | Err(CacheError::Changing)) => began.elapsed() * PAUSE_FACTOR,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "cannot write the cache of the key index; the next start may take longer");
@@ -69,6 +72,8 @@ pub(super) async fn compare_with_records(member: Arc<Member>) {
         let began = Instant::now();
         match tokio::task::spawn_blocking(move || mvcc.compare(&keep_going)).await {
             Ok(Ok(Some(difference))) => return report(&member, &difference, began.elapsed()),
+            // A compaction, a snapshot or the stop has interrupted it. It starts from the
+            // beginning.
             Ok(Ok(None)) => pause = INTERVAL.max(began.elapsed() * PAUSE_FACTOR),
             Ok(Err(error)) => {
                 let reason = format!("comparing the key index with the database failed: {error}");
@@ -80,6 +85,8 @@ pub(super) async fn compare_with_records(member: Arc<Member>) {
 }
 
 fn report(member: &Member, difference: &Difference, took: Duration) {
+    // With a contradiction, reads may return wrong results. No read returns a stale record, so the
+    // member can continue with those.
     if difference.contradictions > 0 {
         member.lifecycle.fatal(format!(
             "the key index from the cache differs from the database in {} records: the database was edited or is damaged. At its next start the member builds the index from the database; then compare it with the others (`etcdctl endpoint hashkv --cluster`)",

@@ -1,4 +1,14 @@
 //! The index of a database that is opened: from its cache, or from all records.
+//!
+//! ```text
+//! cache wanted, lineage matches, cache loads ── no ──────────────────────────▶ read all records
+//!      │ yes                                                                         ▲
+//!      ▼                                                                             │
+//! database small or touched ── yes ──▶ compare with the records ── contradiction ────┘
+//!      │ no                                 │ none
+//!      ▼                                    ▼
+//! serve; compare in the background     delete stale records; serve
+//! ```
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -33,7 +43,9 @@ pub(super) fn load(
     let began = Instant::now();
     let files = Files::new(disk.clone(), config.storage.clone());
     let backend = committer.backend();
+    // Before the repair, whose commits would change the times of the files.
     let compares = backend.size_in_use_bytes() <= COMPARED_BYTES_MAX || files.is_database_touched();
+    // Before any index is built: one from the records would take stale records for live keys.
     stale_records::repair_with_old_cache(&files, writer, committer)?;
     if index_cache::is_wanted(&config.storage, &backend) {
         match from_cache(&files, committer, compares) {
@@ -72,6 +84,7 @@ fn from_cache(
 ) -> Result<(Indexed, CacheHeader, Vec<RecordKey>), String> {
     let backend = committer.backend();
     let mut file = files.open_index()?;
+    // First, because the cache itself cannot show that another program has committed.
     let lineage = backend
         .lineage_in(files.open_lineage()?)
         .ok_or("another program or a snapshot has changed the database, or the power has failed")?;
@@ -84,12 +97,15 @@ fn from_cache(
         difference = compared.map_err(|error| error.to_string())?;
     }
     if difference.contradictions > 0 {
+        // The lineage still matches, so a later start without a comparison would accept the file.
         files.remove_index();
         return Err(format!(
             "it differs from the database in {} records, so the database was edited or is damaged",
             difference.contradictions
         ));
     }
+    // Before the first commit, such as the deletion of stale records: an unrecorded commit ends the
+    // lineage.
     committer.continue_lineage(lineage);
     Ok((indexed, header, difference.stale))
 }

@@ -54,6 +54,7 @@ impl Files {
         let database = self.config.database_path();
         let lineage = self.path(LINEAGE);
         let times = modified(&database).zip(modified(&lineage));
+        // An unknown time counts as a change, which costs only a comparison.
         times.is_none_or(|(database, lineage)| database.saturating_sub(lineage) > COMMIT_TIME_MAX)
     }
 
@@ -68,6 +69,7 @@ impl Files {
     }
 
     pub(super) fn remove_all(&self) {
+        // First, because no start uses an index without it, even if the next removal fails.
         self.remove(LINEAGE);
         self.remove_index();
     }
@@ -83,11 +85,14 @@ impl Files {
     ) -> Result<CacheHeader, CacheError> {
         let unfinished = self.path(UNFINISHED);
         let file = self.disk.open(&unfinished, OpenMode::Create)?;
+        // An interrupted write may have left a longer file.
         file.set_len(0)?;
         let writer = Writer { file, offset: 0, config: &self.config };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let header = write(&mut writer)?;
         writer.flush()?;
+        // `Writer` has synced all bytes. If a power failure undoes the rename, the start finds the
+        // previous cache, and checks it like any other.
         self.disk.rename(&unfinished, &self.path(INDEX))?;
         Ok(header)
     }
@@ -127,6 +132,7 @@ struct Writer<'a> {
 
 impl Write for Writer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Before each write, because the cache can be larger than the reserve.
         if let Ok(free @ ..DISK_FREE_BYTES_MIN) = platform::free_bytes(&self.config.data_dir) {
             let text = format!("the disk has {free} free bytes, expected {DISK_FREE_BYTES_MIN}");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
