@@ -11,11 +11,13 @@ pub mod memory;
 pub mod pki;
 pub mod ports;
 pub mod released;
+pub mod rng;
 pub mod tools;
 pub mod wait;
 
 pub use cluster::{Cluster, Spec};
 pub use member::{Kind, Member, launch};
 pub use released::Release;
+pub use rng::Rng;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};
 pub use wait::eventually;

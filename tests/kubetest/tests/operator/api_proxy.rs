@@ -26,9 +26,8 @@ use hyper_util::rt::TokioIo;
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
+use testkit::Rng;
 use tokio::sync::watch;
-
-use crate::rng::Rng;
 
 /// When the proxy closes for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,13 +8,12 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use testkit::eventually;
+use testkit::{Rng, eventually};
 
 use crate::api_proxy::Cut;
 use crate::cluster::{Cluster, STEP, condition, names, spec};
 use crate::member_proxy::MemberProxy;
 use crate::operator::{Operator, Options};
-use crate::rng::Rng;
 use crate::state::end_state;
 use crate::storage::{create_classes, resize_offline, volumes};
 use crate::world::{World, whole, world};

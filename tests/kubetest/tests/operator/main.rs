@@ -51,7 +51,6 @@ mod pages;
 mod plugin;
 mod prometheus;
 mod released;
-mod rng;
 mod shards;
 mod specs;
 mod stale_reads;

@@ -5,11 +5,11 @@
 //! support.
 
 use serde_json::{Map, Value, json};
+use testkit::Rng;
 
 use crate::cluster::{Cluster, STEP, condition};
 use crate::crash::assert_same_state;
 use crate::operator::{Operator, Options};
-use crate::rng::Rng;
 use crate::tls::member_addresses;
 use crate::world::{Ns, World, whole, world};
 

@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use serde_json::Value;
+use testkit::Rng;
 
 use crate::api_proxy::ProxiedRequest;
 use crate::cluster::{Cluster, STEP, names, spec};
 use crate::operator::{Operator, Options};
-use crate::rng::Rng;
 use crate::world::{whole, world};
 
 /// Asserts that there were deletions, each with the UID of its object.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
+use testkit::Rng;
 use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
 
@@ -92,7 +93,7 @@ impl Clients {
                     number: client,
                     channels,
                     began,
-                    rng: seed.wrapping_mul(1000) + client as u64,
+                    rng: Rng::new(seed.wrapping_mul(1000) + client as u64),
                     history: history.clone(),
                 };
                 runtime().spawn(running.run(stop.clone()))
@@ -122,7 +123,7 @@ struct Client {
     number: usize,
     channels: Vec<Channel>,
     began: Instant,
-    rng: u64,
+    rng: Rng,
     history: Arc<Mutex<Vec<Operation>>>,
 }
 
@@ -131,7 +132,7 @@ impl Client {
         let mut count = 0u64;
         while !stop.load(Ordering::Relaxed) {
             count += 1;
-            let choice = crate::next(&mut self.rng);
+            let choice = self.rng.next_u64();
             let epoch = self.began.elapsed().as_secs() / EPOCH.as_secs();
             let key = format!("r/{epoch:04}/{:02}", choice % KEYS);
             let value = format!("{}-{count}", self.number);

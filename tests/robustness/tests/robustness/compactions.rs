@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
-use testkit::{Cluster, Kind, Spec, report_skipped_test};
+use testkit::{Cluster, Kind, Rng, Spec, report_skipped_test};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -68,7 +68,7 @@ fn a_history_of_reads_is_correct_during_compactions() {
             });
         }
         for reader in 0..READERS {
-            let rng = seed.wrapping_mul(1000) + reader as u64;
+            let rng = Rng::new(seed.wrapping_mul(1000) + reader as u64);
             tasks.spawn(read(client(reader), progress.clone(), stop.clone(), rng));
         }
         tasks.spawn(compact(client(1), stop.clone()));
@@ -149,7 +149,7 @@ async fn read(
     mut client: KvClient<Channel>,
     progress: Arc<Progress>,
     stop: Arc<AtomicBool>,
-    mut rng: u64,
+    mut rng: Rng,
 ) -> Result<[u64; 3], String> {
     let [mut current, mut past] = [0, 0];
     while !stop.load(Ordering::Relaxed) {
@@ -171,7 +171,7 @@ async fn read(
             }
         }
         current += 1;
-        tokio::time::sleep(Duration::from_micros(crate::next(&mut rng) % 3000)).await;
+        tokio::time::sleep(Duration::from_micros(rng.below(3000))).await;
         if let Some((_, again)) = read_all(&mut client, revision).await? {
             if again != values {
                 return Err(format!(

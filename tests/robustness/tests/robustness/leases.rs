@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
+use testkit::Rng;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -45,7 +46,7 @@ impl Holders {
     pub(crate) fn start(seed: u64) -> Holders {
         let shared: Arc<Shared> = Arc::default();
         let hold_lease = |number| {
-            let rng = seed.wrapping_mul(101).wrapping_add(number as u64);
+            let rng = Rng::new(seed.wrapping_mul(101).wrapping_add(number as u64));
             runtime().spawn(hold_lease(shared.clone(), rng))
         };
         let tasks = (0..HOLDERS).map(hold_lease).collect();
@@ -82,11 +83,11 @@ pub(crate) fn count(endpoint: &str) -> Result<usize, Status> {
     Ok(response.into_inner().leases.len())
 }
 
-async fn hold_lease(shared: Arc<Shared>, mut rng: u64) {
+async fn hold_lease(shared: Arc<Shared>, mut rng: Rng) {
     let time = Duration::from_secs(TTL_SECONDS.unsigned_abs());
     let mut lease: Option<(i64, Instant)> = None;
     while !shared.stop.load(Ordering::Relaxed) {
-        let choice = crate::next(&mut rng);
+        let choice = rng.next_u64();
         let endpoint = {
             let endpoints = shared.endpoints.lock().expect("not poisoned");
             let index = choice as usize % endpoints.len().max(1);
@@ -114,7 +115,7 @@ async fn hold_lease(shared: Arc<Shared>, mut rng: u64) {
             }
             lease = None;
         }
-        let pause = Duration::from_millis(crate::next(&mut rng) % PAUSE_MS);
+        let pause = Duration::from_millis(rng.below(PAUSE_MS));
         tokio::time::sleep(pause).await;
     }
 }

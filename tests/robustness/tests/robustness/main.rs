@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use clients::{Clients, Operation};
 use leases::Holders;
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test, tool};
+use testkit::{Cluster, Kind, Rng, Spec, eventually, report_skipped_test, tool};
 use watcher::{Event, Watched, Watcher};
 
 const CLIENTS: usize = 30;
@@ -53,14 +53,14 @@ fn a_history_under_kills_is_linearizable_and_watches_are_complete() {
     holders.endpoints(endpoints.clone());
     let clients = Clients::start(&endpoints, CLIENTS, seed);
     let began = Instant::now();
-    let mut rng = seed;
+    let mut rng = Rng::new(seed);
     let mut kills = 0;
     let mut leaders_killed = Vec::new();
     while began.elapsed() < length {
         pause(&mut rng, 1500, 3500);
         // Every second time, kill the leader.
         let is_leader = kills % 2 == 0;
-        let member = if is_leader { cluster.leader() } else { (next(&mut rng) % 3) as usize };
+        let member = if is_leader { cluster.leader() } else { rng.index(3) };
         if is_leader {
             leaders_killed.push(clients.now());
         }
@@ -349,17 +349,8 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// splitmix64. The same seed gives the same kills.
-fn next(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
-}
-
 /// Sleeps between two faults. The duration is part of the fault plan; no condition is awaited.
-fn pause(rng: &mut u64, from_ms: u64, to_ms: u64) {
-    let ms = from_ms + next(rng) % (to_ms - from_ms);
+fn pause(rng: &mut Rng, from_ms: u64, to_ms: u64) {
+    let ms = from_ms + rng.below(to_ms - from_ms);
     std::thread::sleep(Duration::from_millis(ms));
 }

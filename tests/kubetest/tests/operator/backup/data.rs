@@ -8,10 +8,9 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
+use testkit::Rng;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
-
-use crate::rng::Rng;
 
 pub(super) struct Data {
     client: KvClient<Channel>,

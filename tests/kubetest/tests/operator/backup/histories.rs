@@ -7,13 +7,12 @@ use std::process::Command;
 use api::mvccpb::KeyValue;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
-use testkit::Kind;
+use testkit::{Kind, Rng};
 
 use super::assert_contains;
 use super::data::{Data, put};
 use super::tool::{Tool, outcome, text};
 use crate::control::run;
-use crate::rng::Rng;
 use crate::world::{whole, workspace};
 
 impl Tool {

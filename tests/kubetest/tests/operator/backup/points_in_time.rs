@@ -9,14 +9,13 @@ use api::etcdserverpb::request_op::Request;
 use api::mvccpb::KeyValue;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
-use testkit::{Kind, eventually};
+use testkit::{Kind, Rng, eventually};
 
 use super::assert_contains;
 use super::data::{Data, put};
 use super::s3::Fault;
 use super::tool::{Process, Tool, outcome, text};
 use crate::cluster::STEP;
-use crate::rng::Rng;
 use crate::world::whole;
 
 impl Tool {

@@ -4,11 +4,11 @@
 //! `QUORATE_SEED_FIRST` and `QUORATE_SEEDS` select the seeds.
 
 use serde_json::{Value, json};
+use testkit::Rng;
 
 use super::{BACKUP, CLUSTER, KINDS, LAST_SECOND, MEMBER, SCHEDULE, Tenants};
 use crate::cluster::names;
 use crate::crds::with;
-use crate::rng::Rng;
 use crate::world::{World, whole, workspace, world};
 
 /// Objects of each kind for one seed.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use testkit::Rng;
 use tokio::task::JoinHandle;
 
 use super::calls;
@@ -38,7 +39,7 @@ impl Load {
         let shared: Arc<Shared> = Arc::default();
         let writers = (0..WRITERS)
             .map(|writer| {
-                let rng = seed.wrapping_mul(31).wrapping_add(writer as u64);
+                let rng = Rng::new(seed.wrapping_mul(31).wrapping_add(writer as u64));
                 runtime().spawn(write(writer, shared.clone(), rng))
             })
             .collect();
@@ -67,14 +68,14 @@ impl Load {
     }
 }
 
-async fn write(writer: usize, shared: Arc<Shared>, mut rng: u64) {
+async fn write(writer: usize, shared: Arc<Shared>, mut rng: Rng) {
     let mut count = 0u64;
     let mut open: Option<(String, tonic::transport::Channel)> = None;
     while !shared.stop.load(Ordering::Relaxed) {
         count += 1;
         let endpoint = {
             let endpoints = shared.endpoints.lock().expect("not poisoned");
-            let choice = crate::next(&mut rng) as usize;
+            let choice = rng.next_u64() as usize;
             endpoints.get(choice % endpoints.len().max(1)).cloned()
         };
         let Some(endpoint) = endpoint else {
@@ -88,7 +89,7 @@ async fn write(writer: usize, shared: Arc<Shared>, mut rng: u64) {
             (endpoint, channel)
         });
         let key = format!("{PREFIX}{writer}/{count:08}");
-        let value = format!("{:x}", crate::next(&mut rng));
+        let value = format!("{:x}", rng.next_u64());
         match calls::put_over(&channel, key.clone(), value.clone()).await {
             Ok(_) => {
                 let acknowledged = shared.acknowledged.lock();

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use quorum::Role;
-use testkit::ports;
+use testkit::{Rng, ports};
 
 use super::links::Links;
 use super::load::Load;
@@ -65,7 +65,7 @@ struct Walk {
     plan: Plan,
     dir: PathBuf,
     host: String,
-    rng: u64,
+    rng: Rng,
     began: Instant,
     links: Arc<Links>,
     /// The links that are cut now.
@@ -143,7 +143,7 @@ impl Walk {
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).expect("the temporary directory is writable");
         Walk {
-            rng: plan.seed,
+            rng: Rng::new(plan.seed),
             dir,
             host,
             began: Instant::now(),
@@ -325,7 +325,7 @@ impl Walk {
     }
 
     fn below(&mut self, count: usize) -> usize {
-        (crate::next(&mut self.rng) % count.max(1) as u64) as usize
+        self.rng.index(count)
     }
 
     fn record(&mut self, message: String) {
