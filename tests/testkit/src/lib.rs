@@ -8,6 +8,7 @@
 pub mod cluster;
 pub mod member;
 pub mod memory;
+pub mod metrics;
 pub mod pki;
 pub mod ports;
 pub mod released;
@@ -17,6 +18,7 @@ pub mod wait;
 
 pub use cluster::{Cluster, Spec};
 pub use member::{Kind, Member, launch};
+pub use metrics::{metric, required_metric};
 pub use released::Release;
 pub use rng::Rng;
 pub use tools::{Etcdctl, quorate, report_skipped_test, tool};

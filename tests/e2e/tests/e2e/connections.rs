@@ -23,12 +23,11 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
 use pb::watch_request::RequestUnion;
 use prost::Message;
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, eventually, metric, metrics, report_skipped_test};
 use tonic::transport::Endpoint;
 
 use crate::api::wire::framed;
 use crate::load::{client, runtime};
-use crate::metrics;
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -303,7 +302,7 @@ fn a_connection_survives_bursts_of_small_frames_resets_and_errors() {
     });
     let events: Vec<pb::WatchResponse> = connection.messages(watch, 1);
     assert_eq!(events[0].events.len(), 1);
-    assert_eq!(metrics::total(&metrics::of(&endpoint), OVER_LIMIT), 0.0);
+    assert_eq!(metric(&endpoint, OVER_LIMIT), 0.0);
 }
 
 /// The member stops reading the requests of a client that does not read the responses.

@@ -11,10 +11,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, eventually, metric, report_skipped_test};
 
 use crate::api::wire::http1_with;
-use crate::metrics;
 
 /// Time limit of each step, on two busy cores.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,10 +90,6 @@ fn read_head(mut socket: &TcpStream) -> (u16, String) {
         head.push(byte[0].into());
     }
     (head.split(' ').nth(1).unwrap().parse().unwrap(), head)
-}
-
-fn metric(endpoint: &str, name: &str) -> f64 {
-    metrics::total(&metrics::of(endpoint), name)
 }
 
 fn over_limit(endpoint: &str, limit: &str) -> f64 {

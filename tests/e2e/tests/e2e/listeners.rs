@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
-use testkit::{Cluster, Kind, Member, Spec, eventually, ports, report_skipped_test};
+use testkit::{Cluster, Kind, Member, Spec, eventually, metric, ports, report_skipped_test};
 use tonic::transport::Endpoint;
 
 use crate::api::wire::http1;
@@ -200,9 +200,8 @@ fn flags_without_effect_are_logged_and_pings_are_limited() {
         let too_many = Pinged::GoAway("too_many_pings".to_owned());
         assert_eq!(pings(&cluster.members[0]), too_many);
     }
-    let metrics = crate::metrics::of(&quorate.members[0].endpoint());
     let closed = "quorate_client_connections_over_limit_total";
-    assert_eq!(crate::metrics::total(&metrics, closed), 1.0);
+    assert_eq!(metric(&quorate.members[0].endpoint(), closed), 1.0);
 }
 
 /// The result of pings without a pause.

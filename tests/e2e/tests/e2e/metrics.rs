@@ -8,28 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, eventually, metric, metrics, report_skipped_test};
 
-use crate::api::wire::http1;
 use crate::load::{Load, client, runtime};
 use crate::membership::id_of;
 
 /// Time limit of each step, on two busy cores.
 const TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The metrics of a member.
-pub(crate) fn of(endpoint: &str) -> String {
-    http1(endpoint, "GET", "/metrics")
-}
-
-/// The sum of a metric's series; a histogram is named with its `_count` or `_sum`.
-pub(crate) fn total(text: &str, name: &str) -> f64 {
-    text.lines()
-        .filter_map(|line| line.strip_prefix(name))
-        .filter(|rest| rest.starts_with(['{', ' ']))
-        .filter_map(|rest| rest.rsplit_once(' ')?.1.parse::<f64>().ok())
-        .sum()
-}
 
 /// Every metric that has a series, with its type and the names of its labels.
 fn shape(texts: &[String]) -> BTreeMap<String, (String, BTreeSet<String>)> {
@@ -77,8 +62,9 @@ fn metrics_after_snapshot(kind: Kind) -> Option<Vec<String>> {
     let etcdctl = cluster.members[behind].etcdctl();
     etcdctl.ok(&["get", "k", "--prefix", "--limit=1"]);
     let texts = eventually("the metrics of the snapshot", Duration::from_secs(20), || {
-        let texts: Vec<String> = cluster.endpoints().iter().map(|endpoint| of(endpoint)).collect();
-        let sum = |name: &str| texts.iter().map(|text| total(text, name)).sum::<f64>();
+        let texts: Vec<String> =
+            cluster.endpoints().iter().map(|endpoint| metrics::of(endpoint)).collect();
+        let sum = |name: &str| texts.iter().map(|text| metrics::total(text, name)).sum::<f64>();
         let missing: Vec<&str> = [
             "etcd_network_snapshot_send_success",
             "etcd_network_snapshot_send_total_duration_seconds_count",
@@ -105,7 +91,7 @@ fn metrics_after_snapshot(kind: Kind) -> Option<Vec<String>> {
 /// transfer of the leadership, and on a leader that has lost its quorum.
 fn elections(cluster: &mut Cluster) {
     let value = |cluster: &Cluster, member: usize, name: &str| {
-        total(&of(&cluster.members[member].endpoint()), name)
+        metric(&cluster.members[member].endpoint(), name)
     };
     let changes = |cluster: &Cluster| {
         [0, 1, 2].map(|member| value(cluster, member, "etcd_server_leader_changes_seen_total"))

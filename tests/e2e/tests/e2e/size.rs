@@ -8,13 +8,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use testkit::{Cluster, Kind, Member, Spec, eventually, quorate, report_skipped_test, tool};
+use testkit::{
+    Cluster, Kind, Member, Spec, eventually, metric, quorate, report_skipped_test, tool,
+};
 
 use crate::api::wire::http1;
 use crate::faults::Unmount;
 use crate::full_disk::mount;
 use crate::load::{Load, assert_holds, client, read_all, runtime};
-use crate::metrics;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -47,8 +48,7 @@ fn until_logged(member: &Member, words: &str) {
 }
 
 fn file_bytes(member: &Member) -> f64 {
-    let text = metrics::of(&member.endpoint());
-    metrics::total(&text, "etcd_mvcc_db_total_size_in_bytes")
+    metric(&member.endpoint(), "etcd_mvcc_db_total_size_in_bytes")
 }
 
 /// The file is above the quota, and nearly all of it is free.

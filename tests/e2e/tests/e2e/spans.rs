@@ -19,7 +19,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::Span;
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test, required_metric};
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 
@@ -75,7 +75,7 @@ fn an_absent_collector_is_reported_and_gets_spans_when_it_is_back() {
         let log = member.log_text();
         log.contains("spans were dropped").then_some(()).ok_or(log)
     });
-    assert!(metric(member, "quorate_tracing_spans_dropped_total") > 0);
+    assert!(required_metric(&member.endpoint(), "quorate_tracing_spans_dropped_total") > 0.0);
 
     let collector = Collector::start(&address);
     // Together, these keys would be more than a collector accepts.
@@ -83,7 +83,7 @@ fn an_absent_collector_is_reported_and_gets_spans_when_it_is_back() {
         write(&vec![0xff; 1 << 20]);
     }
     eventually("the export", TIMEOUT, || {
-        let sent = metric(member, "quorate_tracing_spans_sent_total");
+        let sent = required_metric(&member.endpoint(), "quorate_tracing_spans_sent_total") as u64;
         (sent >= 10).then_some(()).ok_or(format!("{sent} spans"))
     });
     let spans = collector.0.lock().expect("no panic");
@@ -106,8 +106,8 @@ fn a_collector_that_hangs_delays_neither_calls_nor_the_stop() {
         (count > 1500).then_some(()).ok_or(format!("{count} writes"))
     });
     load.finish();
-    assert!(metric(member, "quorate_tracing_spans_dropped_total") > 0);
-    assert_eq!(metric(member, "quorate_tracing_spans_sent_total"), 0);
+    assert!(required_metric(&member.endpoint(), "quorate_tracing_spans_dropped_total") > 0.0);
+    assert_eq!(required_metric(&member.endpoint(), "quorate_tracing_spans_sent_total"), 0.0);
     assert_eq!(member.terminate(), Some(0));
     let log = member.log_text();
     // An export may have reached its own timeout just then.
@@ -254,12 +254,6 @@ fn traced<T>(trace: u8, message: T) -> tonic::Request<T> {
     let header = traceparent(trace).parse().expect("ASCII");
     request.metadata_mut().insert("traceparent", header);
     request
-}
-
-fn metric(member: &Member, name: &str) -> u64 {
-    let text = http1(&member.endpoint(), "GET", "/metrics");
-    let value = text.lines().find_map(|line| line.strip_prefix(name));
-    value.expect(name).trim().parse().expect("a count")
 }
 
 /// The received spans, each with the attributes of its resource.

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Member, Spec, eventually, metric, metrics, report_skipped_test};
 
 use crate::membership::{http_get, id_of};
-use crate::metrics;
 
 const MISSING: &str = "etcd or etcdctl is missing; run `make tools`";
 
@@ -154,7 +153,7 @@ fn alter(member: &Member) {
 
 /// The compacted revision.
 fn compacted(member: &Member) -> f64 {
-    metrics::total(&metrics::of(&member.endpoint()), "etcd_debugging_mvcc_compact_revision")
+    metric(&member.endpoint(), "etcd_debugging_mvcc_compact_revision")
 }
 
 #[test]

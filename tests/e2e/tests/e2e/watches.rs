@@ -8,14 +8,13 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
 use api::etcdserverpb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Spec, eventually, metric, report_skipped_test};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::load::{client, runtime};
-use crate::metrics;
 
 const MISSING: &str = "etcdctl is missing; run `make tools`";
 
@@ -226,11 +225,9 @@ fn a_slow_watcher_delays_no_other_client_and_misses_no_event() {
         }
         assert!(slowest < Duration::from_secs(2), "a put and its event took {slowest:?}");
         // The slow watch had more pending events than its queue and the sockets hold.
-        let behind =
-            metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_slow_watcher_total");
+        let behind = metric(&endpoint, "etcd_debugging_mvcc_slow_watcher_total");
         assert!((behind - 1.0).abs() < 0.1, "{behind} slow watchers");
-        let pending =
-            metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_pending_events_total");
+        let pending = metric(&endpoint, "etcd_debugging_mvcc_pending_events_total");
         assert!(pending >= 1.0, "{pending} pending events");
         let mut next = 2;
         while next < 2 + PUTS as i64 {

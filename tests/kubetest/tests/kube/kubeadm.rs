@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use testkit::{Kind, eventually, ports};
+use testkit::{Kind, eventually, metrics, ports};
 
 use crate::control::{self, Control};
 
@@ -195,9 +195,11 @@ fn renew(nodes: &[Node], lifetime: Duration) {
 /// Waits until the API server uses a member that was restarted.
 fn wait_for_api_server(node: &Node) {
     let name = format!("a request of the API server to {}", node.name);
-    eventually(&name, Duration::from_secs(60), || match node.metric(TRANSACTIONS) {
-        0.0 => Err("no transaction".to_owned()),
-        _ => Ok(()),
+    eventually(&name, Duration::from_secs(60), || {
+        match metrics::total(&node.metrics(), TRANSACTIONS) {
+            0.0 => Err("no transaction".to_owned()),
+            _ => Ok(()),
+        }
     });
 }
 

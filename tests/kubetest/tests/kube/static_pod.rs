@@ -145,14 +145,11 @@ impl Node {
             .flag("--key", &file(&format!("{certificate}.key")))
     }
 
-    /// The value of a metric without labels or with these, since the start of the Pod; 0 if there
-    /// is none.
-    pub(crate) fn metric(&self, name: &str) -> f64 {
+    /// The metrics since the start of the Pod, in the text format.
+    pub(crate) fn metrics(&self) -> String {
         let metrics = &self.probes.as_ref().expect("the Pod was started").readiness;
         let metrics = Probe { path: "/metrics".to_owned(), ..metrics.clone() };
-        let text = metrics.get().unwrap_or_else(|error| panic!("{error}"));
-        let value = text.lines().find_map(|line| line.strip_prefix(name));
-        value.map_or(0.0, |value| value.trim().parse().expect("a number"))
+        metrics.get().unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// The clients that are connected at the node's own address, as in `/proc/net/tcp`.

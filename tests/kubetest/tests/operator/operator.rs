@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use testkit::metrics;
 
 use crate::api_proxy::{ApiProxy, Cut};
 use crate::control::kill_with_thread;
@@ -167,11 +168,8 @@ impl Operator {
 
     /// The number of reconciles since the start.
     pub(crate) fn reconciles(&self) -> u64 {
-        self.metrics()
-            .lines()
-            .find_map(|line| line.strip_prefix("quorate_operator_reconcile_total "))
-            .and_then(|number| number.trim().parse().ok())
-            .expect("the metric exists")
+        let count = metrics::find(&self.metrics(), "quorate_operator_reconcile_total");
+        count.expect("the metric exists") as u64
     }
 
     /// Waits for more reconciles. An idle operator reconciles every 15 seconds.

@@ -140,10 +140,10 @@ fn withstand(port: Port) {
 
     for flood in floods {
         let name = flood.name;
-        let before = server.metric(&flood.metric);
+        let before = metric(&server.metrics, &flood.metric);
         let mut sender = Sender::connect(&server, &flood);
         let start = Instant::now();
-        while start.elapsed() < duration || server.metric(&flood.metric) == before {
+        while start.elapsed() < duration || metric(&server.metrics, &flood.metric) == before {
             let is_late = start.elapsed() > duration + TIMEOUT;
             assert!(!is_late, "{name}: {} does not rise", flood.metric);
             if !sender.send(&flood) {
@@ -157,7 +157,7 @@ fn withstand(port: Port) {
     }
     eventually("the release of all memory", TIMEOUT, || {
         let gauges = ["quorate_client_held_bytes", "etcd_debugging_mvcc_watcher_total"];
-        let values = gauges.map(|gauge| server.metric(gauge));
+        let values = gauges.map(|gauge| metric(&server.metrics, gauge));
         (values == [0.0; 2]).then_some(()).ok_or(format!("{gauges:?}: {values:?}"))
     });
 }

@@ -53,11 +53,6 @@ pub(super) fn status(response: &Response) -> Option<&str> {
     lines.find_map(|line| line.strip_prefix("grpc-status: "))
 }
 
-/// The sum of all values of a metric.
-pub(super) fn metric(endpoint: &str, name: &str) -> f64 {
-    metrics::total(&metrics::of(endpoint), name)
-}
-
 fn requests_over_limit(endpoint: &str, limit: &str) -> f64 {
     let name = format!("quorate_client_requests_over_limit_total{{limit=\"{limit}\"}}");
     metric(endpoint, &name)
@@ -520,20 +515,19 @@ fn metrics_show_how_close_clients_are_to_the_limits_of_calls_and_headers() {
         return report_skipped_test("metrics of limits", MISSING);
     };
     let endpoint = cluster.members[0].endpoint();
-    let metric = |name| metrics::total(&metrics::of(&endpoint), name);
     let mut connection = Connection::open(&endpoint, 1 << 20);
     for stream in [1, 3, 5] {
         connection.send(Burst::default().call(stream, WATCH).message(stream, &watch_of("k")));
         connection.messages::<pb::WatchResponse>(stream, 1);
     }
-    assert_eq!(metric("quorate_client_busiest_connection_calls"), 3.0);
+    assert_eq!(metric(&endpoint, "quorate_client_busiest_connection_calls"), 3.0);
 
-    assert!(metric("quorate_client_largest_headers_bytes") < 1000.0);
+    assert!(metric(&endpoint, "quorate_client_largest_headers_bytes") < 1000.0);
     let value = "v".repeat(100);
     let headers = [&call_headers(WATCH)[..], &[("x", &*value); 50]].concat();
     connection.send(Burst::default().headers(7, &headers).message(7, &watch_of("k")));
     connection.messages::<pb::WatchResponse>(7, 1);
-    assert!(metric("quorate_client_largest_headers_bytes") > 5000.0);
+    assert!(metric(&endpoint, "quorate_client_largest_headers_bytes") > 5000.0);
 }
 
 #[test]

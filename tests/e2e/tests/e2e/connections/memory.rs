@@ -2,7 +2,7 @@
 
 use std::sync::Barrier;
 
-use super::limits::{call, metric, put, small_member, status};
+use super::limits::{call, put, small_member, status};
 use super::raw::{CONTINUATION, MISSING, block, literal};
 use super::*;
 

@@ -50,7 +50,7 @@ pub(crate) struct Server {
     pub(super) cluster: Cluster,
     port: Port,
     /// The address of a plain port with `/metrics`.
-    metrics: String,
+    pub(super) metrics: String,
 }
 
 impl Server {
@@ -94,11 +94,6 @@ impl Server {
 
     pub(crate) fn member(&self) -> &Member {
         &self.cluster.members[0]
-    }
-
-    /// The sum of the series of a metric.
-    pub(super) fn metric(&self, name: &str) -> f64 {
-        metrics::total(&metrics::of(&self.metrics), name)
     }
 
     /// Opens a connection and exchanges settings. The connection's window is large; those of

@@ -78,8 +78,7 @@ fn watches_continue_on_another_member_after_a_removal_or_a_stop() {
             let mut watcher = Watcher::start(&cluster, watchers.len());
             watcher.wait_for(last);
             watchers.push(watcher);
-            let count =
-                metrics::total(&metrics::of(&endpoint), "etcd_debugging_mvcc_watcher_total");
+            let count = metric(&endpoint, "etcd_debugging_mvcc_watcher_total");
             (count >= 2.0).then_some(()).ok_or(format!("{count} watches"))
         });
         let mut connection = Connection::open(&endpoint, 1 << 20);

@@ -90,7 +90,7 @@ fn blocked_streams_hold_back_no_other_call_and_their_memory_is_limited() {
         sender.client.send(&headers);
         sender.send(call, &range());
         assert_eq!(sender.client.outcomes(&[call], TIMEOUT), [Outcome::Served]);
-        let held = server.metric(HELD);
+        let held = metric(&server.metrics, HELD);
         assert!((16.0 * MIB..34.0 * MIB).contains(&held), "{held} bytes");
         senders.push(sender);
     }
@@ -98,7 +98,7 @@ fn blocked_streams_hold_back_no_other_call_and_their_memory_is_limited() {
     assert!(growth_mib < 80, "{growth_mib} MiB for 120 MiB of requests");
     drop(senders);
     eventually("free memory", TIMEOUT, || {
-        let held = server.metric(HELD);
+        let held = metric(&server.metrics, HELD);
         (held == 0.0).then_some(()).ok_or(format!("{held} bytes"))
     });
 }

@@ -13,13 +13,12 @@ use api::v3electionpb::{
 use api::v3lockpb::LockResponse;
 use fuzz::{below, pick};
 use platform::SeededRng;
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Member, Spec, eventually, metric, report_skipped_test};
 use tonic::Streaming;
 
 use super::{Client, LONG, MISSING, Outcome, Pending, TIMEOUT, bytes, call, text, unknown};
 use crate::api::start_both;
 use crate::load::runtime;
-use crate::metrics;
 
 const BCRYPT_COST: &str = "--bcrypt-cost=4";
 
@@ -234,8 +233,7 @@ impl Session<'_> {
 
     fn wait_for_watchers(&self, count: usize) {
         eventually("the watchers of the member", TIMEOUT, || {
-            let text = metrics::of(&self.member.endpoint());
-            match metrics::total(&text, "etcd_debugging_mvcc_watcher_total") as usize {
+            match metric(&self.member.endpoint(), "etcd_debugging_mvcc_watcher_total") as usize {
                 found if found == count => Ok(()),
                 found => Err(format!("{found}, expected {count}")),
             }

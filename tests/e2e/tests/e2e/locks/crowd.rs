@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
+use testkit::{
+    Cluster, Kind, Member, Spec, eventually, metric, report_skipped_test, required_metric,
+};
 use tonic::Code;
 
 use super::{Client, MISSING, TIMEOUT};
-use crate::metrics;
 
 const WAITERS_DEFAULT: i64 = 1000;
 
@@ -90,7 +91,7 @@ fn waiters_hold_a_limited_amount_of_memory() {
     assert_eq!(code, Code::ResourceExhausted, "{message}");
     assert!(message.contains("wait with fewer calls"), "{message}");
     let counter = "quorate_client_requests_over_limit_total{limit=\"locks\"}";
-    assert_eq!(metrics::total(&metrics::of(&member.endpoint()), counter), 1.0);
+    assert_eq!(metric(&member.endpoint(), counter), 1.0);
     client.campaign("free", 6, &value).ok();
     client.unlock("l/1").ok();
     waiters.remove(0).ok();
@@ -98,7 +99,7 @@ fn waiters_hold_a_limited_amount_of_memory() {
 
 /// The memory that the member counts for locks; 0 when all calls have ended and deleted their keys.
 pub(super) fn lock_bytes(member: &Member) -> u64 {
-    metric(member, "quorate_client_lock_bytes") as u64
+    required_metric(&member.endpoint(), "quorate_client_lock_bytes") as u64
 }
 
 fn resident_bytes(member: &Member) -> i64 {
@@ -107,11 +108,5 @@ fn resident_bytes(member: &Member) -> i64 {
 }
 
 fn cpu_time(member: &Member) -> Duration {
-    Duration::from_secs_f64(metric(member, "process_cpu_seconds_total"))
-}
-
-fn metric(member: &Member, name: &str) -> f64 {
-    let text = metrics::of(&member.endpoint());
-    assert!(text.contains(name), "there is no metric {name}");
-    metrics::total(&text, name)
+    Duration::from_secs_f64(required_metric(&member.endpoint(), "process_cpu_seconds_total"))
 }

@@ -5,13 +5,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Kind, Member, Spec, eventually, metric, report_skipped_test};
 use tonic::Code;
 
 use super::compared::{next, observe};
 use super::{Client, LONG, MISSING, TIMEOUT, text, unknown};
 use crate::leases::move_leader;
-use crate::metrics;
 
 const SIGCONT: i32 = 18;
 const SIGSTOP: i32 = 19;
@@ -187,7 +186,7 @@ fn a_member_that_falls_behind_grants_the_lock_only_to_its_present_holder() {
     let observed = next(&mut observer).expect("the stream continues");
     assert_eq!(observed.and_then(|response| response.kv).expect("a leader").value, "holder");
     let snapshots = "etcd_network_snapshot_receive_success";
-    assert!(metrics::total(&metrics::of(&paused.endpoint()), snapshots) >= 1.0);
+    assert!(metric(&paused.endpoint(), snapshots) >= 1.0);
     assert!(!last.has_ended());
     client.unlock("l/3").ok();
     last.ok();

@@ -7,11 +7,10 @@ use std::process::Command;
 
 use api::etcdserverpb as pb;
 use serde_json::Value;
-use testkit::{Cluster, Kind, Member, Spec, report_skipped_test};
+use testkit::{Cluster, Kind, Member, Spec, report_skipped_test, required_metric};
 
 use super::{MISSING, exit_of, lines, on_both, through_shell};
 use crate::load::{client, runtime};
-use crate::membership::http_get;
 
 const SIGBUS: i32 = 7;
 const SIGTERM: i32 = 15;
@@ -47,11 +46,7 @@ fn log_long_lines(member: &Member, count: usize) {
 }
 
 fn dropped_lines(member: &Member) -> u64 {
-    let metrics = http_get(&member.endpoint(), "/metrics");
-    let mut values =
-        metrics.lines().filter_map(|line| line.strip_prefix("quorate_log_lines_dropped_total "));
-    let value = values.next().expect("the metric exists");
-    value.parse().expect("a number")
+    required_metric(&member.endpoint(), "quorate_log_lines_dropped_total") as u64
 }
 
 #[test]

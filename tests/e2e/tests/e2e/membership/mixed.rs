@@ -3,11 +3,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test};
+use testkit::{Cluster, Etcdctl, Kind, Spec, eventually, report_skipped_test, required_metric};
 
 use super::{
-    MISSING, UNUSED_URL, add_learner, assert_documented, check_documented, http_get, id_of,
-    member_command, wait_connected,
+    MISSING, UNUSED_URL, add_learner, assert_documented, check_documented, id_of, member_command,
+    wait_connected,
 };
 
 /// Rows of the document that these tests cover.
@@ -220,13 +220,10 @@ fn checks_total(
     reason: &str,
     forwarded: bool,
 ) -> u64 {
-    let metrics = http_get(&cluster.members[index].endpoint(), "/metrics");
     let name = format!(
-        "quorate_membership_checks_total{{answer=\"{answer}\",reason=\"{reason}\",forwarded=\"{forwarded}\"}} "
+        "quorate_membership_checks_total{{answer=\"{answer}\",reason=\"{reason}\",forwarded=\"{forwarded}\"}}"
     );
-    let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
-    let value = value.and_then(|value| value.parse().ok());
-    value.unwrap_or_else(|| panic!("{name} is not in\n{metrics}"))
+    required_metric(&cluster.members[index].endpoint(), &name) as u64
 }
 
 fn assert_checks_total(

@@ -217,7 +217,7 @@ fn metrics_have_etcds_values_after_the_same_history() {
     };
     let read = |(cluster, history): &(testkit::Cluster, History)| {
         let learner = format!("{:x}", history.learner);
-        parse(&of(&cluster.members[0].endpoint()).replace(&learner, "LEARNER"))
+        parse(&metrics::of(&cluster.members[0].endpoint()).replace(&learner, "LEARNER"))
     };
     // The lease has to expire, and the end of a stream is counted a moment later.
     eventually("equal metrics", Duration::from_secs(10), || {

@@ -15,13 +15,13 @@ fn etcd_3_5_starts_again_with_the_hold_and_not_without_it() {
     restart(&mut world, 0, "start-held");
     world.await_holders();
     world.await_log(0, "holding the cluster version at 3.5");
-    assert_eq!(held_metric(&mut world), "1");
+    assert_eq!(held_metric(&mut world), 1.0);
     restart(&mut world, 0, "start-etcd");
     assert_has_key(&mut world, 0);
 
     restart(&mut world, 0, "start-final");
     world.await_version("3.7");
-    assert_eq!(held_metric(&mut world), "0");
+    assert_eq!(held_metric(&mut world), 0.0);
     world.members[0].terminate();
     world.spawn(0, Step::named("start-etcd"));
     let etcd = &mut world.members[0];
@@ -42,7 +42,7 @@ fn a_hold_lowers_no_version_and_keeps_that_of_a_downgrade() {
         world.await_log(0, &format!("the cluster version is already {from}"));
         world.await_log(0, &format!("`etcdctl downgrade enable {to}`"));
         world.await_version(from);
-        assert_eq!(held_metric(&mut world), "0");
+        assert_eq!(held_metric(&mut world), 0.0);
         let step = Step::named("downgrade").on("node1", &world.members[0]);
         // The second one is rejected until the first has ended by itself.
         world.run(&step.with("enable 3.6", &format!("enable {to}")));
@@ -98,7 +98,7 @@ fn a_hold_above_the_cluster_version_does_not_count() {
     world.spawn(etcd, Step::named("start-etcd"));
     world.start(quorate, Step::named("start-held"));
     world.await_log(quorate, "set --hold-cluster-version=3.5");
-    assert_eq!(held_metric(&mut world), "0");
+    assert_eq!(held_metric(&mut world), 0.0);
 }
 
 #[test]
@@ -170,10 +170,8 @@ fn assert_has_key(world: &mut World, index: usize) {
     assert_eq!(world.repeat(&get, None).as_deref(), Some("data/0\nxxx\n"));
 }
 
-fn held_metric(world: &mut World) -> String {
+fn held_metric(world: &mut World) -> f64 {
     let get = format!("curl -sS {}/metrics", world.members[0].client_url);
     let metrics = world.repeat(&get, None).unwrap_or_default();
-    let mut values =
-        metrics.lines().filter_map(|line| line.strip_prefix("quorate_cluster_version_held "));
-    values.next().expect("the metric").to_owned()
+    testkit::metrics::find(&metrics, "quorate_cluster_version_held").expect("the metric")
 }

@@ -6,9 +6,9 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
 use socket2::{Domain, Socket, Type};
+use testkit::{metric, metrics};
 
 use super::*;
-use crate::metrics;
 
 /// The beginning of a ClientHello: its record has 256 bytes.
 const HALF_HELLO: &[u8] = &[0x16, 3, 1, 1, 0, 1, 0, 0, 0xfc, 3, 3];
@@ -108,9 +108,7 @@ fn ten_thousand_half_handshakes_on_each_port_disturb_nobody() {
     }
     cluster.start_all();
     let leader = eventually("an election", Duration::from_secs(20), || {
-        let leads = |monitor: &String| {
-            metrics::total(&metrics::of(monitor), "etcd_server_is_leader") == 1.0
-        };
+        let leads = |monitor: &String| metric(monitor, "etcd_server_is_leader") == 1.0;
         let leader = monitors.iter().position(leads);
         leader.ok_or_else(|| "there is no leader".to_owned())
     });
@@ -266,7 +264,7 @@ fn outlive(kind: Kind) {
         .expect("etcdctl starts");
     eventually("the watch", Duration::from_secs(5), || {
         let name = "etcd_debugging_mvcc_watcher_total";
-        match metrics::total(&metrics::of(&plain), name) {
+        match metric(&plain, name) {
             1.0 => Ok(()),
             watchers => Err(format!("{watchers} watchers")),
         }
