@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod member;
 pub mod memory;
 pub mod metrics;
+pub mod pages;
 pub mod pki;
 pub mod ports;
 pub mod released;

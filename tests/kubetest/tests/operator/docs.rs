@@ -3,16 +3,14 @@
 
 mod guides;
 
+use testkit::pages::{self, Block, Shell};
+
 use crate::cluster::{Cluster, STEP};
 use crate::operator::{Operator, Options};
 use crate::plugin::User;
 use crate::world::{World, whole, world};
 
-const PAGES: [&str; 3] = [
-    include_str!("../../../../docs/operations.md"),
-    include_str!("../../../../docs/replace-members.md"),
-    include_str!("../../../../docs/quorum-loss.md"),
-];
+const PAGES: [&str; 3] = ["operations.md", "replace-members.md", "quorum-loss.md"];
 
 /// Headings of the blocks that are run, in this order.
 const ORDER: [&str; 7] = [
@@ -25,40 +23,18 @@ const ORDER: [&str; 7] = [
     "Delete and adopt",
 ];
 
-/// The start of a block of commands, and the mark of a block that the test runs.
-const COMMANDS: &str = "```sh\n";
-const RUN: &str = "<!-- run -->\n";
+/// The mark of a block that the test runs.
+const RUN: &str = "run";
 
 /// Headings of the blocks that are also run in short runs; the first one creates the cluster.
 const SHORT: [&str; 3] = ["Create", "Replace a healthy member", "Delete and adopt"];
 
-/// The blocks of commands under the headings of [`ORDER`], in that order, each with its heading and
-/// whether it has the mark.
-fn blocks() -> Vec<(&'static str, &'static str, bool)> {
-    let mut all = Vec::new();
-    for section in PAGES.iter().flat_map(|page| page.split("\n## ").skip(1)) {
-        let (heading, text) = section.split_once('\n').expect("a heading ends with a newline");
-        let mut parts = text.split(COMMANDS);
-        let mut before = parts.next().unwrap_or_default();
-        for part in parts {
-            let (block, after) = part.split_once("```").expect("a block ends");
-            all.push((heading, block, before.ends_with(RUN)));
-            before = after;
-        }
-    }
-    all.retain(|(heading, ..)| ORDER.contains(heading));
-    all.sort_by_key(|(heading, ..)| ORDER.iter().position(|other| other == heading));
+/// The blocks of commands under the headings of [`ORDER`], in that order.
+fn blocks() -> Vec<Block> {
+    let mut all = PAGES.map(|page| pages::blocks_of(page, "sh")).concat();
+    all.retain(|block| ORDER.contains(&block.heading.as_str()));
+    all.sort_by_key(|block| ORDER.iter().position(|heading| *heading == block.heading));
     all
-}
-
-/// The block with this number under a heading.
-fn block(heading: &str, number: usize) -> &'static str {
-    let blocks = blocks();
-    let mut under_heading = blocks.iter().filter(|(other, ..)| *other == heading);
-    let (_, block, _) = under_heading
-        .nth(number)
-        .unwrap_or_else(|| panic!("no block {number} of commands under {heading:?}"));
-    block
 }
 
 /// This section has two alternatives: with the plugin, and with kubectl only.
@@ -67,7 +43,7 @@ const RECOVER: &str = "Recover a lost quorum";
 /// The cluster of the page.
 struct DocumentedCluster {
     cluster: Cluster,
-    user: User,
+    shell: Shell,
     _operator: Operator,
 }
 
@@ -77,27 +53,17 @@ impl DocumentedCluster {
         world.kubelet.add_image("quorate:0.2.0", testkit::quorate());
         let mut cluster = Cluster::planned(world, word);
         cluster.name = "orders".to_owned();
-        let user = User::of(world, &cluster.ns.name);
+        let shell = User::of(world, &cluster.ns.name).shell("sh");
         let operator = Operator::start(world, &Options::of(&cluster.ns.name));
-        Self { cluster, user, _operator: operator }
-    }
-
-    /// Runs a block, which must succeed; returns its output.
-    fn run(&self, text: &str, answers: &str) -> String {
-        let output = self.user.shell("sh", text, answers);
-        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{text}\n{stdout}{stderr}");
-        stdout
+        Self { cluster, shell, _operator: operator }
     }
 
     /// Creates the cluster without the default delay of ten seconds for each step.
-    fn create(&self) {
-        let block = block("Create", 0);
+    fn create(&self, block: &str) {
         let without_delay =
             block.replace("\nspec:\n", "\nspec:\n  membership:\n    minHealthySeconds: 0\n");
         assert_ne!(block, without_delay, "the page's spec has changed");
-        let output = self.run(&without_delay, "");
+        let output = self.shell.ok(&without_delay, "");
         assert!(output.contains(": ready\n"), "{output}");
     }
 
@@ -128,11 +94,11 @@ impl DocumentedCluster {
         let id = self.lose_all_but("orders-0");
         if with_kubectl {
             let (read_id, annotate) = block.split_once('\n').expect("the block has two commands");
-            assert_eq!(self.run(read_id, ""), id);
+            assert_eq!(self.shell.ok(read_id, ""), id);
             assert!(annotate.contains("CLUSTER_ID/orders-0"), "{annotate}");
-            self.run(&annotate.replace("CLUSTER_ID", &id), "");
+            self.shell.ok(&annotate.replace("CLUSTER_ID", &id), "");
         } else {
-            let output = self.run(block, &format!("orders-0\n{id}\n"));
+            let output = self.shell.ok(block, &format!("orders-0\n{id}\n"));
             assert!(output.contains("orders is ready: 3 voters"), "{output}");
         }
         self.cluster.until("a recovery", STEP, |object| {
@@ -151,26 +117,27 @@ fn the_commands_of_the_operations_page_work() {
         return;
     };
     let all = blocks();
-    let marked = all.iter().filter(|(_, _, run)| *run).count();
-    let marks = PAGES.concat().matches(RUN).count();
+    let marked = all.iter().filter(|block| block.mark == RUN).count();
+    let marks = PAGES.map(pages::read).concat().matches(&format!("<!-- {RUN} -->\n")).count();
     assert!(marked >= 7 && marked == marks, "{marks} marks, {marked} blocks");
-    let alternatives = all.iter().filter(|(heading, ..)| *heading == RECOVER);
+    let alternatives = all.iter().filter(|block| block.heading == RECOVER);
     assert_eq!(alternatives.count(), 2, "{RECOVER}");
     let documented = DocumentedCluster::of(world, "page");
-    for (heading, block, run) in all {
+    for Block { heading, mark, text: block, .. } in &all {
+        let heading = heading.as_str();
         if heading == RECOVER {
             documented.recover(block);
             continue;
         }
-        if !run || !(whole() || SHORT.contains(&heading)) {
+        if mark != RUN || !(whole() || SHORT.contains(&heading)) {
             continue;
         }
         if heading == "Create" {
-            documented.create();
+            documented.create(block);
             continue;
         }
         let next = documented.cluster.status()["nextMember"].clone();
-        let output = documented.run(block, "");
+        let output = documented.shell.ok(block, "");
         match heading {
             "Replace a healthy member" => assert!(
                 !output.contains("orders-1 ") && output.contains(&format!("orders-{next}")),

@@ -1,13 +1,11 @@
 //! The fields of docs/configuration.md reach the member, its Pod and the Services.
 
 use serde_json::{Value, json};
-use testkit::eventually;
+use testkit::{eventually, pages};
 
 use crate::cluster::{Cluster, STEP, spec};
 use crate::operator::{Operator, Options};
 use crate::world::world;
-
-const PAGE: &str = include_str!("../../../../docs/configuration.md");
 
 /// Waits until the first object of a kind has these values. Null stands for a missing field.
 fn until_fields(cluster: &Cluster, kind: &str, fields: &Value) {
@@ -31,9 +29,8 @@ fn the_examples_of_the_configuration_page_take_effect() {
     let level = "pod-security.kubernetes.io/enforce=restricted";
     world.kubectl(&["label", "namespace", &cluster.ns.name, level]);
     cluster.kubectl(&["create", "serviceaccount", "orders"]);
-    for part in PAGE.split("```yaml\n").skip(1) {
-        let (example, _) = part.split_once("```").expect("a block ends");
-        let example: Value = serde_yaml::from_str(example).expect("the example is valid YAML");
+    for block in pages::blocks_of("configuration.md", "yaml") {
+        let example: Value = serde_yaml::from_str(&block.text).expect("the example is valid YAML");
         let patch = format!("--patch={example}");
         cluster.kubectl(&["patch", "qc/q", "--type=merge", "--warnings-as-errors", &patch]);
     }

@@ -1,11 +1,5 @@
-//! Runs the commands of a page in `docs/` against the API server of the tests.
-//!
-//! ````text
-//! ## Create                    let mut page = Page::open(world, namespace, "sizing.md");
-//! ```sh                        let output = page.run("Create");
-//! kubectl apply …              …                  // check the effect, or cause a fault
-//! ```                          page.finish();     // fails if a block was not run
-//! ````
+//! Runs the commands of a page in `docs/` against the API server of the tests, with
+//! [`testkit::pages`].
 //!
 //! All `sh` blocks of a page run as in one terminal: files and variables of a block are there for
 //! the next one. The working directory has `charts/` and `crds/`, like a clone. `PATH` has kubectl
@@ -15,16 +9,15 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
+use testkit::pages::{self, Shell};
+
 use crate::control::program;
 use crate::plugin::User;
 use crate::world::{World, workspace};
 
 pub(crate) struct Page {
-    /// The names of the files, for messages.
-    file: String,
-    /// The blocks that were not run yet, in order, each with the last heading above it.
-    blocks: Vec<(String, String)>,
-    user: User,
+    blocks: pages::Page,
+    bash: Shell,
     dir: PathBuf,
 }
 
@@ -39,38 +32,29 @@ impl Page {
                 .expect("the test directory is writable");
         }
         Self {
-            file: file.to_owned(),
-            blocks: blocks(&read(file)),
-            user: User::of(world, namespace),
+            blocks: pages::Page::open(file),
+            bash: User::of(world, namespace).shell("bash"),
             dir,
         }
     }
 
     /// Adds the blocks of `docs/<file>`, for a page that continues in the same terminal.
     pub(crate) fn and(mut self, file: &str) -> Self {
-        self.blocks.extend(blocks(&read(file)));
-        self.file = format!("{} and {file}", self.file);
+        self.blocks.append(file);
         self
     }
 
     /// Replaces text in the remaining blocks, for what differs in a test: Services have no
     /// addresses here, `kubectl port-forward` does not work, and namespaces have unique names.
     pub(crate) fn replace(&mut self, from: &str, to: &str) {
-        let mut blocks = self.blocks.iter();
-        let is_there = blocks.any(|(_, block)| block.contains(from));
-        assert!(is_there, "no remaining block of {} has {from:?}", self.file);
-        for (_, block) in &mut self.blocks {
-            *block = block.replace(from, to);
-        }
+        self.blocks.replace(from, to);
     }
 
     /// Runs the next block under a heading of any level. Every command must succeed. Returns the
     /// standard output.
     pub(crate) fn run(&mut self, heading: &str) -> String {
-        let at = self.blocks.iter().position(|(above, _)| above == heading);
-        let at = at.unwrap_or_else(|| panic!("{}: no block is left under {heading:?}", self.file));
-        let (_, block) = self.blocks.remove(at);
-        self.shell(&block)
+        let block = self.blocks.take(heading);
+        self.shell(&block.text)
     }
 
     /// Runs commands of the test in the terminal of the page.
@@ -83,12 +67,8 @@ impl Page {
             "set -a -o pipefail; cd '{dir}'; HOME=$PWD; PATH=${{PATH%%:*}}:'{tools}':$PATH\n\
              . ./.variables\n{commands}\nexport -p > '{dir}/.variables'"
         );
-        let output = self.user.shell("bash", &script, "");
-        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let file = &self.file;
-        assert!(output.status.success(), "{file}:\n{commands}\n{stdout}{stderr}");
-        stdout
+        let result = self.bash.run(&script, "");
+        result.unwrap_or_else(|output| panic!("{}:\n{commands}\n{output}", self.blocks.name()))
     }
 
     /// Installs the operator's chart for this namespace only, and lets the page use that release in
@@ -104,30 +84,6 @@ impl Page {
 
     /// Asserts that every block of the page was run.
     pub(crate) fn finish(self) {
-        let Self { file, blocks, .. } = self;
-        assert!(blocks.is_empty(), "not run in {file}: {blocks:#?}");
+        self.blocks.finish();
     }
-}
-
-fn read(file: &str) -> String {
-    fs::read_to_string(workspace().join("docs").join(file)).expect("the page exists")
-}
-
-/// The `sh` blocks of a Markdown text, each with the last heading above it.
-fn blocks(text: &str) -> Vec<(String, String)> {
-    let mut all = Vec::new();
-    let mut heading = "";
-    let mut lines = text.lines();
-    while let Some(line) = lines.next() {
-        if line.starts_with('#') {
-            heading = line.trim_start_matches(['#', ' ']);
-        } else if let Some(language) = line.trim_start().strip_prefix("```") {
-            let block = lines.by_ref().take_while(|line| line.trim() != "```");
-            let block: Vec<&str> = block.collect();
-            if language == "sh" {
-                all.push((heading.to_owned(), block.join("\n") + "\n"));
-            }
-        }
-    }
-    all
 }

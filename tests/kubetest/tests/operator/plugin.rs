@@ -5,13 +5,13 @@
 //! All other commands go to the real kubectl.
 
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use testkit::eventually;
+use testkit::pages::{Shell, output_with_input};
 
 use crate::cluster::{Cluster, STEP, spec};
 use crate::control::program;
@@ -71,40 +71,21 @@ impl User {
         user
     }
 
-    fn path(&self) -> String {
+    fn variables(&self) -> [(&'static str, String); 2] {
+        let dir = self.dir.display();
         let path = std::env::var("PATH").unwrap_or_default();
-        format!("{}:{path}", self.dir.display())
-    }
-
-    fn kubeconfig(&self) -> PathBuf {
-        self.dir.join("config")
+        [("PATH", format!("{dir}:{path}")), ("KUBECONFIG", format!("{dir}/config"))]
     }
 
     /// Runs kubectl with this standard input.
     pub(crate) fn run_with_input(&self, words: &[&str], input: &str) -> Output {
-        self.run(Command::new(self.dir.join("kubectl")).args(words), input)
+        let mut kubectl = Command::new(self.dir.join("kubectl"));
+        output_with_input(kubectl.args(words).envs(self.variables()), input)
     }
 
-    /// Runs a shell script with this standard input. The script ends at the first command that
-    /// fails.
-    pub(crate) fn shell(&self, shell: &str, text: &str, input: &str) -> Output {
-        self.run(Command::new(shell).args(["-euc", text]), input)
-    }
-
-    fn run(&self, command: &mut Command, input: &str) -> Output {
-        let mut child = command
-            .env("PATH", self.path())
-            .env("KUBECONFIG", self.kubeconfig())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the shell can be started");
-        let mut stdin = child.stdin.take().expect("the pipe exists");
-        // A program that reads no input may have exited.
-        let _ = stdin.write_all(input.as_bytes());
-        drop(stdin);
-        child.wait_with_output().expect("the child process exists")
+    /// A shell of this user. A script ends at the first command that fails.
+    pub(crate) fn shell(&self, program: &str) -> Shell {
+        Shell::new(program, &["-eu"]).envs(self.variables())
     }
 
     pub(crate) fn ok(&self, words: &[&str]) -> String {
@@ -187,9 +168,7 @@ fn the_plugin_shows_rejected_changes_and_promotes_a_learner() {
             echo \"${{COMPREPLY[*]}}\"",
             words.split(' ').count() - 1
         );
-        let output = user.shell("bash", &text, "");
-        assert!(output.status.success(), "{}", stderr(&output));
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        user.shell("bash").ok(&text, "")
     };
     let bound = "complete -F _kubectl_quorate kubectl-quorate\n";
     for (words, rest) in [

@@ -40,7 +40,7 @@ fn a_full_cluster_names_its_largest_prefix_and_has_a_console() {
     let auth = json!({"enabled": true, "allowWithoutTLS": true, "rootPasswordSecretName": "root"});
     cluster.patch(&json!({ "auth": auth }));
     cluster.until("auth", STEP, |object| object["status"]["auth"]["enabled"] == true);
-    let output = User::of(world, &cluster.ns.name).shell("sh", OPEN, "");
-    let text = String::from_utf8_lossy(&output.stdout);
+    let output = User::of(world, &cluster.ns.name).shell("sh").run(OPEN, "");
+    let (Ok(text) | Err(text)) = &output;
     assert!(text.contains(r#"{"key":"/full/0"}"#), "{output:?}");
 }

@@ -1,12 +1,11 @@
 //! The request header `quorate-expected-membership`, which makes a change conditional on the
 //! current membership.
 
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
+use testkit::pages::{self, Shell};
 use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test, tool};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
@@ -226,19 +225,15 @@ fn set_expected_membership<T>(request: &mut Request<T>, digest: &str) {
 
 /// Runs the command in `docs/membership.md`.
 fn digest_by_documented_command(member: &Member) -> String {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/membership.md");
-    let docs = std::fs::read_to_string(docs).expect("the document exists");
-    let (_, rest) = docs.split_once("```sh\n").expect("the document has a code block");
-    let (command, _) = rest.split_once("```").expect("the code block is closed");
+    let blocks = pages::blocks_of("membership.md", "sh");
+    let command = blocks.first().expect("the document has a code block");
     let tools = tool("etcdctl").expect("etcdctl was found before the cluster was created");
     let folder = tools.parent().expect("the path has a parent").to_owned();
     let path = std::env::var("PATH").unwrap_or_default();
-    let output = Command::new("sh")
-        .args(["-c", command])
-        .env("PATH", format!("{}:{path}", folder.display()))
-        .env("ETCDCTL_ENDPOINTS", member.endpoint())
-        .output()
-        .expect("sh starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+    let variables = [
+        ("PATH", format!("{}:{path}", folder.display())),
+        ("ETCDCTL_ENDPOINTS", member.endpoint()),
+    ];
+    let output = Shell::new("sh", &[]).envs(variables).ok(&command.text, "");
+    output.trim_end().to_owned()
 }

@@ -4,11 +4,14 @@
 //! block of `console`, the lines that begin with `$` are the script, and the others its output.
 
 use testkit::Member;
+use testkit::pages;
 
-const PAGE: &str = concat!(
-    include_str!("../../../../../docs/migrate-from-etcd.md"),
-    include_str!("../../../../../docs/migrate-mirror.md")
-);
+/// The start of the mark of a block, before its name.
+const STEP: &str = "step: ";
+
+fn page() -> String {
+    ["migrate-from-etcd.md", "migrate-mirror.md"].map(pages::read).concat()
+}
 
 /// A block of the page.
 pub(super) struct Step {
@@ -18,11 +21,12 @@ pub(super) struct Step {
 
 impl Step {
     pub(super) fn named(name: &str) -> Step {
-        let below = PAGE.split_once(&format!("<!-- step: {name} -->\n```"));
-        let (_, below) = below.unwrap_or_else(|| panic!("the page has no step {name}"));
-        let (block, _) = below.split_once("\n```").expect("the end of the block");
-        let (language, text) = block.split_once('\n').expect("a language");
-        if language == "sh" {
+        let mark = format!("{STEP}{name}");
+        let block = pages::blocks(&page()).into_iter().find(|block| block.mark == mark);
+        let block = block.unwrap_or_else(|| panic!("the page has no step {name}"));
+        // A test may append flags to the last command.
+        let text = block.text.trim_end();
+        if block.language == "sh" {
             return Step { script: text.to_owned(), output: None };
         }
         let script: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
@@ -70,12 +74,12 @@ fn shape(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_commands_of_the_readme_are_those_of_the_page() {
-    let readme = include_str!("../../../../../README.md");
-    let (_, section) = readme.split_once("## Move from etcd\n").expect("the section");
-    let block = section.split("```").nth(1).expect("a block");
-    for line in block.lines().skip(1) {
+    let readme = pages::blocks(include_str!("../../../../../README.md"));
+    let block = readme.iter().find(|block| block.heading == "Move from etcd").expect("a block");
+    let page = page();
+    for line in block.text.lines() {
         let command = line.split(" #").next().unwrap_or_default().trim();
-        let mut lines = PAGE.lines().map(|line| line.trim_start_matches("$ "));
+        let mut lines = page.lines().map(|line| line.trim_start_matches("$ "));
         assert!(lines.any(|line| line == command), "the page has no `{command}`");
     }
 }
@@ -89,12 +93,9 @@ fn each_block_of_the_page_is_a_step_of_a_test() {
         include_str!("world.rs"),
     ]
     .concat();
-    let lines: Vec<&str> = PAGE.lines().map(str::trim).collect();
-    let blocks = lines.windows(2).filter(|pair| pair[1].starts_with("```"));
-    for pair in blocks.step_by(2).filter(|pair| pair[1] != "```text") {
-        let name = pair[0].strip_prefix("<!-- step: ");
-        let name = name.and_then(|rest| rest.strip_suffix(" -->"));
-        let name = name.unwrap_or_else(|| panic!("the block after {:?} has no name", pair[0]));
+    for block in pages::blocks(&page()).iter().filter(|block| block.language != "text") {
+        let name = block.mark.strip_prefix(STEP);
+        let name = name.unwrap_or_else(|| panic!("a block has no name: {block:?}"));
         assert!(tests.contains(&format!("\"{name}\"")), "no test runs {name}");
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use client::Security;
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::pages::Shell;
 use testkit::pki::{Authority, Request};
 use testkit::{Kind, Member, eventually, ports, quorate, report_skipped_test, tool};
 
@@ -345,18 +345,8 @@ impl World {
 
     /// Runs a script once. Returns its output, or its errors if it fails.
     pub(super) fn shell(&self, script: &str) -> Result<String, String> {
-        let output = Command::new("bash")
-            .args(["-e", "-o", "pipefail", "-c", script])
-            .envs(self.shell_env.iter().cloned())
-            .current_dir(self.dir.path())
-            .output()
-            .expect("bash starts");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() {
-            Ok(text(&output.stdout))
-        } else {
-            Err(text(&output.stdout) + &text(&output.stderr))
-        }
+        let bash = Shell::new("bash", &["-e", "-o", "pipefail"]);
+        bash.envs(self.shell_env.clone()).dir(self.dir.path()).run(script, "")
     }
 
     /// Repeats a call to a member until it succeeds.

@@ -2,6 +2,7 @@
 //! docs/kubernetes.md.
 
 use serde_json::json;
+use testkit::pages;
 
 use super::assert_contains;
 use super::data::Data;
@@ -10,7 +11,7 @@ use super::tool::text;
 use crate::cluster::{Cluster, STEP, spec};
 use crate::operator::{Operator, Options};
 use crate::pages::Page;
-use crate::world::{workspace, world};
+use crate::world::world;
 
 const ENDPOINT: &str = "https://s3.example.com";
 
@@ -66,9 +67,9 @@ fn the_commands_of_the_page_work() {
     assert!(s3.files("before-upgrade").is_empty());
     assert_contains(&run(&mut page, "When something fails"), "create the bucket");
 
-    let guide = std::fs::read_to_string(workspace().join("docs/kubernetes.md")).unwrap();
-    let mut blocks = guide.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
-    let schedule = blocks.find(|block| block.contains("QuorateBackupSchedule")).unwrap();
+    let mut examples = pages::blocks_of("kubernetes.md", "yaml").into_iter();
+    let schedule =
+        examples.find(|block| block.text.contains("QuorateBackupSchedule")).unwrap().text;
     page.shell(&format!("kubectl apply -f - <<YAML\n{}YAML", schedule.replace(ENDPOINT, &s3.url)));
     page.shell("kubectl wait --for=condition=Ready --timeout=2m qbs/orders qbs/nightly");
     page.finish();
