@@ -16,6 +16,7 @@ pub mod released;
 pub mod rng;
 pub mod tools;
 pub mod wait;
+pub mod writers;
 
 pub use cluster::{Cluster, Spec};
 pub use member::{Kind, Member, launch};

@@ -74,11 +74,7 @@ fn a_jump_of_the_wall_clock_expires_no_lease_and_causes_no_election() {
     for jump in [DAY_S, -DAY_S, 0] {
         for member in [leader, (leader + 1) % 3] {
             clocks[member].set(jump);
-            let count = load.count();
-            eventually("further writes", Duration::from_secs(30), || match load.count() - count {
-                done if done >= WRITES => Ok(()),
-                done => Err(format!("{done} writes after a jump by {jump} s")),
-            });
+            load.writers.wait_for_more(WRITES, Duration::from_secs(30));
         }
         assert_eq!(terms(&cluster), before, "after a jump by {jump} s");
         assert_eq!(etcdctl.ok(&["get", "leased", "--print-value-only"]), "kept\n");

@@ -91,11 +91,7 @@ fn survive(name: &str, kinds: &[Kind]) {
 }
 
 fn wait_for_writes(load: &Load, by: u64) {
-    let goal = load.count() + by;
-    eventually("more writes", Duration::from_secs(60), || match load.count() {
-        count if count >= goal => Ok(()),
-        count => Err(format!("{count} of {goal} acknowledged")),
-    });
+    load.writers.wait_for_more(by, Duration::from_secs(60));
 }
 
 /// Compares the HashKV of all members at the same revision. `flags` are those of etcdctl.

@@ -20,10 +20,7 @@ fn killed(name: &str, flags: &[&str]) -> Option<(Cluster, Acknowledged)> {
         return None;
     };
     let load = Load::start(&cluster.endpoints(), "k", 10);
-    eventually("enough writes", Duration::from_secs(60), || match load.count() {
-        count if count >= 1000 => Ok(()),
-        count => Err(format!("{count} puts")),
-    });
+    load.writers.wait_for(1000, Duration::from_secs(60));
     cluster.members[0].kill();
     let acknowledged = load.finish();
     Some((cluster, acknowledged))
@@ -310,18 +307,15 @@ fn a_full_disk_loses_no_acknowledged_write() {
     member.start();
     let endpoints = cluster.endpoints();
     let load = Load::start(&endpoints, "k", 10);
-    eventually("some writes", Duration::from_secs(30), || match load.count() {
-        count if count >= 500 => Ok(()),
-        count => Err(format!("{count} puts")),
-    });
+    load.writers.wait_for(500, Duration::from_secs(30));
     // Fill the rest of the disk.
     let filler = mount.path().join("filler");
     let _ = Command::new("dd")
         .args(["if=/dev/zero", &format!("of={}", filler.display()), "bs=64k"])
         .output();
-    let before = load.count();
+    let before = load.writers.count();
     eventually("failed writes, or writes into preallocated space", Duration::from_secs(30), || {
-        if cluster.members[0].exited().is_some() || load.count() > before + 5000 {
+        if cluster.members[0].exited().is_some() || load.writers.count() > before + 5000 {
             Ok(())
         } else {
             Err("the member runs and accepts no writes".to_owned())

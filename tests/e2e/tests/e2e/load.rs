@@ -1,16 +1,18 @@
 //! Clients that write all the time and record what was acknowledged.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
+use testkit::writers::{Client, Pauses, Writers};
 use tonic::transport::{Channel, Endpoint};
 
 /// Value and revision of each acknowledged write; `None` after an acknowledged deletion.
 pub(crate) type Acknowledged = BTreeMap<Vec<u8>, Option<(Vec<u8>, i64)>>;
+
+const PAUSES: Pauses =
+    Pauses { after_success: Duration::ZERO, after_failure: Duration::from_millis(5) };
 
 /// The runtime of all clients in all tests.
 pub(crate) fn runtime() -> &'static tokio::runtime::Runtime {
@@ -38,62 +40,79 @@ pub(crate) fn client(endpoints: &[String]) -> KvClient<Channel> {
 
 /// Running writers. Each writes its own keys in order and records every acknowledgement.
 pub(crate) struct Load {
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<Mutex<Acknowledged>>,
-    count: Arc<AtomicU64>,
-    tasks: Vec<tokio::task::JoinHandle<()>>,
+    pub(crate) writers: Writers<Writer>,
 }
 
 impl Load {
     /// Starts `writers` clients that write keys with this prefix.
     pub(crate) fn start(endpoints: &[String], prefix: &str, writers: usize) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let acknowledged: Arc<Mutex<Acknowledged>> = Arc::default();
-        let count: Arc<AtomicU64> = Arc::default();
-        let tasks = (0..writers)
-            .map(|writer| {
-                let client = client(endpoints);
-                let prefix = format!("{prefix}/{writer:03}/");
-                let stop = stop.clone();
-                let acknowledged = acknowledged.clone();
-                let count = count.clone();
-                runtime().spawn(write(client, prefix, stop, acknowledged, count))
-            })
-            .collect();
-        Self { stop, acknowledged, count, tasks }
-    }
-
-    /// Number of acknowledged writes so far.
-    pub(crate) fn count(&self) -> u64 {
-        self.count.load(Ordering::Relaxed)
+        let clients = (0..writers).map(|writer| Writer {
+            client: client(endpoints),
+            prefix: format!("{prefix}/{writer:03}/"),
+            next_key: 0,
+            key_to_delete: None,
+            failed_deletions: Vec::new(),
+        });
+        Self { writers: Writers::start(runtime().handle(), PAUSES, clients) }
     }
 
     /// Stops the writers and returns the acknowledged writes.
     pub(crate) fn finish(self) -> Acknowledged {
-        self.stop.store(true, Ordering::Relaxed);
-        runtime().block_on(async {
-            for task in self.tasks {
-                task.await.expect("a writer panicked");
+        let finished = self.writers.finish();
+        let mut acknowledged = Acknowledged::new();
+        for write in finished.acknowledged {
+            match write {
+                Write::Put { key, value, revision } => {
+                    acknowledged.insert(key, Some((value, revision)));
+                }
+                // A put without a response may still be applied after the deletion.
+                Write::Delete { key } => {
+                    acknowledged.entry(key).and_modify(|written| *written = None);
+                }
             }
-        });
-        Arc::try_unwrap(self.acknowledged)
-            .expect("the writers have finished")
-            .into_inner()
-            .expect("no writer panicked")
+        }
+        for key in finished.clients.iter().flat_map(|writer| &writer.failed_deletions) {
+            acknowledged.remove(key);
+        }
+        acknowledged
     }
 }
 
-async fn write(
-    mut client: KvClient<Channel>,
+pub(crate) enum Write {
+    Put { key: Vec<u8>, value: Vec<u8>, revision: i64 },
+    Delete { key: Vec<u8> },
+}
+
+/// Most of its operations are puts; some are txns, and some delete one of its older keys.
+pub(crate) struct Writer {
+    client: KvClient<Channel>,
     prefix: String,
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<Mutex<Acknowledged>>,
-    count: Arc<AtomicU64>,
-) {
-    let key_of = |number: u64| format!("{prefix}{number:08}").into_bytes();
-    let mut number = 0u64;
-    while !stop.load(Ordering::Relaxed) {
-        let key = key_of(number);
+    /// A write that fails may or may not be applied, so each key is put only once.
+    next_key: u64,
+    key_to_delete: Option<u64>,
+    /// These keys may or may not exist.
+    failed_deletions: Vec<Vec<u8>>,
+}
+
+impl Client for Writer {
+    type Write = Write;
+
+    async fn write(&mut self, _: u64) -> Option<Write> {
+        if let Some(number) = self.key_to_delete.take() {
+            return self.delete(number).await;
+        }
+        let number = self.next_key;
+        self.next_key += 1;
+        if self.next_key % 10 == 7 {
+            self.key_to_delete = Some(self.next_key - 4);
+        }
+        self.put(number).await
+    }
+}
+
+impl Writer {
+    async fn put(&mut self, number: u64) -> Option<Write> {
+        let key = self.key(number);
         let value =
             format!("value of {number} {}", "x".repeat((number % 200) as usize)).into_bytes();
         let put = pb::PutRequest {
@@ -101,38 +120,26 @@ async fn write(
             value: value.clone().into(),
             ..Default::default()
         };
-        // Most operations are puts; some are txns, and some delete an older key of the same writer.
-        let result = match number % 10 {
-            3 => client.txn(put_if_absent(put)).await.map(|response| response.into_inner().header),
-            7 => {
-                let old = key_of(number - 4);
-                let was_put = acknowledged.lock().expect("no writer panicked").remove(&old);
-                let delete =
-                    pb::DeleteRangeRequest { key: old.clone().into(), ..Default::default() };
-                if client.delete_range(delete).await.is_ok() {
-                    count.fetch_add(1, Ordering::Relaxed);
-                    // A put without a response may still be applied after the deletion.
-                    if was_put.is_some() {
-                        acknowledged.lock().expect("no writer panicked").insert(old, None);
-                    }
-                }
-                client.put(put).await.map(|response| response.into_inner().header)
-            }
-            _ => client.put(put).await.map(|response| response.into_inner().header),
+        let header = if number % 10 == 3 {
+            self.client.txn(put_if_absent(put)).await.ok()?.into_inner().header
+        } else {
+            self.client.put(put).await.ok()?.into_inner().header
         };
-        number += 1;
-        match result {
-            Ok(header) => {
-                let revision = header.map_or(0, |header| header.revision);
-                acknowledged
-                    .lock()
-                    .expect("no writer panicked")
-                    .insert(key, Some((value, revision)));
-                count.fetch_add(1, Ordering::Relaxed);
-            }
-            // The write may or may not be applied, so its key is not used again.
-            Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
+        Some(Write::Put { key, value, revision: header.map_or(0, |header| header.revision) })
+    }
+
+    async fn delete(&mut self, number: u64) -> Option<Write> {
+        let key = self.key(number);
+        let delete = pb::DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
+        if self.client.delete_range(delete).await.is_err() {
+            self.failed_deletions.push(key);
+            return None;
         }
+        Some(Write::Delete { key })
+    }
+
+    fn key(&self, number: u64) -> Vec<u8> {
+        format!("{}{number:08}", self.prefix).into_bytes()
     }
 }
 

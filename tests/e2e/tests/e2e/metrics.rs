@@ -53,10 +53,7 @@ fn metrics_after_snapshot(kind: Kind) -> Option<Vec<String>> {
     let behind = (leader + 1) % 3;
     cluster.members[behind].kill();
     let load = Load::start(&cluster.endpoints(), "k", 12);
-    eventually("writes", Duration::from_secs(60), || match load.count() {
-        count if count >= 600 => Ok(()),
-        count => Err(format!("{count} writes")),
-    });
+    load.writers.wait_for(600, Duration::from_secs(60));
     load.finish();
     cluster.members[behind].start();
     let etcdctl = cluster.members[behind].etcdctl();

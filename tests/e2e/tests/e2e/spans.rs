@@ -23,7 +23,7 @@ use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test, requ
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 
-use crate::api::wire::{http1, http1_with};
+use crate::api::wire::http1_with;
 use crate::load::{Load, runtime};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -101,10 +101,7 @@ fn a_collector_that_hangs_delays_neither_calls_nor_the_stop() {
     let load = Load::start(&cluster.endpoints(), "k", 32);
     let member = &mut cluster.members[0];
     // Each write has two spans, so this is more than the queue and one batch.
-    eventually("the writes", TIMEOUT, || {
-        let count = load.count();
-        (count > 1500).then_some(()).ok_or(format!("{count} writes"))
-    });
+    load.writers.wait_for(1501, TIMEOUT);
     load.finish();
     assert!(required_metric(&member.endpoint(), "quorate_tracing_spans_dropped_total") > 0.0);
     assert_eq!(required_metric(&member.endpoint(), "quorate_tracing_spans_sent_total"), 0.0);

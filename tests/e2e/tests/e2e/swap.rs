@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test, tool};
+use testkit::{Cluster, Kind, Spec, report_skipped_test, tool};
 
 use crate::load::{Acknowledged, Load, assert_holds, read_all};
 
@@ -31,10 +31,7 @@ fn swap(name: &str, first: Kind, second: Kind) {
     let endpoints = cluster.endpoints();
 
     let load = Load::start(&endpoints, "first", 20);
-    eventually("enough writes", Duration::from_secs(60), || match load.count() {
-        count if count >= LOADED => Ok(()),
-        count => Err(format!("{count} puts")),
-    });
+    load.writers.wait_for(LOADED, Duration::from_secs(60));
     cluster.members[0].kill();
     let acknowledged = load.finish();
     check_files(&cluster);
@@ -57,10 +54,7 @@ fn swap(name: &str, first: Kind, second: Kind) {
 
 fn put_more(endpoints: &[String]) -> Acknowledged {
     let load = Load::start(endpoints, "second", 10);
-    eventually("1000 more writes", Duration::from_secs(60), || match load.count() {
-        count if count >= 1000 => Ok(()),
-        count => Err(format!("{count} puts")),
-    });
+    load.writers.wait_for(1000, Duration::from_secs(60));
     load.finish()
 }
 

@@ -7,8 +7,8 @@ mod go_client;
 pub(crate) mod page;
 
 use std::cell::RefCell;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ use kube::Api;
 use manifests::HostTemplate;
 use serde_json::{Value, json};
 use testkit::eventually;
+use testkit::writers::{self, Pauses, Writers};
 
 use self::go_client::GoClient;
 use crate::cluster::{Cluster, STEP, spec};
@@ -54,10 +55,9 @@ struct Application {
     dir: PathBuf,
     addresses: Vec<String>,
     go_client: RefCell<Option<GoClient>>,
-    stop: Arc<AtomicBool>,
     uses_tls: Arc<AtomicBool>,
-    written: Arc<AtomicU64>,
-    tasks: Vec<tokio::task::JoinHandle<()>>,
+    writers: Writers<Client>,
+    mount: tokio::task::JoinHandle<()>,
     results: Arc<Mutex<Results>>,
 }
 
@@ -67,7 +67,6 @@ struct Results {
     failed: Vec<String>,
     /// Why writes were sent again.
     repeated: Vec<Failure>,
-    longest_gap: Duration,
 }
 
 /// Why one attempt to write failed.
@@ -93,66 +92,32 @@ impl Application {
         cluster.until_endpoints();
         let namespace = cluster.ns.name.clone();
         let dir = world.dir().join(format!("application-{namespace}"));
-        let stop = Arc::new(AtomicBool::new(false));
-        let starts_with_tls = uses_tls;
-        let uses_tls = Arc::new(AtomicBool::new(uses_tls));
-        let written = Arc::default();
-        let results = Arc::default();
         let secrets = Api::namespaced(world.client.clone(), &namespace);
         let name = manifests::client_secret_name(&cluster.name);
-        let mount = mount(secrets, name, dir.clone(), Arc::clone(&stop));
-        let mut application = Self {
+        let mount = world.handle().spawn(mount(secrets, name, dir.clone()));
+        let addresses = world.kubelet.ready_addresses(&namespace);
+        let go_client = RefCell::new(uses_tls.then(|| read_authorities(&addresses, &dir)));
+        let uses_tls = Arc::new(AtomicBool::new(uses_tls));
+        let results = Arc::default();
+        let client = Client {
+            kubelet: world.kubelet.clone(),
+            namespace,
             dir: dir.clone(),
-            addresses: world.kubelet.ready_addresses(&namespace),
-            go_client: RefCell::default(),
-            stop: Arc::clone(&stop),
             uses_tls: Arc::clone(&uses_tls),
-            written: Arc::clone(&written),
-            tasks: vec![world.handle().spawn(mount)],
+            connection: None,
+            written: 0,
             results: Arc::clone(&results),
         };
-        if starts_with_tls {
-            application.restart();
-        }
-        let write = async move {
-            let mut client = Client {
-                kubelet: world.kubelet.clone(),
-                namespace,
-                dir,
-                uses_tls,
-                connection: None,
-            };
-            let mut last = Instant::now();
-            while !stop.load(Ordering::Relaxed) {
-                let number = written.load(Ordering::Relaxed);
-                let done = client.put(number).await;
-                {
-                    let mut results = results.lock().expect("the mutex is not poisoned");
-                    match done {
-                        Ok(repeated) => {
-                            results.repeated.extend(repeated);
-                            written.fetch_add(1, Ordering::Relaxed);
-                        }
-                        Err(error) => results.failed.push(error),
-                    }
-                    results.longest_gap = results.longest_gap.max(last.elapsed());
-                }
-                last = Instant::now();
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        application.tasks.push(world.handle().spawn(write));
-        application
+        let pauses = Pauses { after_success: PAUSE, after_failure: PAUSE };
+        let writers = Writers::start(&world.handle(), pauses, [client]);
+        Self { dir, addresses, go_client, uses_tls, writers, mount, results }
     }
 
     /// Reads the authorities, as a new process does.
     fn restart(&self) {
         let mut go_client = self.go_client.borrow_mut();
         *go_client = None;
-        *go_client = Some(GoClient::start(&self.addresses, &self.dir, "key-0"));
-        let new = self.dir.join("ca.new");
-        std::fs::copy(self.dir.join("ca.crt"), &new).expect("the Secret is mounted");
-        std::fs::rename(new, self.dir.join(AUTHORITIES_AT_START)).expect("it is writable");
+        *go_client = Some(read_authorities(&self.addresses, &self.dir));
     }
 
     fn until_go_client_receives(&self, step: &str) {
@@ -173,9 +138,9 @@ impl Application {
     }
 
     fn until_more_writes(&self) {
-        let goal = self.written.load(Ordering::Relaxed) + 2 * WRITES_PER_CONNECTION + 1;
+        let goal = self.writers.count() + 2 * WRITES_PER_CONNECTION + 1;
         eventually("more acknowledged writes", STEP, || {
-            let written = self.written.load(Ordering::Relaxed);
+            let written = self.writers.count();
             if written >= goal {
                 Ok(())
             } else {
@@ -189,15 +154,15 @@ impl Application {
         self.until_more_writes();
         self.until_go_client_receives(step);
         let results = std::mem::take(&mut *self.results.lock().expect("the mutex is not poisoned"));
-        let written = self.written.load(Ordering::Relaxed);
+        let written = self.writers.count();
+        let longest_gap = self.writers.take_gaps().one_writer;
         eprintln!(
-            "{step}: {written} writes acknowledged so far, {} failed, {} sent again, the longest gap {:?}",
+            "{step}: {written} writes acknowledged so far, {} failed, {} sent again, the longest gap {longest_gap:?}",
             results.failed.len(),
-            results.repeated.len(),
-            results.longest_gap
+            results.repeated.len()
         );
         assert!(results.failed.is_empty(), "{step}: {:?}", results.failed);
-        assert!(results.longest_gap < GAP_MAX, "{step}: {results:?}");
+        assert!(longest_gap < GAP_MAX, "{step}: a gap of {longest_gap:?}; {results:?}");
         results.repeated
     }
 
@@ -224,16 +189,25 @@ impl Application {
     }
 
     fn end(self, world: &'static World) {
-        self.stop.store(true, Ordering::Relaxed);
-        for task in self.tasks {
-            world.wait(task).expect("the task does not panic");
-        }
+        self.writers.finish();
+        self.mount.abort();
+        let ended = world.wait(self.mount);
+        assert!(ended.is_err_and(|error| error.is_cancelled()), "the task does not panic");
     }
 }
 
+/// Starts the Go client, and copies the authorities for the client that writes.
+fn read_authorities(addresses: &[String], dir: &Path) -> GoClient {
+    let go_client = GoClient::start(addresses, dir, "key-0");
+    let new = dir.join("ca.new");
+    std::fs::copy(dir.join("ca.crt"), &new).expect("the Secret is mounted");
+    std::fs::rename(new, dir.join(AUTHORITIES_AT_START)).expect("it is writable");
+    go_client
+}
+
 /// Keeps the files of the client Secret up to date.
-async fn mount(secrets: Api<Secret>, name: String, dir: PathBuf, stop: Arc<AtomicBool>) {
-    while !stop.load(Ordering::Relaxed) {
+async fn mount(secrets: Api<Secret>, name: String, dir: PathBuf) {
+    loop {
         if let Ok(Some(secret)) = secrets.get_opt(&name).await {
             write_secret(&dir, &secret);
         }
@@ -248,6 +222,29 @@ struct Client {
     uses_tls: Arc<AtomicBool>,
     /// with whether it uses TLS
     connection: Option<(bool, Connection)>,
+    /// The number of acknowledged writes.
+    written: u64,
+    results: Arc<Mutex<Results>>,
+}
+
+impl writers::Client for Client {
+    type Write = ();
+
+    async fn write(&mut self, _: u64) -> Option<()> {
+        let outcome = self.put(self.written).await;
+        let mut results = self.results.lock().expect("the mutex is not poisoned");
+        match outcome {
+            Ok(repeated) => {
+                results.repeated.extend(repeated);
+                self.written += 1;
+                Some(())
+            }
+            Err(error) => {
+                results.failed.push(error);
+                None
+            }
+        }
+    }
 }
 
 impl Client {

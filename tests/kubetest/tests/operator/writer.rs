@@ -2,13 +2,14 @@
 //! number of voters.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
+use testkit::writers::{Client, Pauses, Writers};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::cluster::Cluster;
@@ -18,8 +19,11 @@ use crate::world::World;
 /// Timeout of a write, after which the client uses another member. The write may still take effect.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time between two writes.
-const PAUSE: Duration = Duration::from_millis(3);
+const PAUSES: Pauses =
+    Pauses { after_success: Duration::from_millis(3), after_failure: Duration::ZERO };
+
+/// The client sends this many writes to one member, then goes to the next.
+const WRITES_PER_MEMBER: u64 = 50;
 
 /// Time in which a cluster with a quorum accepts writes again, also on busy cores.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,18 +37,13 @@ const GAP_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Writer {
-    stop: Arc<AtomicBool>,
-    count: Arc<AtomicU64>,
-    task: tokio::task::JoinHandle<Written>,
+    writers: Writers<RoundRobin>,
+    stop_voters: Arc<AtomicBool>,
     voters: tokio::task::JoinHandle<Vec<usize>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Written {
-    /// By key, the last acknowledged value.
-    pub acknowledged: BTreeMap<String, u64>,
-    /// The number of acknowledged writes.
-    pub count: u64,
     pub longest_gap: Duration,
 }
 
@@ -59,52 +58,46 @@ impl Writer {
         cluster: &Cluster,
         write_timeout: Duration,
     ) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let count = Arc::new(AtomicU64::new(0));
         let namespace = cluster.ns.name.clone();
-        let task = world.handle().spawn(write(
-            world.kubelet.clone(),
-            namespace.clone(),
+        let client = RoundRobin {
+            kubelet: world.kubelet.clone(),
+            namespace: namespace.clone(),
             write_timeout,
-            Arc::clone(&stop),
-            Arc::clone(&count),
-        ));
-        let voters =
-            world.handle().spawn(count_voters(world.kubelet.clone(), namespace, Arc::clone(&stop)));
-        Self { stop, count, task, voters }
+            next_member: 0,
+            connection: None,
+            failures: 0,
+        };
+        let writers = Writers::start(&world.handle(), PAUSES, [client]);
+        let stop_voters = Arc::default();
+        let voters = count_voters(world.kubelet.clone(), namespace, Arc::clone(&stop_voters));
+        Self { writers, stop_voters, voters: world.handle().spawn(voters) }
     }
 
     /// Waits for more acknowledged writes, so that an earlier outage is over and was measured.
     pub(crate) fn until_more_writes(&self, writes: u64) {
-        let goal = self.count.load(Ordering::Relaxed) + writes;
-        testkit::eventually("more acknowledged writes", RECOVERY_TIMEOUT, || {
-            let count = self.count.load(Ordering::Relaxed);
-            if count >= goal { Ok(()) } else { Err(format!("{count} of {goal} writes")) }
-        });
+        self.writers.wait_for_more(writes, RECOVERY_TIMEOUT);
     }
 
     /// Stops the client, and checks every acknowledged write and the longest outage. Returns the
     /// numbers of voters, without repetitions.
     pub(crate) fn check(self, world: &'static World, cluster: &Cluster) -> (Written, Vec<usize>) {
-        self.stop.store(true, Ordering::Relaxed);
-        let (written, voters) = world.wait(async {
-            (
-                self.task.await.expect("the task does not panic"),
-                self.voters.await.expect("the task does not panic"),
-            )
-        });
+        self.stop_voters.store(true, Ordering::Relaxed);
+        let finished = self.writers.finish();
+        let voters = world.wait(self.voters).expect("the task does not panic");
+        let count = finished.acknowledged.len();
+        let longest_gap = finished.gaps.one_writer;
         eprintln!(
-            "{}: {} writes acknowledged, the longest gap {:?}",
-            cluster.ns.name, written.count, written.longest_gap
+            "{}: {count} writes acknowledged, the longest gap {longest_gap:?}",
+            cluster.ns.name
         );
-        assert!(written.count > 0, "no write was acknowledged");
+        assert!(count > 0, "no write was acknowledged");
         assert!(
-            written.longest_gap <= GAP_MAX,
-            "no write was acknowledged for {:?}, at most {GAP_MAX:?} are allowed",
-            written.longest_gap
+            longest_gap <= GAP_MAX,
+            "no write was acknowledged for {longest_gap:?}, at most {GAP_MAX:?} are allowed"
         );
+        let last_values: BTreeMap<String, u64> = finished.acknowledged.into_iter().collect();
         let etcdctl = cluster.etcdctl();
-        for (key, value) in &written.acknowledged {
+        for (key, value) in &last_values {
             let found = etcdctl.ok(&["get", key, "--print-value-only"]);
             let found: u64 = found
                 .trim()
@@ -112,7 +105,7 @@ impl Writer {
                 .unwrap_or_else(|_| panic!("{key} is {found:?}, {value} was acknowledged"));
             assert!(found >= *value, "{key} is {found}, {value} was acknowledged");
         }
-        (written, voters)
+        (Written { longest_gap }, voters)
     }
 
     /// Asserts that the number of voters changed by one each time.
@@ -132,63 +125,54 @@ async fn connect(address: &str) -> Option<Channel> {
         .ok()
 }
 
-async fn write(
+/// Writes rising numbers to a few keys, through each ready member in turn.
+struct RoundRobin {
     kubelet: Kubelet,
     namespace: String,
-    within: Duration,
-    stop: Arc<AtomicBool>,
-    count: Arc<AtomicU64>,
-) -> Written {
-    let written = Mutex::new(Written::default());
-    let mut number = 0u64;
-    let mut next_member = 0usize;
-    let mut last = Instant::now();
-    // A write without a response may take effect after later ones, so its key is not used again.
-    let mut keys = 0u64;
-    while !stop.load(Ordering::Relaxed) {
-        let addresses = kubelet.ready_addresses(&namespace);
-        let Some(address) = addresses.get(next_member % addresses.len().max(1)) else {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            continue;
+    write_timeout: Duration,
+    next_member: usize,
+    /// With the number of writes that it has carried.
+    connection: Option<(KvClient<Channel>, u64)>,
+    /// Part of each key. A write without a response may take effect after later ones, so its key is
+    /// not used again.
+    failures: u64,
+}
+
+impl Client for RoundRobin {
+    /// The key and the value.
+    type Write = (String, u64);
+
+    async fn write(&mut self, number: u64) -> Option<Self::Write> {
+        let (mut client, writes) = match self.connection.take() {
+            Some((client, writes)) if writes < WRITES_PER_MEMBER => (client, writes),
+            _ => (self.connect_to_next_member().await?, 0),
         };
-        next_member += 1;
-        let Some(channel) = connect(address).await else {
-            continue;
+        let value = number + 1;
+        let key = format!("writer/{}/{}", self.failures, value % 20);
+        let put = client.put(pb::PutRequest {
+            key: key.clone().into(),
+            value: value.to_string().into(),
+            ..pb::PutRequest::default()
+        });
+        let Ok(Ok(_)) = tokio::time::timeout(self.write_timeout, put).await else {
+            self.failures += 1;
+            return None;
         };
-        let mut client = KvClient::new(channel);
-        // Some writes to one member, then to the next.
-        for _ in 0..50 {
-            if stop.load(Ordering::Relaxed) {
-                break;
-            }
-            number += 1;
-            let key = format!("writer/{keys}/{}", number % 20);
-            let put = client.put(pb::PutRequest {
-                key: key.clone().into(),
-                value: number.to_string().into(),
-                ..pb::PutRequest::default()
-            });
-            match tokio::time::timeout(within, put).await {
-                Ok(Ok(_)) => {
-                    let mut written = written.lock().expect("the mutex is not poisoned");
-                    written.acknowledged.insert(key, number);
-                    written.count += 1;
-                    count.store(written.count, Ordering::Relaxed);
-                    written.longest_gap = written.longest_gap.max(last.elapsed());
-                    last = Instant::now();
-                }
-                _ => {
-                    keys += 1;
-                    break;
-                }
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        self.connection = Some((client, writes + 1));
+        Some((key, value))
     }
-    let mut written = written.into_inner().expect("the mutex is not poisoned");
-    // Includes an outage that has not ended.
-    written.longest_gap = written.longest_gap.max(last.elapsed());
-    written
+}
+
+impl RoundRobin {
+    async fn connect_to_next_member(&mut self) -> Option<KvClient<Channel>> {
+        let addresses = self.kubelet.ready_addresses(&self.namespace);
+        let Some(address) = addresses.get(self.next_member % addresses.len().max(1)) else {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            return None;
+        };
+        self.next_member += 1;
+        connect(address).await.map(KvClient::new)
+    }
 }
 
 /// Every number of voters in a linearizable member list, in order, without repetitions.

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::kv_client::KvClient;
 use backend::{Backend, Bucket};
+use testkit::writers::{Client, Pauses, Writers};
 use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
@@ -49,14 +48,14 @@ fn replicate(name: &str, kinds: [Kind; 3]) {
         return report_skipped_test(name, MISSING);
     };
     enable(&cluster);
-    let load = Load::start(&cluster.endpoints());
+    let writers = start_writers(&cluster.endpoints());
     change(&cluster, &[0, 1, 2], 0..6);
     cluster.members[1].kill();
     for remaining in [0, 2] {
         wait_for_quorum(&cluster, remaining);
     }
     change(&cluster, &[0, 2], 6..9);
-    load.wait_for_writes(500);
+    writers.wait_for_more(500, Duration::from_secs(60));
     cluster.members[1].start();
     let behind = &cluster.members[1];
     eventually("the snapshot", Duration::from_secs(20), || {
@@ -68,7 +67,7 @@ fn replicate(name: &str, kinds: [Kind; 3]) {
     });
     wait_for_quorum(&cluster, 1);
     change(&cluster, &[1, 0, 2], 9..12);
-    load.finish();
+    finish_writers(writers);
 
     assert_leases(&cluster);
     assert_permissions(&cluster);
@@ -336,82 +335,62 @@ impl Session {
     }
 }
 
-/// Each writer writes through each member, with and without permission.
-struct Load {
-    stop: Arc<AtomicBool>,
-    written: Arc<std::sync::atomic::AtomicU64>,
-    tasks: Vec<tokio::task::JoinHandle<Outcomes>>,
+/// Starts a writer for each user on each member.
+fn start_writers(endpoints: &[String]) -> Writers<Writer> {
+    let clients = endpoints.iter().flat_map(|endpoint| {
+        WRITERS.map(|user| Writer {
+            endpoint: endpoint.clone(),
+            user,
+            session: None,
+            outcomes: Outcomes::default(),
+        })
+    });
+    Writers::start(runtime().handle(), Pauses::default(), clients)
 }
 
-/// The requests of one task.
+fn finish_writers(writers: Writers<Writer>) {
+    for Writer { outcomes, .. } in writers.finish().clients {
+        assert!(
+            outcomes.written > 0 && outcomes.denied > 0,
+            "a writer had no permitted or no denied writes: {outcomes:?}"
+        );
+    }
+}
+
+/// Writes through one member, with and without permission.
+struct Writer {
+    endpoint: String,
+    user: &'static str,
+    session: Option<Session>,
+    outcomes: Outcomes,
+}
+
+/// The requests of one writer.
 #[derive(Debug, Default)]
 struct Outcomes {
     written: u64,
     denied: u64,
 }
 
-impl Load {
-    fn start(endpoints: &[String]) -> Load {
-        let stop = Arc::new(AtomicBool::new(false));
-        let written = Arc::default();
-        let mut tasks = Vec::new();
-        for endpoint in endpoints {
-            for user in WRITERS {
-                let task = write(endpoint.clone(), user, Arc::clone(&stop), Arc::clone(&written));
-                tasks.push(runtime().spawn(task));
-            }
-        }
-        Load { stop, written, tasks }
-    }
+impl Client for Writer {
+    type Write = ();
 
-    fn wait_for_writes(&self, by: u64) {
-        let goal = self.written.load(Ordering::Relaxed) + by;
-        eventually("more writes", Duration::from_secs(60), || {
-            match self.written.load(Ordering::Relaxed) {
-                count if count >= goal => Ok(()),
-                count => Err(format!("{count} of {goal}")),
-            }
-        });
-    }
-
-    fn finish(self) {
-        self.stop.store(true, Ordering::Relaxed);
-        for task in self.tasks {
-            let outcomes = runtime().block_on(task).expect("a writer panicked");
-            assert!(
-                outcomes.written > 0 && outcomes.denied > 0,
-                "a writer had no permitted or no denied writes: {outcomes:?}"
-            );
+    async fn write(&mut self, number: u64) -> Option<()> {
+        let user = self.user;
+        if self.session.is_none() {
+            self.session = Session::login(&self.endpoint, user).await.ok();
         }
-    }
-}
-
-async fn write(
-    endpoint: String,
-    user: &'static str,
-    stop: Arc<AtomicBool>,
-    written: Arc<std::sync::atomic::AtomicU64>,
-) -> Outcomes {
-    let mut outcomes = Outcomes::default();
-    let mut session = None;
-    let mut number = 0u64;
-    while !stop.load(Ordering::Relaxed) {
-        if session.is_none() {
-            session = Session::login(&endpoint, user).await.ok();
-        }
-        let Some(current) = &session else {
+        let Some(session) = &self.session else {
             tokio::time::sleep(Duration::from_millis(20)).await;
-            continue;
+            return None;
         };
-        number += 1;
-        let (result, may_succeed) = step(current, user, number).await;
-        match result {
+        let (result, may_succeed) = step(session, user, number + 1).await;
+        match &result {
             Ok(()) => {
                 assert!(may_succeed, "{user} wrote a key without permission");
-                outcomes.written += 1;
-                written.fetch_add(1, Ordering::Relaxed);
+                self.outcomes.written += 1;
             }
-            Err(status) if status.code() == Code::PermissionDenied => outcomes.denied += 1,
+            Err(status) if status.code() == Code::PermissionDenied => self.outcomes.denied += 1,
             Err(status) => {
                 // The token ends with each new password; and one member is killed.
                 let expected = [
@@ -426,11 +405,11 @@ async fn write(
                     expected.contains(&status.code()) || message.contains("auth store is old"),
                     "{user}: {status:?}"
                 );
-                session = None;
+                self.session = None;
             }
         }
+        result.ok()
     }
-    outcomes
 }
 
 /// Sends one request. Returns its result, and whether the user can have the permission for it.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use client::{Connection, Error, Security};
 use prost::Message;
 use testkit::eventually;
+use testkit::writers::{self, Gaps, Pauses, Writers};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -106,15 +107,6 @@ pub(crate) struct Load {
     pub(crate) ttl_s: i64,
 }
 
-/// The longest times without an acknowledged write.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Gaps {
-    /// Of the cluster: no writer has received a response.
-    pub(crate) all_writers: Duration,
-    /// Of one writer, which also waits for a write that was dropped.
-    pub(crate) one_writer: Duration,
-}
-
 /// What the clients share.
 #[derive(Default)]
 struct Record {
@@ -122,10 +114,6 @@ struct Record {
     /// The watchers begin after it. For one that begins earlier, etcd reads all data, and applies
     /// nothing meanwhile.
     revision_before: i64,
-    /// The revision of each key whose write was acknowledged.
-    acknowledged: BTreeMap<Bytes, i64>,
-    last_acknowledgement: Option<Instant>,
-    gaps: Gaps,
     /// The revision and the key of each event, for each watcher.
     events: [Vec<(i64, Bytes)>; WATCHERS],
     /// The leases from 1 to this ID are granted.
@@ -144,10 +132,19 @@ struct Client {
     turn: usize,
 }
 
+/// Writes new keys, by puts and by transactions with two keys. A write that fails may have been
+/// applied, so its keys are not used again.
+struct Writer {
+    client: Client,
+    id: usize,
+    connection: Option<Connection>,
+}
+
 /// The running clients. They end when this is dropped.
 pub(crate) struct Clients {
     shared: Client,
     leases: i64,
+    writers: Writers<Writer>,
     _tasks: JoinSet<()>,
 }
 
@@ -171,9 +168,9 @@ impl Clients {
         let client = |turn| Client { turn, ..shared.clone() };
         let mut tasks = JoinSet::new();
         let handle = runtime().handle();
-        for number in 0..WRITERS {
-            tasks.spawn_on(client(number).write(number, write_pause), handle);
-        }
+        let pauses = Pauses { after_success: write_pause, ..Pauses::default() };
+        let writers = (0..WRITERS).map(|id| Writer { client: client(id), id, connection: None });
+        let writers = Writers::start(handle, pauses, writers);
         for number in 0..WATCHERS {
             tasks.spawn_on(client(number).watch(number), handle);
         }
@@ -189,7 +186,7 @@ impl Clients {
             });
             shared.record().leases = id;
         }
-        Clients { shared, leases, _tasks: tasks }
+        Clients { shared, leases, writers, _tasks: tasks }
     }
 
     /// Gives the clients other endpoints. Each keeps its connection until that fails.
@@ -199,18 +196,16 @@ impl Clients {
 
     /// Waits for further writes, and returns the gaps since the last call.
     pub(crate) fn take_gaps(&self) -> Gaps {
-        let goal = self.shared.record().acknowledged.len() + 2 * WRITERS;
-        self.wait("more writes", |record| record.acknowledged.len() >= goal);
-        std::mem::take(&mut self.shared.record().gaps)
+        let goal = self.writers.count() + 2 * WRITERS as u64;
+        self.wait("more writes", |_| self.writers.count() >= goal);
+        self.writers.take_gaps()
     }
 
     /// Checks that each member has all acknowledged writes and the keys of all leases, that each
     /// watcher has received each write once and in order, and that the leases can be renewed.
     pub(crate) fn check(&self) {
-        let (acknowledged, renewals) = {
-            let record = self.shared.record();
-            (record.acknowledged.clone(), record.renewals)
-        };
+        let acknowledged = self.writers.acknowledged().concat();
+        let renewals = self.shared.record().renewals;
         // Each attempt takes the endpoints again: they follow a removal with a delay.
         let members = eventually("a read on each member", PATIENCE, || {
             let urls = self.shared.record().urls.clone();
@@ -290,36 +285,6 @@ impl Client {
         sleep(RETRY_PAUSE).await;
     }
 
-    /// Writes new keys, by puts and by transactions with two keys. A write that fails may have been
-    /// applied, so its keys are not used again.
-    async fn write(mut self, writer: usize, pause: Duration) {
-        let mut connection = self.connect().await;
-        let mut last = Instant::now();
-        for number in 0u64.. {
-            let keys = ["a", "b"].map(|part| format!("load/{writer}/{number:08}{part}"));
-            let keys = &keys[..if number % 3 == 0 { 2 } else { 1 }];
-            match within(CLIENT_TIMEOUT, write(&mut connection, keys)).await {
-                Ok(revision) => {
-                    let mut record = self.record();
-                    let now = Instant::now();
-                    for key in keys {
-                        record.acknowledged.insert(key.clone().into(), revision);
-                    }
-                    let of_any = record.last_acknowledgement.replace(now).unwrap_or(now);
-                    record.gaps.all_writers = record.gaps.all_writers.max(now - of_any);
-                    record.gaps.one_writer = record.gaps.one_writer.max(now - last);
-                    last = now;
-                }
-                Err(error) => {
-                    self.note(error).await;
-                    connection = self.connect().await;
-                    continue;
-                }
-            }
-            sleep(pause).await;
-        }
-    }
-
     async fn watch(mut self, watcher: usize) {
         loop {
             let connection = self.connect().await;
@@ -383,6 +348,30 @@ impl Client {
             }
             self.record().renewals += 1;
             sleep(RENEWAL_PAUSE).await;
+        }
+    }
+}
+
+impl writers::Client for Writer {
+    /// Each key with its revision.
+    type Write = Vec<(Bytes, i64)>;
+
+    async fn write(&mut self, number: u64) -> Option<Self::Write> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.client.connect().await,
+        };
+        let keys = ["a", "b"].map(|part| format!("load/{}/{number:08}{part}", self.id));
+        let keys = &keys[..if number.is_multiple_of(3) { 2 } else { 1 }];
+        match within(CLIENT_TIMEOUT, write(&mut connection, keys)).await {
+            Ok(revision) => {
+                self.connection = Some(connection);
+                Some(keys.iter().map(|key| (key.clone().into(), revision)).collect())
+            }
+            Err(error) => {
+                self.client.note(error).await;
+                None
+            }
         }
     }
 }

@@ -18,10 +18,7 @@ fn a_surviving_member_is_recovered_and_two_new_members_join() {
         return report_skipped_test("recover", MISSING);
     };
     let load = Load::start(&cluster.endpoints(), "k", 8);
-    eventually("a load", Duration::from_secs(60), || match load.count() {
-        count if count >= 500 => Ok(()),
-        count => Err(format!("{count} puts")),
-    });
+    load.writers.wait_for(500, Duration::from_secs(60));
     let survivor = (cluster.leader() + 1) % 3;
     for lost in (0..3).filter(|index| *index != survivor) {
         cluster.members[lost].kill();

@@ -4,11 +4,11 @@
 //! minutes to build. Otherwise they are those of this build, which tests only the procedure.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::Release;
+use testkit::writers::{Client, Pauses, Writers};
+use testkit::{Etcdctl, Release};
 
 use crate::cluster::{Cluster, STEP, spec};
 use crate::operator::{Operator, Options};
@@ -52,22 +52,11 @@ fn certificates_and_users_work_throughout_an_upgrade() {
     let old = start(world, &cluster, wanted);
     // It keeps the files that the old operator has issued.
     let client = etcdctl(&cluster, &manifests::user_secret_name("q", "shop"));
-    let done = AtomicBool::new(false);
-    let acknowledged = std::thread::scope(|scope| {
-        let writes = scope.spawn(|| {
-            let keys = (0..).map(|number| format!("/{number}"));
-            let keys = keys.take_while(|_| !done.load(Ordering::Relaxed));
-            let put = |key: &String| {
-                std::thread::sleep(Duration::from_millis(200));
-                client.run(&["put", key, ""]).status.success()
-            };
-            keys.filter(put).collect::<Vec<_>>()
-        });
-        let _also_after_a_panic = SetOnDrop(&done);
-        upgrade(world, &cluster, old);
-        done.store(true, Ordering::Relaxed);
-        writes.join().unwrap()
-    });
+    let pause = Duration::from_millis(200);
+    let pauses = Pauses { after_success: pause, after_failure: pause };
+    let writers = Writers::start(&world.handle(), pauses, [NewKeys(client.clone())]);
+    upgrade(world, &cluster, old);
+    let acknowledged = writers.finish().acknowledged;
     assert!(!acknowledged.is_empty());
     let stored = client.ok(&["get", "/", "--prefix", "--keys-only"]);
     for key in acknowledged {
@@ -76,11 +65,17 @@ fn certificates_and_users_work_throughout_an_upgrade() {
     assert!(!client.run(&["put", "other", ""]).status.success());
 }
 
-struct SetOnDrop<'a>(&'a AtomicBool);
+/// Puts a new key with each run of etcdctl.
+struct NewKeys(Etcdctl);
 
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+impl Client for NewKeys {
+    type Write = String;
+
+    async fn write(&mut self, number: u64) -> Option<String> {
+        let etcdctl = self.0.clone();
+        let key = format!("/{number}");
+        let put = move || etcdctl.run(&["put", &key, ""]).status.success().then_some(key);
+        tokio::task::spawn_blocking(put).await.expect("etcdctl starts")
     }
 }
 
