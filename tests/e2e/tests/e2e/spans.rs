@@ -19,7 +19,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::Span;
-use testkit::{Cluster, Kind, Member, Spec, eventually, report_skipped_test, required_metric};
+use testkit::{Cluster, Kind, Spec, eventually, report_skipped_test, required_metric};
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
 

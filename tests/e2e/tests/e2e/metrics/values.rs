@@ -7,10 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use testkit::{Kind, eventually, report_skipped_test};
+use testkit::{Kind, eventually, metrics, report_skipped_test};
 
 use super::history::{self, History};
-use super::of;
 use crate::api;
 use crate::load::runtime;
 
