@@ -187,7 +187,8 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     normal("kubectl-quorate", &["api", "cli", "client", "connect", "crd", "explain", "manifests"]),
     // tests
-    normal("fuzz", &["platform"]),
+    normal("testplatform", &["platform"]),
+    normal("fuzz", &["platform", "testplatform"]),
     normal("testkit", &["membership"]),
     normal(
         "sim",
@@ -202,6 +203,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "raftnode",
             "raftpb",
             "server",
+            "testplatform",
             "wal",
         ],
     ),

@@ -34,7 +34,7 @@ pub fn run(name: &'static str, inputs: u64, mut target: impl FnMut(&mut SeededRn
     let watchdog = watchdog(name);
     let mut total = 0;
     let mut accepted = 0;
-    for seed in platform::seeds(0..time.map_or(inputs, |_| u64::MAX)) {
+    for seed in testplatform::seeds(0..time.map_or(inputs, |_| u64::MAX)) {
         watchdog.send(seed).expect("the watchdog runs");
         accepted += u64::from(target(&mut SeededRng::new(seed)));
         total += 1;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use lease::{LeaseId, Renewal};
 use membership::Membership;
 use mvcc::{COMPACT_STEP_RECORDS, HASH_STEP_RECORDS};
-use platform::{Disk, MemDisk, Rng, SeededRng};
+use platform::{Disk, Rng, SeededRng};
 use prost::Message as _;
 use raftnode::{
     ConfResult, Config, DropReason, Effects, Fetched, Inputs, Payload, Persist, Proposal, RaftNode,
@@ -33,6 +33,7 @@ use server::loops::raft_loop::ticks_due;
 use server::loops::snapshot_writer::{OwnSnapshot, SnapshotWriter};
 use server::loops::snapshots;
 use server::loops::wal_writer::{WalJob, WalWriter};
+use testplatform::MemDisk;
 
 use crate::faults::Database;
 use crate::properties::{Checked, CheckedResponse, ClientRequest, Mirror, Properties, Violation};
@@ -457,8 +458,8 @@ impl Running {
 
     /// Simulates a power failure during writes: the current writes are incomplete and not synced.
     pub(crate) fn fail_during_write(&mut self, rng: &mut SeededRng) {
-        let fault = platform::Fault {
-            operation: platform::FaultOperation::Sync,
+        let fault = testplatform::Fault {
+            operation: testplatform::FaultOperation::Sync,
             after: 0,
             forever: true,
             os_error: 5,
@@ -917,8 +918,8 @@ impl Running {
         let result = match context.database {
             Database::Works => self.committer.commit(),
             Database::Full => {
-                self.disk.inject(platform::Fault {
-                    operation: platform::FaultOperation::Write,
+                self.disk.inject(testplatform::Fault {
+                    operation: testplatform::FaultOperation::Write,
                     after: 0,
                     forever: true,
                     os_error: 28, // ENOSPC

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use membership::{Member, Membership};
-use platform::{Disk, MemDisk};
+use platform::Disk;
 use raftpb::MemberId;
 use server::bootstrap::{self, Bootstrapped, Start};
 use server::config::{Config, Storage};
+use testplatform::MemDisk;
 
 /// An arbitrary cluster ID.
 const CLUSTER_ID: u64 = 0xc1;

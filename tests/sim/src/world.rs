@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use bytes::Bytes;
 use membership::Member;
-use platform::{MemDisk, Rng, SeededRng};
+use platform::{Rng, SeededRng};
 use raftnode::{SnapshotSent, Stop};
 use raftpb::conf::Change;
 use raftpb::{MemberId, Message, MessageType, Snapshot};
 use server::bootstrap;
 use server::member::removed_member;
+use testplatform::MemDisk;
 
 use crate::faults::{self, Database, Fault};
 use crate::member::{Action, Context, Local, Reply, Running, Waiter};

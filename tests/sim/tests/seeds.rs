@@ -27,7 +27,7 @@ fn seeds_hold_all_properties() {
         }
         return;
     }
-    let seeds: Vec<u64> = platform::seeds(0..SEEDS).collect();
+    let seeds: Vec<u64> = testplatform::seeds(0..SEEDS).collect();
     let first = *seeds.first().expect("QUORATE_SEEDS is at least 1");
     eprintln!("{} seeds, the first one is {first}", seeds.len());
     let runs = run_all(&seeds, Breakage::Nothing);

@@ -15,10 +15,11 @@ use mvcc::RangeOptions;
 use mvcc::ReadView;
 use pb::request_op::Request;
 use pb::{AlarmType, InternalRaftRequest};
-use platform::{MemDisk, Rng as _, SeededRng};
+use platform::{Rng as _, SeededRng};
 use prost::Message;
 use raftpb::conf::{Change, Member};
 use raftpb::{Entry, EntryType};
+use testplatform::MemDisk;
 
 use crate::quota::Quota;
 use crate::{Applier, Config, Fatal, Outcome, Response, read_only_txn};
@@ -865,7 +866,7 @@ fn hostile_request(rng: &mut SeededRng, depth: u32) -> InternalRaftRequest {
 #[test]
 fn an_accepted_proposal_never_stops_a_member() {
     let mut accepted = 0;
-    for seed in platform::seeds(0..40) {
+    for seed in testplatform::seeds(0..40) {
         let mut rng = SeededRng::new(seed);
         let mut node = node();
         for _ in 0..200 {

@@ -14,9 +14,9 @@ use apply::{Applier, Config, Outcome, Response};
 use backend::{Backend, Committer, Options};
 use membership::{Cluster, LEARNERS_MAX_DEFAULT, Membership, Version, parse_initial_cluster};
 use mvcc::CompactStep;
-use platform::MemDisk;
 use prost::Message;
 use raftpb::Entry;
+use testplatform::MemDisk;
 
 const RECORDING: &[u8] = include_bytes!("../testdata/replay.bin");
 

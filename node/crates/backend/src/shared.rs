@@ -373,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_requested_write_commits_once_without_a_change() {
-        let disk = Arc::new(platform::MemDisk::new());
+        let disk = Arc::new(testplatform::MemDisk::new());
         let (backend, mut writer, mut committer) =
             Backend::open(disk, Path::new("/db"), Options::default()).expect("a database");
         writer.end_entry(7, 1);
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn open_reads_counts_the_readers_of_all_trees() {
-        let disk = Arc::new(platform::MemDisk::new());
+        let disk = Arc::new(testplatform::MemDisk::new());
         let options = Options::default();
         let (backend, mut writer, mut committer) =
             Backend::open(disk, Path::new("/db"), options).expect("a database");

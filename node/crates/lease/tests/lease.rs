@@ -12,7 +12,8 @@ use lease::{
     CHECKPOINT_INTERVAL, Config, EXPIRED_PER_CHECK, EXPIRED_RETRY_INTERVAL, Error, KeyMove,
     LeaseId, Lessor, REVOKES_PER_SECOND, Renewal, TTL_SECONDS_MAX, WaitEnd, ttl_seconds_min,
 };
-use platform::{MemDisk, Rng, SeededRng};
+use platform::{Rng, SeededRng};
+use testplatform::MemDisk;
 
 const CONFIG: Config = Config { ttl_seconds_min: 2, checkpoint_interval: None };
 
@@ -314,7 +315,7 @@ struct ModelLease {
 /// Compares random calls with a naive model that checks every lease each time.
 #[test]
 fn the_lessor_matches_a_naive_model() {
-    for seed in platform::seeds(0..30) {
+    for seed in testplatform::seeds(0..30) {
         let mut rng = SeededRng::new(seed);
         let mut f = fixture(CONFIG);
         let mut model: BTreeMap<i64, ModelLease> = BTreeMap::new();

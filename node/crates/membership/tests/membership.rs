@@ -11,9 +11,9 @@ use membership::{
     Applied, Change, Cluster, DowngradeInfo, Error, Member, MemberId, Membership, Version,
     adopt_ids, bootstrap_entries, new_member, parse_initial_cluster, v2store,
 };
-use platform::MemDisk;
 use raftpb::conf::{Change as Proposal, decode_conf_change};
 use raftpb::{ConfChange, ConfChangeType, ConfState};
+use testplatform::MemDisk;
 
 struct Database {
     backend: Backend,

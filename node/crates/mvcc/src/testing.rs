@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
 use backend::{Backend, Bucket, Committer, Options, Writer};
-use platform::MemDisk;
+use testplatform::MemDisk;
 
 use crate::{CompactStep, KeyValueHash, Mvcc, MvccWriter, RecordKey, Restored, Revision};
 

@@ -410,7 +410,7 @@ fn check_same(
 
 #[test]
 fn the_store_matches_a_naive_model() {
-    for seed in platform::seeds(0..8) {
+    for seed in testplatform::seeds(0..8) {
         let mut run = Run {
             rng: Rng::new(seed),
             keys: [6, 30, 90, 2][seed as usize % 4],

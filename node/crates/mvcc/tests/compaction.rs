@@ -8,7 +8,7 @@ use backend::{Backend, Committer, Options, Writer};
 use mvcc::{
     COMPACT_STEP_RECORDS, CompactStep, CompactWork, Mvcc, MvccWriter, RangeOptions, ReadView,
 };
-use platform::MemDisk;
+use testplatform::MemDisk;
 
 /// Entries of a leaf of the index: a step may visit this many beyond its limit.
 const LEAF: usize = 96;

@@ -9,7 +9,8 @@ use api::etcdserverpb as pb;
 use backend::{Backend, Bucket, Committer, Options, Writer};
 use bytes::Bytes;
 use mvcc::{CompactStep, Mvcc, MvccWriter, ReadView, Restored, range_request};
-use platform::{Disk, MemDisk, OpenMode};
+use platform::{Disk, OpenMode};
+use testplatform::MemDisk;
 
 struct Store {
     writer: Writer,

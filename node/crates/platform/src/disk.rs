@@ -252,28 +252,9 @@ pub fn create_durable_dir(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 }
 
 /// Returns the error for a slice outside a mapping.
-pub(crate) fn outside_mapping(offset: u64, len: usize, mapped: u64) -> io::Error {
+pub fn outside_mapping(offset: u64, len: usize, mapped: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidInput,
         format!("bytes {offset}+{len} lie outside the mapping of {mapped} bytes"),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{MemDisk, SeededRng};
-
-    #[test]
-    fn the_parent_of_each_created_directory_is_synced() {
-        let disk = MemDisk::new();
-        let path = Path::new("/var/lib/etcd/member");
-        create_durable_dir(&disk, Path::new("/var")).expect("a directory");
-        create_durable_dir(&disk, path).expect("directories");
-        assert_eq!(disk.stats().dir_syncs, 1 + 3);
-        for seed in 0..20 {
-            let crashed = disk.crashed(&mut SeededRng::new(seed));
-            assert!(crashed.exists(path).expect("a look"), "seed {seed}");
-        }
-    }
 }

@@ -208,7 +208,7 @@ fn random_appends(random: &mut Random) -> Vec<Message> {
 
 #[test]
 fn random_streams_are_decoded_from_pieces_of_any_size() {
-    for seed in platform::seeds(0..500) {
+    for seed in testplatform::seeds(0..500) {
         let mut random = Random(seed);
         let messages = random_appends(&mut random);
         for kind in [StreamKind::MsgApp, StreamKind::Message] {
@@ -224,7 +224,7 @@ fn random_streams_are_decoded_from_pieces_of_any_size() {
 
 #[test]
 fn random_bytes_never_cause_a_panic() {
-    for seed in platform::seeds(0..2000) {
+    for seed in testplatform::seeds(0..2000) {
         let mut random = Random(seed);
         // Small numbers, so that lengths are often valid.
         let bytes: Vec<u8> = (0..random.below(400))
@@ -240,7 +240,7 @@ fn random_bytes_never_cause_a_panic() {
 
 #[test]
 fn damaged_streams_never_cause_a_panic() {
-    for seed in platform::seeds(0..500) {
+    for seed in testplatform::seeds(0..500) {
         let mut random = Random(seed);
         let mut encoder = Encoder::new(StreamKind::MsgApp);
         let mut bytes: Vec<u8> = random_appends(&mut random)

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::fuzz::{Rng as _, mutate};
-use platform::{Disk as _, MemDisk, OpenMode};
+use platform::{Disk as _, OpenMode};
 use prost::Message as _;
+use testplatform::MemDisk;
 
 use crate::{SnapFile, Snapshotter, position, read};
 

@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 
-use platform::{Fault, FaultOperation, MemDisk, RealDisk, Rng, SeededRng};
+use platform::{RealDisk, Rng, SeededRng};
 use raftpb::{ConfState, SnapshotMetadata};
+use testplatform::{Fault, FaultOperation, MemDisk};
 
 use super::*;
 
@@ -265,7 +266,7 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
 
 #[test]
 fn acknowledged_files_survive_a_power_failure() {
-    for seed in platform::seeds(0..500) {
+    for seed in testplatform::seeds(0..500) {
         if let Err(error) = run_scenario(seed, &MemDisk::new()) {
             panic!("seed {seed}: {error}");
         }

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::fuzz::{Rng as _, SeededRng, below, mutate};
-use platform::{Disk as _, MemDisk, OpenMode};
+use platform::{Disk as _, OpenMode};
 use prost::Message as _;
 use raftpb::Entry;
+use testplatform::MemDisk;
 
 use crate::record::{Record, frame_size, kind};
 use crate::{SnapshotRecord, Wal};

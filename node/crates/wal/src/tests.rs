@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use platform::{Disk, Fault, FaultOperation, MemDisk, OpenMode, RealDisk, Rng, SeededRng};
+use platform::{Disk, OpenMode, RealDisk, Rng, SeededRng};
 use raftpb::{ConfState, Entry, HardState};
+use testplatform::{Fault, FaultOperation, MemDisk};
 
 use super::*;
 
@@ -498,7 +499,7 @@ fn a_failed_sync_stops_the_log() {
 
 #[test]
 fn reader_returns_the_same_entries_as_a_model() {
-    for seed in platform::seeds(0..20) {
+    for seed in testplatform::seeds(0..20) {
         let mut rng = SeededRng::new(seed);
         let disk = MemDisk::new();
         let mut wal = create(&disk);
@@ -686,7 +687,7 @@ fn read_everything(disk: &MemDisk) {
 
 #[test]
 fn a_damaged_log_never_causes_a_panic() {
-    for seed in platform::seeds(0..400) {
+    for seed in testplatform::seeds(0..400) {
         let mut rng = SeededRng::new(seed);
         let disk = MemDisk::new();
         disk.create_dir_all(dir()).unwrap();
@@ -718,7 +719,7 @@ fn a_damaged_log_never_causes_a_panic() {
 #[test]
 fn invalid_records_with_valid_checksums_never_cause_a_panic() {
     use record::{encode, encode_crc, kind};
-    for seed in platform::seeds(0..2000) {
+    for seed in testplatform::seeds(0..2000) {
         let mut rng = SeededRng::new(seed);
         let mut bytes = Vec::new();
         let mut crc = 0;

@@ -28,7 +28,7 @@ const BUFFER_BYTES_KEPT: usize = 2 << 20;
 /// The log, open for writing. One thread owns it.
 ///
 /// ```text
-/// let disk: Arc<dyn platform::Disk> = Arc::new(platform::MemDisk::new());
+/// let disk: Arc<dyn platform::Disk> = Arc::new(testplatform::MemDisk::new());
 /// let dir = Path::new("/member/wal");
 /// let mut wal = Wal::create(disk.clone(), dir, Metadata { node_id: 1, cluster_id: 2 })?;
 /// let entry = raftpb::Entry { index: 1, term: 1, ..Default::default() };

@@ -194,7 +194,8 @@ fn nonzero_chunks(
 
 #[cfg(test)]
 mod tests {
-    use platform::{Fault, FaultOperation, MemDisk, read_all};
+    use platform::read_all;
+    use testplatform::{Fault, FaultOperation, MemDisk};
 
     use super::*;
 

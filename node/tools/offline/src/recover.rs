@@ -448,9 +448,9 @@ fn size(bytes: u64) -> String {
 mod tests {
     use backend::Backend;
     use membership::{Change, Membership, bootstrap_entries};
-    use platform::MemDisk;
     use raftpb::conf::decode_conf_change;
     use raftpb::{Entry, HardState};
+    use testplatform::MemDisk;
     use wal::Metadata;
 
     use super::*;

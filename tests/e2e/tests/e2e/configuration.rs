@@ -11,8 +11,9 @@ mod observe;
 use std::path::Path;
 use std::process::Command;
 
-use platform::{Rng as _, SeededRng, seeds};
+use platform::{Rng as _, SeededRng};
 use testkit::{Kind, quorate, report_skipped_test};
+use testplatform::seeds;
 
 use crate::documented;
 use cases::Case;

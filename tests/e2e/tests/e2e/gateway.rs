@@ -37,7 +37,7 @@ fn generated_tokens_and_certificates_get_the_responses_of_etcd() {
 
 /// For each seed, starts two members and compares this number of generated requests.
 fn walk(subject: Subject, requests: usize, flags: fn(u64) -> &'static [&'static str]) {
-    for seed in platform::seeds(0..1) {
+    for seed in testplatform::seeds(0..1) {
         let Some(pair) = Pair::start(flags(seed)) else {
             return;
         };

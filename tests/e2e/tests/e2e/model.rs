@@ -60,7 +60,7 @@ fn judge(kinds: &[Kind], steps: usize) {
         [_] => spec,
         _ => spec.flag("--election-timeout=2500"),
     };
-    for seed in platform::seeds(0..1) {
+    for seed in testplatform::seeds(0..1) {
         let Some(cluster) = Cluster::start(&spec) else {
             return report_skipped_test("model", "etcd or etcdctl is missing; run `make tools`");
         };

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backend::{Backend, Committer, Options};
-use platform::{MemDisk, Rng, SeededRng};
+use platform::{Rng, SeededRng};
+use testplatform::MemDisk;
 
 use super::*;
 
@@ -246,7 +247,7 @@ fn a_received_snapshot_ends_only_the_tokens_that_its_changes_have_ended() {
 /// Random changes, among them those that end tokens and leave users and roles as they were.
 #[test]
 fn no_token_survives_a_snapshot_that_has_ended_on_the_other_members() {
-    for seed in platform::seeds(0..300) {
+    for seed in testplatform::seeds(0..300) {
         let mut rng = SeededRng::new(seed);
         let (_backend, mut writer, _committer) = database();
         let leader = enabled(&mut writer);
@@ -302,7 +303,7 @@ fn change_randomly(auth: &Auth, rng: &mut SeededRng, writer: &mut Writer) {
 #[test]
 fn a_planned_grant_leaves_its_range_with_only_its_type() {
     use permission::Type::{Read, Readwrite, Write};
-    for seed in platform::seeds(0..20) {
+    for seed in testplatform::seeds(0..20) {
         let mut rng = SeededRng::new(seed);
         let (_backend, mut writer, _committer) = database();
         let auth = enabled(&mut writer);

@@ -21,7 +21,8 @@ use std::time::{Duration, Instant};
 
 use backend::{Backend, Bucket, Committer, Defragmented, Error, Options, Snapshot, View, Writer};
 use bytes::Bytes;
-use platform::{Disk, Fault, FaultOperation, MemDisk, OpenMode, RealDisk, Rng, SeededRng};
+use platform::{Disk, OpenMode, RealDisk, Rng, SeededRng};
+use testplatform::{Fault, FaultOperation, MemDisk};
 
 /// The expected content of the database.
 type Model = BTreeMap<Bucket, BTreeMap<Vec<u8>, Bytes>>;
@@ -210,8 +211,8 @@ fn without_applied(model: &Model, committed: &View) -> Model {
     model
 }
 
-fn seeds(count: u64) -> platform::Seeds {
-    platform::seeds(1..count + 1)
+fn seeds(count: u64) -> testplatform::Seeds {
+    testplatform::seeds(1..count + 1)
 }
 
 fn copy_out(snapshot: &Snapshot) -> Vec<u8> {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use backend::{Backend, Bucket, Options};
-use platform::MemDisk;
 use raftpb::SnapshotMetadata;
 use raftpb::conf::Change as Proposal;
+use testplatform::MemDisk;
 
 use super::*;
 

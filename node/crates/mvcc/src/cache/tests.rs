@@ -58,7 +58,7 @@ fn load(store: &Fixture, mut file: &[u8]) -> Result<Indexed, CacheError> {
 
 #[test]
 fn a_cache_written_during_changes_gives_the_index_of_the_records() {
-    for seed in platform::seeds(0..12) {
+    for seed in testplatform::seeds(0..12) {
         let mut store = store();
         let mut rng = Rng::new(seed);
         change(&mut store, &mut rng, 3000);
@@ -271,7 +271,7 @@ fn parts_give_the_same_index_as_one_scan() {
 
 #[test]
 fn an_arriving_file_gives_the_index_of_its_tree_and_not_of_its_free_pages() {
-    for seed in platform::seeds(0..6) {
+    for seed in testplatform::seeds(0..6) {
         let mut store = store();
         let mut rng = Rng::new(seed);
         for round in 1..=6 {

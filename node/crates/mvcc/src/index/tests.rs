@@ -188,7 +188,7 @@ fn run(seed: u64, rounds: u64, key_space: u64) {
 
 #[test]
 fn the_index_matches_a_naive_model() {
-    for seed in platform::seeds(0..4) {
+    for seed in testplatform::seeds(0..4) {
         run(seed, 1500, [20, 300, 2000, 700][seed as usize % 4]);
     }
 }

@@ -432,7 +432,7 @@ impl Expected {
 /// moment, compactions, and replaced stores.
 #[test]
 fn every_watcher_gets_exactly_its_events() {
-    for seed in platform::seeds(0..12) {
+    for seed in testplatform::seeds(0..12) {
         run(seed);
     }
 }

@@ -18,7 +18,7 @@ fn random_messages_in_every_role_do_not_panic() {
     let mut roles = [0u64; 5];
     let mut passed = 0;
     let mut refused = 0;
-    let seeds = platform::seeds(0..ROUNDS);
+    let seeds = testplatform::seeds(0..ROUNDS);
     let rounds = seeds.left();
     for seed in seeds {
         let mut rng = SeededRng::new(seed);

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use crate::bootstrap::testing::{config, seed};
     use crate::bootstrap::{Start, bootstrap};
-    use platform::MemDisk;
+    use testplatform::MemDisk;
 
     /// Acknowledged writes are in the files when the process ends. Only a failure of the machine
     /// can lose them.
@@ -176,7 +176,7 @@ mod tests {
     /// created, and nothing else.
     #[test]
     fn a_failed_first_start_leaves_the_disk_unchanged() {
-        use platform::FaultOperation::{Name, Sync, SyncDir, Write};
+        use testplatform::FaultOperation::{Name, Sync, SyncDir, Write};
         const EIO: i32 = 5;
         fn names(disk: &dyn Disk, dir: &Path) -> Vec<PathBuf> {
             let Ok(found) = disk.read_dir(dir) else {
@@ -197,7 +197,12 @@ mod tests {
                 disk.create_dir_all(&config().storage.snap_dir()).expect("a directory");
                 disk.open(&notes, platform::OpenMode::Create).expect("a file");
                 let before = names(disk.as_ref(), Path::new("/"));
-                memory.inject(platform::Fault { operation, after, forever: false, os_error: EIO });
+                memory.inject(testplatform::Fault {
+                    operation,
+                    after,
+                    forever: false,
+                    os_error: EIO,
+                });
                 if bootstrap(&disk, &config(), Start::New(seed(&config()))).is_ok() {
                     break;
                 }

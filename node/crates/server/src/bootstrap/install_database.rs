@@ -170,9 +170,10 @@ mod tests {
         config, metadata, new_member, received_database, restart, save_snapshot,
     };
     use crate::loops::wal_writer::{WalJob, WalWriter};
-    use platform::{Fault, FaultOperation, MemDisk, SeededRng};
+    use platform::SeededRng;
     use raftnode::Persist;
     use raftpb::{HardState, SnapshotMetadata};
+    use testplatform::{Fault, FaultOperation, MemDisk};
 
     #[test]
     fn promise_06_a_received_database_is_renamed_to_the_default_path() {

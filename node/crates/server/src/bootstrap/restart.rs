@@ -218,7 +218,7 @@ mod tests {
     use crate::bootstrap::{Start, bootstrap};
     use crate::loops::snapshots::of_committed;
     use backend::{Backend, Bucket};
-    use platform::MemDisk;
+    use testplatform::MemDisk;
     use wal::Metadata;
 
     #[test]

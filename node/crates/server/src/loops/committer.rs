@@ -430,7 +430,7 @@ mod tests {
     use std::path::Path;
     use std::sync::mpsc;
 
-    use platform::{Fault, FaultOperation, MemDisk};
+    use testplatform::{Fault, FaultOperation, MemDisk};
 
     use super::*;
 

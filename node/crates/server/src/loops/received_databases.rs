@@ -211,7 +211,7 @@ impl ReceivedDatabases {
 #[cfg(test)]
 mod tests {
     use backend::Backend;
-    use platform::MemDisk;
+    use testplatform::MemDisk;
 
     use super::*;
 

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use platform::{Disk, ManualClock, MemDisk, SeededRng};
+use platform::{Disk, SeededRng};
 use prost::Message as _;
 use rafthttp::SnapshotStore as _;
 use raftnode::{Fetch, Inputs, Payload, Proposal, RaftNode, Recovered, Role, SoftState};
 use raftpb::{ConfState, Entry, MemberId, Message, MessageType, Snapshot, SnapshotMetadata};
+use testplatform::{ManualClock, MemDisk};
 use workers::{Kind, Timer, Workers};
 
 use crate::bootstrap::{Bootstrapped, testing};

@@ -46,7 +46,7 @@ async fn random_certificates_and_keys_are_judged_as_by_go() {
     let Some(mut go) = Go::start("random_certificates_and_keys_are_judged_as_by_go") else {
         return;
     };
-    for seed in platform::seeds(0..500) {
+    for seed in testplatform::seeds(0..500) {
         assert!(go.compare(&format!("random {seed}")).await);
     }
     go.assert_agreement();

@@ -206,7 +206,7 @@ fn make_calls(wal: &mut Wal, model: &mut Model, rng: &mut SeededRng) -> Result<(
 
 #[test]
 fn synced_records_survive_a_power_failure() {
-    for seed in platform::seeds(0..3000) {
+    for seed in testplatform::seeds(0..3000) {
         if let Err(error) = run_scenario(seed, &MemDisk::new()) {
             panic!("seed {seed}: {error}");
         }

@@ -51,7 +51,7 @@ fn compare(port: Port, step: usize) {
         assert!(seen.contains(&outcome), "no case is {outcome:?} by etcd");
     }
 
-    for seed in platform::seeds(0..10) {
+    for seed in testplatform::seeds(0..10) {
         let rng = &mut SeededRng::new(seed);
         let mut sequence = Sequence::open(&servers);
         for _ in 0..SEQUENCE_LENGTH {

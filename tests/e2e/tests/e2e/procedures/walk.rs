@@ -20,7 +20,7 @@ fn members_agree_after_any_procedures_from_later_versions() {
 fn walks(first: &[Program]) {
     let steps = std::env::var("QUORATE_PROCEDURE_STEPS");
     let steps = steps.map_or(STEPS_DEFAULT, |steps| steps.parse().expect("a number"));
-    for seed in platform::seeds(0..1) {
+    for seed in testplatform::seeds(0..1) {
         let program = first[seed as usize % first.len()];
         let mut choices = Choices {
             rng: SeededRng::new(seed * 8 + program as u64),

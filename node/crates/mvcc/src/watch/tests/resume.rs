@@ -127,7 +127,7 @@ fn write(store: &mut Fixture, rng: &mut Rng, value_bytes: usize, history: &mut V
 
 #[test]
 fn a_client_that_resumes_from_any_header_sees_every_event_once() {
-    for seed in platform::seeds(0..8) {
+    for seed in testplatform::seeds(0..8) {
         run(seed);
     }
 }

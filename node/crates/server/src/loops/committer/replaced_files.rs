@@ -38,7 +38,7 @@ mod tests {
     use std::sync::Arc;
 
     use backend::{Backend, Options};
-    use platform::MemDisk;
+    use testplatform::MemDisk;
 
     use super::*;
 

@@ -1,8 +1,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use platform::{SeededRng, create_durable_dir};
+
 use super::*;
-use crate::rng::SeededRng;
 
 fn path(name: &str) -> &Path {
     Path::new(name)
@@ -13,7 +14,7 @@ fn create(disk: &MemDisk, name: &str) -> Arc<dyn DiskFile> {
 }
 
 fn content(disk: &MemDisk, name: &str) -> Option<Vec<u8>> {
-    crate::read_all(disk, path(name), 1 << 30).ok()
+    platform::read_all(disk, path(name), 1 << 30).ok()
 }
 
 #[test]
@@ -226,5 +227,18 @@ fn reads_agree_with_a_model() {
                 assert_eq!(&buffer[..n], &expected[..expected.len().min(buffer.len())]);
             }
         }
+    }
+}
+
+#[test]
+fn the_parent_of_each_created_directory_is_synced() {
+    let disk = MemDisk::new();
+    let path = Path::new("/var/lib/etcd/member");
+    create_durable_dir(&disk, Path::new("/var")).expect("a directory");
+    create_durable_dir(&disk, path).expect("directories");
+    assert_eq!(disk.stats().dir_syncs, 1 + 3);
+    for seed in 0..20 {
+        let crashed = disk.crashed(&mut SeededRng::new(seed));
+        assert!(crashed.exists(path).expect("a look"), "seed {seed}");
     }
 }

@@ -34,9 +34,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use platform::{Disk, DiskFile, MapSlice, Mapping, OpenMode, Rng, outside_mapping};
 
-use crate::disk::{Disk, DiskFile, MapSlice, Mapping, OpenMode, outside_mapping};
-use crate::rng::Rng;
 use file::FileNode;
 
 type NodeId = u64;

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use platform::Rng;
+
 use super::Keep;
-use crate::rng::Rng;
 
 /// Unit of sharing between live and durable content and between copies of the disk.
 pub(super) const CHUNK_BYTES: usize = 4096;
