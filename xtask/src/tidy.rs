@@ -20,7 +20,7 @@ mod pages;
 mod pure;
 
 use crate::edges::CRATES;
-use crate::{Result, reference, releases, suites};
+use crate::{Result, paths, reference, releases, suites};
 use graph::Graph;
 
 /// `cargo xtask tidy`
@@ -30,6 +30,7 @@ pub(crate) fn command() -> Result<()> {
     let texts = files::all()?;
     let mut problems = Vec::new();
     problems.extend(crates::edges_match(&graph));
+    problems.extend(crates::test_crates(&graph, &paths::workspace()));
     problems.extend(crates::architecture()?);
     problems.extend(pure::pure_crates(&graph)?);
     problems.extend(circles::check(&texts));

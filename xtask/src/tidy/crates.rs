@@ -2,6 +2,7 @@
 //! published.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::graph::Graph;
 use crate::Result;
@@ -34,6 +35,26 @@ pub(super) fn edges_match(graph: &Graph) -> Vec<String> {
     problems
 }
 
+/// Crates outside of `tests/` use those inside it only as dev-dependencies, so that no released
+/// program contains one. A line in `edges.rs` does not allow it.
+pub(super) fn test_crates(graph: &Graph, workspace: &Path) -> Vec<String> {
+    let tests = workspace.join("tests");
+    let is_for_tests = |name: &str| {
+        let mut packages = graph.packages.iter();
+        packages
+            .any(|package| package.name == name && Path::new(&package.folder).starts_with(&tests))
+    };
+    let mut problems = Vec::new();
+    for (name, used) in graph.edges.iter().filter(|(name, _)| !is_for_tests(name)) {
+        for other in used.iter().filter(|other| is_for_tests(other)) {
+            problems.push(format!(
+                "{name} uses {other}, which is a crate for tests; move it to [dev-dependencies]"
+            ));
+        }
+    }
+    problems
+}
+
 pub(super) fn architecture() -> Result<Vec<String>> {
     let text = std::fs::read_to_string(crate::paths::workspace().join("ARCHITECTURE.md"))
         .map_err(|error| format!("cannot read ARCHITECTURE.md: {error}"))?;
@@ -59,12 +80,31 @@ pub(super) fn manifests(graph: &Graph) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tidy::graph::Package;
 
     fn graph(edges: &[(&str, &[&str])]) -> Graph {
         let edges = edges.iter().map(|(name, uses)| {
             ((*name).to_owned(), uses.iter().map(|&other| other.to_owned()).collect())
         });
         Graph { packages: Vec::new(), edges: edges.collect() }
+    }
+
+    #[test]
+    fn only_crates_for_tests_may_use_each_other() {
+        let mut graph = graph(&[("sim", &["testplatform", "wal"]), ("wal", &["testplatform"])]);
+        for (name, parent) in [("sim", "tests"), ("testplatform", "tests"), ("wal", "node")] {
+            graph.packages.push(Package {
+                name: name.to_owned(),
+                version: "0.1.0".to_owned(),
+                license: "Apache-2.0".to_owned(),
+                source: None,
+                may_be_published: false,
+                folder: format!("/tests/quorate/{parent}/{name}"),
+            });
+        }
+        let problems = test_crates(&graph, Path::new("/tests/quorate"));
+        assert_eq!(problems.len(), 1, "{problems:?}");
+        assert!(problems[0].starts_with("wal uses testplatform"), "{problems:?}");
     }
 
     #[test]
