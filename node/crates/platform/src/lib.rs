@@ -21,6 +21,8 @@
 
 mod clock;
 mod disk;
+#[expect(unsafe_code, reason = "system calls that std does not offer")]
+mod file_calls;
 mod memory;
 #[expect(
     unsafe_code,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use crate::disk::{Disk, DiskFile, FileMetadata, MapSlice, Mapping, OpenMode, outside_mapping};
+use crate::file_calls;
 use crate::mmap::{self, MappedRegion};
 
 /// As in etcd, only the owner has access.
@@ -123,7 +124,7 @@ impl DiskFile for RealFile {
         if len == 0 {
             return Ok(());
         }
-        match mmap::fallocate(&self.file, offset, len) {
+        match file_calls::fallocate(&self.file, offset, len) {
             // As in etcd: if the file system cannot reserve space, only extend the file.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let end = offset + len;
@@ -138,7 +139,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_back(&self) -> io::Result<()> {
-        match mmap::write_back(&self.file) {
+        match file_calls::write_back(&self.file) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
             result => result,
         }
@@ -160,7 +161,7 @@ impl DiskFile for RealFile {
         if !self.writable {
             return Ok(true);
         }
-        let locked = mmap::try_lock_description(&self.file);
+        let locked = file_calls::try_lock_description(&self.file);
         if !matches!(locked, Ok(true)) {
             self.file.unlock()?;
         }
@@ -172,7 +173,7 @@ impl DiskFile for RealFile {
     }
 
     fn may_be_open_elsewhere(&self) -> bool {
-        !mmap::is_only_open_file(&self.file)
+        !file_calls::is_only_open_file(&self.file)
     }
 
     fn map(&self, len: u64) -> io::Result<Arc<dyn Mapping>> {
