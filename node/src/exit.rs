@@ -6,9 +6,12 @@
 //! | SIGTERM and SIGINT, once [`Signals`] listens | the member stops in order |
 //! | these two before that, SIGHUP, SIGQUIT, an abort, a fault | [`log::flush`], then the signal ends the process |
 //! | the signals that Go's runtime ignores | nothing |
+//!
+//! The calls go through the C library: it keeps the functions of `atexit` and reserves some signals,
+//! and std and tokio install their handlers through it.
 #![expect(
     unsafe_code,
-    reason = "std has neither signal handlers nor a function that runs at the exit"
+    reason = "std and rustix have neither signal handlers nor a function that runs at the exit"
 )]
 
 use std::ffi::{c_int, c_void};

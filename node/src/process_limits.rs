@@ -5,13 +5,7 @@ use std::path::Path;
 
 /// Raises the limit of open files, and passes the limits to the client port.
 pub(crate) fn apply() {
-    match platform::raise_open_files() {
-        Ok(limit) => rpc::set_open_files(limit),
-        Err(error) => tracing::warn!(
-            %error,
-            "the limit of open files is unknown: client connections are not limited"
-        ),
-    }
+    rpc::set_open_files(platform::raise_open_files());
     let go_limit = std::env::var("GOMEMLIMIT").ok();
     match memory_bytes(Path::new("/"), go_limit.as_deref()) {
         Some(bytes) => rpc::set_process_bytes(bytes),

@@ -6,12 +6,14 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Weak, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use rustix::process::{Pid, setpriority_process};
+use rustix::thread::gettid;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -42,13 +44,13 @@ pub(super) struct Executor {
 
 /// A poll that has not returned.
 #[derive(Debug, Clone)]
-pub(crate) struct Loop(Weak<AtomicU32>);
+pub(crate) struct Loop(Weak<AtomicI32>);
 
 /// A thread that ends after its current job when this value is dropped.
 struct Worker {
     jobs: mpsc::Sender<Box<dyn FnOnce() + Send>>,
     /// the kernel's ID of the thread, or 0
-    thread_id: Arc<AtomicU32>,
+    thread_id: Arc<AtomicI32>,
 }
 
 struct Woken(Notify);
@@ -135,13 +137,13 @@ impl Worker {
     async fn start() -> Self {
         loop {
             let (jobs, received) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
-            let thread_id = Arc::new(AtomicU32::new(0));
+            let thread_id = Arc::new(AtomicI32::new(0));
             let runtime = Handle::current();
             let own_id = Arc::clone(&thread_id);
             let thread =
                 std::thread::Builder::new().name("reconcile".to_owned()).stack_size(STACK_BYTES);
             let started = thread.spawn(move || {
-                own_id.store(current_thread_id().unwrap_or_default(), Ordering::Relaxed);
+                own_id.store(gettid().as_raw_pid(), Ordering::Relaxed);
                 let _runtime = runtime.enter();
                 for job in received {
                     job();
@@ -155,12 +157,10 @@ impl Worker {
         }
     }
 
-    #[expect(unsafe_code, reason = "the standard library cannot set a priority")]
     fn lower_priority(&self) {
-        let id = self.thread_id.load(Ordering::Relaxed);
-        if id != 0 {
-            // SAFETY: The call takes no pointers. On Linux it affects only the thread with this ID.
-            unsafe { libc::setpriority(libc::PRIO_PROCESS, id, 19) };
+        if let Some(id) = Pid::from_raw(self.thread_id.load(Ordering::Relaxed)) {
+            // On Linux this affects only the thread with this ID.
+            let _ = setpriority_process(Some(id), 19);
         }
     }
 }
@@ -169,11 +169,6 @@ impl Wake for Woken {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
-}
-
-fn current_thread_id() -> Option<u32> {
-    let path = std::fs::read_link("/proc/thread-self").ok()?;
-    path.file_name()?.to_str()?.parse().ok()
 }
 
 fn message(panic: &(dyn Any + Send)) -> String {

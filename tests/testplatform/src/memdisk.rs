@@ -35,6 +35,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::{Disk, DiskFile, MapSlice, Mapping, OpenMode, Rng, outside_mapping};
+use rustix::io::Errno;
 
 use file::FileNode;
 
@@ -81,7 +82,7 @@ pub struct Fault {
     pub after: u64,
     /// Whether all later calls fail, too.
     pub forever: bool,
-    /// The error number, for example `libc::EIO`.
+    /// The error number, for example `Errno::IO.raw_os_error()`.
     pub os_error: i32,
 }
 
@@ -710,7 +711,7 @@ impl DiskFile for MemFile {
             if fits > offset {
                 file.write_at(&buffer[..(fits - offset) as usize], offset);
             }
-            if fits < end { Err(io::Error::from_raw_os_error(libc::ENOSPC)) } else { Ok(()) }
+            if fits < end { Err(Errno::NOSPC.into()) } else { Ok(()) }
         })
     }
 
@@ -720,7 +721,7 @@ impl DiskFile for MemFile {
             state.check_fault(FaultOperation::Write)?;
             let end = offset + len;
             if self.handle.reserve(state, end)? < end {
-                return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+                return Err(Errno::NOSPC.into());
             }
             let file = state.file(self.handle.node)?;
             if file.len() < end {

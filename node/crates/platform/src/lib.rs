@@ -15,19 +15,15 @@
 //! `MemDisk` and `ManualClock` are in the crate `testplatform`, which no released program contains.
 //!
 //! This crate contains no file formats and no paths, does not log, and is not async: all calls
-//! block. Unsafe code is limited to `mmap.rs` and single calls in `memory.rs`, `open_files.rs`,
-//! `space.rs` and `time_zone.rs`.
+//! block. Unsafe code is limited to `mmap.rs`, and to the calls in `file_calls.rs`, `memory.rs` and
+//! `time_zone.rs` that rustix does not have.
 #![deny(unsafe_code)]
 
 mod clock;
 mod disk;
-#[expect(unsafe_code, reason = "system calls that std does not offer")]
 mod file_calls;
 mod memory;
-#[expect(
-    unsafe_code,
-    reason = "system calls that std does not offer: mmap, mlock, fallocate, OFD locks, leases, sigaction, getrandom"
-)]
+#[expect(unsafe_code, reason = "a mapping is raw memory, and its faults need a signal handler")]
 mod mmap;
 mod open_files;
 mod real;

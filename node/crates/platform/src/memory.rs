@@ -11,7 +11,7 @@ pub fn release_unused_memory() {
     {
         // SAFETY: malloc_trim takes a number, may be called from any thread at any time, and
         // releases only memory that is free in the allocator.
-        #[expect(unsafe_code, reason = "glibc has no safe wrapper for malloc_trim")]
+        #[expect(unsafe_code, reason = "malloc_trim is a function of glibc's allocator")]
         unsafe {
             libc::malloc_trim(0);
         }

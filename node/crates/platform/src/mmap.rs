@@ -1,4 +1,4 @@
-//! System calls that std does not provide, mainly mmap. This module holds the unsafe code.
+//! Mappings of files, and the handler of their faults.
 //!
 //! Mappings are read-only and shared. If a mapped page cannot be read (a bad sector, a truncated
 //! file), the thread that accesses it receives SIGBUS. [`install_fault_handler`] prints the file
@@ -8,12 +8,15 @@
 use std::ffi::c_int;
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+
+use rustix::mm::{self, Advice, MapFlags, ProtFlags};
+use rustix::param::page_size;
 
 /// The kernel reads only a limited part of one request ahead, which depends on the device.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -41,15 +44,11 @@ impl MappedRegion {
             return Ok(MappedRegion { base: ptr::null(), len: 0, slot: None });
         }
         // SAFETY: the kernel chooses the address of a new mapping, so it overlaps no other memory.
-        let base = unsafe {
-            libc::mmap(ptr::null_mut(), len, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0)
-        };
-        if base == libc::MAP_FAILED {
-            return Err(io::Error::last_os_error());
-        }
+        let base =
+            unsafe { mm::mmap(ptr::null_mut(), len, ProtFlags::READ, MapFlags::SHARED, file, 0) }?;
         // Best effort: pages of a tree are read in random order, so read-ahead would waste memory.
         // SAFETY: the range is the new mapping.
-        unsafe { libc::madvise(base, len, libc::MADV_RANDOM) };
+        let _ = unsafe { mm::madvise(base, len, Advice::Random) };
         let base = base.cast_const().cast::<u8>();
         Ok(MappedRegion { base, len, slot: register(base as usize, len, path) })
     }
@@ -79,17 +78,18 @@ impl MappedRegion {
         for part in self.pages(bytes).1.chunks(READ_AHEAD_BYTES) {
             let address = part.as_ptr().cast_mut().cast();
             // SAFETY: the range is mapped, and the advice does not change its content.
-            unsafe { libc::madvise(address, part.len(), libc::MADV_WILLNEED) };
+            let _ = unsafe { mm::madvise(address, part.len(), Advice::WillNeed) };
         }
     }
 
     /// See [`crate::Mapping::missing`].
     pub(crate) fn missing(&self, bytes: Range<u64>) -> Vec<Range<u64>> {
         let (mut start, pages) = self.pages(bytes);
-        let size = page_bytes();
+        let size = page_size();
         // After an error all pages count as present.
         let mut states = vec![1_u8; pages.len().div_ceil(size)];
         let address = pages.as_ptr().cast_mut().cast();
+        // rustix has no mincore.
         // SAFETY: the range is mapped, and `states` has a byte for each of its pages.
         unsafe { libc::mincore(address, pages.len(), states.as_mut_ptr()) };
         let mut missing = Vec::new();
@@ -105,18 +105,15 @@ impl MappedRegion {
     pub(crate) fn evict(&self, file: &File, bytes: Range<u64>) {
         let (start, pages) = self.pages(bytes);
         // For fadvise, a length of 0 means the rest of the file.
-        if pages.is_empty() {
+        let Some(len) = NonZeroU64::new(pages.len() as u64) else {
             return;
-        }
+        };
         let address = pages.as_ptr().cast_mut().cast();
-        let len = pages.len();
+        // `Advice::DontNeed` is the advice of POSIX, which frees nothing.
         // SAFETY: the mapping is shared and read-only, so an access after this advice finds the same
         // bytes in the file. It comes first because fadvise keeps pages that are mapped.
-        unsafe { libc::madvise(address, len, libc::MADV_DONTNEED) };
-        let start = start as libc::off_t;
-        let len = len as libc::off_t;
-        // SAFETY: the call takes only numbers, and the descriptor is open.
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), start, len, libc::POSIX_FADV_DONTNEED) };
+        let _ = unsafe { mm::madvise(address, pages.len(), Advice::LinuxDontNeed) };
+        let _ = rustix::fs::fadvise(file, start, Some(len), rustix::fs::Advice::DontNeed);
     }
 
     /// The mapped part of these bytes from the start of its first page, and the offset of that.
@@ -125,7 +122,7 @@ impl MappedRegion {
         if bytes.start >= end as u64 {
             return (0, &[]);
         }
-        let start = bytes.start as usize / page_bytes() * page_bytes();
+        let start = bytes.start as usize / page_size() * page_size();
         (start as u64, self.bytes(start, end - start))
     }
 }
@@ -139,22 +136,14 @@ impl Drop for MappedRegion {
             unregister(slot);
         }
         // SAFETY: base and len are those of this mapping, and no slice of it exists any more.
-        unsafe { libc::munmap(self.base.cast_mut().cast(), self.len) };
+        let _ = unsafe { mm::munmap(self.base.cast_mut().cast(), self.len) };
     }
-}
-
-fn page_bytes() -> usize {
-    // SAFETY: the call takes and returns a number.
-    unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs() as usize
 }
 
 /// Calls mlock(2) for the pages of these bytes.
 pub(crate) fn lock(bytes: &[u8]) -> io::Result<()> {
     // SAFETY: the range is mapped while it is borrowed, and mlock does not change its content.
-    match unsafe { libc::mlock(bytes.as_ptr().cast(), bytes.len()) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    Ok(unsafe { mm::mlock(bytes.as_ptr().cast_mut().cast(), bytes.len()) }?)
 }
 
 /// Mappings for which the fault handler can print the file. A member has one database, which is
@@ -208,6 +197,7 @@ fn unregister(slot: usize) {
 /// cannot be read. The process still ends by SIGBUS, so that its parent sees the real reason. To be
 /// called once at start; further calls have no effect.
 pub fn install_fault_handler() -> io::Result<()> {
+    // rustix has no signal handlers, because the C library must know about them.
     // SAFETY: an all-zero sigaction is valid; the fields are set below.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     action.sa_sigaction = fault_handler as *const () as usize;
@@ -253,8 +243,8 @@ extern "C" fn fault_handler(
 }
 
 fn write_stderr(bytes: &[u8]) {
-    // SAFETY: write() is async-signal-safe and the range is valid. A failure cannot be reported.
-    unsafe { libc::write(2, bytes.as_ptr().cast(), bytes.len()) };
+    // Unlike std's `Stderr`, this takes no lock. A failure cannot be reported.
+    let _ = rustix::io::write(rustix::stdio::stderr(), bytes);
 }
 
 fn write_decimal(mut number: usize) {
@@ -269,22 +259,4 @@ fn write_decimal(mut number: usize) {
         }
     }
     write_stderr(&digits[start..]);
-}
-
-/// Fills `buffer` (at most 256 bytes) from the kernel's random number generator.
-pub(crate) fn random_bytes(buffer: &mut [u8]) {
-    assert!(
-        buffer.len() <= 256,
-        "getrandom is guaranteed to fill only 256 bytes per call, not {}",
-        buffer.len()
-    );
-    loop {
-        // SAFETY: pointer and length are those of the buffer.
-        let n = unsafe { libc::getrandom(buffer.as_mut_ptr().cast(), buffer.len(), 0) };
-        if n == buffer.len() as isize {
-            return;
-        }
-        let error = io::Error::last_os_error();
-        assert!(n >= 0 || error.kind() == io::ErrorKind::Interrupted, "getrandom failed: {error}");
-    }
 }

@@ -1,5 +1,8 @@
 //! The [`Rng`] trait, so that code receives its source of random numbers as an argument.
 
+use rustix::io::Errno;
+use rustix::rand::{GetRandomFlags, getrandom};
+
 /// A source of random numbers.
 pub trait Rng: Send {
     /// Returns the next 64 random bits.
@@ -91,7 +94,7 @@ impl Default for RealRng {
 impl Rng for RealRng {
     fn next_u64(&mut self) -> u64 {
         if self.used == REAL_RNG_BUFFER_BYTES {
-            crate::mmap::random_bytes(&mut self.buffer);
+            random_bytes(&mut self.buffer);
             self.used = 0;
         }
         let mut bytes = [0; 8];
@@ -100,6 +103,17 @@ impl Rng for RealRng {
         self.buffer[self.used..self.used + 8].fill(0);
         self.used += 8;
         u64::from_le_bytes(bytes)
+    }
+}
+
+/// Fills `buffer` from the kernel's random number generator.
+fn random_bytes(buffer: &mut [u8; REAL_RNG_BUFFER_BYTES]) {
+    loop {
+        match getrandom(&mut *buffer, GetRandomFlags::empty()) {
+            Ok(REAL_RNG_BUFFER_BYTES) => return,
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => panic!("getrandom failed: {error}"),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::mem::MaybeUninit;
 pub fn local_offset_seconds(unix_seconds: i64) -> i32 {
     let mut time = MaybeUninit::<libc::tm>::uninit();
     // SAFETY: both pointers are valid; the structure is read only after the call has filled it.
-    #[expect(unsafe_code, reason = "std has no time zones")]
+    #[expect(unsafe_code, reason = "std has no time zones, and the C library reads them")]
     let time = unsafe {
         if libc::localtime_r(&raw const unix_seconds, time.as_mut_ptr()).is_null() {
             return 0;

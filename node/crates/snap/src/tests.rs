@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use platform::{RealDisk, Rng, SeededRng};
 use raftpb::{ConfState, SnapshotMetadata};
+use rustix::io::Errno;
 use testplatform::{Fault, FaultOperation, MemDisk};
 
 use super::*;
@@ -188,7 +189,7 @@ fn an_incomplete_database_leaves_no_file() {
     disk.set_capacity(Some(disk.used_bytes() + 8192));
     let error = snapshotter.save_database(8, &mut &content[..]).unwrap_err();
     assert!(
-        matches!(error, Error::Io { source, .. } if source.raw_os_error() == Some(libc::ENOSPC))
+        matches!(error, Error::Io { source, .. } if source.raw_os_error() == Some(Errno::NOSPC.raw_os_error()))
     );
     assert_eq!(files(&disk), ["0000000000000007.snap.db"]);
 }
@@ -244,7 +245,7 @@ fn run_scenario(seed: u64, disk: &MemDisk) -> Result<(), String> {
                 operation,
                 after: rng.below(6),
                 forever: rng.one_in(2),
-                os_error: libc::EIO,
+                os_error: Errno::IO.raw_os_error(),
             });
         }
         for _step in 0..rng.below(6) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use platform::{Disk, OpenMode, RealDisk, Rng, SeededRng};
 use raftpb::{ConfState, Entry, HardState};
+use rustix::io::Errno;
 use testplatform::{Fault, FaultOperation, MemDisk};
 
 use super::*;
@@ -458,7 +459,7 @@ fn a_full_disk_stops_the_log_and_keeps_synced_entries() {
             }
         };
         let Error::Io { source, .. } = &error else { panic!("{error}") };
-        assert_eq!(source.raw_os_error(), Some(libc::ENOSPC));
+        assert_eq!(source.raw_os_error(), Some(Errno::NOSPC.raw_os_error()));
         assert!(matches!(
             wal.save(None, &[entry(synced + 2, 1, b"x")]),
             Err(Error::Stopped { .. })
@@ -486,7 +487,7 @@ fn a_failed_sync_stops_the_log() {
         operation: FaultOperation::Sync,
         after: 0,
         forever: false,
-        os_error: libc::EIO,
+        os_error: Errno::IO.raw_os_error(),
     });
     wal.save(None, &[entry(1, 1, b"a")]).unwrap();
     assert!(matches!(wal.sync(), Err(Error::Io { operation: "sync", .. })));

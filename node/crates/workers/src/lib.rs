@@ -23,7 +23,6 @@
 mod events;
 mod pool;
 mod socket;
-#[expect(unsafe_code, reason = "system calls that std does not offer: epoll, eventfd, timerfd")]
 mod sys;
 #[cfg(test)]
 mod tests;

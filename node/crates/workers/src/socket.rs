@@ -6,6 +6,8 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use rustix::io::Errno;
+use rustix::net::SendFlags;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::events::Watched;
@@ -80,12 +82,12 @@ impl AsyncWrite for Socket {
             let event = ready!(self.watched.output().poll(cx));
             // MSG_NOSIGNAL: a closed peer is an error of this write, and no SIGPIPE for the
             // process.
-            match self.socket.send_with_flags(bytes, libc::MSG_NOSIGNAL) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            match rustix::net::send(&self.socket, bytes, SendFlags::NOSIGNAL) {
+                Err(Errno::WOULDBLOCK) => {
                     // The kernel reports room again after a write has failed for lack of it.
                     self.watched.output().use_up(event);
                 }
-                result => return Poll::Ready(result),
+                result => return Poll::Ready(result.map_err(io::Error::from)),
             }
         }
     }

@@ -134,10 +134,8 @@ fn run(flags: &Flags) -> Result<String> {
 
 /// The library creates the files of a volume with the default mode. The group keeps its access,
 /// because the Pod of a restore may run as another user.
-#[expect(unsafe_code, reason = "std has no umask")]
 fn hide_files_from_others() {
-    // SAFETY: umask takes an integer, accesses no memory, and cannot fail.
-    unsafe { libc::umask(0o027) };
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o027));
 }
 
 /// An error with its causes, for the status of an object.

@@ -3,13 +3,16 @@
 //! A seccomp filter suspends the two calls and notifies this process, which lets them continue
 //! after the delay. It also works for a static program such as etcd. strace cannot do this: it stops
 //! a new thread at every system call until the thread makes one of the traced calls.
-#![expect(unsafe_code, reason = "seccomp has no safe wrapper in std")]
+#![expect(unsafe_code, reason = "rustix has neither seccomp filters nor their notifications")]
 
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 
 /// How often the end of the work is checked while no call is suspended.
 const POLL: Duration = Duration::from_millis(20);
@@ -57,12 +60,7 @@ fn install_filter() -> io::Result<OwnedFd> {
         libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
     // Without SPEC_ALLOW, some kernels turn on mitigations that slow the programs down.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-    let on: libc::c_ulong = 1;
-    let unused: libc::c_ulong = 0;
-    // SAFETY: prctl with integers only.
-    if unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
+    rustix::thread::set_no_new_privs(true)?;
     let mode = libc::SECCOMP_SET_MODE_FILTER;
     // SAFETY: `program` and its instructions outlive the call, which copies them.
     let listener = unsafe { libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program) };
@@ -90,18 +88,18 @@ fn delay_calls(listener: &OwnedFd, delay: Duration, finished: impl Fn() -> bool)
 
 /// Waits for a call for at most `timeout`, and returns its ID.
 fn receive(listener: &OwnedFd, timeout: Duration) -> io::Result<Option<u64>> {
-    let mut poll = libc::pollfd { fd: listener.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-    let timeout =
-        libc::timespec { tv_sec: timeout.as_secs() as _, tv_nsec: timeout.subsec_nanos().into() };
-    // SAFETY: one pollfd and a timespec that outlive the call, and no signal mask.
-    let polled = unsafe { libc::ppoll(&raw mut poll, 1, &raw const timeout, std::ptr::null()) };
-    if !succeeded(polled)? || poll.revents & libc::POLLIN == 0 {
-        return Ok(None);
+    let mut polled = [PollFd::new(listener, PollFlags::IN)];
+    let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
+    match poll(&mut polled, Some(&timeout)) {
+        Ok(_) if polled[0].revents().contains(PollFlags::IN) => {}
+        Ok(_) | Err(Errno::INTR) => return Ok(None),
+        Err(error) => return Err(error.into()),
     }
+    let request = libc::SECCOMP_IOCTL_NOTIF_RECV;
     // SAFETY: seccomp_notif is plain integers, and the kernel requires all zeros.
     let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
     // SAFETY: this request fills one seccomp_notif.
-    let received = unsafe { libc::ioctl(poll.fd, libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) };
+    let received = unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut call) };
     Ok(succeeded(received)?.then_some(call.id))
 }
 

@@ -118,9 +118,9 @@ fn a_failed_sync_loses_the_unsynced_data() {
         operation: FaultOperation::Sync,
         after: 0,
         forever: false,
-        os_error: libc::EIO,
+        os_error: Errno::IO.raw_os_error(),
     });
-    assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(libc::EIO));
+    assert_eq!(file.sync_data().unwrap_err().raw_os_error(), Some(Errno::IO.raw_os_error()));
     file.sync_data().unwrap();
     let first = |seed| content(&disk.crashed(&mut SeededRng::new(seed)), "a").unwrap()[0];
     assert!(
@@ -139,9 +139,12 @@ fn a_full_disk_writes_the_part_that_fits() {
     let file = create(&disk, "a");
     file.write_all_at(&[1; 4096], 0).unwrap();
     let error = file.write_all_at(&[2; 8192], 4096).unwrap_err();
-    assert_eq!(error.raw_os_error(), Some(libc::ENOSPC));
+    assert_eq!(error.raw_os_error(), Some(Errno::NOSPC.raw_os_error()));
     assert_eq!(file.len().unwrap(), 8192);
-    assert_eq!(create(&disk, "b").allocate(0, 1).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
+    assert_eq!(
+        create(&disk, "b").allocate(0, 1).unwrap_err().raw_os_error(),
+        Some(Errno::NOSPC.raw_os_error())
+    );
     disk.remove_file(path("a")).unwrap();
     assert_eq!(disk.used_bytes(), 8192, "an open file keeps its space");
     drop(file);

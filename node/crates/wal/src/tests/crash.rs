@@ -86,7 +86,7 @@ fn run_scenario(seed: u64, memory: &MemDisk) -> Result<(), String> {
                 operation,
                 after: rng.below(12),
                 forever: true,
-                os_error: libc::EIO,
+                os_error: Errno::IO.raw_os_error(),
             });
         }
         let opened = if exists(&*disk, dir()).map_err(|error| error.to_string())? {
