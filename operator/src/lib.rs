@@ -34,7 +34,7 @@
 //! This crate decides nothing about members: that is the task of `planner`. Only `manifests` contains
 //! the shape of an object. The program, `main.rs`, reads the flags and calls [`run`].
 // One call lowers the priority of a thread, in `isolation/executor.rs`.
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
 mod backups;
 mod clock;

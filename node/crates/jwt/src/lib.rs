@@ -10,6 +10,7 @@
 //! etcd verifies tokens with the library golang-jwt. [`Jwt::verify`] accepts and rejects the same
 //! tokens, including those of other issuers that have the key; `docs/known-differences.md` lists
 //! the exceptions.
+#![forbid(unsafe_code)]
 
 use std::fmt;
 

@@ -18,6 +18,7 @@ const KEYS: usize = 24_000;
 const FURTHER: usize = 4;
 
 /// Bytes in use on the heap.
+#[expect(unsafe_code, reason = "mallinfo2 is a function of glibc's allocator")]
 fn in_use() -> usize {
     // SAFETY: mallinfo2 takes nothing and only reads the allocator's counters, under its locks.
     let info = unsafe { libc::mallinfo2() };

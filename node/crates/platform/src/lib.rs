@@ -17,7 +17,6 @@
 //! This crate contains no file formats and no paths, does not log, and is not async: all calls
 //! block. Unsafe code is limited to `mmap.rs`, and to the calls in `file_calls.rs`, `memory.rs` and
 //! `time_zone.rs` that rustix does not have.
-#![deny(unsafe_code)]
 
 mod clock;
 mod disk;

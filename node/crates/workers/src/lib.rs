@@ -18,7 +18,6 @@
 //!
 //! tokio cannot do this, because only one of its threads waits for sockets and has to wake the others.
 //! Tasks may use tokio's sockets and timers all the same, at the price of one more wake-up.
-#![deny(unsafe_code)]
 
 mod events;
 mod pool;

@@ -13,7 +13,7 @@
 //!
 //! The commands are synchronous, because compression and the database are. One more thread drives
 //! the connections. `docs/backup-format.md` specifies the objects.
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
 mod advice;
 mod archive;
