@@ -378,7 +378,7 @@ impl<'a> Planner<'a> {
             return Next::Wait;
         };
         if let (Some(_), Some(member)) = (self.facts.moving(), self.facts.member_of(object)) {
-            return self.move_leader(member, None).err().unwrap_or(Next::Idle);
+            return self.move_leader(member, None).break_value().unwrap_or(Next::Idle);
         }
         let mut candidates: Vec<_> = self
             .facts

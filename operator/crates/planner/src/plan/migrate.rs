@@ -12,11 +12,16 @@
 //!
 //! The next [`Move`] follows from the membership. One that concerns a member of the operator is
 //! recorded as an operation first, like every change of these members.
+//!
+//! The conditions of a move return a [`ControlFlow`], so that `?` chains them. `Continue` means that
+//! the condition holds. `Break` has what must happen first: another action, or a wait.
 
 mod begin;
 mod join;
 mod leave;
 mod services;
+
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorum::Step;
 
@@ -36,9 +41,6 @@ enum Move<'a> {
     Remove(&'a ClusterMember),
 }
 
-/// The error is what has to happen first: another action, or a reason to wait.
-type Ready<T = ()> = Result<T, Next>;
-
 impl<'a> Planner<'a> {
     /// Replaces the stages that follow it while there are two sides.
     pub(super) fn migrate(&mut self) -> Next {
@@ -49,31 +51,20 @@ impl<'a> Planner<'a> {
         if matches!(operation, Some(OperationKind::RollMember { .. })) && self.may_roll(migration) {
             return self.continue_operation();
         }
-        let next = self.next_move(migration);
-        let needed = next.as_ref().ok().and_then(|next| self.operation_for(next));
-        let next = match (operation, needed) {
-            (Some(current), needed) => {
-                let is_needed = needed.as_ref() == Some(current);
-                match self.outcome(migration, current, is_needed, next.is_ok()) {
-                    Some(outcome) => Err(self.finish(outcome)),
-                    None => next,
-                }
-            }
-            (None, Some(needed)) => {
-                let numbers = u64::from(matches!(next, Ok(Move::AddOwn)));
-                let replaces = matches!(next, Ok(Move::Remove(member))
-                    if self.is_replaced_unasked(migration, member));
-                Err(self.begin_operation(needed, numbers, replaces))
-            }
-            (None, None) => next,
+        let next = match self.next_move(migration) {
+            Continue(next) => match self.update_operation(migration, Some(next)) {
+                Continue(()) => self.make(next),
+                Break(record) => record,
+            },
+            Break(first) => self.update_operation(migration, None).break_value().unwrap_or(first),
         };
-        match next.map_or_else(|next| next, |next| self.make(next)) {
+        match next {
             Next::Idle => Next::Wait,
             next => next,
         }
     }
 
-    fn next_move(&mut self, migration: &'a Migration) -> Ready<Move<'a>> {
+    fn next_move(&mut self, migration: &'a Migration) -> ControlFlow<Next, Move<'a>> {
         if !self.facts.is_deleted() {
             self.may_continue(migration)?;
         }
@@ -90,7 +81,7 @@ impl<'a> Planner<'a> {
         if self.facts.operation().is_none() && self.may_roll(migration) {
             let notes = self.waiting.clone();
             if let act @ Next::Act(_) = self.roll() {
-                return Err(act);
+                return Break(act);
             }
             // The restart follows after the migration.
             self.waiting = notes;
@@ -98,11 +89,11 @@ impl<'a> Planner<'a> {
         self.all_voters_healthy()?;
         self.no_alarm()?;
         if let Some(next) = self.join_new_side(migration)? {
-            return Ok(next);
+            return Continue(next);
         }
         self.take_services(migration)?;
         if !self.facts.is_approved(migration) {
-            return Err(self.approval(
+            return Break(self.approval(
                 "the new members have joined; to remove the old ones, which cannot be undone, set \
                  spec.migration.until to Replaced",
             ));
@@ -110,22 +101,22 @@ impl<'a> Planner<'a> {
         self.remove_old_side(migration)
     }
 
-    fn may_continue(&mut self, migration: &Migration) -> Ready {
+    fn may_continue(&mut self, migration: &Migration) -> ControlFlow<Next> {
         if migration.paused {
             let why = "the migration is paused until spec.migration.paused is false";
-            return Err(self.approval(why));
+            return Break(self.approval(why));
         }
         if self.facts.rolls_back(migration) {
-            return Ok(());
+            return Continue(());
         }
         if migration.rollback {
-            return Err(self.too_late_to_roll_back());
+            return Break(self.too_late_to_roll_back());
         }
         if migration.until == Until::Checked {
             let why = "the migration has begun; to continue, set spec.migration.until to Joined";
-            return Err(self.approval(why));
+            return Break(self.approval(why));
         }
-        Ok(())
+        Continue(())
     }
 
     /// A member restarts with a new revision only next to healthy voters of etcd, and not if it is
@@ -140,10 +131,34 @@ impl<'a> Planner<'a> {
 
     // ---- operations
 
+    /// Finishes an operation that is over, or begins the one that the next move needs. Continues if
+    /// the recorded operation stays as it is. `next`: `None` if no move is possible now.
+    fn update_operation(
+        &mut self,
+        migration: &Migration,
+        next: Option<Move<'_>>,
+    ) -> ControlFlow<Next> {
+        let needed = next.and_then(|next| self.operation_for(next));
+        if let Some(current) = self.facts.operation().map(|operation| &operation.kind) {
+            let is_needed = needed.as_ref() == Some(current);
+            return match self.outcome(migration, current, is_needed, next.is_some()) {
+                Some(outcome) => Break(self.finish(outcome)),
+                None => Continue(()),
+            };
+        }
+        let Some(needed) = needed else {
+            return Continue(());
+        };
+        let numbers = u64::from(matches!(next, Some(Move::AddOwn)));
+        let replaces = matches!(next, Some(Move::Remove(member))
+            if self.is_replaced_unasked(migration, member));
+        Break(self.begin_operation(needed, numbers, replaces))
+    }
+
     /// `None` for a change of a member of etcd.
-    fn operation_for(&self, next: &Move<'_>) -> Option<OperationKind> {
+    fn operation_for(&self, next: Move<'_>) -> Option<OperationKind> {
         let name = |member| Some(self.facts.object_of(member)?.name.clone());
-        Some(match *next {
+        Some(match next {
             Move::AddEtcd(_) => return None,
             Move::AddOwn => {
                 OperationKind::AddMembers { members: vec![self.facts.next_own_member()] }
@@ -212,42 +227,46 @@ impl<'a> Planner<'a> {
             }
         };
         match self.allowed(step) {
-            Ok(()) => Next::Act(action),
-            Err(next) => next,
+            Continue(()) => Next::Act(action),
+            Break(next) => next,
         }
     }
 
     // ---- conditions of a step
 
-    fn allowed(&mut self, step: Step) -> Ready {
+    fn allowed(&mut self, step: Step) -> ControlFlow<Next> {
         let verdict = self.facts.check_step(step);
         if verdict.allowed() {
-            Ok(())
+            Continue(())
         } else {
-            Err(self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict))))
+            Break(self.wait(WaitingOn::QuorumUnsafe(Box::new(verdict))))
         }
     }
 
-    fn all_voters_healthy(&mut self) -> Ready {
+    fn all_voters_healthy(&mut self) -> ControlFlow<Next> {
         let members = self.facts.membership.into_iter().flat_map(|membership| &membership.members);
-        let mut ready = Ok(());
+        // Each unhealthy voter adds its reason to wait; the first one decides the result.
+        let mut first = Continue(());
         for voter in members.filter(|member| member.role == Role::Voter) {
-            ready = ready.and(self.healthy(voter));
+            let health = self.healthy(voter);
+            if first.is_continue() {
+                first = health;
+            }
         }
-        ready
+        first
     }
 
-    fn healthy(&mut self, member: &ClusterMember) -> Ready {
+    fn healthy(&mut self, member: &ClusterMember) -> ControlFlow<Next> {
         if self.facts.is_healthy(member) {
-            return Ok(());
+            return Continue(());
         }
         if let Some(object) = self.facts.object_of(member) {
             self.note_replacement(object);
-            return Err(self.wait_for(object));
+            return Break(self.wait_for(object));
         }
         let name = self.facts.member_name(member);
         let id = member.id;
-        Err(if self.facts.is_scaled_away(member) {
+        Break(if self.facts.is_scaled_away(member) {
             self.blocked(format!(
                 "the StatefulSet has no Pod for the member {name} any more; scale it up again, or run \
                  `etcdctl member remove {id}`"
@@ -262,24 +281,24 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn no_alarm(&mut self) -> Ready {
+    fn no_alarm(&mut self) -> ControlFlow<Next> {
         if self.facts.membership.is_none_or(|membership| membership.alarms.is_empty()) {
-            return Ok(());
+            return Continue(());
         }
-        Err(self.blocked(
+        Break(self.blocked(
             "an alarm is raised, and the operator resolves none during a migration; resolve it and \
              run `etcdctl alarm disarm`, or set spec.migration.rollback",
         ))
     }
 
     /// The voters have the same data and the same list of members.
-    fn compared(&self, migration: &Migration) -> Ready {
+    fn compared(&self, migration: &Migration) -> ControlFlow<Next> {
         let digest = self.facts.membership.map(|membership| membership.digest.clone());
         match digest {
             Some(digest) if migration.compared.as_ref() != Some(&digest) => {
-                Err(Next::Act(Action::CompareMembers { digest }))
+                Break(Next::Act(Action::CompareMembers { digest }))
             }
-            _ => Ok(()),
+            _ => Continue(()),
         }
     }
 

@@ -1,5 +1,7 @@
 //! The stages before a migration has begun, and after the operator's last member has left.
 
+use std::ops::ControlFlow::{Break, Continue};
+
 use super::super::{Next, Planner};
 use crate::{Action, Check, Migration, Side, Stage, Until, WaitingOn};
 
@@ -89,8 +91,8 @@ impl Planner<'_> {
             );
         }
         match self.may_continue(migration) {
-            Ok(()) => Next::Act(Action::RecordMigration(Stage::Reversible)),
-            Err(next) => next,
+            Continue(()) => Next::Act(Action::RecordMigration(Stage::Reversible)),
+            Break(next) => next,
         }
     }
 }

@@ -1,12 +1,17 @@
 //! The new side of a migration joins: a backup, then one learner after the other.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use super::super::{Next, Planner};
-use super::{Move, Ready};
+use super::Move;
 use crate::{Action, Backup, ClusterMember, Migration, Role, Side, Stage};
 
 impl<'a> Planner<'a> {
     /// `None` when the new side has joined as far as it may.
-    pub(super) fn join_new_side(&mut self, migration: &'a Migration) -> Ready<Option<Move<'a>>> {
+    pub(super) fn join_new_side(
+        &mut self,
+        migration: &'a Migration,
+    ) -> ControlFlow<Next, Option<Move<'a>>> {
         let new = migration.to;
         let old = migration.to.other();
         let learner = |side| {
@@ -17,11 +22,11 @@ impl<'a> Planner<'a> {
         let old_learner = learner(old);
         if let Some(learner) = old_learner {
             if old == Side::Own || migration.stage != Some(Stage::Reversible) {
-                return Ok(Some(Move::Remove(learner)));
+                return Continue(Some(Move::Remove(learner)));
             }
             let name = self.facts.member_name(learner);
             let id = learner.id;
-            return Err(self.blocked(format!(
+            return Break(self.blocked(format!(
                 "the etcd member {name} is a learner, and there is room for only one; run `etcdctl \
                  member promote {id}` or `etcdctl member remove {id}`"
             )));
@@ -29,48 +34,48 @@ impl<'a> Planner<'a> {
         let voters = self.facts.side_voters(new).len();
         let is_complete = voters >= self.facts.voters_wanted(migration);
         let Some(learner) = new_learner else {
-            return if is_complete { Ok(None) } else { self.add(migration) };
+            return if is_complete { Continue(None) } else { self.add(migration) };
         };
         if is_complete {
-            return Ok(Some(Move::Remove(learner)));
+            return Continue(Some(Move::Remove(learner)));
         }
         self.caught_up(learner)?;
         let keeps_own_quorum = voters + 1 < self.facts.side_voters(old).len();
         if !keeps_own_quorum && !self.facts.is_approved(migration) {
-            return Ok(None);
+            return Continue(None);
         }
         self.compared(migration)?;
-        Ok(Some(Move::Promote(learner)))
+        Continue(Some(Move::Promote(learner)))
     }
 
-    fn add(&mut self, migration: &'a Migration) -> Ready<Option<Move<'a>>> {
+    fn add(&mut self, migration: &'a Migration) -> ControlFlow<Next, Option<Move<'a>>> {
         let joined = self.facts.side(migration.to);
         if let Some(obstacle) = migration.obstacles.first().filter(|_| joined.is_empty()) {
-            return Err(self.blocked(obstacle));
+            return Break(self.blocked(obstacle));
         }
         if joined.is_empty() && migration.stage == Some(Stage::Reversible) {
             match &migration.backup {
                 Backup::Done => {}
-                Backup::Absent => return Err(Next::Act(Action::StartBackup)),
-                Backup::Running(state) => return Err(self.migrating(state)),
-                Backup::Failed(why) => return Err(self.blocked(why)),
+                Backup::Absent => return Break(Next::Act(Action::StartBackup)),
+                Backup::Running(state) => return Break(self.migrating(state)),
+                Backup::Failed(why) => return Break(self.blocked(why)),
             }
         }
         self.compared(migration)?;
         if migration.to == Side::Own {
             // The spec is not acceptable, and an older target may lack the hold of the version.
             if self.differs() && self.facts.operation().is_none() {
-                return Err(Next::Wait);
+                return Break(Next::Wait);
             }
-            return Ok(Some(Move::AddOwn));
+            return Continue(Some(Move::AddOwn));
         }
         let mut listed = migration.etcd.iter();
         let next = listed
             .find(|etcd| joined.iter().all(|member| !member.peer_urls.contains(&etcd.peer_url)));
-        Ok(next.map(Move::AddEtcd))
+        Continue(next.map(Move::AddEtcd))
     }
 
-    fn caught_up(&mut self, learner: &ClusterMember) -> Ready {
+    fn caught_up(&mut self, learner: &ClusterMember) -> ControlFlow<Next> {
         if self.facts.side_of(learner) == Some(Side::Etcd) && learner.name.is_empty() {
             let members =
                 self.facts.membership.into_iter().flat_map(|membership| &membership.members);
@@ -81,12 +86,12 @@ impl<'a> Planner<'a> {
             });
             let pairs = pairs.collect::<Vec<_>>().join(",");
             let name = self.facts.member_name(learner);
-            return Err(self.approval(format!(
+            return Break(self.approval(format!(
                 "start etcd on an empty data directory with --name={name} \
                  --initial-cluster-state=existing --initial-cluster={pairs}"
             )));
         }
-        let ready = self.healthy(learner);
+        let health = self.healthy(learner);
         if self.facts.failing_ms(learner) > Some(self.facts.policy.operation_timeout_ms) {
             let name = self.facts.member_name(learner);
             self.blocked(format!(
@@ -94,6 +99,6 @@ impl<'a> Planner<'a> {
                  that both sides resolve and reach each other's peer URLs, and spec.migration.peers"
             ));
         }
-        ready
+        health
     }
 }

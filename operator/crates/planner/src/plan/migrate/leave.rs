@@ -1,11 +1,12 @@
 //! Members leave during a migration: failed ones, the old side, or the new side in a rollback.
 
 use std::cmp::Reverse;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorum::Step;
 
 use super::super::{Next, Planner};
-use super::{Move, Ready};
+use super::Move;
 use crate::facts::{Replacement, claim_deleted};
 use crate::{
     Action, BlockedChange, ClusterMember, MemberObject, Migration, Probe, Role, Side, Stage,
@@ -13,7 +14,7 @@ use crate::{
 };
 
 impl<'a> Planner<'a> {
-    pub(super) fn roll_back(&mut self, migration: &'a Migration) -> Ready<Move<'a>> {
+    pub(super) fn roll_back(&mut self, migration: &'a Migration) -> ControlFlow<Next, Move<'a>> {
         let new = migration.to;
         let old = migration.to.other();
         // The stage `services` routes them back as soon as it can.
@@ -21,17 +22,22 @@ impl<'a> Planner<'a> {
         if let Some(service) = services.find(|service| service.side == Ok(new)) {
             self.all_voters_healthy()?;
             let name = &service.name;
-            return Err(self.migrating(format!("the Service {name} still selects the new members")));
+            return Break(
+                self.migrating(format!("the Service {name} still selects the new members")),
+            );
         }
         match self.next_to_leave(new) {
             Some(member) => self.removal(member, Some(old)),
-            None => Err(self.end_migration(new, Stage::RolledBack)),
+            None => Break(self.end_migration(new, Stage::RolledBack)),
         }
     }
 
     /// A failed member of the operator is removed, and the new side gets another one. From the
     /// irreversible step on, so is a member of the old side that is down.
-    pub(super) fn remove_failed(&mut self, migration: &'a Migration) -> Option<Ready<Move<'a>>> {
+    pub(super) fn remove_failed(
+        &mut self,
+        migration: &'a Migration,
+    ) -> Option<ControlFlow<Next, Move<'a>>> {
         if migration.stage != Some(Stage::Reversible) {
             let old = self.facts.side(migration.to.other());
             if let Some(member) = old.iter().find(|member| self.is_down(member)) {
@@ -39,7 +45,7 @@ impl<'a> Planner<'a> {
             }
             if let Some(member) = old.iter().find(|member| self.facts.is_scaled_away(member)) {
                 let name = self.facts.member_name(member);
-                return Some(Err(self.migrating(format!("the Pod {name} is stopping"))));
+                return Some(Break(self.migrating(format!("the Pod {name} is stopping"))));
             }
         }
         let mut own = self.facts.side(Side::Own);
@@ -90,7 +96,10 @@ impl<'a> Planner<'a> {
     }
 
     /// All voters are healthy, and the new side is complete.
-    pub(super) fn remove_old_side(&mut self, migration: &'a Migration) -> Ready<Move<'a>> {
+    pub(super) fn remove_old_side(
+        &mut self,
+        migration: &'a Migration,
+    ) -> ControlFlow<Next, Move<'a>> {
         let new = migration.to;
         let old = migration.to.other();
         let member = self.next_to_leave(old);
@@ -98,16 +107,16 @@ impl<'a> Planner<'a> {
             self.compared(migration)?;
         }
         if migration.stage == Some(Stage::Reversible) {
-            return Err(Next::Act(Action::RecordMigration(Stage::Irreversible)));
+            return Break(Next::Act(Action::RecordMigration(Stage::Irreversible)));
         }
         self.stop_pod(migration, member)?;
         let Some(member) = member else {
-            return Err(self.end_migration(old, Stage::Replaced));
+            return Break(self.end_migration(old, Stage::Replaced));
         };
         if let Some(etcd) = self.facts.etcd_of(member)
             && (etcd.id != Some(member.id) || migration.stage == Some(Stage::Replaced))
         {
-            return Err(self.blocked(format!(
+            return Break(self.blocked(format!(
                 "the removed etcd member {} has added itself again, as the Pods of Bitnami's chart \
                  do; stop it, and the operator removes it; or set spec.migration.from.statefulSetName",
                 etcd.name
@@ -118,24 +127,28 @@ impl<'a> Planner<'a> {
 
     /// A Pod of a StatefulSet stops before its member is removed. In the other order it would start
     /// again, and may add itself as a voter. Without a member, this stops the remaining Pods.
-    fn stop_pod(&mut self, migration: &Migration, member: Option<&ClusterMember>) -> Ready {
+    fn stop_pod(
+        &mut self,
+        migration: &Migration,
+        member: Option<&ClusterMember>,
+    ) -> ControlFlow<Next> {
         let Some(set) = &migration.stateful_set else {
-            return Ok(());
+            return Continue(());
         };
         let Some(to) = member.map_or(Some(0), |member| self.facts.ordinal(member)) else {
-            return Ok(());
+            return Continue(());
         };
         let from = match &set.replicas {
-            Ok(replicas) if *replicas <= to => return Ok(()),
+            Ok(replicas) if *replicas <= to => return Continue(()),
             Ok(replicas) => *replicas,
-            Err(why) => return Err(self.blocked(why)),
+            Err(why) => return Break(self.blocked(why)),
         };
         if let Some(member) = member {
             self.move_leader(member, Some(migration.to))?;
             self.allowed(Step::Restart(member.id))?;
         }
         let name = set.name.clone();
-        Err(Next::Act(Action::ScaleStatefulSet { name, from, to }))
+        Break(Next::Act(Action::ScaleStatefulSet { name, from, to }))
     }
 
     /// Learners first, then voters that are down. A StatefulSet loses its last Pod first.
@@ -153,7 +166,11 @@ impl<'a> Planner<'a> {
     }
 
     /// `staying`: the side that gets the leadership, so that it moves only once.
-    fn removal(&mut self, member: &'a ClusterMember, staying: Option<Side>) -> Ready<Move<'a>> {
+    fn removal(
+        &mut self,
+        member: &'a ClusterMember,
+        staying: Option<Side>,
+    ) -> ControlFlow<Next, Move<'a>> {
         if member.role == Role::Voter {
             let is_down = self.is_down(member);
             if !is_down {
@@ -162,11 +179,12 @@ impl<'a> Planner<'a> {
             self.move_leader(member, staying.filter(|_| !is_down))?;
         }
         // Before the operation is recorded, which takes the Pod out of the Service.
-        if let Err(next) = self.allowed(Step::Remove(member.id)) {
+        if let Break(next) = self.allowed(Step::Remove(member.id)) {
+            // Only for its reasons, which name the voters that make the removal unsafe.
             let _ = self.all_voters_healthy();
-            return Err(next);
+            return Break(next);
         }
-        Ok(Move::Remove(member))
+        Continue(Move::Remove(member))
     }
 
     /// Moves the leadership to a voter of this side, or without one only away from `member`.
@@ -174,9 +192,9 @@ impl<'a> Planner<'a> {
         &mut self,
         member: &ClusterMember,
         to: Option<Side>,
-    ) -> Ready {
+    ) -> ControlFlow<Next> {
         let Some(membership) = self.facts.membership else {
-            return Err(Next::Wait);
+            return Break(Next::Wait);
         };
         let may_lead = |other: &&ClusterMember| {
             other.id != member.id && to.is_none_or(|side| self.facts.side_of(other) == Some(side))
@@ -184,10 +202,10 @@ impl<'a> Planner<'a> {
         let candidates: Vec<_> = membership.members.iter().filter(may_lead).collect();
         let from = membership.leader;
         if candidates.iter().any(|other| other.id == from) {
-            return Ok(());
+            return Continue(());
         }
         let mut ids = candidates.iter().map(|other| other.id);
-        Err(match ids.find(|id| self.facts.check_step(Step::MoveLeader(*id)).allowed()) {
+        Break(match ids.find(|id| self.facts.check_step(Step::MoveLeader(*id)).allowed()) {
             Some(to) => Next::Act(Action::MoveLeader { from, to }),
             None => self.wait(WaitingOn::LeaderMustMove { member: self.facts.member_name(member) }),
         })

@@ -1,7 +1,8 @@
 //! The Services through which the clients follow a migration.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use super::super::{Next, Planner};
-use super::Ready;
 use crate::{Action, Migration, Side, Stage};
 
 impl Planner<'_> {
@@ -30,15 +31,15 @@ impl Planner<'_> {
     }
 
     /// Routes clients to the new side when it has joined. Learners serve no clients.
-    pub(super) fn take_services(&mut self, migration: &Migration) -> Ready {
+    pub(super) fn take_services(&mut self, migration: &Migration) -> ControlFlow<Next> {
         for service in &migration.services {
             if let Err(why) = &service.side {
-                return Err(self.blocked(why));
+                return Break(self.blocked(why));
             }
         }
         match self.route(migration, migration.to) {
-            Next::Idle => Ok(()),
-            next => Err(next),
+            Next::Idle => Continue(()),
+            next => Break(next),
         }
     }
 
