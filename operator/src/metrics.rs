@@ -88,7 +88,8 @@ impl Metrics {
         let mut clusters = self.clusters.lock();
         let key = (namespace.to_owned(), name.to_owned());
         let gauges = clusters.entry(key).or_insert(last);
-        (gauges.ready, gauges.stalled) = (false, Some(reason.as_str().to_owned()));
+        gauges.ready = false;
+        gauges.stalled = Some(reason.as_str().to_owned());
     }
 
     pub(crate) fn forget(&self, namespace: &str, name: &str) {

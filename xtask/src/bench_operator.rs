@@ -64,7 +64,11 @@ impl Options {
             };
             match argument.as_str() {
                 "--json" => options.json = true,
-                "--quick" => (options.rounds, options.clusters, options.rest_s) = (1, 50, 40),
+                "--quick" => {
+                    options.rounds = 1;
+                    options.clusters = 50;
+                    options.rest_s = 40;
+                }
                 "--rounds" => options.rounds = number(value()?)?,
                 "--clusters" => options.clusters = number(value()?)?,
                 "--rest" => options.rest_s = number(value()?)?,

@@ -279,7 +279,8 @@ async fn take_over(
             ),
         ),
     };
-    (status.source, status.accounts) = (Some(record.source), record.accounts);
+    status.source = Some(record.source);
+    status.accounts = record.accounts;
     status.snapshot = Some(snapshot);
     Ok(state)
 }

@@ -38,7 +38,8 @@ pub(super) fn expired<'a>(
         }
         if !candidate.is_lost {
             next_good = Some(candidate.backup);
-            (newer, successor) = (newer + 1, candidate.taken);
+            newer += 1;
+            successor = candidate.taken;
         }
     }
     expired

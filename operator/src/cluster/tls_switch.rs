@@ -245,7 +245,8 @@ mod tests {
                 if let Some(member) =
                     members.iter_mut().find(|member| member.runs != goal.transport)
                 {
-                    (member.next, member.runs) = (goal.transport, goal.transport);
+                    member.next = goal.transport;
+                    member.runs = goal.transport;
                 } else if let Some(member) = members.iter_mut().find(|member| !member.has_tls_url) {
                     member.has_tls_url = true;
                 }

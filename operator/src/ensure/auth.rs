@@ -87,7 +87,10 @@ pub(crate) async fn ensure_auth(
         cache.problem = None;
         let work = apply_auth(scope, current, &client, desired, &recorded, &mut cache);
         match tokio::time::timeout(WORK_MAX, work).await {
-            Ok(Ok(status)) => (new, cache.failures) = (status, None),
+            Ok(Ok(status)) => {
+                new = status;
+                cache.failures = None;
+            }
             Ok(Err(error)) => {
                 tracing::info!(cluster = %scope.key, %error, "users and roles are applied later");
                 cache.verified.clear();

@@ -62,7 +62,8 @@ impl Filter {
             let continues = byte == START[self.matched] && (self.matched > 0 || is_structure);
             self.matched = if continues { self.matched + 1 } else { 0 };
             if self.matched == START.len() {
-                (self.matched, self.depth) = (0, 1);
+                self.matched = 0;
+                self.depth = 1;
                 kept.extend_from_slice(b"null");
             } else {
                 kept.push(byte);

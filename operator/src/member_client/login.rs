@@ -77,7 +77,10 @@ impl Login {
     pub(super) fn record(&self, result: Result<(AsciiMetadataValue, String), String>) {
         let mut state = self.state.lock();
         match result {
-            Ok(accepted) => (state.accepted, state.failure) = (Some(accepted), None),
+            Ok(accepted) => {
+                state.accepted = Some(accepted);
+                state.failure = None;
+            }
             Err(why) => state.failure = Some((Instant::now(), why)),
         }
     }

@@ -57,7 +57,8 @@ fn missing(text: &str) -> Vec<(usize, String)> {
             } else if !is_documented {
                 missing.extend(public_item(code).map(|name| (index + 1, name)));
             }
-            (is_test, is_documented) = (false, false);
+            is_test = false;
+            is_documented = false;
         }
     }
     missing

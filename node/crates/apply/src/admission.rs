@@ -71,7 +71,8 @@ pub fn check_proposal(data: &Bytes, cluster: &Membership) -> Result<(), String> 
             name.len()
         ));
     }
-    (request.id, request.header) = (0, None);
+    request.id = 0;
+    request.header = None;
     if request == InternalRaftRequest::default() {
         return Err("it contains no request that this version knows".to_owned());
     }

@@ -119,7 +119,9 @@ fn partition(items: &mut [Permission], a: usize, b: usize, pivot: usize) -> (usi
             return (j, was_partitioned);
         }
         items.swap(i, j);
-        (i, j, was_partitioned) = (i + 1, j - 1, false);
+        i += 1;
+        j -= 1;
+        was_partitioned = false;
     }
 }
 
@@ -138,7 +140,8 @@ fn partition_equal(items: &mut [Permission], a: usize, b: usize, pivot: usize) -
             return i;
         }
         items.swap(i, j);
-        (i, j) = (i + 1, j - 1);
+        i += 1;
+        j -= 1;
     }
 }
 

@@ -257,8 +257,12 @@ impl Auth {
         let password = if options.no_password {
             Bytes::new()
         } else {
-            let new = (&*request.password, &*request.hashed_password);
-            self.password(&request.name, new, state.revision)?
+            self.password(
+                &request.name,
+                &request.password,
+                &request.hashed_password,
+                state.revision,
+            )?
         };
         let record = Record {
             name: request.name.clone().into(),
@@ -277,7 +281,8 @@ impl Auth {
     fn password(
         &self,
         name: &str,
-        (password, hashed): (&str, &str),
+        password: &str,
+        hashed: &str,
         revision: u64,
     ) -> Result<Bytes, Error> {
         if !password.is_empty() && hashed.is_empty() {
@@ -324,8 +329,12 @@ impl Auth {
         let password = if user.has_no_password() {
             Bytes::new()
         } else {
-            let new = (&*request.password, &*request.hashed_password);
-            self.password(&request.name, new, state.revision)?
+            self.password(
+                &request.name,
+                &request.password,
+                &request.hashed_password,
+                state.revision,
+            )?
         };
         let record = Record { password, ..user.record.clone() };
         state.put_user(record, writer);

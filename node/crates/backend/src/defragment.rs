@@ -152,7 +152,8 @@ impl Committer {
         // From here on the copy is the database, even if the directory cannot be synced: the next
         // commit first syncs it.
         let Copy { mut store, tree, .. } = copy;
-        (store.path, store.record) = (path, record);
+        store.path = path;
+        store.record = record;
         store.options = self.store.options;
         store.directory_unsynced = true;
         store.meta_unsynced = false;

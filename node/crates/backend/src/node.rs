@@ -228,7 +228,8 @@ fn split<T>(
         let apart = leaf && (filled >= large || entry_bytes >= large);
         if here >= keys_min && left >= keys_min && (full || apart) {
             ranges.push(start..index);
-            (start, filled) = (index, PAGE_HEADER_BYTES);
+            start = index;
+            filled = PAGE_HEADER_BYTES;
         }
         filled += entry_bytes;
     }

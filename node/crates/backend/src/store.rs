@@ -147,7 +147,8 @@ impl Store {
 
     /// Adds the pages that were free at open.
     pub(crate) fn add_free(&mut self, free: &PageSet) {
-        (self.unchecked, self.unchecked_free) = (None, 0);
+        self.unchecked = None;
+        self.unchecked_free = 0;
         self.free.extend(free);
     }
 

@@ -97,9 +97,9 @@ fn hpack_is_decoded_as_by_a_naive_decoder() {
                 (model::bytes(&expected), model::is_malformed(&expected))
             );
             if rng.one_in(20) {
-                decoder.shrink()
+                decoder.shrink();
             } else {
-                decoder.trim()
+                decoder.trim();
             }
             assert!(decoder.memory_bytes() < 96 * 1024, "{} bytes", decoder.memory_bytes());
         }
@@ -209,7 +209,8 @@ fn frames(rng: &mut SeededRng) -> Vec<u8> {
 fn headers(rng: &mut SeededRng, id: u32, mut flags: u8, mut block: &[u8]) -> Vec<u8> {
     let mut first = Vec::new();
     if rng.one_in(5) {
-        (first, flags) = (vec![0, 0, 0, 1, 9], flags | flag::PRIORITY);
+        first = vec![0, 0, 0, 1, 9];
+        flags |= flag::PRIORITY;
     }
     let last = |rest: &[u8]| {
         if rest.is_empty() { flag::END_HEADERS } else { 0 }

@@ -215,9 +215,9 @@ impl Decoder {
         let bytes = block.split_off(..length)?;
         let start = u32::try_from(self.text.len()).ok()?;
         if is_huffman {
-            huffman::decode(bytes, &mut self.text)?
+            huffman::decode(bytes, &mut self.text)?;
         } else {
-            self.text.extend_from_slice(bytes)
+            self.text.extend_from_slice(bytes);
         }
         let end = u32::try_from(self.text.len()).ok()?;
         Some(Text::Decoded { start, end })

@@ -114,7 +114,8 @@ pub(crate) fn encode(text: &[u8]) -> Vec<u8> {
         count += LENGTHS[usize::from(*byte)];
         while count >= 8 {
             output.push((bits >> 56) as u8);
-            (bits, count) = (bits << 8, count - 8);
+            bits <<= 8;
+            count -= 8;
         }
     }
     if count > 0 {

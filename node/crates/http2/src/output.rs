@@ -80,7 +80,9 @@ impl Output {
         let mut flags = end_flag(end);
         while block.len() > PAYLOAD_BYTES_MAX {
             self.frame(kind, flags, id, &block[..PAYLOAD_BYTES_MAX]);
-            (kind, flags, block) = (kind::CONTINUATION, 0, &block[PAYLOAD_BYTES_MAX..]);
+            kind = kind::CONTINUATION;
+            flags = 0;
+            block = &block[PAYLOAD_BYTES_MAX..];
         }
         self.frame(kind, flags | flag::END_HEADERS, id, block);
     }

@@ -134,7 +134,8 @@ impl Timer {
     }
 
     pub(crate) fn input(&mut self, now: Duration) {
-        (self.last_input, self.expires) = (now, None);
+        self.last_input = now;
+        self.expires = None;
     }
 
     pub(crate) fn tick(&mut self, now: Duration) -> Option<Due> {

@@ -86,7 +86,8 @@ impl Connection {
         let state = &mut self.streams[stream];
         // RFC 9113 §8.1.1: DATA and trailers are compared with the length. As in Go's HTTP/2
         // server, a request that has ended with its headers is not.
-        (state.is_http, state.length_left) = (true, length);
+        state.is_http = true;
+        state.length_left = length;
         if !is_valid {
             // RFC 9113 §8.1.1: a malformed request is an error of its stream.
             self.reset(stream, Code::PROTOCOL_ERROR);

@@ -76,7 +76,8 @@ pub fn force_new_cluster(
     let mut hard_state = log.hard_state;
     if hard_state.term < last_term {
         // A torn write. No vote was cast in that term.
-        (hard_state.term, hard_state.vote) = (last_term, 0);
+        hard_state.term = last_term;
+        hard_state.vote = 0;
     }
     let promotion = is_learner.then_some(Change::Promote(local_id));
     let others = members.keys().filter(|id| **id != local_id);

@@ -221,7 +221,8 @@ impl Replay<'_> {
                     if index <= history.applied
                         && let Some(member) = self.members.get_mut(&id)
                     {
-                        (member.name, member.client_urls) = (name, client_urls);
+                        member.name = name;
+                        member.client_urls = client_urls;
                     }
                 }
             }

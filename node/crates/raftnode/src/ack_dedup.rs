@@ -42,7 +42,8 @@ impl AckDedup {
                 self.held = Some(message.clone());
                 return false;
             }
-            (self.acknowledged, acknowledged_now) = (ack, true);
+            self.acknowledged = ack;
+            acknowledged_now = true;
             self.held = None;
             true
         });

@@ -23,7 +23,8 @@ pub(crate) fn check_recovered(recovered: &Recovered) -> Result<HardState, Error>
                 after_term: term,
             });
         }
-        (index, term) = (entry.index, entry.term);
+        index = entry.index;
+        term = entry.term;
     }
     if recovered.applied < recovered.snapshot_index {
         return Err(Error::AppliedBeforeLog {

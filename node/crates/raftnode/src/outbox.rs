@@ -33,7 +33,8 @@ pub(crate) fn coalesce(messages: &mut Vec<Message>, first: usize, max_bytes: u64
             seen.2 += bytes;
             merged = true;
         } else {
-            (seen.1, seen.2) = (at, bytes);
+            seen.1 = at;
+            seen.2 = bytes;
         }
     }
     if merged {

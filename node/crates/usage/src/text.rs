@@ -18,9 +18,9 @@ pub fn escape_except(bytes: &[u8], kept: &[char]) -> String {
     for chunk in bytes.utf8_chunks() {
         for char in chunk.valid().chars() {
             if (char == '\\' || is_invisible(char)) && !kept.contains(&char) {
-                hex(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes())
+                hex(&mut text, char.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
-                text.push(char)
+                text.push(char);
             }
         }
         hex(&mut text, chunk.invalid());

@@ -77,7 +77,8 @@ impl Sampler {
     pub fn choose(&mut self, now: Duration) -> Option<Sample> {
         let slot = now.as_secs() / SLOT_SECONDS;
         if slot > self.slot {
-            (self.slot, self.calls) = (slot, 0);
+            self.slot = slot;
+            self.calls = 0;
         }
         self.calls += 1;
         // Knuth's generator: a fixed interval would miss calls of a client that cycles through keys.

@@ -27,9 +27,9 @@ fn a_changed_log_is_rejected_or_can_be_continued() {
         let mut segments = valid[..1 + below(rng, valid.len())].to_vec();
         let changed = below(rng, segments.len());
         if rng.one_in(3) {
-            mutate(rng, &mut segments[changed])
+            mutate(rng, &mut segments[changed]);
         } else {
-            change_records(rng, &mut segments, changed)
+            change_records(rng, &mut segments, changed);
         }
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(DIR)).unwrap();

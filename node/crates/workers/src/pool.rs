@@ -346,9 +346,9 @@ impl Wake for Task {
             return;
         }
         if KEEPS_TASKS.get() {
-            QUEUED.with_borrow_mut(|queued| queued.push_back(self.clone()))
+            QUEUED.with_borrow_mut(|queued| queued.push_back(self.clone()));
         } else {
-            self.pool.pass_on(self.clone())
+            self.pool.pass_on(self.clone());
         }
     }
 }

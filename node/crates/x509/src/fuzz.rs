@@ -57,9 +57,9 @@ fn certificates(file: &[u8]) -> Vec<Certificate> {
 fn changed(rng: &mut SeededRng, der: &[u8]) -> Vec<u8> {
     let mut der = der.to_vec();
     if rng.one_in(4) {
-        mutate(rng, &mut der)
+        mutate(rng, &mut der);
     } else {
-        overwrite(rng, &mut der)
+        overwrite(rng, &mut der);
     }
     der
 }

@@ -71,9 +71,9 @@ impl Pem {
                 }
             } else if let Some(block) = &mut open {
                 if block.body.is_empty() && line.contains(&b':') {
-                    block.headers.push(line)
+                    block.headers.push(line);
                 } else {
-                    block.body.push(line)
+                    block.body.push(line);
                 }
             }
         }

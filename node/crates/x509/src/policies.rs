@@ -27,7 +27,9 @@ pub(crate) fn are_valid(chain: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _] = chain else {
         return true;
     };
-    let [mut require, mut mapping, mut any] = [chain.len(); 3];
+    let mut require = chain.len();
+    let mut mapping = chain.len();
+    let mut any = chain.len();
     // The policies that the next certificate may have; `None` after a certificate without policies.
     let mut expected = Some(BTreeSet::from([ANY]));
     for certificate in intermediates.iter().rev() {

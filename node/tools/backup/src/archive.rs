@@ -176,7 +176,8 @@ impl<'a> Command<'a> {
 
     /// Returns whether the segment has revisions.
     fn write_segment(&self, directory: &Directory, segment: &Segment) -> Result<bool> {
-        let [first, last] = [segment.transactions.first(), segment.transactions.last()];
+        let first = segment.transactions.first();
+        let last = segment.transactions.last();
         let Some((first, last)) = first.zip(last) else {
             return Ok(false);
         };

@@ -41,13 +41,16 @@ impl Progress {
         if step != state.step {
             eprintln!("{:.3} {step}", Timestamp::now());
         }
-        (state.step, state.done, state.total) = (step, 0, 0);
+        state.step = step;
+        state.done = 0;
+        state.total = 0;
     }
 
     /// Sets how much of the step is done, in any unit.
     pub(crate) fn advance(&self, done: u64, total: u64) {
         let mut state = self.0.lock();
-        (state.done, state.total) = (done, total);
+        state.done = done;
+        state.total = total;
     }
 
     /// Advances the step while `total` bytes are read.
@@ -58,7 +61,8 @@ impl Progress {
 
     pub(crate) fn archived(&self, history: u32, head: &Head) {
         let mut state = self.0.lock();
-        (state.history, state.head) = (history, Some(head.clone()));
+        state.history = history;
+        state.head = Some(head.clone());
     }
 
     /// Records when the snapshots were listed, and the time of the newest complete one.

@@ -77,7 +77,8 @@ fn indented(json: &[u8]) -> Vec<u8> {
             } else if previous == b':' {
                 text.push(b' ');
             }
-            (in_string, previous) = (byte == b'"', byte);
+            in_string = byte == b'"';
+            previous = byte;
         }
         text.push(byte);
     }

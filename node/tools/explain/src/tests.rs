@@ -210,7 +210,8 @@ fn two_of_three_are_down() {
 fn a_learner_is_far_behind() {
     let mut endpoints = healthy(&[A, B, C, L]);
     change(&mut endpoints, L, |answer| {
-        (answer.applied, answer.committed) = (4_000, 4_000);
+        answer.applied = 4_000;
+        answer.committed = 4_000;
     });
     let observed = observed(endpoints);
     expect("learner_behind", &observed);
@@ -263,7 +264,9 @@ fn a_member_answers_but_is_disconnected_from_the_leader() {
         answer.connected = Some(BTreeMap::from([(B, true), (C, false)]));
     });
     change(&mut endpoints, C, |answer| {
-        (answer.leader, answer.term, answer.applied) = (0, 3, 2_000);
+        answer.leader = 0;
+        answer.term = 3;
+        answer.applied = 2_000;
     });
     let observed = observed(endpoints);
     expect("disconnected", &observed);

@@ -270,7 +270,8 @@ fn switch(copy: &mut Copy, member: &Member, watch: &mut Watch) -> Result<(), Int
         }
         since = Instant::now();
         if reported.elapsed() >= POLL {
-            (reported, copy.is_last) = (since, false);
+            reported = since;
+            copy.is_last = false;
             note(format_args!(
                 "the source still has writes, at revision {revision}; stop its clients"
             ));

@@ -76,7 +76,8 @@ pub async fn observe(session: &Session, window_seconds: u32) -> Result<Observed>
             let request = Request { window_seconds: 0, wants_space: true, wait_ms: SCAN_WAIT_MS };
             match session.call(endpoint, usage::METHOD, &request).await {
                 Ok(Report { space, scan_percent, .. }) => {
-                    (observed.report.space, observed.report.scan_percent) = (space, scan_percent)
+                    observed.report.space = space;
+                    observed.report.scan_percent = scan_percent;
                 }
                 Err(error) => observed.missing.push(Failure::new(endpoint, &error)),
             }

@@ -39,7 +39,8 @@ pub fn check_pod(cluster: &QuorateCluster, settings: &Settings) -> Pod {
     let name = check_pod_name(&cluster_name);
     let transport = if tls.enabled { Transport::Tls } else { Transport::Plain };
     let mut template = template(cluster, transport);
-    (template.storage.kind, template.storage.set_owner) = (crd::StorageType::EmptyDir, false);
+    template.storage.kind = crd::StorageType::EmptyDir;
+    template.storage.set_owner = false;
     let mut member = member_object(cluster, 0, false, template);
     member.metadata.name = Some(name.clone());
     let mut pod = crate::pod(cluster, &member, settings, &Begin::New, false);

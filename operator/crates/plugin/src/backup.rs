@@ -60,7 +60,8 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
         }
     };
     if flags.keep_as.is_some() {
-        (backup.metadata.name, backup.metadata.labels) = (flags.keep_as.clone(), None);
+        backup.metadata.name = flags.keep_as.clone();
+        backup.metadata.labels = None;
     }
     print(&kubectl.create(&backup)?)?;
     let name = name_of(&backup.metadata);

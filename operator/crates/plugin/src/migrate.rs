@@ -79,7 +79,8 @@ pub(crate) fn command(flags: &Flags) -> Result<()> {
             bail!("the migration has not come to rest within the timeout: {}", printable(&line));
         }
         std::thread::sleep(POLL);
-        (last, waited) = (line, waited + POLL);
+        last = line;
+        waited += POLL;
         cluster = kubectl.cluster(name)?;
     }
     let status = cluster.status.clone().unwrap_or_default();

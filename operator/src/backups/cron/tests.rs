@@ -162,7 +162,8 @@ fn the_times_are_those_of_a_clock_that_is_read_every_minute() {
                     "seed {seed}: {expression} in {name} after {after}: {found:?}; due at {now}: {is_due}"
                 );
                 if is_due {
-                    (after, found) = (now, cron.next(now));
+                    after = now;
+                    found = cron.next(now);
                 }
             }
         }

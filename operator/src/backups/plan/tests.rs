@@ -381,7 +381,8 @@ fn a_hibernation_stops_the_schedule_and_its_end_causes_no_warning() {
 fn saved_as(time: &str, key: &str, revision: i64) -> QuorateBackup {
     let mut backup = backup(&format!("{time} Completed").as_str());
     let snapshot = backup.status.as_mut().unwrap().snapshot.as_mut().unwrap();
-    (snapshot.key, snapshot.revision) = (key.to_owned(), revision);
+    snapshot.key = key.to_owned();
+    snapshot.revision = revision;
     backup
 }
 

@@ -23,7 +23,8 @@ pub(super) async fn request_certificate(
     scope: &Scope<'_>,
     cluster: &QuorateCluster,
     issuer: &IssuerRef,
-    (name, subject): (&str, &Subject),
+    name: &str,
+    subject: &Subject,
     is_applied: bool,
 ) -> Result<DynamicObject, Error> {
     let api = certificate_api(scope);

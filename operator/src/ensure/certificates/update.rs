@@ -53,8 +53,14 @@ pub(super) async fn update_secrets(
         };
         let mut request = None;
         if let Some(issuer) = &cluster.spec.tls.issuer_ref {
-            let wanted = (wanted.name.as_str(), &wanted.subject);
-            let requested = request_certificate(scope, cluster, issuer, wanted, is_applied);
+            let requested = request_certificate(
+                scope,
+                cluster,
+                issuer,
+                &wanted.name,
+                &wanted.subject,
+                is_applied,
+            );
             match requested.await {
                 Ok(certificate) => request = Some(certificate),
                 // cert-manager still renews a Certificate that cannot be applied.

@@ -125,7 +125,8 @@ fn without_flags_only_the_variables_are_served_as_by_etcd() {
     let Some((etcd, quorate)) = crate::api::start_both(&[secret]) else {
         return report_skipped_test("profiles", "etcd is missing; run `make tools`");
     };
-    let [etcd, quorate] = [&etcd.members[0], &quorate.members[0]];
+    let etcd = &etcd.members[0];
+    let quorate = &quorate.members[0];
     for (method, path) in
         [("GET", "/debug/pprof/"), ("GET", "/debug/pprof/profile"), ("POST", "/debug/vars")]
     {

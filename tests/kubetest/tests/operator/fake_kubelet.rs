@@ -797,7 +797,8 @@ impl Running {
                 .spawn()
                 .expect("the program can be started")
         });
-        (self.child, self.started) = (Some(child), false);
+        self.child = Some(child);
+        self.started = false;
         self.runs.start();
     }
 

@@ -179,7 +179,8 @@ fn in_back_and_in_again(test: &str, program: &str, access: Access) {
     cluster.kubectl(&["scale", "statefulset", "etcd", "--replicas=3"]);
     clients.check();
 
-    (source.pods().is_manual, cluster.name) = (false, "again".to_owned());
+    source.pods().is_manual = false;
+    cluster.name = "again".to_owned();
     measure(&what("in again"), &clients, || move_in(&cluster));
     assert_eq!(source.pods().returns, 0);
     operator.assert_permissions_suffice();

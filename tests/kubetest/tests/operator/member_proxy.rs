@@ -290,7 +290,8 @@ impl Shared {
         {
             let mut calls = self.calls.lock().expect("the mutex is not poisoned");
             let call = &mut calls[number];
-            (call.ok, call.after) = (ok, after);
+            call.ok = ok;
+            call.after = after;
         }
         if ok && gate.finish_change() {
             return Ok(unavailable());

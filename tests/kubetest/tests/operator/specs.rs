@@ -250,7 +250,8 @@ fn sequence(world: &'static World, seed: u64, length: usize) {
     for number in 1..=length {
         let (spec, more) = apply_one(&cluster, &mut rng, &schema, &fixed, number == length);
         eprintln!("seed {seed}, spec {number}: {spec}");
-        (last, rejected) = (spec, rejected + more);
+        last = spec;
+        rejected += more;
         // The next edit follows immediately, after the operator has processed this one, or after
         // the cluster is stable.
         let replicas = last["replicas"].as_u64().unwrap_or(3);

@@ -129,9 +129,9 @@ impl Application {
     /// Waits for writes on a connection that was opened after this call began.
     fn use_tls(&self, uses_tls: bool) {
         if uses_tls {
-            self.restart()
+            self.restart();
         } else {
-            drop(self.go_client.take())
+            drop(self.go_client.take());
         }
         self.uses_tls.store(uses_tls, Ordering::Relaxed);
         self.until_more_writes();

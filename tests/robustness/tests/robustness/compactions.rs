@@ -151,7 +151,8 @@ async fn read(
     stop: Arc<AtomicBool>,
     mut rng: Rng,
 ) -> Result<[u64; 3], String> {
-    let [mut current, mut past] = [0, 0];
+    let mut current = 0;
+    let mut past = 0;
     while !stop.load(Ordering::Relaxed) {
         let before: Vec<u64> = load(&progress.acknowledged);
         let began = Instant::now();

@@ -77,9 +77,9 @@ async fn call(client: h2::client::SendRequest<Bytes>, bytes_max: usize, mut rng:
         sender.send_data(part.into(), false).unwrap();
     }
     if rng.one_in(4) {
-        sender.send_trailers(http::HeaderMap::new()).unwrap()
+        sender.send_trailers(http::HeaderMap::new()).unwrap();
     } else {
-        sender.send_data(Bytes::new(), true).unwrap()
+        sender.send_data(Bytes::new(), true).unwrap();
     }
     let response = response.await.unwrap();
     assert_eq!(response.headers()["x-echo"].as_bytes(), value);
@@ -150,9 +150,9 @@ fn echo(
         }
         Event::Data { stream, data, end } => {
             if rng.one_in(2) {
-                server.send_data(stream, Bytes::copy_from_slice(data), false)
+                server.send_data(stream, Bytes::copy_from_slice(data), false);
             } else {
-                server.send_with(stream, |buffer| buffer.extend_from_slice(data))
+                server.send_with(stream, |buffer| buffer.extend_from_slice(data));
             }
             server.release(stream, data.len());
             let length = lengths.entry(stream).or_default();

@@ -131,7 +131,9 @@ impl Entry {
 
     pub(super) fn tombstone(&mut self, main: i64, sub: u32) {
         self.push_older();
-        (self.main, self.created, self.state) = (main, 0, TOMBSTONE);
+        self.main = main;
+        self.created = 0;
+        self.state = TOMBSTONE;
         self.history.set_last_sub(sub);
     }
 
@@ -265,7 +267,8 @@ impl Entry {
     fn set_last(&mut self, put: Put, origin: Origin) {
         let leased = if put.leased { LEASED } else { 0 };
         self.state = (origin.version as u64 & VERSION_MASK) | leased;
-        (self.main, self.created) = (put.main, origin.created);
+        self.main = put.main;
+        self.created = origin.created;
         self.history.set_last_sub(put.sub);
     }
 

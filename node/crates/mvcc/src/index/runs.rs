@@ -117,7 +117,8 @@ impl Runs {
             writer.push(key, record, &mut size);
         });
         self.sorted.push(writer.finish());
-        (self.distinct_bytes, self.size) = (size.key_bytes, size);
+        self.distinct_bytes = size.key_bytes;
+        self.size = size;
     }
 
     /// Returns the index of the records whose source `is_used`, the revision of the last one, and the

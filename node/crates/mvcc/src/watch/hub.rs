@@ -355,9 +355,8 @@ impl WatchHub {
                 (Some(watched), _) => {
                     if hub.add_watcher(stream, request, watched, wakes) {
                         return;
-                    } else {
-                        Refusal::DuplicateId
                     }
+                    Refusal::DuplicateId
                 }
             };
             hub.refuse(stream, &refusal, wakes);

@@ -124,7 +124,8 @@ fn remove<V>(link: Link<V>, from: &Bytes, end: &End) -> Link<V> {
             (None, other) | (other, None) => return other,
             (left, Some(right)) => {
                 let (rest, mut least) = take_least(right);
-                (least.left, least.right) = (left, rest);
+                least.left = left;
+                least.right = rest;
                 node = least;
             }
         },

@@ -83,9 +83,9 @@ impl Unconfirmed {
         batch.checked = batch.checked.min(checked);
         batch.bytes += size_of_val(range) + range.key.len() + range.range_end.len();
         if batch.bytes <= BATCH_BYTES_MAX {
-            batch.ranges.push(copy(&range.key, &range.range_end))
+            batch.ranges.push(copy(&range.key, &range.range_end));
         } else {
-            batch.ranges = vec![copy(&[0], &[0])]
+            batch.ranges = vec![copy(&[0], &[0])];
         }
         self.added.notify_one();
     }

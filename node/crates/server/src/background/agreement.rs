@@ -46,15 +46,16 @@ pub(super) async fn compare_members(member: Arc<Member>, raft_client: Arc<RaftCl
     let mut suspected = None;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            changed = changes.changed() => {
-                if changed.is_err() {
-                    return;
+                    () = tokio::time::sleep(pause) => {}
+                    changed = changes.changed() => {
+                        if changed.is_err() {
+                            return;
+                        }
+                        pause = PAUSE_MIN;
+        suspected = None;
+                        continue;
+                    }
                 }
-                (pause, suspected) = (PAUSE_MIN, None);
-                continue;
-            }
-        }
         if member.progress.leader() == 0 {
             continue;
         }

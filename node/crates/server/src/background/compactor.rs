@@ -102,7 +102,8 @@ impl Compactor {
             Self::Periodic { retention, last, last_at, wait, .. } => {
                 *wait = (*retention).min(PERIODIC_INTERVAL_MAX);
                 if compacted {
-                    (*last, *last_at) = (target, now);
+                    *last = target;
+                    *last_at = now;
                 }
             }
         }

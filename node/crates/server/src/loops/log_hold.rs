@@ -146,7 +146,8 @@ mod tests {
         let held = |role, matched, silent_ticks, written| {
             let id = MemberId(2);
             let mut status = Status::default();
-            (status.role, status.committed) = (role, 1000);
+            status.role = role;
+            status.committed = 1000;
             status.members.push(MemberStatus {
                 id,
                 learner: true,

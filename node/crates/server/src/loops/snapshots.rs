@@ -157,7 +157,8 @@ impl Snapshots {
                     snapshot_forced = self.forced,
                     "triggering snapshot"
                 );
-                (self.forced, self.applied_bytes) = (false, 0);
+                self.forced = false;
+                self.applied_bytes = 0;
                 backend.request_commit();
                 self.wanted = Some(applied);
             }
@@ -220,7 +221,8 @@ impl Snapshots {
         self.committer.restart(committer);
         state.replace(State::of(applier));
         state.membership_changed();
-        (self.last, self.applied_bytes) = (index, 0);
+        self.last = index;
+        self.applied_bytes = 0;
         self.wanted = None;
         log("applied snapshot");
         Ok(index)

@@ -171,7 +171,8 @@ impl Store {
         let mut program = self.options.program.clone();
         if is_nice {
             let before = ["-n", "19", &program.to_string_lossy()].map(str::to_owned);
-            (program, flags) = ("nice".into(), [&before[..], &flags].concat());
+            program = "nice".into();
+            flags = [&before[..], &flags].concat();
         }
         let mut learner = Learner {
             store: self,

@@ -115,7 +115,11 @@ pub(super) fn compaction(member: &Member, known: i64, current: i64) -> Result<Op
     }
     while readable - compacted > 1 {
         let middle = compacted.midpoint(readable);
-        if is_compacted(middle)? { compacted = middle } else { readable = middle }
+        if is_compacted(middle)? {
+            compacted = middle;
+        } else {
+            readable = middle;
+        }
     }
     Ok(Some(readable))
 }

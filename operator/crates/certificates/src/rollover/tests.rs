@@ -70,7 +70,8 @@ impl Cluster {
     /// A cluster with certificates of a user that are valid for a year.
     fn given_by(authority: &KeyPair) -> Self {
         let mut cluster = Self::new(authority.clone());
-        (cluster.server, cluster.client) = (None, None);
+        cluster.server = None;
+        cluster.client = None;
         cluster.give(authority, &authority.certificate);
         cluster
     }
@@ -125,7 +126,8 @@ impl Cluster {
         source.leaf = client_leaf;
         let client = next_client_content(pair, &next.content, &source, self.now_s);
         self.client = Some(client.expect("valid"));
-        (self.server, self.rollover) = (Some(next.content), next.rollover);
+        self.server = Some(next.content);
+        self.rollover = next.rollover;
         assert!(self.serves(&self.client()), "a new client is locked out");
     }
 
@@ -350,7 +352,8 @@ fn a_change_that_an_earlier_version_began_is_continued() {
             if is_used { Cluster::new(new.clone()).server() } else { cluster.server() };
         server.authorities = [&*new.certificate, &old.certificate].concat();
         server.extended_s = START;
-        (cluster.server, cluster.authority) = (Some(server.clone()), new);
+        cluster.server = Some(server.clone());
+        cluster.authority = new;
         cluster.pass(DAY);
         assert_eq!(cluster.server().pair, server.pair);
         assert_eq!(cluster.rollover().keeps_certificate, !is_used);
@@ -389,7 +392,8 @@ fn extreme_times_neither_overflow_nor_stop_renewals() {
         let mut cluster = Cluster::new(authority("a"));
         let first = cluster.server().pair;
         for content in cluster.server.iter_mut().chain(&mut cluster.client) {
-            (content.extended_s, content.trusted_until_s) = (extreme, extreme);
+            content.extended_s = extreme;
+            content.trusted_until_s = extreme;
         }
         cluster.pass(61 * DAY);
         cluster.pass(SPREAD_MAX_S);

@@ -66,7 +66,8 @@ fn a_single_member_that_is_starting_has_not_lost_the_quorum() {
         let Pod::Present(pod) = &mut member.pod else {
             panic!("a healthy cluster has Pods");
         };
-        (pod.phase, pod.starting) = (PodPhase::Running { ready }, starting);
+        pod.phase = PodPhase::Running { ready };
+        pod.starting = starting;
         let waiting = plan(&observed, &world.policy).waiting;
         let warning = waiting.iter().find(|wait| wait.warns());
         assert_eq!(warning.map(WaitingOn::reason), expected, "{waiting:?}");

@@ -88,7 +88,8 @@ impl World {
             let started = true;
             world.config.insert(*number, Peer { role, started });
         }
-        (world.moving, world.learners_max) = (Some(moving), 1);
+        world.moving = Some(moving);
+        world.learners_max = 1;
         world.update();
         world
     }
@@ -146,7 +147,8 @@ impl World {
                 (false, _) => ProbeResult::Silent,
             };
             if process.probed != probed || !is_member {
-                (process.probed, process.since) = (probed, now);
+                process.probed = probed;
+                process.since = now;
             }
         }
     }
@@ -223,7 +225,10 @@ impl World {
             Action::DeleteCheck => moving.check = Check::Absent,
             Action::StartBackup => moving.backup = Backup::Running(String::new()),
             Action::CompareMembers { .. } => moving.is_compared = true,
-            Action::RouteService { to, .. } => (moving.service, moving.is_torn) = (*to, false),
+            Action::RouteService { to, .. } => {
+                moving.service = *to;
+                moving.is_torn = false;
+            }
             Action::ScaleStatefulSet { .. } if !is_approved => return harm("it is not approved"),
             Action::ScaleStatefulSet { to, .. } => moving.replicas = Some(*to),
             Action::MemberAddLearner { name, expected, .. }
@@ -303,7 +308,8 @@ impl World {
         let Some(moving) = &mut self.moving else {
             return;
         };
-        (moving.is_cut, moving.paused) = (false, false);
+        moving.is_cut = false;
+        moving.paused = false;
         for number in numbers {
             let process = moving.etcd.get_mut(&number).unwrap();
             process.is_up = !process.is_retired;
@@ -324,8 +330,8 @@ impl World {
                 moving.rollback = false;
             } else if text.contains("has added itself again") {
                 for process in moving.etcd.values_mut().filter(|process| process.is_up) {
-                    (process.is_up, process.is_retired) =
-                        (!process.has_returned, process.has_returned);
+                    process.is_up = !process.has_returned;
+                    process.is_retired = process.has_returned;
                 }
             }
         }
@@ -411,7 +417,8 @@ pub(crate) fn faults(world: &World, next: &mut Events) {
                 world.config.insert(number, Peer { role, started });
                 world.migration().is_compared = false;
                 let process = world.migration().etcd.get_mut(&number).unwrap();
-                (process.is_up, process.has_returned) = (true, true);
+                process.is_up = true;
+                process.has_returned = true;
             });
         }
     }

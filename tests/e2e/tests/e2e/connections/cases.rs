@@ -109,7 +109,8 @@ fn generated_headers(rng: &mut SeededRng, mut frames: Burst, stream: u32) -> Bur
             return frames.frame(kind, flags | END_HEADERS, stream, &payload);
         }
         frames = frames.frame(kind, flags, stream, &payload);
-        (kind, flags) = (CONTINUATION, 0);
+        kind = CONTINUATION;
+        flags = 0;
     }
 }
 

@@ -49,7 +49,10 @@ impl Response {
                 }
             }
             Part::Data(data) => self.body.extend_from_slice(&data),
-            Part::End(error) => (self.has_ended, self.error) = (true, error),
+            Part::End(error) => {
+                self.has_ended = true;
+                self.error = error;
+            }
         }
     }
 

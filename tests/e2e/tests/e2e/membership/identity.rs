@@ -140,7 +140,8 @@ fn wait_settled(cluster: &Cluster) {
     eventually("stable streams", Duration::from_secs(20), || {
         let now = connections();
         if now != last {
-            (last, since) = (now, Instant::now());
+            last = now;
+            since = Instant::now();
         }
         if since.elapsed() >= Duration::from_secs(1) {
             Ok(())

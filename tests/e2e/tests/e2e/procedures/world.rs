@@ -318,7 +318,8 @@ impl World {
                 let node = self.node(run.clone());
                 self.nodes.push(node);
             }
-            (self.nodes[index].run, self.nodes[index].is_learner) = (run.clone(), false);
+            self.nodes[index].run = run.clone();
+            self.nodes[index].is_learner = false;
         }
         for index in 0..runs.len() {
             self.set_initial(index, "new");

@@ -169,8 +169,8 @@ fn record(world: &'static World, release: Release) {
         apply(&cluster, "PersistentVolumeClaim", "backups", &claim);
         let mut backup = json!({"clusterName": "q", "store": {"volume": {"claimName": "backups"}}});
         let mut schedule = backup.clone();
-        (schedule["schedule"], schedule["archive"]) =
-            (json!("7 4 29 1 *"), json!({"enabled": true}));
+        schedule["schedule"] = json!("7 4 29 1 *");
+        schedule["archive"] = json!({"enabled": true});
         apply(&cluster, "QuorateBackupSchedule", "rare", &schedule);
         wait_until_ready(&cluster, "quoratebackupschedule/rare");
         backup["deletionPolicy"] = json!("Delete");
@@ -206,7 +206,8 @@ fn stored_objects(cluster: &Cluster) -> Value {
         for object in &mut objects {
             object["metadata"]["resourceVersion"] = json!("");
             if !kind.starts_with("Quorate") {
-                (object["apiVersion"], object["kind"]) = (json!("v1"), json!(kind));
+                object["apiVersion"] = json!("v1");
+                object["kind"] = json!(kind);
             }
             if plural == CLAIMS {
                 object["status"] = json!({"phase": "Pending"});

@@ -84,7 +84,8 @@ fn start(world: &World, cluster: &Cluster, mut wanted: Value) -> Operator {
     let member = old_program("quorate").unwrap_or_else(testkit::quorate);
     world.kubelet.add_image(&format!("{IMAGE}:0.1.0"), member);
     world.kubelet.add_image(&format!("{IMAGE}:0.2.0"), testkit::quorate());
-    (wanted["version"], wanted["image"]) = (json!("0.1.0"), json!({"repository": IMAGE}));
+    wanted["version"] = json!("0.1.0");
+    wanted["image"] = json!({"repository": IMAGE});
     wanted["membership"]["replaceFailedAfter"] = json!("10m");
     cluster.apply(&wanted);
     let program = old_program("quorate-operator");

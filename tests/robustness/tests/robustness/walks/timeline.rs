@@ -89,7 +89,8 @@ fn throughout(history: &[(Duration, bool)], expected: bool, at: Duration) -> boo
     let mut since = Duration::ZERO;
     for (when, next) in history.iter().filter(|(when, _)| *when <= at) {
         if *next != state {
-            (state, since) = (*next, *when);
+            state = *next;
+            since = *when;
         }
     }
     state == expected && since + DETECTED_AFTER <= at

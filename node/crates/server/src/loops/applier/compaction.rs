@@ -212,7 +212,8 @@ impl CompactionPace {
 
     /// The next compaction starts with a new batch.
     fn finished(&mut self) {
-        (self.deleted, self.not_before) = (0, None);
+        self.deleted = 0;
+        self.not_before = None;
     }
 }
 

@@ -63,7 +63,8 @@ impl<'a> Defragmentation<'a> {
         }
         if self.requests.is_empty() && self.control.defragment.any() {
             self.replace(self.control.defragment.take());
-            (self.began, self.next_step) = (Instant::now(), Instant::now());
+            self.began = Instant::now();
+            self.next_step = Instant::now();
         }
         if self.pause() != Some(Duration::ZERO) {
             return;
