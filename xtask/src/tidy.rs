@@ -18,6 +18,7 @@ pub(crate) mod markdown;
 mod named_tests;
 mod pages;
 mod pure;
+mod tokens;
 
 use crate::edges::CRATES;
 use crate::{Result, paths, reference, releases, suites};

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::files::Texts;
+use super::tokens::{is_word, tokens};
 
 /// The path of a module or item from the root of the crate.
 pub(super) type ItemPath<'a> = Vec<&'a str>;
@@ -186,62 +187,6 @@ fn item_length(tokens: &[&str]) -> usize {
         }
     }
     tokens.len()
-}
-
-/// Splits code into words, `::` and single characters. Omits comments and literals of text.
-fn tokens(mut code: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    while let Some(first) = code.chars().next() {
-        let ignored = ignored_length(code);
-        let length = match ignored {
-            Some(length) => length,
-            None if code.starts_with("::") => 2,
-            None if is_word(code) => code.find(|c| !is_in_word(c)).unwrap_or(code.len()),
-            None => first.len_utf8(),
-        };
-        if ignored.is_none() && !first.is_whitespace() {
-            tokens.push(&code[..length]);
-        }
-        code = &code[length..];
-    }
-    tokens
-}
-
-/// The length of the comment, string or character at the start of the code.
-fn ignored_length(code: &str) -> Option<usize> {
-    let until = |from: usize, end: &str| {
-        Some(code[from..].find(end).map_or(code.len(), |at| from + at + end.len()))
-    };
-    if let Some(raw) = ["r", "br", "cr"].iter().find_map(|start| code.strip_prefix(start)) {
-        let text = raw.trim_start_matches('#').strip_prefix('"')?;
-        let hashes = "#".repeat(raw.len() - text.len() - 1);
-        return until(code.len() - text.len(), &format!("\"{hashes}"));
-    }
-    match code.as_bytes() {
-        [b'/', b'/', ..] => until(2, "\n"),
-        [b'/', b'*', ..] => until(2, "*/"),
-        [b'\'', b'\\', escaped, ..] if escaped.is_ascii() => until(3, "'"),
-        // Without the second quote it is a lifetime.
-        [b'\'', ..] if code.chars().nth(2) == Some('\'') => until(1, "'"),
-        [b'"', text @ ..] => {
-            let mut escaped = false;
-            let end = text.iter().position(|byte| {
-                let is_end = !escaped && *byte == b'"';
-                escaped = !escaped && *byte == b'\\';
-                is_end
-            });
-            Some(end.map_or(code.len(), |at| at + 2))
-        }
-        _ => None,
-    }
-}
-
-fn is_word(token: &str) -> bool {
-    token.starts_with(is_in_word)
-}
-
-fn is_in_word(c: char) -> bool {
-    c.is_alphanumeric() || c == '_'
 }
 
 #[cfg(test)]
