@@ -17,6 +17,7 @@ mod linters;
 pub(crate) mod markdown;
 mod named_tests;
 mod pages;
+mod plain;
 mod pure;
 mod tokens;
 
@@ -42,6 +43,7 @@ pub(crate) fn command() -> Result<()> {
     problems.extend(pages::check(&texts));
     problems.extend(linters::check(&texts, suites::all_or_fail()));
     problems.extend(doc_comments::check()?);
+    problems.extend(plain::check()?);
     problems.extend(examples::check()?);
     problems.extend(named_tests::check()?);
     problems.extend(files::sizes()?);

@@ -1,17 +1,18 @@
 //! A tokenizer of Rust, for the checks that read source code.
 
-/// Splits code into words, `::` and single characters. Omits comments and literals of text.
+/// Splits code into words, literals of text, `::` and single characters. Omits comments.
+/// Each token is a slice of the code.
 pub(super) fn tokens(mut code: &str) -> Vec<&str> {
     let mut tokens = Vec::new();
     while let Some(first) = code.chars().next() {
-        let ignored = ignored_length(code);
-        let length = match ignored {
+        let length = match text_length(code) {
             Some(length) => length,
             None if code.starts_with("::") => 2,
             None if is_word(code) => code.find(|c| !is_in_word(c)).unwrap_or(code.len()),
             None => first.len_utf8(),
         };
-        if ignored.is_none() && !first.is_whitespace() {
+        let is_comment = code.starts_with("//") || code.starts_with("/*");
+        if !is_comment && !first.is_whitespace() {
             tokens.push(&code[..length]);
         }
         code = &code[length..];
@@ -20,7 +21,7 @@ pub(super) fn tokens(mut code: &str) -> Vec<&str> {
 }
 
 /// The length of the comment, string or character at the start of the code.
-fn ignored_length(code: &str) -> Option<usize> {
+fn text_length(code: &str) -> Option<usize> {
     let until = |from: usize, end: &str| {
         Some(code[from..].find(end).map_or(code.len(), |at| from + at + end.len()))
     };
@@ -48,7 +49,7 @@ fn ignored_length(code: &str) -> Option<usize> {
     }
 }
 
-/// Whether the token is a name, a keyword or a number.
+/// Whether the token starts like a name, a keyword or a number.
 pub(super) fn is_word(token: &str) -> bool {
     token.starts_with(is_in_word)
 }
